@@ -61,7 +61,8 @@ class CountsEffects(Protocol):
 def scope_of(recorded: Recorded, workload: KeyedWorkload, nodes: Sequence[str]) -> Scope:
     """Return the operations, nodes, links, faults and failovers that a run tested."""
     succeeded = recorded.table.succeeded()
-    operations = Counter({f: len(ops) for f, ops in succeeded.groups(lambda p: p.invoke.f).items()})
+    by_kind = _without_own_reads(succeeded, recorded).groups(lambda p: p.invoke.f)
+    operations = Counter({f: len(ops) for f, ops in by_kind.items()})
     answered = {p.outcome.node: None for p in succeeded.examples() if p.outcome.node is not None}
     operations.update(omitted_operations(recorded))
     effects = _FaultEffects(recorded, nodes)
@@ -78,6 +79,18 @@ def scope_of(recorded: Recorded, workload: KeyedWorkload, nodes: Sequence[str]) 
         leaderless=bool(terms) and not any(terms.values()),
         unverified_failovers=sum(f.effect.get("confirmed_by") == "probe" for f in recorded.faults),
     )
+
+
+def count_own_reads(recorded: Recorded) -> int:
+    """Return the number of final reads that the harness added to a program's recorded traffic."""
+    return len(recorded.table) - len(_without_own_reads(recorded.table, recorded))
+
+
+def _without_own_reads(table: OperationTable, recorded: Recorded) -> OperationTable:
+    """Omit the final reads from a program's traffic. A workload's final reads are its own."""
+    if not recorded.is_traffic or recorded.final_index is None:
+        return table
+    return table.between("call", high=recorded.final_index)
 
 
 def omitted_operations(recorded: Recorded) -> dict[str, int]:
