@@ -163,9 +163,11 @@ def _rejection_reason(model: Model, state: Any, e: Entry) -> str:
     are_collections = all(isinstance(each, tuple | frozenset) for each in (required, state))
     if are_collections and not isinstance(model, Registers):
         return _difference_text(required, state)
+    if versions[1] is KEEP:  # a read, whose result is the state that it requires
+        return f"expected {state_text(model, state)}, got {state_text(model, required)}"
     return (
-        f"the state would have to be {state_text(model, required)}, "
-        f"but is {state_text(model, state)}"
+        f"the operation requires the state {state_text(model, required)}, "
+        f"not {state_text(model, state)}"
     )
 
 

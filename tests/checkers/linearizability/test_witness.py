@@ -355,8 +355,8 @@ def test_a_prefix_explains_why_it_cannot_be_extended() -> None:
     ), Register(), independent=True)  # fmt: skip
     (prefix,) = verdict.evidence["witnesses"][0]["prefixes"]
     assert prefix["words"] == (
-        "client 0 wrote 1, client 1 wrote 2; cannot be extended by client 2 read 1, because "
-        "the state would have to be 1, but is 2"
+        "client 0 wrote 1, client 1 wrote 2; cannot be extended by client 2 read 1 "
+        "(expected 2, got 1)"
     )
 
 
