@@ -27,10 +27,15 @@ OUTAGE_LOGS = "To read the server logs from the outage, select it on the report'
 
 
 class Advice(msgspec.Struct, kw_only=True):
-    """A suggestion, with an optional command. FOLDER in a command is the run's folder."""
+    """A suggestion, with an optional command. FOLDER in a command is the run's folder.
+
+    Attributes:
+        states_cause: The text explains how the target's design or settings cause the failure.
+    """
 
     text: str
     command: str = ""
+    states_cause: bool = False
 
 
 def advice(record: RunRecord, results: Results) -> list[Advice]:
@@ -52,7 +57,10 @@ def advice(record: RunRecord, results: Results) -> list[Advice]:
             else _settings_advice(record, results)
         )
         settings = [*_disable_bug_advice(record), *_loss_policy_advice(record, results), *remedies]
+        is_diagnosed = is_explained_loss(results) and any(each.states_cause for each in settings)
         smaller = [*_minimization_advice(record)]
+        if not is_diagnosed:
+            smaller += _isolation_advice(record)
         steps = [*settings[:1], *smaller[:1], repeat, *settings[1:], *smaller[1:]]
     elif results.valid == UNKNOWN:
         steps = [*_missing_evidence_advice(record, results), repeat]
@@ -81,6 +89,15 @@ def next_step(record: RunRecord, results: Results) -> Advice | None:
     if results.valid is True and _passed_besides_verdict(results):
         return next(_untested_advice(record, results), None)
     return None
+
+
+def is_explained_loss(results: Results) -> bool:
+    """Return whether the worst violation is a loss that a failover or a setting can explain."""
+    if not results.violations:
+        return False
+    worst = results.violations[0]
+    has_failover = results.tested is not None and bool(results.tested.failovers)
+    return type_of(worst.kind, worst.id).rank == "lost" and (has_failover or results.by_settings)
 
 
 def _passed_besides_verdict(results: Results) -> bool:
@@ -254,9 +271,8 @@ def _outage_advice(record: RunRecord) -> Iterator[Advice]:
 def _settings_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
     """Yield target settings that would reduce data loss, starting with the cause of the loss."""
     if record.volatile and results.by_settings and not _is_applied(record, record.volatile):
-        yield Advice(
-            text=f"{record.volatile}.", command=_command_with_options(record, record.volatile)
-        )
+        command = _command_with_options(record, record.volatile)
+        yield Advice(text=f"{record.volatile}.", command=command, states_cause=True)
     if results.violations and all(
         type_of(each.kind, each.id).rank == "crash" for each in results.violations
     ):
@@ -275,7 +291,7 @@ def _settings_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
         options = _suggested_options(record, text)
         is_about_persistence = persistence.keys() & options or text in fsync_remedies(record)
         if not _is_applied(record, text) and (results.by_settings or not is_about_persistence):
-            yield Advice(text=text, command=_command_with_options(record, text))
+            yield Advice(text=text, command=_command_with_options(record, text), states_cause=True)
 
 
 def _is_applied(record: RunRecord, sentence: str) -> bool:
@@ -301,10 +317,12 @@ def _command_with_options(record: RunRecord, sentence: str) -> str:
 
 
 def _minimization_advice(record: RunRecord) -> Iterator[Advice]:
-    """Yield ways to reproduce the failure with a smaller run."""
     if record.environment.simulated:
         text = "Minimize the run to the fewest faults, operations and clients that still fail."
         yield Advice(text=text, command="harness shrink FOLDER")
+
+
+def _isolation_advice(record: RunRecord) -> Iterator[Advice]:
     for kind in record.faults:
         text = f"Repeat the run with only {kind} faults to isolate the cause."
         yield from _follow_up(record, f"{Purpose.ONLY} {kind}", text)

@@ -13,6 +13,7 @@ from harness.history.record import Results, RunRecord
 from harness.history.results import PrincipalResult, Verdict
 from harness.history.sentences import join_with_and
 from harness.judging.principal import LOSS_WINDOW, loss_window
+from harness.report.run_labels import label_of, label_with_verdict, tone_of
 from harness.results import Run
 from harness.results.listing import VERDICTS, Entry
 from harness.verdicts import UNKNOWN
@@ -32,7 +33,7 @@ class Column(NamedTuple):
 
     Attributes:
         run: The worst run; see `_severity`.
-        frequency: With several seeds, the number of runs with that verdict, such as `2 of 5`.
+        frequency: With several seeds, the number of runs with that outcome, such as `2 of 5`.
         results: The results of `run`, by label.
         anchors: For each failed result, by label, the id of its evidence in the report of `run`.
         checks: The checks of `run`, by id.
@@ -57,7 +58,7 @@ class Column(NamedTuple):
     @property
     def verdict(self) -> str:
         seeds = f" in {self.frequency} runs; seed {self.run.seed} is shown"
-        return self.run.verdict + (seeds if self.frequency else "")
+        return label_with_verdict(self.run) + (seeds if self.frequency else "")
 
     def text(self, label: str) -> str:
         if (found := self.results.get(label)) is None:
@@ -137,7 +138,7 @@ def _compare(title: str, by_name: Mapping[str, Sequence[Entry]], folder: Path) -
         checked = [each for each in runs if each.verdict != "error"] or runs
         candidates = [_read_column(name, run, folder) for run in checked]
         column = max(candidates, key=_severity)
-        count = sum(each.verdict == column.run.verdict for each in runs)
+        count = sum(label_of(each) == label_of(column.run) for each in runs)
         columns.append(column._replace(frequency=f"{count} of {len(runs)}" if runs[1:] else ""))
         all_runs += candidates
     records = {each.quoted_name: each.record for each in columns if each.record}
@@ -162,8 +163,8 @@ def _read_column(name: str, run: Entry, folder: Path) -> Column:
 def _severity(column: Column) -> tuple[int, ...]:
     """Rank the seeds of a test. Even a valid run can fail checks that it did not require."""
     shown = [column.checks[id].valid for id in ("loss", "linearizable") if id in column.checks]
-    rank = -VERDICTS.index(column.run.verdict)
-    return rank, column.run.lost or 0, shown.count(False), shown.count(UNKNOWN)
+    ranks = -VERDICTS.index(tone_of(column.run)), -VERDICTS.index(column.run.verdict)
+    return *ranks, column.run.lost or 0, shown.count(False), shown.count(UNKNOWN)
 
 
 def _unequal_schedules(runs: Sequence[Column]) -> Iterator[str]:
@@ -202,7 +203,7 @@ def _failover_timeouts(records: Mapping[str, RunRecord]) -> Iterator[str]:
 def _anchor(row: PrincipalResult, results: Results) -> str | None:
     """Return the id of a failed result's counterexample or, without one, of its check."""
     failed = [name for name in row.checks if results.claims[name].valid is False]
-    if not failed or results.valid is not False:
+    if not failed or (results.valid is not False and set(failed).isdisjoint(results.gate)):
         return None
     found = [each for each in results.violations if each.claim in failed]
     # Without --max-loss, `loss` only counts the lost writes that other checks report.

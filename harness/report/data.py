@@ -19,11 +19,13 @@ import msgspec
 from harness.checkers.durability.loss_groups import Term
 from harness.checkers.health.performance import series
 from harness.checkers.replication.sessions import SourceResult
+from harness.checkers.scope import count_own_reads, omitted_operations
 from harness.history.names import key_names
 from harness.history.operations import Op
 from harness.history.record import ApplicationResult, Results, RunRecord, Scope, Verdict
 from harness.history.recorded import Recorded
 from harness.history.results import PrincipalResult
+from harness.history.sentences import format_count
 from harness.judging.application_result import (
     check_result,
     finding_of,
@@ -31,24 +33,28 @@ from harness.judging.application_result import (
     guide_of,
 )
 from harness.judging.basis import shown_basis
+from harness.judging.expected_loss import expected_loss_warnings
 from harness.judging.headline import with_headlines
 from harness.judging.impact import summarize_impact
+from harness.judging.principal import under_gate
 from harness.judging.violation_time import violation_interval
 from harness.registry import compat
 from harness.report import event_tables
 from harness.report.account import Account, accounts
-from harness.report.advice import Advice, advice
+from harness.report.advice import Advice, advice, is_explained_loss
 from harness.report.event_tables import EventRow, FaultRow
 from harness.report.evidence import Table, evidence_rows, evidence_tables
 from harness.report.explanations import ViolationGroup, explained
 from harness.report.guide import GuideSection, read_section
 from harness.report.logs import Logs, logs
 from harness.report.operation_columns import Operations, operations
-from harness.report.pass_rule import describe_requirements, describe_stored_gate
-from harness.report.scope import lines
+from harness.report.pass_rule import describe_gate, describe_requirements
+from harness.report.run_summary import Summary, summarize
+from harness.report.scope import page_lines
 from harness.report.staleness import StalenessPlot, staleness_plot
 from harness.report.timeline import Timeline, timeline
 from harness.report.timeline_lanes import Axis, axis
+from harness.spec import Spec
 from harness.verdicts import FAILED, PASSED, VERDICT_NAMES
 from harness.violations.checks import is_also_of_library
 
@@ -83,32 +89,40 @@ class Document(msgspec.Struct, kw_only=True):
 
     Attributes:
         record: The content of test.json.
-        headline: The result in one sentence.
+        summary: The outcome and its reason, with which the page begins.
+        headline: The verdict in one sentence.
         extent: Sentences that quantify the violations.
-        explained: The violations, grouped by type, the most severe first.
+        explained: The violations, grouped by type, the most severe first. Those of the check that
+            the summary cites precede the others.
+        has_counterexample: Whether the first of `explained` belongs to that check.
         tested: The scope of the run: what it tested.
         tested_lines: The scope as lines of text.
         table: All client operations.
         logs: The logs of the processes.
-        operations: The number of operations.
+        operations: The number of rows in `table`, including failed operations and `own_reads`.
+        own_reads: The number of final reads that the harness added to a program's traffic.
+        load: The run's count of operations, as in the headline, and who sent them.
+        client_note: Why client numbers exceed the number of clients; empty if they do not.
         counts: The number of operations by function and outcome.
         series: Latency and throughput over time; see `performance.series`.
         terms: The lost writes of an external application whose traffic was recorded, grouped by the
             primary that acknowledged them.
         ladder: The consistency models that held, for each source of reads, such as one node or the
             primary.
-        next: Suggested next steps.
+        cause: How the target's design or settings explain the first counterexample, if they do.
+        next: Suggested next steps, without `cause`.
         application_checks: The checks of the application, the worst result first. `claims` also
             lists them.
         guides: The sections of the manual that those checks cite, by reference.
         accounts: What became of an application's writes and queued items.
         principal, guarantees: See `Results`.
         required: The requirements, as a phrase.
-        gate: The result of --gate, without a baseline; empty without that option.
+        gate: The result of --gate; empty without that option.
         gate_is_unknown: Whether that result is unknown.
     """
 
     record: RunRecord
+    summary: Summary
     verdict: str
     headline: str
     timeline: Timeline
@@ -142,6 +156,28 @@ class Document(msgspec.Struct, kw_only=True):
     required: str = ""
     gate: str = ""
     gate_is_unknown: bool = False
+    has_counterexample: bool = False
+    own_reads: int = 0
+    load: str = ""
+    client_note: str = ""
+    cause: str = ""
+
+    @property
+    def failovers(self) -> str:
+        """Whether failovers occurred; empty if the heading states that."""
+        return "" if self.summary.failovers in self._limits_in_heading else self.summary.failovers
+
+    @property
+    def further_limits(self) -> list[str]:
+        """What the run did not test, except what the top of the page states."""
+        stated = [*self._limits_in_heading, self.summary.failovers]
+        return [each for each in self.summary.untested if each not in stated]
+
+    @property
+    def _limits_in_heading(self) -> list[str]:
+        """The headline of a valid run ends with its main limit, unless a failure replaces it."""
+        is_shown = self.verdict == "valid" and self.summary.headline == self.headline
+        return self.summary.untested[:1] if is_shown else []
 
     def embedded(self) -> Document:
         """Return the copy to embed in the HTML page, without data that its script ignores."""
@@ -163,60 +199,130 @@ def document(
     """
     if results.headline is None:  # an earlier release of the harness stored no headline
         results = with_headlines(results, recorded)
-    terms = lost_writes(results)
+    summary = summarize(record, results)
+    results = under_gate(results, record.applied.gate)
     nodes = _node_names(record, recorded)
-    lanes = axis(recorded, nodes, results)
     # A measurement that fails the gate needs its counterexample, although the run is valid.
     gated = msgspec.structs.replace(results, claims=results.gated_claims)
-    when = violation_interval(gated, recorded)
-    groups = explained(gated, recorded, None if when is None else when.loss)
+    when = violation_interval(_only_check(gated, summary.check), recorded)
+    groups = explained(gated, recorded, None if when is None else when.loss, summary.check)
+    load = _describe_load(record.spec, results.tested, recorded)
+    table = _operation_table(record, recorded, keys_of)
     report = Document(
         record=record,
+        summary=summary,
         verdict=VERDICT_NAMES[results.valid],
         headline=results.headline or results.why,
         timeline=timeline(recorded, when),
         extent=summarize_impact(results),
         why=results.why,
-        principal=results.principal,
+        principal=summary.principal,
         guarantees=results.guarantees,
         staleness=staleness_plot(results, recorded),
         expect=results.expect,
         required=describe_requirements(results),
-        gate=describe_stored_gate(results),
-        gate_is_unknown=bool(results.gate) and results.exit_code not in (PASSED, FAILED),
+        gate=describe_gate(results, summary.code),
+        gate_is_unknown=bool(results.gate) and summary.code not in (PASSED, FAILED),
         warnings=_warnings(record, results),
         claims=[
             _claim_row(name, claim, has_application=results.application is not None)
             for name, claim in gated.claims.items()
         ],
         explained=groups,
+        has_counterexample=bool(groups) and groups[0].claim == summary.check,
         tested=results.tested,
-        tested_lines=lines(results.tested, results) if results.tested else [],
-        table=operations(
-            recorded.table,
-            timed=True,
-            keys_of=keys_of,
-            prefix=record.prefix,
-            # If the history is an external application's traffic, the page shows keys as the server
-            # names them.
-            names_of=None if record.spec.is_recorded else key_names,
-        ),
+        tested_lines=page_lines(load, results.tested, results) if results.tested else [],
+        table=table,
         logs=logs(folder, record, recorded, groups),
         operations=len(recorded.table),
+        own_reads=count_own_reads(recorded),
+        load=load,
+        client_note=_client_note(record.spec, table),
         counts=results.claims["coverage"].evidence.get("operations", {}),
         series=series(recorded.table),
-        axis=lanes,
+        axis=axis(recorded, nodes, results),
         faults=event_tables.faults(recorded),
         events=event_tables.events(recorded),
         nodes=nodes,
-        terms=terms,
+        terms=lost_writes(results),
         ladder=_ladder(results),
         next=advice(record, results),
     )
-    extended: Document = compat().extend_document(
-        _with_application(report, results), results, recorded
-    )
+    report = _with_application(_with_cause(report, results, recorded), results)
+    extended: Document = compat().extend_document(report, results, recorded)
     return extended
+
+
+def _operation_table(
+    record: RunRecord, recorded: Recorded, keys_of: Callable[[Op], Sequence[str]]
+) -> Operations:
+    return operations(
+        recorded.table,
+        timed=True,
+        keys_of=keys_of,
+        prefix=record.prefix,
+        # If the history is an external application's traffic, the page shows keys as the server
+        # names them.
+        names_of=None if record.spec.is_recorded else key_names,
+    )
+
+
+def _only_check(results: Results, name: str) -> Results:
+    """Return results with only the violations of one check."""
+    claims = {each: claim for each, claim in results.claims.items() if each == name}
+    return msgspec.structs.replace(results, claims=claims)
+
+
+def _describe_load(spec: Spec, tested: Scope | None, recorded: Recorded) -> str:
+    if tested is None:
+        return ""
+    count = format_count(sum(tested.operations.values()), "successful operation")
+    if omitted_operations(recorded).get("read"):
+        # The history does not say who sent the reads that it omits.
+        return f"{count}, which may include final reads by the harness"
+    if spec.driver:
+        return f"{count} by {format_count(spec.concurrency, 'caller')}"
+    if spec.is_recorded:
+        return f"{count} by the application"
+    return f"{count} by {format_count(spec.concurrency, 'client')}"
+
+
+def _client_note(spec: Spec, table: Operations) -> str:
+    numbers = [int(name) for name in table.names["process"] if name.isdecimal()]
+    if spec.is_recorded or max(numbers, default=0) < spec.concurrency:
+        return ""
+    return (
+        f"Client numbers can exceed the number of clients ({spec.concurrency}). After an operation "
+        "with an unknown outcome, a client continues under a new number, because that operation "
+        "may still take effect."
+    )
+
+
+def _with_cause(report: Document, results: Results, recorded: Recorded) -> Document:
+    """Move the cause of the failure from the next steps to the diagram, and drop repetitions."""
+    record = report.record
+    cause = next((each for each in report.next if each.states_cause), None)
+    has_diagram = report.has_counterexample and report.explained[0].has_diagram
+    if cause is None or not has_diagram or record.spec.bug is not None:
+        return report
+    if results.violations and results.violations[0].claim != report.summary.check:
+        return report  # the advice concerns another violation than the diagram
+    steps = []
+    for each in report.next:
+        if each is not cause:
+            steps.append(each)
+        elif each.command:
+            steps.append(Advice(text="Test the suggested settings.", command=each.command))
+    # These warnings restate the cause, unless the target guarantees that it loses no writes.
+    restated = []
+    if is_explained_loss(results) and not recorded.fenced:
+        restated = list(expected_loss_warnings(results, record, fenced=False))
+    # For a program's traffic, `advice` already names the options that accept a loss.
+    if restated and not record.spec.is_recorded and report.summary.code != PASSED:
+        limit = "limit it with --max-loss, or " if "loss" in results.claims else ""
+        steps.append(Advice(text=f"If you accept this loss, {limit}pass --expect invalid."))
+    warnings = [each for each in report.warnings if each not in restated]
+    return msgspec.structs.replace(report, cause=cause.text, next=steps, warnings=warnings)
 
 
 def _ladder(results: Results) -> list[SourceResult]:

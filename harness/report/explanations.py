@@ -23,7 +23,6 @@ from harness.history.record import Results, Verdict
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_value
 from harness.history.timestamps import has_real_timestamps
-from harness.judging.short_names import name_anomaly, shorten_names
 from harness.judging.violation_time import LossWindow, Replacement, endpoints, lost_at_stale_primary
 from harness.judging.violations import Violation, violations
 from harness.models.transactions import in_group
@@ -52,6 +51,7 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
         time: The time of the step in nanoseconds.
         who: The client and the node.
         when: The time as text.
+        when_in_detail: For a fault, the time with the interval in which it took effect.
         then: The state after the step, or the reason why the step is impossible.
         operations: The history indices of the invocations that the step refers to.
         fault: The number of the fault that the step refers to.
@@ -62,6 +62,7 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
     time: int = 0
     who: str = ""
     when: str = ""
+    when_in_detail: str = ""
     then: str = ""
     operations: Sequence[int] = ()
     fault: int | None = None
@@ -136,6 +137,14 @@ class ViolationGroup(msgspec.Struct, frozen=True, kw_only=True):
     others: list[int] = []
     basis: str = ""
 
+    @property
+    def has_diagram(self) -> bool:
+        """Whether the page draws these violations, instead of listing values or commands."""
+        is_listed = all(each.difference for each in self.explained) or any(
+            each.reproduction for each in self.explained
+        )
+        return bool(self.explained[0].steps) and not is_listed
+
 
 class Explainer:
     """Explains the violations of one history.
@@ -193,9 +202,8 @@ class Explainer:
         pairs = endpoints(violation, self._recorded)
         replaced = lost_at_stale_primary(violation, *pairs, self._recorded) if pairs else None
         if violation.witness is not None:
-            sentence = name_anomaly(violation.sentence, violation.id)
             return self.witness(
-                violation.witness, sentence, loss_window=loss_window, replaced=replaced
+                violation.witness, violation.sentence, loss_window=loss_window, replaced=replaced
             )
         operations_shown = []
         for did in violation.operations:
@@ -272,7 +280,7 @@ class Explainer:
         if self._fault_marks and replaced and visible:
             marks = self._fault_marks.of_replacement(replaced, visible)
         return Explanation(
-            sentence=shorten_names(sentence, self._recorded),
+            sentence=sentence,
             operations=visible,
             steps=steps if edges else list(_with_marks(marks, steps[hidden:], style)),
             before=steps[:hidden],
@@ -370,8 +378,7 @@ def _order_steps(
         readable = state and DEFAULT_REPR not in state
         yield _operation_step(o, style, then=f"the state is {state}" if readable else "")
     for each in order.next:
-        why = f"this operation cannot come next: {each['why']}"
-        yield _operation_step(by_index[each["index"]], style, kind="stuck", then=why)
+        yield _operation_step(by_index[each["index"]], style, kind="stuck", then=each["why"])
 
 
 def _edge_steps(
@@ -429,21 +436,32 @@ def _with_marks(
             if (remaining[0].end or 0) > step.time and step is not steps[-1]:
                 break
             mark = remaining.pop(0)
-            when = style.period(mark)
-            yield Step(kind="mark", what=mark.label, when=when, time=mark.time, fault=mark.fault)
+            yield Step(
+                kind="mark",
+                what=mark.label,
+                when=style.extent(mark),
+                when_in_detail=style.period(mark),
+                time=mark.time,
+                fault=mark.fault,
+            )
         yield step
 
 
 def explained(
-    results: Results, recorded: Recorded, loss_window: LossWindow | None = None
+    results: Results, recorded: Recorded, loss_window: LossWindow | None = None, first: str = ""
 ) -> list[ViolationGroup]:
     """Explain the violations of a run, the most severe first.
 
-    `loss_window` is the interval in which the write of the first violation was lost.
+    Args:
+        loss_window: The interval in which the write of the first violation was lost.
+        first: A check whose most severe violation precedes all others.
     """
+    found = violations(results, recorded)
+    leading = next((i for i, each in enumerate(found) if each.claim == first), 0)
+    found[: leading + 1] = [*found[leading : leading + 1], *found[:leading]]
     explainer = Explainer(recorded)
     groups: dict[tuple[str, str], ViolationGroup] = {}
-    for i, each in enumerate(violations(results, recorded)):
+    for i, each in enumerate(found):
         evidence = results.claims[each.claim].evidence
         # Earlier releases counted violations by kind instead of by type id.
         by, name = ("_by_id", each.id) if "violations_by_id" in evidence else ("", each.kind)

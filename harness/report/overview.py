@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from statistics import median
 from typing import NamedTuple
@@ -11,6 +11,7 @@ from urllib.parse import quote
 
 from harness.judging.application_result import format_result_counts
 from harness.report.comparison import Comparison, subject_names
+from harness.report.run_labels import label_of, needs_reason, overrides_verdict, tone_of
 from harness.report.template import TEMPLATES, rendered
 from harness.report.variant_table import variant_tables
 from harness.results import write_whole
@@ -82,6 +83,11 @@ class Test(NamedTuple):
         return next(v for v in VERDICTS if self.verdicts.get(v))
 
     @property
+    def passed(self) -> int:
+        """The number of runs with exit code 0."""
+        return sum(tone_of(run) == "valid" for run in self.runs)
+
+    @property
     def application(self) -> str:
         """The number of runs with each result of the application, as text."""
         counts = Counter(run.application for run in self.runs if run.application)
@@ -116,7 +122,7 @@ def summarize_test(runs: Sequence[Entry]) -> Test:
 
 def failure_signature(run: Entry) -> str:
     """Return a run's target, workload and failed or undecided checks; "" if it passed."""
-    if run.passed:
+    if not needs_reason(run):
         return ""
     claims = ", ".join(run.failed or run.undecided)
     how = claims if run.failed else f"{run.verdict} {claims}".strip()
@@ -126,6 +132,12 @@ def failure_signature(run: Entry) -> str:
     if run.gate:
         checks = f" ({', '.join(run.gate_checks)})" if run.gate_checks else ""
         parts.append(f"gate {run.gate}{checks}")
+    if run.passed:  # no check failed, as with --expect invalid
+        parts.append(run.outcome)
+    elif run.tone == "valid":  # otherwise a run that passed could head a group of failed runs
+        parts.append("accepted")
+    elif run.tone == "unknown" and run.verdict == "invalid":
+        parts.append("the outcome is unknown")
     test = f"{run.target} {run.workload}" + (f" ({run.variant})" if run.variant else "")
     test += f" with --bug {run.bug}" if run.bug else ""
     return f"{test}: {'; '.join(parts) or f'{run.subject} {run.application}'}"
@@ -134,14 +146,14 @@ def failure_signature(run: Entry) -> str:
 def group_failures(entries: Sequence[Entry]) -> list[FailureGroup]:
     """Group the failed runs by target, workload and failed checks.
 
-    The group with the worst verdict comes first, then the most frequent.
+    The group with the worst outcome comes first, then the most frequent.
     """
     groups: dict[str, list[Entry]] = {}
     for each in entries:
         if what := failure_signature(each):
             groups.setdefault(what, []).append(each)
     failures = [FailureGroup(what, runs) for what, runs in groups.items()]
-    worst = {id(g): VERDICTS.index(g.runs[0].verdict) for g in failures}
+    worst = {id(g): VERDICTS.index(tone_of(g.runs[0])) for g in failures}
     return sorted(failures, key=lambda group: (worst[id(group)], -len(group.runs), group.what))
 
 
@@ -164,6 +176,8 @@ class Grid(NamedTuple):
         verdicts: The verdicts that occur, the worst first.
         application_results: `failed` and `unknown`, if an application has that result.
         gate_results: The same for --gate.
+        legend: For each colour that occurs, the worst first, the labels of its runs.
+        has_accepted: Whether a run passed although it has a failed or unknown result.
     """
 
     targets: list[str]
@@ -171,6 +185,8 @@ class Grid(NamedTuple):
     verdicts: list[str]
     application_results: Sequence[str] = ()
     gate_results: Sequence[str] = ()
+    legend: Mapping[str, Sequence[str]] = {}
+    has_accepted: bool = False
 
 
 def grid(found: Sequence[Entry], first_targets: Sequence[str] = ()) -> Grid:
@@ -191,7 +207,13 @@ def grid(found: Sequence[Entry], first_targets: Sequence[str] = ()) -> Grid:
     verdicts = [v for v in VERDICTS if any(run.verdict == v for run in found)]
     results = sorted({run.application for run in found} & {"failed", "unknown"})
     gates = sorted({run.gate for run in found} & {"failed", "unknown"})
-    return Grid(targets, rows, verdicts, results, gates)
+    legend = {
+        tone: labels
+        for tone in VERDICTS
+        if (labels := sorted({label_of(run) for run in found if tone_of(run) == tone}))
+    }
+    has_accepted = any(tone_of(run) == "valid" and needs_reason(run) for run in found)
+    return Grid(targets, rows, verdicts, results, gates, legend, has_accepted)
 
 
 def format_verdict_counts(entries: Sequence[Entry]) -> str:
@@ -201,6 +223,17 @@ def format_verdict_counts(entries: Sequence[Entry]) -> str:
     labels = Counter(f"{run.subject} {run.application}" for run in entries if run.application)
     labels.update(f"gate {run.gate}" for run in entries if run.gate)
     return verdicts + format_result_counts(labels)
+
+
+def format_outcome_counts(entries: Sequence[Entry]) -> str:
+    """Return `format_verdict_counts`, after the runs that passed and failed if those differ."""
+    verdicts = format_verdict_counts(entries)
+    if not any(map(overrides_verdict, entries)):
+        return verdicts
+    counts = Counter(map(tone_of, entries))
+    words = NO_VERDICT | {"valid": "passed", "invalid": "failed"}
+    outcomes = ", ".join(f"{counts[v]} {words.get(v, v)}" for v in VERDICTS if counts[v])
+    return f"{outcomes} (verdicts: {verdicts})"
 
 
 def differences(old: Test, new: Test) -> tuple[list[str], bool]:
@@ -304,12 +337,13 @@ def _application_regressed(old: Test, new: Test) -> bool:
 def table(found: Sequence[Entry]) -> list[str]:
     """Return a table of tests as lines of text."""
     rows: list[tuple[str, ...]] = [
-        ("test", "valid", "ops/s", "p99 ms", "available", "writes lost", "application")
+        ("test", "passed", "valid", "ops/s", "p99 ms", "available", "writes lost", "application")
     ]
     for test in tests(found):
         rows.append(
             (
                 test.name,
+                f"{test.passed} of {len(test.runs)}",
                 f"{test.verdicts.get('valid', 0)} of {len(test.runs)}",
                 _format_optional(test.ops_per_s, "{:.0f}"),
                 _format_optional(test.p99_ms, "{:.0f}"),
@@ -320,6 +354,8 @@ def table(found: Sequence[Entry]) -> list[str]:
         )
     if not any(run.application for run in found):
         rows = [row[:-1] for row in rows]
+    if not any(map(overrides_verdict, found)):
+        rows = [(row[0], *row[2:]) for row in rows]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     return [
         "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip()
@@ -336,12 +372,13 @@ def write_overview(
         title=title,
         compared=[each for each in compared if not each.has_many_variants],
         variants=variant_tables(compared),
-        worst=_worst_verdict(found),
+        worst=_worst_tone(found),
+        has_overrides=any(map(overrides_verdict, found)),
         tests=tests(found),
         groups=group_failures(found),
         text=_format_optional,
         shown=grid(found, [column.name for each in compared for column in each.columns]),
-        counted=format_verdict_counts(found),
+        counted=format_outcome_counts(found),
         figures=FIGURES,
         address=_report_url,
     )
@@ -354,10 +391,8 @@ def _report_url(run: Entry) -> str:
     return f"{quote(run.path)}/report.html" if has_report else ""
 
 
-def _worst_verdict(entries: Sequence[Entry]) -> str:
-    """Return the worst verdict, counting a failed application or gate as invalid."""
-    found = {each for run in entries for each in (run.verdict, run.application, run.gate)}
-    return next(v for v in VERDICTS if v in found or (v == "invalid" and "failed" in found))
+def _worst_tone(entries: Sequence[Entry]) -> str:
+    return min(map(tone_of, entries), key=VERDICTS.index)
 
 
 def _median(values: Sequence[float | None]) -> float | None:

@@ -20,16 +20,34 @@ def lines(tested: Scope, results: Results | None = None) -> list[str]:
     If `results` is passed, the lines also say when failovers lost no writes, and how much of
     its sweep the workload `differential` covered.
     """
-    operations = ", ".join(f"{count:,} {f}" for f, count in tested.operations.items())
+    operations = _count_by_kind(tested)
     succeeded = f"successful operations: {operations}" if operations else "no operation succeeded"
+    return _lines(succeeded, tested, results, [*_describe_failovers(tested, results)])
+
+
+def page_lines(load: str, tested: Scope, results: Results) -> list[str]:
+    """Return `lines` for a page, whose heading already says whether a failover occurred.
+
+    Args:
+        load: The total number of operations, and who sent them.
+    """
+    operations = _count_by_kind(tested)
+    failovers = [*_describe_failovers(tested, results)] if tested.failovers else []
+    return _lines(f"{load}: {operations}" if operations else load, tested, results, failovers)
+
+
+def _count_by_kind(tested: Scope) -> str:
+    return ", ".join(f"{count:,} {f}" for f, count in tested.operations.items())
+
+
+def _lines(
+    succeeded: str, tested: Scope, results: Results | None, failovers: list[str]
+) -> list[str]:
     first = [succeeded, *_describe_commands(tested.effects), *_describe_nodes(tested)]
     semantics = results.claims.get("semantics") if results else None
     if semantics is not None and "sweep" in semantics.evidence:
         first.append(str(SweepCoverage(**semantics.evidence["sweep"])))
-    second = [
-        *_describe_blocked_links(tested.links),
-        *_describe_failovers(tested, results),
-    ]
+    second = [*_describe_blocked_links(tested.links), *failovers]
     return ["; ".join(part) for part in (first, second) if part]
 
 

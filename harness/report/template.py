@@ -18,6 +18,7 @@ import msgspec
 from markupsafe import Markup
 
 from harness.printing import escape_unprintable
+from harness.report.run_labels import label_of, needs_reason, overrides_verdict, tone_of
 from harness.violations.harm import harm_label
 from harness.violations.titles import title
 
@@ -92,6 +93,10 @@ def _jinja_environment(folder: Path) -> jinja2.Environment:
     )  # fmt: skip
     environment.filters["check_title"] = title
     environment.filters["harm_label"] = harm_label
+    environment.filters["label"] = label_of
+    environment.filters["tone"] = tone_of
+    environment.tests["overridden"] = overrides_verdict
+    environment.tests["in_need_of_reason"] = needs_reason
     return environment
 
 

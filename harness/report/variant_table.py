@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 from harness.history.sentences import format_share
 from harness.judging.principal import LOSS_WINDOW, WRITE_LATENCY
 from harness.report.comparison import CONFIRMED_MARK, NOT_MEASURED, Column, Comparison
+from harness.report.run_labels import label_with_verdict, overrides_verdict, tone_of
 from harness.results.listing import Entry
 from harness.verdicts import UNKNOWN
 
@@ -63,6 +64,8 @@ def variant_tables(compared: Sequence[Comparison]) -> VariantTables | None:
         cells = [_CELLS[heading](column) for heading in headings]
         # The long phrase would widen every column of a run that did not start.
         cells = [Cell("n/a") if cell.text == NOT_MEASURED else cell for cell in cells]
+        if overrides_verdict(column.run) and tone_of(column.run) == "valid":  # an accepted failure
+            cells = [c._replace(verdict="") if c.verdict == "invalid" else c for c in cells]
         return VariantRow(column.name, column.run, cells)
 
     legend = " ".join(text for heading, text in LEGEND.items() if heading in headings)
@@ -87,11 +90,13 @@ def shows_failure(run: Entry) -> bool:
 
 
 def _figures_imply_verdict(column: Column) -> bool:
-    return not column.frequency and (column.run.verdict == "valid" or shows_failure(column.run))
+    if column.frequency or overrides_verdict(column.run):
+        return False
+    return column.run.verdict == "valid" or shows_failure(column.run)
 
 
 def _verdict(column: Column) -> Cell:
-    return Cell(f"{column.frequency} {column.run.verdict}".strip(), column.run.verdict)
+    return Cell(f"{column.frequency} {label_with_verdict(column.run)}".strip(), tone_of(column.run))
 
 
 def _lost_writes(column: Column) -> Cell:

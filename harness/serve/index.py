@@ -14,14 +14,14 @@ from harness.results import write_whole
 from harness.results.listing import Entry, entry, runs_below
 
 CACHE_FILE_NAME = ".runs.json"
-FORMAT = 6  # version 1 had no format field
+FORMAT = 7  # version 1 had no format field
 
 
 class _CachedEntry(msgspec.Struct, frozen=True):
     """The cached summary of a run.
 
     Attributes:
-        written: The mtime of the run's results.json in ns, or 0 if that file does not exist.
+        written: The later mtime of results.json and test.json in ns, or 0 without results.
     """
 
     written: int
@@ -80,6 +80,7 @@ class Index:
 
 def _results_mtime(path: Path) -> int:
     try:
-        return (path / "results.json").stat().st_mtime_ns
+        # test.json holds the options that a command applied to the results, such as a baseline.
+        return max((path / name).stat().st_mtime_ns for name in ("results.json", "test.json"))
     except OSError:
         return 0

@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import urlencode
 
 from harness.report.overview import Grid, failure_signature, grid
+from harness.report.run_labels import label_of, needs_reason
 from harness.results.listing import Entry
 from harness.serve.live import Progress, progress
 from harness.serve.search import SearchResult, search_histories
@@ -18,7 +19,7 @@ FILTERS: Final = ("verdict", "target", "workload", "nemesis")
 SORTS: Final[Mapping[str, Callable[[Entry], Any]]] = {
     "started": lambda run: run.started,
     "test": lambda run: (run.test, run.seed),
-    "verdict": lambda run: run.verdict,
+    "verdict": label_of,
     "p99": lambda run: run.p99_ms or 0.0,
     "lost": lambda run: run.lost or 0,
 }
@@ -141,6 +142,6 @@ def _group_into_lines(matching: Sequence[Entry], *, grouped: bool) -> list[Line]
     """Group runs with the same failure into one line. Lines keep the order of their first runs."""
     lines: dict[str, list[Entry]] = {}
     for run in matching:
-        alone = not grouped or run.passed or run.verdict == "running"
+        alone = not grouped or not needs_reason(run) or run.verdict == "running"
         lines.setdefault(f"/{run.path}" if alone else failure_signature(run), []).append(run)
     return [Line(runs[:MAX_EXPANDED_RUNS], len(runs), what) for what, runs in lines.items()]

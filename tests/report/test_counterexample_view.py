@@ -75,10 +75,7 @@ def test_the_arrow_keys_go_through_the_steps(page: Any) -> None:
         ["2", "4"],
     )
     ActionChains(browser).send_keys(Keys.ARROW_RIGHT * 3).perform()
-    assert status.text == (
-        "3 of 3: event 4 client 1: read 1; "
-        "this operation cannot come next: the state would have to be 1, but is 2"
-    )
+    assert status.text == "3 of 3: event 4 client 1: read 1; expected 2, got 1"
     assert (operations_with_class(browser, "now"), operations_with_class(browser, "later")) == (
         ["4"],
         [],

@@ -252,7 +252,7 @@ def test_filters_and_search_select_the_matching_operations(table) -> None:
     ]:
         set_filter(browser, name, typed)
         assert column(browser, "what") == expected, (name, typed)
-        assert f"{len(expected)} of 41 operations" in browser.page_source
+        assert f"{len(expected)} of 41 rows" in browser.page_source
         set_filter(browser, name, "")
     set_filter(browser, "slowest first", Keys.SPACE)
     assert column(browser, "what")[:2] == ["read order-7", "write 39"]

@@ -336,7 +336,7 @@ def test_the_url_restores_zoom_series_and_filters(report_page: Page, run: Path) 
     report_page.click(".table-filters input")
     report_page.press("3")
     report_page.click(".table-check:last-of-type input")
-    report_page.until(f"return {COUNT} === '60 of 600 operations'")
+    report_page.until(f"return {COUNT} === '60 of 600 rows'")
     report_page.click("nav a[href='#faults']")
     report_page.until("return location.hash.startsWith('#faults&')")
     fragment = "#faults&hide=failed&from=1.5&to=4.5&client=3&follow=1"
@@ -344,16 +344,12 @@ def test_the_url_restores_zoom_series_and_filters(report_page: Page, run: Path) 
 
     report_page.open("about:blank")
     report_page.open(run.as_uri() + fragment)
-    report_page.until(
-        f"return {RANGE} === '1.50 s to 4.50 s' && {COUNT} === '60 of 600 operations'"
-    )
+    report_page.until(f"return {RANGE} === '1.50 s to 4.50 s' && {COUNT} === '60 of 600 rows'")
     assert report_page.value(HIDDEN) == ["failed"]
     report_page.until("return scrollY > 0")
 
     report_page.run("location.hash = 'client=4'")
-    report_page.until(
-        f"return {RANGE} === arguments[0] && {COUNT} === '120 of 600 operations'", whole
-    )
+    report_page.until(f"return {RANGE} === arguments[0] && {COUNT} === '120 of 600 rows'", whole)
     assert report_page.value(HIDDEN) == []
 
 
@@ -364,7 +360,7 @@ def test_the_url_restores_zoom_series_and_filters(report_page: Page, run: Path) 
 def test_a_bad_fragment_is_ignored(page: Page, run: Path, fragment: str) -> None:
     page.open("about:blank")
     page.open(f"{run.as_uri()}#{fragment}")
-    page.until(f"return {RANGE} === '0.00 s to 6.00 s' && {COUNT} === '600 operations'")
+    page.until(f"return {RANGE} === '0.00 s to 6.00 s' && {COUNT} === '600 rows'")
     assert page.console_messages() == []
 
 

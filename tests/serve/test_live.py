@@ -183,7 +183,7 @@ def test_the_page_follows_a_run_until_it_has_a_verdict(
         faults = sum(op["type"] == "invoke" and op["f"].startswith("start-") for op in ops)
         seconds = ops[-1]["time"] / 1e9
         wait.until(lambda _, s=seconds: f"{s:.0f} s, " in text_of("h1"))
-        wait.until(lambda _, n=count: text_of(".table-count") == f"{n:,} operations")
+        wait.until(lambda _, n=count: text_of(".table-count") == f"{n:,} rows")
         last_operation_s = max(op["time"] for op in ops if op["process"] != "nemesis") / 1e9
         wait.until(lambda _, s=last_operation_s: f"to {s:.2f} s" in text_of(".axis-range"))
         assert len(browser.find_elements("css selector", "[id^=fault-]")) == faults
@@ -208,6 +208,6 @@ def test_a_run_found_by_a_value_opens_with_that_search(
     count = WebDriverWait(browser, 20).until(
         lambda _: browser.find_element("css selector", ".table-count").text
     )
-    assert re.fullmatch(r"[\d,]+ of [\d,]+ operations", count)
+    assert re.fullmatch(r"[\d,]+ of [\d,]+ rows", count)
     rows = browser.find_elements("css selector", ".table-body .what")
     assert all(re.search(rf"\b{value}\b", row.text) for row in rows)

@@ -55,6 +55,16 @@ class DrawingStyle(msgspec.Struct, frozen=True, kw_only=True):
         """Format a point on the time axis: its timestamp, or its history index if untimed."""
         return f"{time / 1e9:.{self.digits}f} s" if self.timed else f"event {position}"
 
+    def extent(self, mark: Mark) -> str:
+        """Format the first and last moment of a fault; empty without timestamps."""
+        if not self.timed:
+            return ""
+        begin = self.moment(mark.time, 0)
+        if mark.until is None and mark.is_unhealed:
+            return f"from {begin}"
+        end = self.moment(mark.until or mark.end or mark.time, 0)
+        return begin if begin == end else f"{begin} to {end}"
+
     def period(self, mark: Mark, *, brief: bool = False) -> str:
         """Format when a fault began and ended; empty without timestamps.
 

@@ -7,32 +7,40 @@ declare namespace data {
    *
    * Attributes:
    *     record: The content of test.json.
-   *     headline: The result in one sentence.
+   *     summary: The outcome and its reason, with which the page begins.
+   *     headline: The verdict in one sentence.
    *     extent: Sentences that quantify the violations.
-   *     explained: The violations, grouped by type, the most severe first.
+   *     explained: The violations, grouped by type, the most severe first. Those of the check that
+   *         the summary cites precede the others.
+   *     has_counterexample: Whether the first of `explained` belongs to that check.
    *     tested: The scope of the run: what it tested.
    *     tested_lines: The scope as lines of text.
    *     table: All client operations.
    *     logs: The logs of the processes.
-   *     operations: The number of operations.
+   *     operations: The number of rows in `table`, including failed operations and `own_reads`.
+   *     own_reads: The number of final reads that the harness added to a program's traffic.
+   *     load: The run's count of operations, as in the headline, and who sent them.
+   *     client_note: Why client numbers exceed the number of clients; empty if they do not.
    *     counts: The number of operations by function and outcome.
    *     series: Latency and throughput over time; see `performance.series`.
    *     terms: The lost writes of an external application whose traffic was recorded, grouped by the
    *         primary that acknowledged them.
    *     ladder: The consistency models that held, for each source of reads, such as one node or the
    *         primary.
-   *     next: Suggested next steps.
+   *     cause: How the target's design or settings explain the first counterexample, if they do.
+   *     next: Suggested next steps, without `cause`.
    *     application_checks: The checks of the application, the worst result first. `claims` also
    *         lists them.
    *     guides: The sections of the manual that those checks cite, by reference.
    *     accounts: What became of an application's writes and queued items.
    *     principal, guarantees: See `Results`.
    *     required: The requirements, as a phrase.
-   *     gate: The result of --gate, without a baseline; empty without that option.
+   *     gate: The result of --gate; empty without that option.
    *     gate_is_unknown: Whether that result is unknown.
    */
   interface Document {
     record: RunRecord;
+    summary: Summary;
     verdict: string;
     headline: string;
     timeline: Timeline;
@@ -66,6 +74,11 @@ declare namespace data {
     required: string;
     gate: string;
     gate_is_unknown: boolean;
+    has_counterexample: boolean;
+    own_reads: number;
+    load: string;
+    client_note: string;
+    cause: string;
   }
 
   /**
@@ -97,6 +110,7 @@ declare namespace data {
    *     deployment: Existing servers before and after a run with faults; otherwise None.
    *     requirements: What the run must satisfy; None in earlier releases, where `spec` implies it.
    *     password_variables: The environment variables that must supply the run's login to repeat it.
+   *     applied: The options besides `spec` that decided the exit code.
    */
   interface RunRecord {
     format: number;
@@ -126,10 +140,13 @@ declare namespace data {
     deployment: DeploymentComparison | null;
     requirements: Requirements | null;
     password_variables: Array<string>;
+    applied: AppliedRule;
   }
 
   /**
    * The configuration of a test. Most fields correspond to an option of `harness run`.
+   *
+   * The constructor also takes the options' names, such as `env="simulated"` or `time_limit="30s"`.
    *
    * Attributes:
    *     workload: Empty for the default workload.
@@ -619,6 +636,77 @@ declare namespace data {
     tolerated: Array<string>;
     application: Array<string>;
     gate: Array<string>;
+  }
+
+  /**
+   * The options that a command applied to a run's results to obtain its exit code.
+   *
+   * They are stored so that the run's page and tables agree with that exit code. A later command
+   * applies only its own options.
+   *
+   * Attributes:
+   *     gate: A gate that replaced the run's own, as in `harness down --gate`.
+   *     known: The failed checks that a baseline accepted.
+   *     allow_unknown: Whether --allow-unknown accepted an unknown result.
+   */
+  interface AppliedRule {
+    gate: Array<string>;
+    known: Array<string>;
+    allow_unknown: boolean;
+  }
+
+  /**
+   * What a user reads first about a run. `Conclusion` has the outcome and its reason.
+   *
+   * Attributes:
+   *     principal: The results that the workload exists for.
+   *     failovers: Whether failovers occurred, such as `no failover occurred`; empty if the database
+   *         has no primary, or the history does not show it.
+   *     untested: What the run did not test, the most important first.
+   *     next: The step that would test more, or that an unknown result needs.
+   */
+  interface Summary {
+    code: number;
+    verdict: string;
+    label: string;
+    tone: string;
+    qualifier: string;
+    outcome: string;
+    check: string;
+    headline: string;
+    reason: string;
+    principal: Array<PrincipalResult>;
+    failovers: string;
+    untested: Array<string>;
+    next: Advice | null;
+  }
+
+  /**
+   * A result in a few words, such as `Primary reads: linearizable`.
+   *
+   * Attributes:
+   *     valid: The worst result of `checks`, including those that only measure.
+   *     checks: The ids of the checks that `text` summarizes.
+   *     brief: The figures of `text` alone, for a table whose heading explains them; may be empty.
+   */
+  interface PrincipalResult {
+    label: string;
+    text: string;
+    valid: boolean | "unknown";
+    checks: Array<string>;
+    brief: string;
+  }
+
+  /**
+   * A suggestion, with an optional command. FOLDER in a command is the run's folder.
+   *
+   * Attributes:
+   *     states_cause: The text explains how the target's design or settings cause the failure.
+   */
+  interface Advice {
+    text: string;
+    command: string;
+    states_cause: boolean;
   }
 
   /**
@@ -1123,14 +1211,6 @@ declare namespace data {
   }
 
   /**
-   * A suggestion, with an optional command. FOLDER in a command is the run's folder.
-   */
-  interface Advice {
-    text: string;
-    command: string;
-  }
-
-  /**
    * The result of an application or a client library, as opposed to the database's verdict.
    *
    * Attributes:
@@ -1182,22 +1262,6 @@ declare namespace data {
     heading: string;
     total: number;
     outcomes: Record<string, number>;
-  }
-
-  /**
-   * A result in a few words, such as `Primary reads: linearizable`.
-   *
-   * Attributes:
-   *     valid: The worst result of `checks`, including those that only measure.
-   *     checks: The ids of the checks that `text` summarizes.
-   *     brief: The figures of `text` alone, for a table whose heading explains them; may be empty.
-   */
-  interface PrincipalResult {
-    label: string;
-    text: string;
-    valid: boolean | "unknown";
-    checks: Array<string>;
-    brief: string;
   }
 
   /**

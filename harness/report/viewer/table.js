@@ -175,12 +175,13 @@ function completed(name, input, names) {
 }
 
 /**
- * Formats the number of matching operations: `12 of 3,400 operations`.
+ * Formats the number of matching rows: `12 of 3,400 rows`. The rows include failed operations and
+ * the harness's final reads, so their number differs from the run's count of operations.
  * @param {number} some
  * @param {number} count
  */
 function counted(some, count) {
-  const of = `${count.toLocaleString("en")} operation${count === 1 ? "" : "s"}`;
+  const of = `${count.toLocaleString("en")} row${count === 1 ? "" : "s"}`;
   return some === count ? of : `${some.toLocaleString("en")} of ${of}`;
 }
 
