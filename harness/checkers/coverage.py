@@ -19,7 +19,7 @@ from harness.account.primaries import Primaries
 from harness.checkers.health.crashes import reported_as_crashes
 from harness.checkers.health.driver_errors import count_driver_errors
 from harness.checkers.health.stalls import Stalls
-from harness.checkers.scope import blind_spots_of_faults, omitted_operations
+from harness.checkers.scope import blind_spots_of_faults, count_own_reads, omitted_operations
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history import remedies
 from harness.history.application_events import ApplicationEnded
@@ -140,7 +140,10 @@ class Coverage:
                 evidence=evidence,
                 reasons=tuple(reason for reason in Reason if reason in found),
             )
-        why = f"{format_count(ok, 'operation')} succeeded"
+        own_reads = count_own_reads(recorded)
+        why = f"{format_count(ok - own_reads, 'operation')} succeeded"
+        if own_reads:
+            why += f", as did {format_count(own_reads, 'final read')} by the harness"
         if faults:
             why += "; " + ", ".join(
                 (

@@ -64,7 +64,9 @@ def scope_of(recorded: Recorded, workload: KeyedWorkload, nodes: Sequence[str]) 
     by_kind = _without_own_reads(succeeded, recorded).groups(lambda p: p.invoke.f)
     operations = Counter({f: len(ops) for f, ops in by_kind.items()})
     answered = {p.outcome.node: None for p in succeeded.examples() if p.outcome.node is not None}
-    operations.update(omitted_operations(recorded))
+    operations.update(
+        Counter(omitted_operations(recorded)) - Counter(read=_omitted_own_reads(recorded))
+    )
     effects = _FaultEffects(recorded, nodes)
     terms = Primaries.of(recorded).terms
     return Scope(
@@ -83,7 +85,14 @@ def scope_of(recorded: Recorded, workload: KeyedWorkload, nodes: Sequence[str]) 
 
 def count_own_reads(recorded: Recorded) -> int:
     """Return the number of final reads that the harness added to a program's recorded traffic."""
-    return len(recorded.table) - len(_without_own_reads(recorded.table, recorded))
+    succeeded = recorded.table.succeeded()
+    stored = len(succeeded) - len(_without_own_reads(succeeded, recorded))
+    return stored + _omitted_own_reads(recorded)
+
+
+def _omitted_own_reads(recorded: Recorded) -> int:
+    found = (event.what.verified for event in recorded.events.of(TrafficSeen))
+    return sum(verified.omitted_final_reads for verified in found if verified is not None)
 
 
 def _without_own_reads(table: OperationTable, recorded: Recorded) -> OperationTable:

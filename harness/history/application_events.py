@@ -66,6 +66,7 @@ class Verified(msgspec.Struct, frozen=True, kw_only=True):
         observed: Whether a verified reply returned data that the application had written.
         omitted: The number of operations that the history lacks, by kind of operation.
         stride: About one in `stride` operations is in the sample.
+        omitted_final_reads: How many of the omitted reads the harness sent after the run.
     """
 
     commands: int = 0
@@ -74,6 +75,7 @@ class Verified(msgspec.Struct, frozen=True, kw_only=True):
     observed: bool = False
     omitted: dict[str, int] = {}
     stride: int = 1
+    omitted_final_reads: int = 0
 
 
 class TrafficSeen(msgspec.Struct, frozen=True, kw_only=True):

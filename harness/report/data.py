@@ -19,7 +19,7 @@ import msgspec
 from harness.checkers.durability.loss_groups import Term
 from harness.checkers.health.performance import series
 from harness.checkers.replication.sessions import SourceResult
-from harness.checkers.scope import count_own_reads, omitted_operations
+from harness.checkers.scope import count_own_reads
 from harness.history.names import key_names
 from harness.history.operations import Op
 from harness.history.record import ApplicationResult, Results, RunRecord, Scope, Verdict
@@ -206,7 +206,7 @@ def document(
     gated = msgspec.structs.replace(results, claims=results.gated_claims)
     when = violation_interval(_only_check(gated, summary.check), recorded)
     groups = explained(gated, recorded, None if when is None else when.loss, summary.check)
-    load = _describe_load(record.spec, results.tested, recorded)
+    load = _describe_load(record.spec, results.tested)
     table = _operation_table(record, recorded, keys_of)
     report = Document(
         record=record,
@@ -273,13 +273,10 @@ def _only_check(results: Results, name: str) -> Results:
     return msgspec.structs.replace(results, claims=claims)
 
 
-def _describe_load(spec: Spec, tested: Scope | None, recorded: Recorded) -> str:
+def _describe_load(spec: Spec, tested: Scope | None) -> str:
     if tested is None:
         return ""
     count = format_count(sum(tested.operations.values()), "successful operation")
-    if omitted_operations(recorded).get("read"):
-        # The history does not say who sent the reads that it omits.
-        return f"{count}, which may include final reads by the harness"
     if spec.driver:
         return f"{count} by {format_count(spec.concurrency, 'caller')}"
     if spec.is_recorded:

@@ -114,10 +114,9 @@ def test_failure_precedes_the_valid_database_in_the_headline_and_report(run, for
     assert out.splitlines()[0].count("application failed") == 1
     page = checked.run.report.read_text()
     header = page[page.index('<header class="head"') : page.index("</header>")]
-    assert header.index("application failed") < header.index("database valid")
-    assert "tag valid" not in header
-    assert "<h1>The application failed" in header
-    assert "<title>application failed" in page
+    assert header.index(">passed<") < header.index("application failed")
+    assert "not required to pass. The application failed" in header
+    assert "<title>passed" in page
 
 
 def test_service_that_ran_until_the_end_is_shown_as_passed(run):

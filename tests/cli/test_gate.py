@@ -193,5 +193,5 @@ def test_a_recheck_blames_the_users_checker_and_not_the_history(check, anomaly, 
 def test_the_report_explains_an_unknown_gate(anomaly, tmp_path):
     assert run_command(["check", str(anomaly[0].path), "--gate", "set", "--report", "r.html"]) == 2
     page = (tmp_path / "r.html").read_text()
-    assert "--gate set is unknown: set: --gate requires this check, but it did not run" in page
+    assert "The gate is unknown. set: --gate requires this check, but it did not run" in page
     assert '<header class="head" style="--mark: var(--unknown)' in page

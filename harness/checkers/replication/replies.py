@@ -44,7 +44,7 @@ class WellFormedReplies:
             )
         return Verdict(
             valid=True,
-            why=f"{format_count(checked, 'operation')} received replies of the expected type",
+            why=f"every reply had the expected type ({checked:,} checked)",
             evidence=evidence,
         )
 

@@ -106,7 +106,7 @@ class Sampler:
         self._stride = commands // SAMPLE_SIZE | 1
         self._counts: defaultdict[str, int] = defaultdict(int)  # faster than a Counter
         self._sampled_counts: Counter[str] = Counter()
-        self._acknowledged = 0
+        self._acknowledged = self._omitted_final_reads = 0
         # By connection, the numbers of the replies to verified writes that await their delivery.
         self._undelivered: defaultdict[int, list[int]] = defaultdict(list)
         self._ops_until_next_sample = 0
@@ -124,6 +124,8 @@ class Sampler:
             self._collected.command(session, exchange)
         elif kind != "read":
             self._omitted_writes[session.number] += 1
+        elif self.check.in_final_read:
+            self._omitted_final_reads += 1
 
     def watch(self, session: Session, exchange: Exchange, /) -> Watch:
         self.check.reject(session.database, exchange.words[1:])
@@ -191,4 +193,5 @@ class Sampler:
             observed=self.check.observed,
             omitted=dict(sorted((counts - self._sampled_counts).items())),
             stride=self._stride,
+            omitted_final_reads=self._omitted_final_reads,
         )
