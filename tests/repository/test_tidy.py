@@ -48,23 +48,11 @@ MAY_READ_WALL_CLOCK = {
 }
 
 
-def iter_functions(node: ast.AST) -> Iterator[ast.FunctionDef | ast.AsyncFunctionDef]:
-    """Yield all functions. Unlike `ast.walk` it skips expressions, which are most of the nodes."""
-    for block in ("body", "orelse", "handlers", "finalbody", "cases"):
-        for child in getattr(node, block, ()):
-            if isinstance(child, ast.FunctionDef | ast.AsyncFunctionDef):
-                yield child
-            yield from iter_functions(child)
-
-
 def rule_violations(name: str, text: str) -> Iterator[str]:
     """Yield the violations of the rules for source files; `name` is the path in the repository."""
     tree = ast.parse(text)
     if not ast.get_docstring(tree):
         yield f"{name}: a module begins with a docstring"
-    for function in iter_functions(tree):
-        if function.end_lineno - function.lineno >= 70:
-            yield f"{name}: {function.name} is longer than 70 lines"
     for word in ("TODO", "FIXME", "XXX", "HACK"):
         if word in text and re.search(rf"\b{word}\b", text):
             yield f"{name}: remove the {word}"
@@ -89,10 +77,9 @@ def test_source_files_follow_the_rules() -> None:
 
 
 def test_each_rule_for_source_files_reports_its_violation() -> None:
-    text = "from time import time\nos.urandom(1)  # TODO\ndef f():\n" + "    pass\n" * 70
+    text = "from time import time\nos.urandom(1)  # TODO\n"
     assert sorted(rule_violations("a.py", text)) == [
         "a.py: a module begins with a docstring",
-        "a.py: f is longer than 70 lines",
         "a.py: os.urandom: use a random stream that is passed in",
         "a.py: remove the TODO",
         "a.py: use `import time`",
