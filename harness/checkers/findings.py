@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from itertools import pairwise
 from typing import Any
 
@@ -11,8 +11,10 @@ import msgspec
 
 from harness.account.faults import Faults
 from harness.account.promotions import Promotions
+from harness.checkers.ranking import Priority, Ranking
 from harness.checkers.verdict import Verdict
 from harness.history.columns import freeze
+from harness.history.names import key_label
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import describe_fault_action
@@ -46,6 +48,7 @@ __all__ = [
 ]  # fmt: skip
 
 MAX_DETAILED_FINDINGS = 20  # violations stored in detail; the rest are only counted
+MAX_CANDIDATES = 1_000  # violations held in memory before the less clear ones are discarded
 MAX_FAULT_ROWS = 6  # in the table of one violation
 MAX_FAULT_CHARS = 300  # in the description of a fault
 OUTCOME_LABELS = {"ok": "succeeded", "fail": "failed", "info": "outcome unknown"}
@@ -113,23 +116,52 @@ class Finding(msgspec.Struct, kw_only=True):
     difference: Difference | None = None
 
 
+class _Candidate(msgspec.Struct, kw_only=True):
+    """A reported violation that may be stored in detail.
+
+    Attributes:
+        operation: The invocation index that represents the violation if it is only counted.
+        is_comparison: It is a failed comparison, which is always stored.
+        describe: Builds the table and the texts, which costs far more than ranking.
+        finding: The result of `describe`, once it has been called.
+    """
+
+    type: ViolationType
+    cause: str = ""
+    priority: Priority
+    operation: int | None
+    is_comparison: bool = False
+    describe: Callable[[], Finding]
+    finding: Finding | None = None
+
+
 class Findings:
-    """The violations found by one check, in order of discovery."""
+    """The violations found by one check. The most harmful and clearest are stored in detail."""
 
     def __init__(self, recorded: Recorded, without: Collection[str] = ()) -> None:
         """Start an empty collection that ignores the kinds of violation listed in `without`."""
         self._ignored_kinds = without
         self._table = TableBuilder(recorded)
+        self._ranking = Ranking.of(recorded)
         self._types: dict[str, ViolationType] = {}  # by type id
         # By type id, the number of violations, and one operation index for each violation that is
         # not stored in `detailed`.
         self._counts: Counter[str] = Counter()
         self._undetailed_indices: dict[str, list[int]] = {}
-        self.detailed: list[Finding] = []
+        self._candidates: list[_Candidate] = []
+        self._added_since_selection = 0
         self._lost_write_indices: set[int] = set()  # invocation indices of lost writes
 
     def __bool__(self) -> bool:
         return self._counts.total() > 0
+
+    @property
+    def detailed(self) -> list[Finding]:
+        """The violations to store, in the order of `harness.checkers.ranking`."""
+        self._select()
+        for each in self._candidates:
+            each.finding = each.finding or each.describe()
+        return [each.finding for each in self._candidates if each.finding is not None]
 
     @property
     def counts(self) -> Counter[str]:
@@ -162,9 +194,13 @@ class Findings:
         failed_comparison: Difference | None = None,
         lost: Iterable[Pair] = (),
         more: Iterable[Row] = (),
+        severity: float = 0,
         **fields: Any,
     ) -> None:
         """Add a violation. The keyword arguments fill the message templates of its type.
+
+        The templates are filled only if the violation is stored, so do not modify the arguments
+        afterwards.
 
         Args:
             type: The type of violation, as defined in table.toml of `harness.violations`.
@@ -176,29 +212,45 @@ class Findings:
             lost: The acknowledged writes that were lost.
             more: Extra rows for the table of operations in the report, for events within an
                 operation.
+            severity: The check's own measure of harm; see `Ranking.priority`.
 
         See `Finding` for the other arguments.
         """
-        finding = self._count_and_store(type, list(involved), lost, more, cause, failed_comparison)
-        if finding is None:
-            return
-        if keys is not None or key is not None:
-            finding.keys = [key] if keys is None else list(keys)
-        finding.nodes = list(dict.fromkeys([*nodes, *finding.nodes]))
-        finding.cause, finding.time_ns, finding.value = cause, time, value
-        finding.reproduction = list(reproduction)
-        finding.first = None if first is None else first.invoke.index
-        finding.wrong = None if wrong is None else wrong.invoke.index
-        noun = fields.get("noun", type.noun)
-        fields |= {
-            "key": key, "on": subject(noun, finding.keys), "nodes": finding.nodes, "time": time,
-            "value": value, "first": first, "wrong": wrong, "cause": cause,
-        }  # fmt: skip
-        prefix = "" if key is None else f"{noun} {key}: "
-        finding.sentence = prefix + render(type.sentence, fields)
-        finding.heading, finding.summary = (
-            render(type.heading, fields),
-            render(type.summary, fields),
+        described, extra_rows = list(involved), list(more)
+
+        def describe() -> Finding:
+            finding = self._finding(type, described, extra_rows)
+            if keys is not None or key is not None:
+                finding.keys = [key] if keys is None else list(keys)
+            finding.nodes = list(dict.fromkeys([*nodes, *finding.nodes]))
+            finding.cause, finding.time_ns, finding.value = cause, time, value
+            finding.reproduction, finding.difference = list(reproduction), failed_comparison
+            finding.first = None if first is None else first.invoke.index
+            finding.wrong = None if wrong is None else wrong.invoke.index
+            noun = fields.get("noun", type.noun)
+            all_fields = fields | {
+                "key": key, "on": subject(noun, finding.keys), "nodes": finding.nodes, "time": time,
+                "value": value, "first": first, "wrong": wrong, "cause": cause,
+            }  # fmt: skip
+            prefix = "" if key is None else f"{noun} {key_label(key)}: "
+            finding.sentence = prefix + render(type.sentence, all_fields)
+            finding.heading = render(type.heading, all_fields)
+            finding.summary = render(type.summary, all_fields)
+            return finding
+
+        pairs = [pair for pair, _ in described]
+        extent = self._ranking.extent(pairs, time)
+        priority = self._ranking.priority(
+            type, extent, value=value, difference=failed_comparison, severity=severity
+        )
+        self._add_candidate(
+            type,
+            priority,
+            describe,
+            pairs,
+            lost,
+            cause,
+            is_comparison=failed_comparison is not None,
         )
 
     def add(
@@ -211,40 +263,86 @@ class Findings:
     ) -> None:
         """Add a violation with a ready-made sentence, for user-defined checkers. See `report`."""
         type = kind if isinstance(kind, ViolationType) else type_of(kind)
-        if finding := self._count_and_store(type, list(involved), lost, more):
-            finding.sentence = sentence
+        described, extra_rows = list(involved), list(more)
+        pairs = [pair for pair, _ in described]
+        priority = self._ranking.priority(type, self._ranking.extent(pairs))
+        self._add_candidate(
+            type,
+            priority,
+            lambda: self._finding(type, described, extra_rows, sentence),
+            pairs,
+            lost,
+        )
 
-    def _count_and_store(
+    def _finding(
         self,
         type: ViolationType,
         involved: Sequence[tuple[Pair, str]],
-        lost: Iterable[Pair],
-        more: Iterable[Row],
-        cause: str = "",
-        difference: Difference | None = None,
-    ) -> Finding | None:
-        """Count a violation. Return its record, without text, if it is to be stored in detail."""
-        if type.kind in self._ignored_kinds:
-            return None
-        self.count(type, 1)
-        lost_indices = [p.invoke.index for p in lost]
-        self._lost_write_indices.update(lost_indices)
-        # Store the first violation of each type and cause, so that a frequent bug does not
-        # hide a rare bug.
-        is_new_cause = bool(cause) and all(each.cause != cause for each in self.detailed)
-        limit = MAX_DETAILED_FINDINGS * (2 if is_new_cause else 1)
-        if len(self.detailed) >= limit and self._counts[type.id] > 1 and difference is None:
-            indices = lost_indices or [pair.invoke.index for pair, _ in involved]
-            self._undetailed_indices.setdefault(type.id, []).extend(indices[-1:])
-            return None
-        rows = sorted([*self._table.rows(involved), *more], key=lambda row: row.begin_s)
+        more: Sequence[Row],
+        sentence: str = "",
+    ) -> Finding:
         pairs = [pair for pair, _ in involved]
-        finding = Finding(
-            id=type.id, kind=type.kind, sentence="", rows=rows, keys=keys_of(pairs),
-            nodes=nodes_of(pairs), difference=difference,
-        )  # fmt: skip
-        self.detailed.append(finding)
-        return finding
+        return Finding(
+            id=type.id,
+            kind=type.kind,
+            sentence=sentence,
+            rows=sorted([*self._table.rows(involved), *more], key=lambda row: row.begin_s),
+            keys=keys_of(pairs),
+            nodes=nodes_of(pairs),
+        )
+
+    def _add_candidate(
+        self,
+        type: ViolationType,
+        priority: Priority,
+        describe: Callable[[], Finding],
+        pairs: Sequence[Pair],
+        lost: Iterable[Pair],
+        cause: str = "",
+        *,
+        is_comparison: bool = False,
+    ) -> None:
+        """Count a violation, and hold it until it is known whether to store it in detail."""
+        if type.kind in self._ignored_kinds:
+            return
+        self.count(type, 1)
+        lost_indices = [pair.invoke.index for pair in lost]
+        self._lost_write_indices.update(lost_indices)
+        indices = lost_indices or [pair.invoke.index for pair in pairs]
+        self._candidates.append(
+            _Candidate(
+                type=type,
+                cause=cause,
+                priority=priority,
+                operation=indices[-1] if indices else None,
+                is_comparison=is_comparison,
+                describe=describe,
+            )
+        )
+        self._added_since_selection += 1
+        if self._added_since_selection >= MAX_CANDIDATES:
+            self._select()
+
+    def _select(self) -> None:
+        """Sort the candidates, and discard those that will not be stored in detail.
+
+        The clearest violation of each type and cause is stored, so that a frequent bug does not
+        hide a rare bug.
+        """
+        selected: list[_Candidate] = []
+        types: set[str] = set()
+        causes = {""}
+        for each in sorted(self._candidates, key=lambda each: each.priority):
+            limit = MAX_DETAILED_FINDINGS * (1 if each.cause in causes else 2)
+            if len(selected) < limit or each.type.id not in types or each.is_comparison:
+                selected.append(each)
+                types.add(each.type.id)
+                causes.add(each.cause)
+            else:
+                others = self._undetailed_indices.setdefault(each.type.id, [])
+                if each.operation is not None:
+                    others.append(each.operation)
+        self._candidates, self._added_since_selection = selected, 0
 
     def summary(self) -> list[str]:
         """Return the number of violations of each type, as text."""
@@ -274,13 +372,12 @@ class Findings:
         if self._lost_write_indices:
             evidence["lost_writes"] = _delta_encode(self._lost_write_indices)
         if self._undetailed_indices:
+            by_id = {id: self._undetailed_indices.get(id, []) for id in self._counts}
             by_kind: dict[str, list[int]] = {}
-            for id, positions in self._undetailed_indices.items():
+            for id, positions in by_id.items():
                 by_kind.setdefault(self._types[id].kind, []).extend(positions)
             evidence["others"] = {kind: _delta_encode(indices) for kind, indices in by_kind.items()}
-            evidence["others_by_id"] = {
-                id: _delta_encode(indices) for id, indices in self._undetailed_indices.items()
-            }
+            evidence["others_by_id"] = {id: _delta_encode(indices) for id, indices in by_id.items()}
         return evidence
 
 

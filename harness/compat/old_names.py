@@ -1213,7 +1213,7 @@ NAMES: Final = {
     "harness.interpreter:Lane": "harness.running.execution.interpreter:WorkerGroup",
     "harness.judge:judge": "harness.judging.judge:judge",
     "harness.judging.causes:cause": "harness.judging.causes:likely_cause",
-    "harness.judging.causes:was_ended": "harness.judging.causes:was_stopped",
+    "harness.judging.causes:was_ended": "harness.checkers.stale_or_lost:was_stopped",
     "harness.judging.extent:extent": "harness.judging.impact:summarize_impact",
     "harness.judging.gate:Known": "harness.judging.baseline:KnownFailure",
     "harness.judging.headline:lost": "harness.judging.violation_time:loss_window_of",

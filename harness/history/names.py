@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from enum import Enum, auto
 from typing import Final
 
 from harness.history.operations import Op
@@ -15,15 +19,45 @@ _KEY_RANGE: Final = 10**9
 _KEY_PREFIXES: Final = {1: "q", 2: "b"}
 
 
-def client_name(process: object, *, traffic: bool = False) -> str:
+class Naming(Enum):
+    """How messages name the keys and clients of a history."""
+
+    VERBATIM = auto()  # an imported history, whose numbers are the user's
+    WORKLOAD = auto()  # a run of a workload: `key q4`
+    TRAFFIC = auto()  # recorded traffic: `connection 4`
+
+
+# Many checkers see only operations, so the naming is context instead of an argument of each.
+_naming: ContextVar[Naming] = ContextVar("naming", default=Naming.VERBATIM)
+
+
+@contextmanager
+def use_naming(naming: Naming) -> Iterator[None]:
+    """Apply a history's naming to the messages that are composed within the block."""
+    token = _naming.set(naming)
+    try:
+        yield
+    finally:
+        _naming.reset(token)
+
+
+def key_label(key: object) -> str:
+    """Return the name of a key for a message, under the naming in use."""
+    return key_name(key) if _naming.get() is Naming.WORKLOAD else str(key)
+
+
+def client_name(process: object, *, traffic: bool | None = None) -> str:
     """Return the display name of a client, such as `client 3`.
 
     A history calls a client a process, as Jepsen does. Reports avoid that word, because it could
     also mean a server process.
 
     Args:
-        traffic: Whether the history is recorded traffic, in which a client is a connection.
+        traffic: Whether the history is recorded traffic, in which a client is a connection. By
+            default, the naming in use decides.
     """
+    if traffic is None:
+        traffic = _naming.get() is Naming.TRAFFIC
     if traffic and str(process).isdecimal():
         return f"connection {int(str(process)) % CONNECTION_NUMBER_MODULUS}"
     return f"client {process}"

@@ -11,6 +11,7 @@ from harness.history.columns import Columns, columns_of
 from harness.history.fault_timeline import fault_spans
 from harness.history.faults import refute_pauses
 from harness.history.keyed_values import key_of, payload_of
+from harness.history.names import Naming
 from harness.history.operations import History, Op, Pair
 from harness.history.table import OperationTable
 
@@ -120,6 +121,13 @@ class Recorded:
     def is_traffic(self) -> bool:
         """Whether the history is the recorded traffic of an application or a driver."""
         return self.record is not None and self.record.spec.is_recorded
+
+    @property
+    def naming(self) -> Naming:
+        """How messages about this history name its keys and clients; see `use_naming`."""
+        if self.record is None:
+            return Naming.VERBATIM
+        return Naming.TRAFFIC if self.is_traffic else Naming.WORKLOAD
 
     def add_event(self, invoke: Op, done: Op) -> None:
         """Append the two operations of an event. Data derived from client operations is kept."""

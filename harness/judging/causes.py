@@ -7,14 +7,15 @@ explanation is a promotion, then a killed node, then any other fault, such as a 
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple
+from collections.abc import Sequence
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from harness.account.faults import Faults
 from harness.account.primaries import Primaries
 from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS, Promotions
+from harness.checkers.stale_or_lost import detail_values
 from harness.history.fault_timeline import FaultSpan
 from harness.history.faults import Tag, has_tag
 from harness.history.recorded import Recorded
@@ -115,15 +116,6 @@ def may_have_been_primary(recorded: Recorded, node: str, begin: int, end: int) -
     )
 
 
-def was_stopped(recorded: Recorded, node: str, begin: int, end: int) -> bool:
-    """Return whether a fault stopped a node's process between two times, in ns."""
-    return any(
-        has_tag(each.kind, "restarts") and node in _detail_values(each.details)
-        for each in Faults.of(recorded).injected()
-        if begin <= each.injected and each.began <= end
-    )
-
-
 def fault_behind_failover(recorded: Recorded, old: str, new: str, time: int) -> FaultSpan | None:
     """Return the first fault that hit the primary `old` or separated it from its successor `new`.
 
@@ -138,7 +130,7 @@ def fault_behind_failover(recorded: Recorded, old: str, new: str, time: int) -> 
         if each.fault.startswith("partition") and old in grudge.get(new, ()):
             return replace(each, label=f"{old} was partitioned from {new}")
         # Every partition lists the primaries of its time, even if it blocks none of their links.
-        if old in grudge or old in _detail_values({**each.details, "primaries": None}):
+        if old in grudge or old in detail_values({**each.details, "primaries": None}):
             return each
     return None
 
@@ -200,13 +192,7 @@ def _explaining_promotion(
 def _most_relevant_fault(faults: Sequence[FaultSpan], begin: int, node: str | None) -> FaultSpan:
     """Return the first fault from `begin` on, preferring faults that hit `node`."""
     later = [each for each in faults if each.injected >= begin] or list(faults)
-    return next((each for each in later if node in _detail_values(each.details)), later[0])
-
-
-def _detail_values(details: Mapping[str, Any]) -> list[Any]:
-    """Return all values in a fault's details, which include the names of the affected nodes."""
-    return [each for value in details.values()
-            for each in (value if isinstance(value, list) else [value])]  # fmt: skip
+    return next((each for each in later if node in detail_values(each.details)), later[0])
 
 
 def _describe_fault(fault: FaultSpan, begin: int, end: int) -> Cause:

@@ -13,13 +13,13 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from msgspec import ValidationError
 from msgspec.structs import replace
 
 from harness.account.faults import Faults
+from harness.history.names import key_label, use_naming
 from harness.history.record import Results, Verdict
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count, join_with_and
@@ -27,7 +27,6 @@ from harness.history.wording import label_faults
 from harness.judging.causes import likely_cause
 from harness.judging.impact import lost_of_acknowledged
 from harness.judging.limits import limits
-from harness.judging.short_names import with_short_names
 from harness.judging.violation_time import (
     Replacement,
     endpoints,
@@ -94,7 +93,6 @@ def with_headlines(results: Results, recorded: Recorded) -> Results:
     """
     results = replace(results, untested=[each.value for each in limits(results, recorded.record)])
     claims = dict(results.claims)
-    why = results.why
     headlines: dict[str, str] = {}
     found = violations(results, recorded)
     for violation in found:
@@ -102,10 +100,7 @@ def with_headlines(results: Results, recorded: Recorded) -> Results:
             headlines[violation.claim] = violation_headline(violation, recorded)
     for name, headline in headlines.items():
         check_violations = [each for each in found if each.claim == name]
-        claim = with_diagnoses(claims[name], check_violations)
-        cited = _cite_worst_violation(claim.why, check_violations)
-        why = why.replace(f"{name}: {claim.why}", f"{name}: {cited}")
-        claims[name] = replace(claim, headline=headline, why=cited)
+        claims[name] = replace(with_diagnoses(claims[name], check_violations), headline=headline)
     for name, claim in claims.items():
         if claim.judged and claim.valid == UNKNOWN:
             headline = _abbreviate(f"{INCONCLUSIVE}: {claim.why}", beyond=len(INCONCLUSIVE))
@@ -117,8 +112,7 @@ def with_headlines(results: Results, recorded: Recorded) -> Results:
         first = _with_size_of_loss(_wording(found[0], recorded), results)
     headline = _run_headline(results, first, claims)
     records = [each.record() for each in found]
-    results = replace(results, claims=claims, why=why, headline=headline, violations=records)
-    results = with_short_names(results, recorded)
+    results = replace(results, claims=claims, headline=headline, violations=records)
     return replace(results, database_headline=results.headline)
 
 
@@ -141,18 +135,6 @@ def _failure_headline(name: str, check: Verdict, results: Results, recorded: Rec
         with contextlib.suppress(ValidationError):  # a user's evidence may have any shape
             return violation_headline(violations(alone, recorded)[0], recorded)
     return _abbreviate(check.why)
-
-
-def _cite_worst_violation(why: str, found: Sequence[Violation]) -> str:
-    """Return the reason for a check's verdict, changed to cite its most severe violation.
-
-    A checker cites the first violation that it found, whereas `found` begins with the most severe,
-    which the check's headline cites too.
-    """
-    if found[0].sentence in why:
-        return why
-    endings = [each.sentence for each in found if each.sentence and why.endswith(each.sentence)]
-    return why.removesuffix(max(endings, key=len)) + found[0].sentence if endings else why
 
 
 def _with_size_of_loss(worst: _Wording, results: Results) -> str:
@@ -270,7 +252,8 @@ def violation_headline(violation: Violation, recorded: Recorded) -> str:
 def _wording(violation: Violation, recorded: Recorded) -> _Wording:
     cause = _cause_of(violation, recorded)
     if not violation.heading:
-        return _wording_from_sentence(violation, cause)
+        with use_naming(recorded.naming):
+            return _wording_from_sentence(violation, cause)
     is_outage = violation.id == "availability"
     summary = violation.summary or violation.sentence
     if is_outage:
@@ -353,7 +336,7 @@ def _wording_from_sentence(violation: Violation, cause: _Cause) -> _Wording:
         failed = f"The check {violation.claim} failed"
         return _Wording(anomaly=failed, with_cause=failed, detail=violation.sentence)
     anomaly = f"{'an' if type.one[0] in 'aeiou' else 'a'} {type.one}"
-    rest = violation.sentence.removeprefix(f"{type.noun} {violation.key}: ")
+    rest = violation.sentence.removeprefix(f"{type.noun} {key_label(violation.key)}: ")
     if rest != violation.sentence:
         where, starts = subject(type.noun, violation.keys), type.one.startswith(type.noun)
         anomaly = type.one.replace(type.noun, where, 1) if starts else f"on {where}, {anomaly}"

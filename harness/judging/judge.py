@@ -18,6 +18,7 @@ from harness.checkers.verdict import UNKNOWN, Checker, Valid, Verdict, worst
 from harness.environments.nodes import node_names
 from harness.errors import HistoryError
 from harness.history.events import BugHit
+from harness.history.names import use_naming
 from harness.history.reasons import Reason
 from harness.history.record import Promise, Results, RunRecord
 from harness.history.recorded import Recorded
@@ -61,7 +62,7 @@ class _Decision(Struct, frozen=True, kw_only=True):
 
     Attributes:
         claims: The final result of each check.
-        decisive: The required checks whose result is the verdict, causes before symptoms.
+        decisive: The required checks whose result is the verdict, the most severe failure first.
         by_settings: The target's persistence settings may explain the most severe violation.
     """
 
@@ -143,7 +144,8 @@ def _run_checkers(
 
 def _run_checker(checker: Checker, recorded: Recorded, errors: list[Exception] | None) -> Verdict:
     try:
-        verdict: object = checker.check(recorded)
+        with use_naming(recorded.naming):
+            verdict: object = checker.check(recorded)
         if not isinstance(verdict, Verdict):
             raise TypeError(f"check must return a Verdict, not {type(verdict).__name__}")
         return verdict
@@ -190,9 +192,13 @@ def _decide(
     claims = _causes_first(claims, valid)
     decisive = [name for name, check in claims.items() if check.judged and check.valid == valid]
     by_settings = False
-    if valid is False and decisive[0] in checkers.forbidding_loss and settings_allow_loss(record):
+    if valid is False:
         unworded = Results(valid=valid, why="", expect=record.spec.expect, claims=claims)
-        by_settings = restart_explains(violations(unworded, recorded)[0], recorded)
+        found = violations(unworded, recorded)
+        if decisive[0] in checkers.forbidding_loss and settings_allow_loss(record):
+            by_settings = restart_explains(found[0], recorded)
+        # The reason cites the first failed check, which must hold the headline's counterexample.
+        decisive = list(dict.fromkeys(each.claim for each in found if each.claim in decisive))
     return _Decision(valid=valid, claims=claims, decisive=decisive, by_settings=by_settings)
 
 

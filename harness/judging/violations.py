@@ -1,46 +1,35 @@
 """Collects the violations of all checks of a run in one format, sorted by severity.
 
-A crash ranks first, because it often causes the other violations. Lost data follows, then incorrect
-replies, ordering anomalies, and timing violations. Within a rank, the violation with the fewest
-operations comes first, because it is the easiest to follow.
+`harness.checkers.ranking` defines the order. Each check has already applied it to its own
+violations, so the first violation of a check is the one that its reason cites.
 """
 
 from __future__ import annotations
 
+import heapq
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
-from harness.account.promotions import Promotions
 from harness.checkers.accesses import is_transaction
 from harness.checkers.findings import Finding, keys_of, nodes_of
 from harness.checkers.linearizability.diagnosis import diagnose_stored_witness
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.operation_text import action_text
+from harness.checkers.ranking import Priority, Ranking
+from harness.checkers.stale_or_lost import refine_diagnosis
 from harness.checkers.witness import Diagnosis, Witness, diagnosis_of_anomaly, witnesses
 from harness.history.columns import OPEN, freeze
+from harness.history.names import use_naming
 from harness.history.operations import Pair
 from harness.history.record import Results, Verdict, ViolationRecord
 from harness.history.recorded import Recorded
-from harness.judging.causes import was_stopped
 from harness.models.transactions import in_group
 from harness.verdicts import Basis
-from harness.violations import RANKS, TYPES, Rank, ViolationType, type_of
-from harness.violations.harm import Difference, harm_order
-from harness.violations.wording import node_of, render, subject
-
-# Maps each violation type for a stale read to the type to report instead if the run shows that the
-# value is permanently lost.
-_LOSS_TYPE_BY_STALE_TYPE: Final = {
-    "stale-read": "lost-write",
-    "non-monotonic-read": "lost-write",
-    "stale-removal": "lost-removal",
-}
-# This text is stored as `ViolationRecord.kind`, and earlier releases used it, so it must not
-# change.
-_AFTER_FAILOVER_KIND: Final = "a new or restarted primary lacks what was there before"
+from harness.violations import TYPES, Rank, ViolationType, type_of
+from harness.violations.harm import Difference
 
 
 class DescribedOp(msgspec.Struct, frozen=True, kw_only=True):
@@ -113,16 +102,43 @@ def violations(results: Results, recorded: Recorded) -> list[Violation]:
 
     A check with many violations of one type reports only some of them.
     """
-    found = [
-        _with_location(replace(each, basis=each.basis or claim.basis), recorded)
-        for name, claim in results.claims.items()
-        if claim.valid is False and (claim.judged or _explains_failed_check(name, results.claims))
-        for each in _violations_from_verdict(name, claim, recorded)
-    ]
-    found.sort(key=_sort_key)
-    if any(each.id == "key-expired-late" for each in found):
-        found.sort(key=lambda each: _is_symptom_of_late_expiry(each, recorded))
-    return found
+    with use_naming(recorded.naming):
+        by_check = [
+            [
+                _with_location(replace(each, basis=each.basis or claim.basis), recorded)
+                for each in _violations_from_verdict(name, claim, recorded)
+            ]
+            for name, claim in results.claims.items()
+            if claim.valid is False
+            if claim.judged or _explains_failed_check(name, results.claims)
+        ]
+    ranking = Ranking.of(recorded)
+    has_late_expiry = any(each.id == "key-expired-late" for found in by_check for each in found)
+
+    def sort_key(violation: Violation) -> tuple[bool, Priority]:
+        is_symptom = has_late_expiry and _is_symptom_of_late_expiry(violation, recorded)
+        return is_symptom, _priority(violation, ranking)
+
+    for found in by_check:
+        # A check that only explains another lists anomalies by name, and cites none of them.
+        if found and not results.claims[found[0].claim].judged:
+            found.sort(key=sort_key)
+    return _as_stored(list(heapq.merge(*by_check, key=sort_key)), results.violations)
+
+
+def _as_stored(found: list[Violation], stored: Sequence[ViolationRecord]) -> list[Violation]:
+    """Return violations in the order and the wording in which a run stored them, if it did.
+
+    An earlier release may have ranked them differently, and the stored headline cites its choice.
+    """
+    remaining, ordered = list(found), []
+    for record in stored:
+        identity = record.claim, record.id, record.cause, record.operations
+        for position, each in enumerate(remaining):
+            if (each.claim, each.id, each.cause, [op.index for op in each.operations]) == identity:
+                ordered.append(replace(remaining.pop(position), sentence=record.sentence))
+                break
+    return found if remaining else ordered
 
 
 def _is_symptom_of_late_expiry(violation: Violation, recorded: Recorded) -> bool:
@@ -151,15 +167,14 @@ def with_diagnoses(claim: Verdict, found: Sequence[Violation]) -> Verdict:
     return replace(claim, evidence={**claim.evidence, "witnesses": stored})
 
 
-def _sort_key(violation: Violation) -> tuple[int, bool, int, int, int]:
-    """Sort by severity, then prefer specific, small and short counterexamples."""
-    # A counter's total alone does not show which increments were lost.
-    vague = not violation.operations or (
-        violation.id == "increments-lost" and violation.value is None
+def _priority(violation: Violation, ranking: Ranking) -> Priority:
+    start_ns, end_ns = violation.start_ns or 0, violation.end_ns or 0
+    return ranking.priority(
+        ViolationType(violation.id, rank=violation.rank),
+        ranking.extent_between(start_ns, end_ns, len(violation.operations)),
+        value=violation.value,
+        difference=violation.difference,
     )
-    span_ns = (violation.end_ns or 0) - (violation.start_ns or 0)
-    harm = harm_order(violation.difference.harm if violation.difference else violation.rank)
-    return RANKS.index(violation.rank), vague, harm, len(violation.operations), span_ns
 
 
 def _with_location(violation: Violation, recorded: Recorded) -> Violation:
@@ -281,50 +296,11 @@ def _violation_from_witness(
             wrong=next((each["index"] for each in witness.shown if each.get("stuck")), None),
         )
     )
-    diagnosis, kind = _refine_diagnosis(diagnosis, recorded)
+    diagnosis, kind = refine_diagnosis(diagnosis, recorded)
     witness = replace(witness, diagnosis=diagnosis)
     return replace(
         _violation_from_diagnosis(claim, diagnosis, kind, sentence, operations), witness=witness
     )
-
-
-def _refine_diagnosis(diagnosis: Diagnosis, recorded: Recorded) -> tuple[Diagnosis, str]:
-    """Refine the classification of an anomaly, using the run's faults and failovers.
-
-    Returns the refined `Diagnosis`, and the text for `ViolationRecord.kind`. A checker sees only
-    operations, so it cannot distinguish a stale read from a lost write. A value that no later read
-    returned is lost if a final read lacks it, or if a primary that was promoted or restarted in the
-    meantime lacks it.
-    """
-    type = type_of("", diagnosis.id)
-    if not type.missing or diagnosis.first is None or diagnosis.wrong is None:
-        return diagnosis, TYPES["not-linearizable"].kind
-    first, wrong = recorded.by_index[diagnosis.first], recorded.by_index[diagnosis.wrong]
-    is_final = recorded.final_index is not None and diagnosis.wrong >= recorded.final_index
-    after_failover = _is_after_failover(first, wrong, recorded)
-    if (
-        diagnosis.id in _LOSS_TYPE_BY_STALE_TYPE
-        and diagnosis.may_be_lost
-        and (is_final or after_failover)
-    ):
-        type = TYPES[_LOSS_TYPE_BY_STALE_TYPE[diagnosis.id]]
-        heading = render(type.heading, {"on": subject("key", diagnosis.keys)})
-        diagnosis = replace(diagnosis, id=type.id, heading=heading)
-    if type.id in ("lost-removal", "stale-removal") or (is_final and type.id == "lost-write"):
-        return diagnosis, type.kind
-    stale = TYPES["non-monotonic-read" if diagnosis.was_read else "stale-read"]
-    return diagnosis, _AFTER_FAILOVER_KIND if after_failover else stale.kind
-
-
-def _is_after_failover(first: Pair, wrong: Pair, recorded: Recorded) -> bool:
-    """Return whether the node that served `wrong` was promoted or restarted after `first`."""
-    before, after = node_of(first), node_of(wrong)
-    if before is None or after is None or not recorded.on_primary(wrong):
-        return False
-    if before == after and was_stopped(recorded, after, first.invoke.time, wrong.invoke.time):
-        return True  # the node may have restarted before any client noticed that it was down
-    terms = Promotions.of(recorded).between(before, first.invoke.time, wrong.invoke.time)
-    return any(node == after for _, node in terms)
 
 
 def _violation_from_anomaly(

@@ -7,7 +7,7 @@ from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
 from harness.history.keyed_values import payload_of
-from harness.history.names import client_name
+from harness.history.names import client_name, key_label
 from harness.history.operations import Pair
 from harness.history.sentences import format_count, format_duration_ms, format_value, join_with_and
 
@@ -78,7 +78,8 @@ def brief_name(name: Any, max_chars: int = MAX_VALUE_CHARS) -> str:
 
 def subject(noun: str, keys: Sequence[Any]) -> str:
     """Name the keys that a violation concerns: `key 4`, `keys 4 and 5`, or `the database`."""
-    names = [brief_name(key, MAX_NAME_CHARS // len(keys)) for key in keys[:MAX_LISTED_VALUES]]
+    listed = [key_label(key) if type(key) is int else key for key in keys[:MAX_LISTED_VALUES]]
+    names = [brief_name(key, MAX_NAME_CHARS // len(keys)) for key in listed]
     if not names:
         return "the database"
     if len(keys) > MAX_LISTED_VALUES:

@@ -45,10 +45,7 @@ def check_linearizable(model: str, recorded):
 def test_a_value_is_lost_only_if_no_later_read_returns_it(
     model, write, read, empty, full, events
 ) -> None:
-    # The counterexample ends at the last read. For a register, that one read is not enough to prove
-    # a loss, unless the node restarted.
-    id_if_still_missing = "stale-read" if model == "register" and not events else "lost-write"
-    for last, id in ((full, "stale-read"), (empty, id_if_still_missing)):
+    for last, id in ((full, "stale-read"), (empty, "lost-write")):
         rows = [
             key_0_operation(*write, 1, 2),
             key_0_operation(read, empty, 10, 11),
@@ -60,6 +57,13 @@ def test_a_value_is_lost_only_if_no_later_read_returns_it(
         assert results.claims["linearizable"].evidence["witnesses"][0]["violation"]["id"] == id
         assert ("lost" in results.headline) == (id == "lost-write")
         assert id == "lost-write" or "lost" not in violation.sentence
+
+
+@pytest.mark.parametrize(("events", "id"), [((), "stale-read"), ((RESTART,), "lost-write")])
+def test_one_read_of_a_register_proves_a_loss_only_after_a_restart(events, id) -> None:
+    rows = [key_0_operation("write", 1, 1, 2), key_0_operation("read", None, 10, 11)]
+    (violation,) = check_linearizable("register", primary_history(rows, *events)).violations
+    assert violation.id == id
 
 
 @pytest.mark.parametrize(("last", "id"), [(5, "counter-stale-read"), (0, "increments-lost")])

@@ -6,10 +6,8 @@ import random
 
 import pytest
 
-from harness.history import History, Op, Pair
+from harness.history import Op, Pair
 from harness.history.record import EnvironmentInfo, RunRecord, TargetInfo
-from harness.history.recorded import Recorded
-from harness.judging.short_names import shorten_names
 from harness.redis.bindings.set import RedisSet
 from harness.report.drawings.commands import CommandLabels
 from harness.report.drawings.text_metrics import shortened, width
@@ -53,14 +51,6 @@ def test_operations_are_labelled_with_commands(workload, f, argument, result, la
         done = invoke.completed("info", error=result)
     labels = CommandLabels(complete_record(record_of(workload)))
     assert "; ".join(labels.lines(Pair(invoke, done), focus=4)) == label
-
-
-def test_only_the_harness_s_own_numbers_are_shortened() -> None:
-    text = "key 1000000004: client 87000004 read 1000000004"
-    run, traffic = (Recorded(History(), record_of(name)) for name in ("register", "application"))
-    assert shorten_names(text, run) == "key q4: client 87000004 read 1000000004"
-    assert shorten_names(text, traffic) == "key 1000000004: connection 4 read 1000000004"
-    assert shorten_names(text, Recorded(History())) == text
 
 
 def test_long_lists_are_abbreviated_around_their_first_difference() -> None:

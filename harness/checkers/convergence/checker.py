@@ -18,10 +18,12 @@ from harness.checkers.convergence.key_history import (
 from harness.checkers.convergence.queues import check_queue
 from harness.checkers.convergence.sets import check_set, members
 from harness.checkers.convergent_models import MODELS, ConvergentModel
+from harness.checkers.ranking import Priority, Ranking
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.checkers.witness import Diagnosis, Witness
 from harness.errors import UsageError
 from harness.history.columns import freeze
+from harness.history.names import key_label
 from harness.history.operations import Op, Pair
 from harness.history.sentences import format_count, format_value, join_with_and
 from harness.history.timestamps import has_real_timestamps
@@ -34,16 +36,30 @@ MAX_SHOWN_ADDS: Final = 20  # with more adds, a counter's counterexample shows o
 OUTCOME_SUFFIXES: Final = {"ok": "", "fail": ", which failed", "info": ", with unknown outcome"}
 
 
+def _shown_calls(violation: Violation) -> tuple[list[Call], int]:
+    """Return the operations that show a violation, and the number of adds that are only counted."""
+    wrong = violation.wrong
+    context = [c for c in violation.context if violation.elements or c.start < wrong.end]
+    is_abbreviated = len(context) > MAX_SHOWN_ADDS
+    shown = [wrong, violation.first or wrong, *(() if is_abbreviated else context)]
+    involved = {call.start: call for call in shown}
+    return [involved[start] for start in sorted(involved)], len(context) if is_abbreviated else 0
+
+
+def _priority(violation: Violation, ranking: Ranking) -> Priority:
+    calls, _ = _shown_calls(violation)
+    extent = ranking.extent([call.pair for call in calls])
+    value = next(iter(violation.elements), None)
+    return ranking.priority(TYPES[violation.id], extent, value=value)
+
+
 def counterexample(violation: Violation, key: Hashable) -> Witness:
     """Return the operations that show a violation, with a sentence that explains it.
 
     `key` is None if the history has no keys.
     """
     wrong, first, elements = violation.wrong, violation.first, violation.elements
-    context = [call for call in violation.context if elements or call.start < wrong.end]
-    many = len(context) > MAX_SHOWN_ADDS
-    involved = {c.start: c for c in (wrong, first or wrong, *(() if many else context))}
-    calls = [involved[start] for start in sorted(involved)]
+    calls, omitted = _shown_calls(violation)
     clock = _TimeFormatter(calls)
     keys = [] if key is None else [key]
     fields: dict[str, Any] = {
@@ -70,9 +86,9 @@ def counterexample(violation: Violation, key: Hashable) -> Witness:
     ]
     return Witness(
         operations=[call.start for call in calls],
-        sentence=("" if key is None else f"key {key}: ") + render(type.sentence, fields),
+        sentence=("" if key is None else f"key {key_label(key)}: ") + render(type.sentence, fields),
         shown=[_operation_to_json(call, elements, stuck=call is wrong) for call in calls],
-        words=[f"… {format_count(len(context), 'add')} …", *lines] if many else lines,
+        words=[f"… {format_count(omitted, 'add')} …", *lines] if omitted else lines,
         key=key,
         # The sum of a counter depends on all adds, so its counterexample is not minimized.
         minimal=bool(elements) or len(calls) == 1,
@@ -167,6 +183,7 @@ def check(
     final_reads: Collection[int] = frozenset(),
     keyed: bool = False,
     initial: Any = None,
+    ranking: Ranking | None = None,
 ) -> Verdict:
     """Return the verdict on a history for one of MODELS.
 
@@ -176,6 +193,7 @@ def check(
             each key is final.
         keyed: Whether values are [key, value].
         initial: The initial value of each counter, or a `PerKey`.
+        ranking: Orders the counterexamples. By default, it knows no faults.
 
     Raises:
         ValueError: The model does not have one of the operations.
@@ -204,7 +222,7 @@ def check(
         **counts,
     }
     if any(result.violations for result in results.values()):
-        return _invalid_verdict(results, evidence)
+        return _invalid_verdict(results, evidence, ranking or Ranking())
     notes = [] if final_reads or not evidence["final_reads"] else [NO_FINAL_READ_NOTE]
     marked = (p for p in operations if p.invoke.f == "read" and p.invoke.index in final_reads)
     if incomplete := sum(p.type != "ok" for p in marked):
@@ -308,19 +326,25 @@ def _unknown_reason(results: Mapping[Hashable, KeyResult], confirmed: int) -> st
             if confirmed
             else "no final read confirms any add operation, so convergence was not tested"
         )
-    prefix = "" if keys[0] is None else f"key {keys[0]}: "
+    prefix = "" if keys[0] is None else f"key {key_label(keys[0])}: "
     others = f" ({len(keys)} of {len(results)} keys are undecided)" if keys[1:] else ""
     return prefix + results[keys[0]].undecided + others
 
 
-def _invalid_verdict(results: Mapping[Hashable, KeyResult], evidence: dict[str, Any]) -> Verdict:
-    """Return the verdict with a counterexample for each type of violation, data loss first."""
+def _invalid_verdict(
+    results: Mapping[Hashable, KeyResult], evidence: dict[str, Any], ranking: Ranking
+) -> Verdict:
+    """Return the verdict with the clearest counterexample of each type of violation."""
     by_id: dict[str, list[tuple[Hashable, Violation]]] = {}
     for key, result in results.items():
         for violation in result.violations:
             by_id.setdefault(violation.id, []).append((key, violation))
-    ids = sorted(by_id, key=lambda id: TYPES[id].rank != "lost")
-    witnesses = [counterexample(by_id[id][0][1], by_id[id][0][0]) for id in ids]
+    clearest = [
+        min(found, key=lambda each: _priority(each[1], ranking)) for found in by_id.values()
+    ]
+    clearest.sort(key=lambda each: _priority(each[1], ranking))
+    ids = [violation.id for _, violation in clearest]
+    witnesses = [counterexample(violation, key) for key, violation in clearest]
     summary = "; ".join(TYPES[id].counted(len(by_id[id])) for id in ids)
     why = f"{summary}: {witnesses[0].sentence}"
     if not evidence["final_reads_marked"] and not VIOLATIONS_IN_ANY_READ.issuperset(ids):

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from harness.checkers.convergence.checker import VIOLATIONS_IN_ANY_READ, check, unconverged_keys
 from harness.checkers.convergent_models import MODELS
 from harness.checkers.deadlines import Deadline, convergence_deadline, max_recovery_of
+from harness.checkers.ranking import Ranking
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.keyed_values import key_of, optional_number_of
 from harness.history.operations import Op, Pair
@@ -66,7 +67,13 @@ class Converges:
             undrained = lagging - _drained_keys(pairs, deadline)
             binding = [p for p in binding if key_of(p) not in undrained]
             advice += f" and {EMPTY_POPS_FOR_LOSS} consecutive empty pops"
-        verdict = check(pairs, self._model, final_reads=_indices(binding), keyed=True)
+        verdict = check(
+            pairs,
+            self._model,
+            final_reads=_indices(binding),
+            keyed=True,
+            ranking=Ranking.of(recorded),
+        )
         if verdict.valid == UNKNOWN and len(binding) < len(final):
             return replace(verdict, why=f"{verdict.why}; {advice}", basis="deadline")
         if verdict.valid is not False:

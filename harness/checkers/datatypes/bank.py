@@ -341,7 +341,7 @@ class LinearizableBank:
                 done = None if p.done is None else _as_model_op(p.done)
                 pairs.append(Pair(_as_model_op(p.invoke), done))
         columns = columns_of(pairs, independent=True)
-        verdict = check_columns(columns, self._model, lambda: recorded.by_index)
+        verdict = check_columns(columns, self._model, lambda: recorded.by_index, recorded=recorded)
         return unknown_unless_write_observed(verdict, columns, self._model)
 
 

@@ -216,7 +216,7 @@ def check_expiring(
             with_expiries.append(expiry)
     with_expiries.sort(key=lambda p: p.invoke.index)
     columns = columns_of(with_expiries, independent=True)
-    verdict = check_columns(columns, model, lambda: shown)
+    verdict = check_columns(columns, model, lambda: shown, recorded=recorded)
     return unknown_unless_write_observed(verdict, columns, model, besides=EXPIRE)
 
 

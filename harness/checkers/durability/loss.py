@@ -225,6 +225,7 @@ def _report_term_loss(
         TYPES["loss-window"], involved.values(), lost=[write.pair for write in lost],
         writes=len(lost), oldest=oldest.pair, newest=newest.pair,
         successor=successor.pair if successor else None,
+        severity=window.seconds,  # the check's reason cites the longest window
     )  # fmt: skip
     return Loss(
         writes=len(lost),

@@ -251,10 +251,17 @@ def check_model(subject: HistoryUnderCheck, model: str, meter: Meter) -> Verdict
         require_untimed_model(subject, model)
     if model in CONVERGENT_MODELS:
         from harness.checkers import convergence
+        from harness.checkers.history_files.imported_faults import ranking_of
 
         pairs = subject.recorded.primary_pairs if subject.ours else subject.pairs
-        return convergence.check(pairs, model, final_reads=subject.final_reads,
-                                 keyed=subject.keyed, initial=subject.initial)  # fmt: skip
+        return convergence.check(
+            pairs,
+            model,
+            final_reads=subject.final_reads,
+            keyed=subject.keyed,
+            initial=subject.initial,
+            ranking=ranking_of(subject),
+        )
     if model in LOG_MODELS:
         from harness.checkers.history_files.log_check import check_log_file
 

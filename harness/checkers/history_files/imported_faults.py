@@ -1,24 +1,49 @@
-"""Finds the faults of an imported history that were active during its counterexample."""
+"""Finds the faults of a history file, to choose a counterexample and to explain it."""
 
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Sequence
 from typing import Final
 
 from harness.checkers.history_files.loading import HistoryUnderCheck
+from harness.checkers.ranking import Ranking
 from harness.checkers.verdict import Verdict
 from harness.checkers.witness import witnesses
 from harness.errors import HistoryError
 from harness.formats.lazy_history import LazyEventHistory
-from harness.formats.nemesis_events import read_faults
+from harness.history.fault_timeline import FaultSpan
 from harness.history.timestamps import has_real_timestamps
 
 MAX_LISTED_FAULTS: Final = 5
+# Without timestamps, finding the faults needs the slow parser. The counterexamples of a longer
+# history are ranked without its faults.
+MAX_UNTIMED_OPERATIONS: Final = 20_000
 _SYNTAX_BY_SUFFIX: Final = {".edn": "edn", ".json": "json", ".jsonl": "json"}
+
+
+def ranking_of(subject: HistoryUnderCheck) -> Ranking:
+    """Return the order of a file's counterexamples. It reads the faults only when it is used."""
+    return Ranking(lambda: _faults_for_ranking(subject))
+
+
+def _faults_for_ranking(subject: HistoryUnderCheck) -> Sequence[FaultSpan]:
+    if subject.is_variant:
+        return ()
+    if subject.ours:
+        from harness.formats.run_history import read_run_history
+
+        recorded, _ = read_run_history(subject.file)
+        return recorded.faults
+    if _is_timed(subject) or len(subject.pairs) <= MAX_UNTIMED_OPERATIONS:
+        load_faults(subject)
+    return subject.recorded.imported_faults
 
 
 def load_faults(subject: HistoryUnderCheck) -> None:
     """Add the file's nemesis events to `subject.recorded`, if it can be read a second time."""
+    from harness.formats.nemesis_events import read_faults
+
     form, recorded = subject.form, subject.recorded
     syntax = _SYNTAX_BY_SUFFIX.get(form.suffix) if form.source else "text"
     if syntax is None or subject.ours or not form.timed or not subject.can_be_read_again:

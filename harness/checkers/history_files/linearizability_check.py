@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from harness.checkers.budget import BudgetExceeded, Meter, enforce_limits
 from harness.checkers.history_files import named_models
+from harness.checkers.history_files.imported_faults import ranking_of
 from harness.checkers.history_files.loading import HistoryFileOptions, HistoryUnderCheck
 from harness.checkers.history_files.named_models import (
     MODEL_ERRORS,
@@ -70,7 +71,7 @@ def _run_search(subject: HistoryUnderCheck, model: Model, meter: Meter, name: st
     budget = _search_budget(subject.how, len(columns), meter)
     keys = columns.keys if isinstance(subject.initial, PerKey) else ()
     models = [named_models.model(name, subject.initial, key=key) for key in keys]
-    return check_columns(columns, model, pairs, budget, models=models)
+    return check_columns(columns, model, pairs, budget, models=models, ranking=ranking_of(subject))
 
 
 def _search_budget(how: HistoryFileOptions, operations: int, meter: Meter) -> Budget:

@@ -183,6 +183,7 @@ class HistoryUnderCheck:
         self.repeats_reads = self.ours or export_marks.REPEATED_READS in marks
         self._parser = _Parser(self._files, self._formats, self.how, ours=self.ours)
         self.recorded = Recorded(self._parser.parse)
+        self.is_variant = False
 
     def variant(self, pairs: Sequence[Pair], **options: Any) -> HistoryUnderCheck:
         """Return a copy with other operations and options, which never reads the file again."""
@@ -191,6 +192,7 @@ class HistoryUnderCheck:
         other.recorded = Recorded(History(sorted(ops, key=lambda op: op.index)))
         other.how = dataclasses.replace(self.how, **options)
         other.scanned = other._cached = None
+        other.is_variant = True
         vars(other).pop("initial", None)
         return other
 

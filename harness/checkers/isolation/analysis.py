@@ -25,7 +25,7 @@ from harness.checkers.isolation.selects import canonical_name, in_group, parse_s
 from harness.checkers.isolation.value_copies import original
 from harness.history import Op, Pair
 from harness.history.columns import Marker, freeze, split_key_value
-from harness.history.names import client_name
+from harness.history.names import client_name, key_label
 from harness.history.sentences import format_value, shorten
 from harness.history.timestamps import has_real_timestamps
 from harness.models.initial import PerKey, initial_of, key_name
@@ -379,6 +379,8 @@ def value_or_nothing(value: Any) -> str:
 
 def key_text(key: Hashable) -> str:
     """Format a key for a message. A key without letters gets the prefix `key`."""
+    if type(key) is int and key_label(key) != str(key):
+        return f"key {key_label(key)}"
     text = shorten(key, MAX_VALUE_CHARS) if isinstance(key, str) else value_text(key)
     return text if any(letter.isalpha() for letter in text) else f"key {text}"
 

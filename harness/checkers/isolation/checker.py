@@ -288,8 +288,7 @@ class Levels:
         result = self.check_level(level)
         if result.valid is not False:
             return result
-        anomaly_label = f" ({result.display_name})" if result.name else ""
-        return result._replace(why=f"not {level}{anomaly_label}: {result.why}")
+        return result._replace(why=result.named_reason(level))
 
     def check_level(self, level: str) -> LevelResult:
         """Check a level, and explain the violation if there is one."""
@@ -321,7 +320,7 @@ class Levels:
             ):
                 # Adya's G2-item excludes the cycles that need a row which a select missed.
                 result = result._replace(name="G2")
-            elif result.display_name.endswith("stale read"):
+            elif result.is_stale_read:
                 result = result._replace(is_lost=self._misses_lost_append(result.cycle))
             self._results[level] = result
         return self._results[level]

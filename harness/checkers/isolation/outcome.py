@@ -51,6 +51,16 @@ class LevelResult(NamedTuple):
     reasons: tuple[str, ...] = ()
 
     @property
+    def is_stale_read(self) -> bool:
+        """Whether the anomaly is a read that missed the write of one earlier transaction."""
+        return self.name in ("G-single-process", "G-single-realtime") and len(self.cycle) in (0, 2)
+
+    def named_reason(self, level: str) -> str:
+        """Return the explanation of a violation, after the names of the level and the anomaly."""
+        anomaly_label = f" ({self.display_name})" if self.name else ""
+        return f"not {level}{anomaly_label}: {self.why}"
+
+    @property
     def display_name(self) -> str:
         """The name of the anomaly, plus its common name if at most two transactions cause it."""
         common = COMMON_NAMES.get(self.name) if len(self.cycle) in (0, 2) else None

@@ -10,8 +10,10 @@ expensive to decide does not hide an easily found violation on another key.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
-from functools import partial
+from collections import defaultdict
+from collections.abc import Callable, Hashable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
@@ -42,8 +44,10 @@ from harness.checkers.linearizability.problem import (
     OperationsByKey,
     Problem,
 )
+from harness.checkers.ranking import Ranking
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN, Columns, columns_of, freeze
+from harness.history.names import key_label
 from harness.history.operations import History, Pair
 from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
@@ -56,6 +60,7 @@ from harness.models.transactions import Transactions
 from harness.native import _core
 
 if TYPE_CHECKING:
+    from harness.checkers.linearizability.witness import RankedWitness
     from harness.checkers.witness import Witness
 
 __all__ = [
@@ -74,9 +79,14 @@ __all__ = [
 
 # the limits that can leave a key undecided
 BUDGETS: Final = ("configurations", "memory", "time")
-# At most this many invalid keys are shrunk to counterexamples, unless the caller requests more.
-# Shrinking a key takes longer than deciding it.
-MAX_SHRUNK_KEYS: Final = 8
+# Shrinking a key takes longer than deciding it. At least this many invalid keys are shrunk to
+# counterexamples, and further keys until the work on all keys reaches MAX_SHRINKING_WORK.
+MIN_SHRUNK_KEYS: Final = 8
+MAX_SHRINKING_WORK: Final = 500_000  # in the units of `shrink_to_core`
+# The work of diagnosing and describing a counterexample, in the same units.
+WORK_PER_KEY: Final = 1_000
+WORK_PER_OPERATION: Final = 10
+WORK_PER_TRANSACTION: Final = 100
 MAX_DESCRIBED_KEYS: Final = 3  # undecided keys that the verdict's evidence describes in detail
 NO_COUNTEREXAMPLE_REASON: Final = "no counterexample could be extracted"
 
@@ -195,7 +205,12 @@ class Linearizable:
         else:
             columns = recorded.columns(independent=True, primary=True)
         verdict = check_columns(
-            columns, self._model, lambda: recorded.by_index, self._budget, of_reads=self._of_reads
+            columns,
+            self._model,
+            lambda: recorded.by_index,
+            self._budget,
+            of_reads=self._of_reads,
+            recorded=recorded,
         )
         return unknown_unless_write_observed(verdict, columns, self._model)
 
@@ -257,7 +272,13 @@ def check(
     recorded = Recorded(history)
     columns = recorded.columns(independent=independent, observe_differed=observe_differed)
     return check_columns(
-        columns, model, lambda: recorded.by_index, budget, witnesses, of_reads=of_reads
+        columns,
+        model,
+        lambda: recorded.by_index,
+        budget,
+        witnesses,
+        of_reads=of_reads,
+        recorded=recorded,
     )
 
 
@@ -270,12 +291,16 @@ def check_columns(
     *,
     of_reads: bool = False,
     models: Sequence[Model] = (),
+    recorded: Recorded | None = None,
+    ranking: Ranking | None = None,
 ) -> Verdict:
     """Check a history in columnar form for linearizability. See `check` for other arguments.
 
     Args:
         pairs: Returns the operations by invocation index. Called only for counterexamples.
         models: One model per key, if the keys have different initial values.
+        recorded: The whole history, whose failovers show whether a missing value is stale or lost.
+        ranking: Orders the counterexamples. By default, it counts the faults of `recorded`.
     """
     model = simplest_equivalent_model(model, columns.names)
     budget = budget or default_budget(len(columns))
@@ -298,13 +323,16 @@ def check_columns(
     }
     if invalid:
         try:
-            shown = {k: outcomes[k] for k in invalid[: max(MAX_SHRUNK_KEYS, witnesses)]}
-            models = models or [model] * len(names)
-            found = _counterexamples(keys, columns.keys, models, shown, pairs, of_reads=of_reads)
+            shrinker = _KeyShrinker(
+                keys, columns.keys, models or [model] * len(names), pairs(), recorded, of_reads
+            )
+            if ranking is None:
+                ranking = Ranking() if recorded is None else Ranking.of(recorded)
+            found = shrinker.clearest({k: outcomes[k] for k in invalid}, ranking, witnesses)
         except _core.Unusual:
             raise  # the file must be read again with the full parser, not the fast C++ reader
         except (Exception, BudgetExceeded) as e:
-            where = f"key {names[invalid[0]]}: " if columns.keys else ""
+            where = f"key {key_label(names[invalid[0]])}: " if columns.keys else ""
             why = f"{where}not linearizable; {_why_no_counterexample(e)}"
             reasons = () if isinstance(e, BudgetExceeded) else (Reason.NO_COUNTEREXAMPLE,)
             return Verdict(valid=False, why=why, evidence=evidence, reasons=reasons)
@@ -314,7 +342,7 @@ def check_columns(
         first = undecided[:MAX_DESCRIBED_KEYS]
         hard = {str(names[k]): hardness(columns, keys.rows[k], outcomes[k]) for k in first}
         evidence["hard"] = hard
-        why = _why_undecided(columns, model, outcomes, hard)
+        why = _why_undecided(columns, model, outcomes, names[first[0]], hard[str(names[first[0]])])
         is_spent = any(outcomes[k].how in (*BUDGETS, UNCONFIRMED_REASON) for k in undecided)
         reason = Reason.BUDGET if is_spent else Reason.INSUFFICIENT_EVIDENCE
         return Verdict(valid=UNKNOWN, why=why, evidence=evidence, reasons=(reason,))
@@ -329,18 +357,21 @@ def check_columns(
 
 
 def _why_undecided(
-    columns: Columns, model: Model, outcomes: Sequence[Outcome], hard: Mapping[str, Any]
+    columns: Columns,
+    model: Model,
+    outcomes: Sequence[Outcome],
+    key: Hashable,
+    statistics: dict[str, Any],
 ) -> str:
-    """Explain an unknown verdict. `hard` has the statistics of the first undecided keys."""
+    """Explain an unknown verdict. `key` is the first undecided key, with its `statistics`."""
     how = [o.how for o in outcomes if o.valid is None]
     reasons = [
         f"the checker exceeded its {h} budget" if h in BUDGETS else h for h in sorted({*how})
     ]
-    key, statistics = next(iter(hard.items()))
     return (
         f"linearizability was not decided for {len(how)} of "
         f"{format_count(len(outcomes), 'key')}: {', '.join(reasons)}; "
-        f"{f'key {key}: ' if columns.keys else ''}"
+        f"{f'key {key_label(key)}: ' if columns.keys else ''}"
         f"{hardness_text(statistics)}{suggestion(model, columns)}"
     )
 
@@ -356,52 +387,72 @@ def _why_no_counterexample(error: BaseException) -> str:
     return NO_COUNTEREXAMPLE_REASON
 
 
-def _counterexamples(
-    keys: OperationsByKey,
-    names: Sequence[Hashable],
-    models: Sequence[Model],
-    outcomes: Mapping[int, Outcome],
-    pairs: Callable[[], Mapping[int, Pair]],
-    *,
-    of_reads: bool,
-) -> list[Witness]:
-    """Return one counterexample per invalid key, the easiest to understand first.
+@dataclass
+class _KeyShrinker:
+    """Shrinks the invalid keys of a history to counterexamples. See `check_columns`.
 
-    Args:
+    Attributes:
         names: The name of each key. Empty if the history has no keys.
+        work: The work so far, in the units of `shrink_to_core`.
     """
-    from harness.checkers.linearizability.key_history import KeyHistory
-    from harness.checkers.linearizability.shrink import shrink_to_core
-    from harness.checkers.linearizability.witness import witness_of, witness_of_transactions
 
-    keyed = bool(names)
-    entries_by_key = {k: keys.of(k) for k in outcomes}
-    used = {k: model_for_counterexample(models[k], entries_by_key[k]) for k in outcomes}
-    # The isolation checker already minimizes a violation that the dependency graph decided.
-    cores = {
-        k: shrink_to_core(entries_by_key[k], used[k], outcome, of_reads=of_reads)
-        for k, outcome in outcomes.items()
-        if outcome.how != "dependencies"
-    }
-    by_call = pairs()
-    found = []
-    for k in outcomes:
-        key, model = names[k] if keyed else None, used[k]
-        core = cores.get(k)
-        shown = entries_by_key[k] if core is None else core.entries
-        entries = [replace(e, pair=by_call[e.call], model=model) for e in shown]
-        attempts = partial(_operations_on_key, by_call.values(), key, keyed)
-        history = KeyHistory(entries_by_key[k], by_call, model, attempts)
-        if core is not None:
-            found.append(witness_of(replace(core, entries=entries), model, key, history))
-        elif isinstance(model, Transactions):
-            found.append(witness_of_transactions(entries, model, key, history))
-    found.sort(key=lambda explained: explained.effort)
-    return [explained.witness for explained in found]
+    keys: OperationsByKey
+    names: Sequence[Hashable]
+    models: Sequence[Model]
+    by_call: Mapping[int, Pair]
+    recorded: Recorded | None
+    of_reads: bool
+    work: int = 0
 
+    def clearest(
+        self, outcomes: Mapping[int, Outcome], ranking: Ranking, count: int
+    ) -> list[Witness]:
+        """Return counterexamples in the order of `ranking`, from at least `count` invalid keys."""
+        from harness.checkers.linearizability.candidates import most_promising_first
 
-def _operations_on_key(pairs: Iterable[Pair], key: Hashable, keyed: bool) -> list[Pair]:
-    """Return the operations on a key. The value of a failed operation may lack its key."""
-    if not keyed:
-        return list(pairs)
-    return [p for p in pairs if isinstance(p.value, list | tuple) and freeze(p.value[0]) == key]
+        if len(outcomes) == 1:  # nothing to rank, so the faults need not be read
+            return [self._counterexample(k, outcome).witness for k, outcome in outcomes.items()]
+        found: dict[int, RankedWitness] = {}
+        for k in most_promising_first(self.keys, outcomes, self.by_call, ranking):
+            if len(found) >= max(MIN_SHRUNK_KEYS, count) and self.work >= MAX_SHRINKING_WORK:
+                break
+            try:
+                found[k] = self._counterexample(k, outcomes[k])
+            except BudgetExceeded:
+                if not found:
+                    raise
+                break
+        ranked = sorted(found, key=lambda k: (found[k].priority(ranking), k))
+        return [found[k].witness for k in ranked]
+
+    def _counterexample(self, k: int, outcome: Outcome) -> RankedWitness:
+        from harness.checkers.linearizability.key_history import KeyHistory
+        from harness.checkers.linearizability.shrink import shrink_to_core
+        from harness.checkers.linearizability.witness import witness_of, witness_of_transactions
+
+        entries = self.keys.of(k)
+        key = self.names[k] if self.names else None
+        model = model_for_counterexample(self.models[k], entries)
+        history = KeyHistory(entries, self.by_call, model, lambda: self._attempts_by_key[key])
+        self.work += WORK_PER_KEY + WORK_PER_OPERATION * len(entries)
+        # The isolation checker already minimizes a violation that the dependency graph decided.
+        if outcome.how == "dependencies":
+            assert isinstance(model, Transactions)
+            self.work += WORK_PER_TRANSACTION * len(entries)
+            transactions = [history.with_pair(e) for e in entries]
+            return witness_of_transactions(transactions, model, key, history, self.recorded)
+        core = shrink_to_core(entries, model, outcome, of_reads=self.of_reads)
+        self.work += core.work
+        core = replace(core, entries=[history.with_pair(e) for e in core.entries])
+        return witness_of(core, model, key, history, self.recorded)
+
+    @cached_property
+    def _attempts_by_key(self) -> Mapping[Hashable, list[Pair]]:
+        """All operations by key. The value of a failed operation may lack its key."""
+        if not self.names:
+            return {None: list(self.by_call.values())}
+        by_key: defaultdict[Hashable, list[Pair]] = defaultdict(list)
+        for pair in self.by_call.values():
+            if isinstance(pair.value, list | tuple):
+                by_key[freeze(pair.value[0])].append(pair)
+        return by_key

@@ -79,7 +79,7 @@ def find_conflicting_transactions(
         else e
         for e in entries
     ]
-    result = _isolation_checker(named, model).check_and_name(STRICT)
+    result = _isolation_checker(named, model).check_level(STRICT)
     return [e for e in entries if e.call in result.operations], result
 
 

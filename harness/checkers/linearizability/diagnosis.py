@@ -30,6 +30,7 @@ from harness.checkers.witness import Diagnosis, Witness
 from harness.history import Pair
 from harness.history.columns import OPEN, Marker, freeze
 from harness.history.keyed_values import payload_of
+from harness.history.names import key_label
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.history.timestamps import has_real_timestamps
@@ -98,14 +99,13 @@ class Timeline:
 def prefix_text(prefix: Prefix) -> str:
     """Describe a partial linearization, and why no operation can extend it.
 
-    For example: `client 1 wrote 3; cannot be extended by client 2 read 2, because …`.
+    For example: `client 1 wrote 3; cannot be extended by client 2 read 2 (expected 3, got 2)`.
     """
     done = [f"{process_text(e)} {action_text(e)}" for e in prefix.order]
     if len(done) > MAX_LISTED_OPS:
         done = [f"{len(done) - MAX_LISTED_OPS} operations", *done[-MAX_LISTED_OPS:]]
     then = "; ".join(
-        f"{process_text(e)} {action_text(e)}, because {why}"
-        for e, why in prefix.rejected[:MAX_LISTED_OPS]
+        f"{process_text(e)} {action_text(e)} ({why})" for e, why in prefix.rejected[:MAX_LISTED_OPS]
     )
     return f"{', '.join(done) or 'empty'}; cannot be extended by {then}"
 
@@ -290,7 +290,7 @@ class Diagnoser:
             heading=render(type.heading, fields),
             summary=render(type.summary, fields),
         )
-        prefix = f"{noun} {self._key}: " if wrong.keyed else ""
+        prefix = f"{noun} {key_label(self._key)}: " if wrong.keyed else ""
         return diagnosis, prefix + render(type.sentence, fields)
 
 

@@ -96,11 +96,13 @@ class Core(Struct, frozen=True):
         initial: The possible initial states if earlier operations were dropped, or None for the
             model's initial state.
         minimal: Whether every single further shrinking step would remove the violation.
+        work: The work that shrinking took; see `shrink_to_core`.
     """
 
     entries: list[Entry]
     initial: Sequence[Hashable] | None
     minimal: bool
+    work: int = 0
 
 
 def shrink_to_core(
@@ -126,6 +128,8 @@ def shrink_to_core(
     if outcome.counted:
         return Core([entries[i] for i in sorted(outcome.core)], None, minimal=False)
     shrinker = _Shrinker([], model, work)
+    if outcome.stuck >= 0:
+        shrinker.refuted_call = entries[outcome.stuck].call
     if _needs_python_steps(entries, model):
         shrinker.work_per_configuration = STEP_COST
     if (
@@ -143,7 +147,10 @@ def shrink_to_core(
         short and shrinker.try_forgetting_all_results()
     ):
         shrinker.choose_initial_core(entries, outcome)
-    return shrinker.run()
+    core = shrinker.run()
+    if shrinker.try_earlier_wrong_read(entries):
+        return shrinker.run()  # the earlier read may need fewer operations
+    return core
 
 
 def _needs_python_steps(entries: Sequence[Entry], model: Model) -> bool:
@@ -175,14 +182,20 @@ class _Shrinker:
         self.projectable = cast(Any, model) if implements_protocol(model, Projectable) else None
         self.make_needed_predicate = _select_needed_predicate(model)
         step_cost = 1 if self.versioned else STEP_COST
-        self.work_left = work // (getattr(model, "cost", 1) * step_cost)
+        self._work_scale: int = getattr(model, "cost", 1) * step_cost
+        self._work_limit = self.work_left = work // self._work_scale
         self.work_per_configuration = 1
         # If set, each check is limited to about twice the search states that refuted the current
         # counterexample.
         self.cheap_checks = False
         self.undecided = False  # whether a check of a candidate ran out of budget
         self.core_cost = MAX_CONFIGURATIONS  # search states that refuted the counterexample
+        self.refuted_call: int | None = None  # the invocation at which the key was refuted
         self._subsets: SubsetChecker | None = None
+
+    @property
+    def _only_grows(self) -> bool:
+        return self.projectable is not None and implements_protocol(self.model, MonotonicModel)
 
     @property
     def exhausted(self) -> bool:
@@ -347,7 +360,47 @@ class _Shrinker:
     def run(self) -> Core:
         self._relax_until_minimal()
         core = sorted(self.core, key=lambda e: (e.call, e.ret))
-        return Core(core, self.initial, not self.exhausted and not self.undecided)
+        work = (self._work_limit - self.work_left) * self._work_scale
+        return Core(core, self.initial, not self.exhausted and not self.undecided, work)
+
+    def try_earlier_wrong_read(self, entries: Sequence[Entry]) -> bool:
+        """Try the first read that has the same error in place of the counterexample's last read.
+
+        Clients may read a stale value for a long time, and the first such read has the fewest
+        faults before it. In a register or a growing collection, an equal read needs the same
+        writes, so the result is still a relaxation of the history.
+        """
+        if not self.core or not (self._only_grows or implements_protocol(self.model, Registers)):
+            return False
+        *others, wrong = sorted(self.core, key=lambda e: (e.call, e.ret))
+        earlier_returns = [e.ret for e in others if e.ret < wrong.call]
+        if wrong.ret == OPEN or not self._is_read_only(wrong) or not earlier_returns:
+            return False
+        shown = {e.call for e in others}
+        begin = bisect_right(entries, max(earlier_returns), key=lambda e: e.call)
+        for index in range(begin, len(entries)):
+            e = entries[index]
+            if e.call >= wrong.call:
+                break
+            is_candidate = e.f == wrong.f and e.ret != OPEN and e.call not in shown
+            if is_candidate and self._value_within_core(e) == wrong.value:
+                self._subsets = None  # it encodes only the operations of an earlier candidate
+                read = replace(e, value=wrong.value)
+                return self.try_candidate(sorted([*others, read], key=lambda e: (e.call, e.ret)))
+        return False
+
+    def _value_within_core(self, e: Entry) -> Hashable:
+        """Return an operation's value without the elements that shrinking has removed."""
+        model = self.projectable
+        if model is None or not self._only_grows:
+            return e.value
+        retained = {v for each in self.core for v in model.mentions(each.f, each.value, each.known)}
+        removed = frozenset(model.mentions(e.f, e.value, e.known)) - retained
+        # A result such as a size depends on the removed elements, too.
+        if not removed or _remove_values(self.core, model, [*removed]) != self.core:
+            return e.value
+        value: Hashable = model.without(e.f, e.value, e.known, removed)
+        return value
 
     def _relax_until_minimal(self) -> None:
         """Shrink until no step succeeds, first with cheap checks and then with full checks."""
@@ -423,7 +476,11 @@ class _Shrinker:
                 if id(e) not in found and (versions := versions_of(e)) and versions[1] is KEEP
             ]  # fmt: skip
         reads.sort(key=lambda e: e.ret, reverse=True)
-        # The last read alone often suffices.
+        # One read often suffices. The read at which the key was refuted tends to be the first
+        # wrong read, and so gives a shorter counterexample than the last read.
+        others = [e for e in reads if e.call != self.refuted_call]
+        if len(others) < len(reads) and self.try_candidate(self._core_without(others)):
+            return
         if not self.try_candidate(self._core_without(reads[1:])):
             self._relax_all(reads, self._core_without)
 

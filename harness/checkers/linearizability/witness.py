@@ -18,35 +18,40 @@ from harness.checkers.linearizability.operation_text import (
 )
 from harness.checkers.linearizability.prefixes import Prefix, longest_prefixes
 from harness.checkers.linearizability.shrink import Core, shrink_to_core
-from harness.checkers.witness import Order, Witness
+from harness.checkers.ranking import Priority, Ranking
+from harness.checkers.stale_or_lost import refine_diagnosis
+from harness.checkers.witness import Diagnosis, Order, Witness
 from harness.history.columns import OPEN
+from harness.history.operations import Pair
+from harness.history.recorded import Recorded
 from harness.models.base import Model
 from harness.models.transactions import Transactions
+from harness.violations import type_of
 
 
 class RankedWitness(NamedTuple):
-    """A counterexample, with a sort key that puts the easiest to understand first."""
+    """A counterexample, with the recorded operations from which its sort key is computed."""
 
-    effort: tuple[int, bool, int, int]
+    pairs: Sequence[Pair]
     witness: Witness
+
+    def priority(self, ranking: Ranking) -> Priority:
+        diagnosis = self.witness.diagnosis
+        assert diagnosis is not None
+        type = type_of("", diagnosis.id)
+        return ranking.priority(type, ranking.extent(self.pairs), value=diagnosis.value)
 
 
 def _build_witness(
     entries: Sequence[Entry], stuck: Entry, prefixes: Sequence[Prefix] = (), **fields: Any
 ) -> RankedWitness:
-    """Build a counterexample and its sort key.
+    """Build a counterexample.
 
     Args:
         entries: The operations to show, each with its recorded invocation and completion (`pair`).
         stuck: The completed operation that was invoked last.
         **fields: Further fields of the `Witness`.
     """
-    read_at = {
-        e.pair.done.node
-        for e in entries
-        if e.f == "read" and e.pair is not None and e.pair.done is not None
-    }
-    span = stuck.call - entries[0].call
     witness = Witness(
         operations=[_invocation_index(e) for e in entries],
         orders=[
@@ -62,9 +67,11 @@ def _build_witness(
         shown=[_operation_as_json(e, e is stuck) for e in entries],
         **fields,
     )
-    # Sort first by the most nodes read from, then by a non-nil final value, the fewest operations
-    # and the shortest time span.
-    return RankedWitness((-len(read_at), stuck.value is None, len(entries), span), witness)
+    return RankedWitness([e.pair for e in entries if e.pair is not None], witness)
+
+
+def _refined(diagnosis: Diagnosis, recorded: Recorded | None) -> Diagnosis:
+    return diagnosis if recorded is None else refine_diagnosis(diagnosis, recorded)[0]
 
 
 def _operation_as_json(e: Entry, stuck: bool) -> dict[str, Any]:
@@ -89,10 +96,13 @@ def _invocation_index(e: Entry) -> int:
     return e.pair.invoke.index if e.pair is not None else e.call
 
 
-def witness_of(core: Core, model: Model, key: Hashable, history: KeyHistory) -> RankedWitness:
+def witness_of(
+    core: Core, model: Model, key: Hashable, history: KeyHistory, recorded: Recorded | None = None
+) -> RankedWitness:
     """Return the counterexample for a minimized violation.
 
-    Each entry must have its recorded invocation and completion (`pair`).
+    Each entry must have its recorded invocation and completion (`pair`). See `check_columns` for
+    `recorded`.
     """
     returned = [e for e in core.entries if e.ret != OPEN]
     stuck = max(returned or core.entries, key=lambda e: e.call)
@@ -104,7 +114,7 @@ def witness_of(core: Core, model: Model, key: Hashable, history: KeyHistory) -> 
         prefixes,
         key=key,
         sentence=sentence,
-        diagnosis=diagnosis,
+        diagnosis=_refined(diagnosis, recorded),
         words=Timeline(core).lines(),
         later=core.initial is not None,
         minimal=core.minimal,
@@ -112,7 +122,11 @@ def witness_of(core: Core, model: Model, key: Hashable, history: KeyHistory) -> 
 
 
 def witness_of_transactions(
-    entries: Sequence[Entry], model: Transactions, key: Hashable, history: KeyHistory
+    entries: Sequence[Entry],
+    model: Transactions,
+    key: Hashable,
+    history: KeyHistory,
+    recorded: Recorded | None = None,
 ) -> RankedWitness:
     """Return the counterexample for transactions whose dependencies contradict each other.
 
@@ -141,8 +155,17 @@ def witness_of_transactions(
     )
     if found is None and not anomaly.name:
         found = diagnoser.generic_diagnosis(last)
+    diagnosis = _refined(anomaly.diagnosis if found is None else found[0], recorded)
+    if anomaly.is_stale_read and diagnosis.id == "lost-write":
+        anomaly = anomaly._replace(is_lost=True)
+    is_violation = anomaly.valid is False
     return _build_witness(
-        involved, last, key=key, sentence=anomaly.why, words=Timeline(shown).lines(),
-        minimal=minimal, edges=anomaly.cycle,
-        diagnosis=anomaly.diagnosis if found is None else found[0],
-    )  # fmt: skip
+        involved,
+        last,
+        key=key,
+        sentence=anomaly.named_reason(dependencies.STRICT) if is_violation else anomaly.why,
+        words=Timeline(shown).lines(),
+        minimal=minimal,
+        edges=anomaly.cycle,
+        diagnosis=diagnosis,
+    )

@@ -13,6 +13,7 @@ from harness.checkers.consistency.checker import MODELS, Sessions, implied_model
 from harness.checkers.findings import seconds
 from harness.checkers.linearizability.checker import decide_columns
 from harness.checkers.linearizability.outcome import default_budget
+from harness.checkers.ranking import Ranking
 from harness.checkers.replication.replica_reads import prefix_violations, unattributed_regression
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import columns_of
@@ -95,7 +96,11 @@ def _check_prefixes(nodes: Sequence[SourceResult], recorded: Recorded) -> Strict
             why = f"reads on {result.where} violate {model}: {result.broke[model]}"
             return StrictResult(valid=False, why=why)
     if regressions := prefix_violations(recorded.node_reads):
-        first = regressions[0]
+        ranking = Ranking.of(recorded)
+        first = min(
+            regressions,
+            key=lambda each: ranking.extent_between(each.earlier.called, each.later.time, 2),
+        )
         why = (
             f"reads on {first.node} went back in time: key {first.key} had "
             f"{format_count(len(first.earlier.value), 'value')} at {seconds(first.earlier.time)}, "

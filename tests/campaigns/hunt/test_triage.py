@@ -220,7 +220,7 @@ def redis_8_run(*found: MismatchFound) -> Mock:
     history = History()
     for each in found:
         history += events.operations(each, None, len(history), 0)
-    checked = Mock(recorded=Recorded(history))
+    checked = Mock(recorded=Recorded(history), results=Mock(violations=[]))
     checked.record.spec, checked.record.target.version = Spec(target="redis"), "Redis 8.8.0"
     return checked
 

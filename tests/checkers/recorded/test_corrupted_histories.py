@@ -71,7 +71,7 @@ def first_violation(recorded: Recorded) -> str | None:
 
 @pytest.fixture(autouse=True)
 def _no_counterexamples(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(checker, "_counterexamples", lambda *_, **__: [NO_WITNESS])
+    monkeypatch.setattr(checker._KeyShrinker, "clearest", lambda *_, **__: [NO_WITNESS])
 
 
 def compare_with_oracle(workload: str, seed: int, count: int, time_s: float) -> Comparison:

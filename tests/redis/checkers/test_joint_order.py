@@ -194,7 +194,7 @@ def random_rows(rng: random.Random, server: model_servers.Server) -> list[Row]:
 def test_the_checks_agree_with_an_exhaustive_search(
     server: model_servers.Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(checker, "_counterexamples", lambda *_, **__: [NO_WITNESS])
+    monkeypatch.setattr(checker._KeyShrinker, "clearest", lambda *_, **__: [NO_WITNESS])
     found = Counter[tuple[bool, bool]]()
     for seed in seeds(200, 5000):
         run = run_of(random_rows(random.Random(seed), server))

@@ -21,6 +21,7 @@ from harness.account.promotions import Promotions
 from harness.checkers.datatypes.expiry import ClockErrors
 from harness.checkers.durability.loss_groups import describe_groups, promotion_clause
 from harness.checkers.findings import Findings
+from harness.checkers.ranking import Priority, Ranking
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import TrafficSeen, Verified
 from harness.history.operations import Pair
@@ -323,18 +324,13 @@ class AcknowledgedWritesChecker:
         account = self._analyzer.of(recorded).account
         if all(account.fate_of(each.write) == "evicted" for each in lost):
             effects += " because of eviction"
-        for each in sorted(lost, key=key_lifetime_rank, reverse=True):
+        for each in lost:
             write, revealing_read = each.write.pair, each.shown.pair
             rows = [(write, describe(write))]
             if each.shown is not each.write:
                 rows += [(revealing_read, _describe_with_reply(revealing_read, describe, recorded))]
             node = (write.done or write.invoke).node or ""
             promotion = next_primary(promotions, node, write.invoke.time, each.shown_at)
-            # If a stale primary acknowledged the write, the counterexample begins at the earlier
-            # promotion of its successor.
-            start = (
-                promotion[0] if promotion is not None and promotion[0] < write.invoke.time else None
-            )
             findings.report(
                 WRITE_LOST,
                 rows,
@@ -347,7 +343,8 @@ class AcknowledgedWritesChecker:
                 else promotion_clause(
                     node, promotion[1], promotion[0] / 1e9, has_moved=has_moved(recorded, promotion)
                 ),
-                time=start,
+                time=_earlier_promotion(each, promotions),
+                severity=key_lifetime_rank(each),
                 is_contradicted=each.is_contradicted,
                 effects=effects,
                 total=len(lost),
@@ -425,13 +422,14 @@ class LinearizableReplies:
     def _with_lost_writes(self, analysis: Analysis, recorded: Recorded) -> StrictResult | None:
         """Return the result if no lost write is excused; None if there is nothing to excuse."""
         describe, lost = self._analyzer.describe, analysis.found.lost
-        for each in lost:
-            # A write whose reply never reached the application need not take effect.
-            if each.is_contradicted and not each.write.is_undelivered:
-                why = f"not linearizable: {describe(each.write.pair)} was acknowledged and lost"
-                if each.shown is not each.write:
-                    why += f"; {_describe_with_reply(each.shown.pair, describe, recorded)}"
-                return StrictResult(valid=False, why=why)
+        # A write whose reply never reached the application need not take effect.
+        contradicted = [e for e in lost if e.is_contradicted and not e.write.is_undelivered]
+        if contradicted:
+            example = _clearest_loss(contradicted, recorded)
+            why = f"not linearizable: {describe(example.write.pair)} was acknowledged and lost"
+            if example.shown is not example.write:
+                why += f"; {_describe_with_reply(example.shown.pair, describe, recorded)}"
+            return StrictResult(valid=False, why=why)
         # Each primary's replies were checked separately, so no single order is known.
         others = analysis.account.harmless_losses() or analysis.account.writes("undetermined")
         if lost or others or analysis.tolerated_reads:
@@ -441,6 +439,30 @@ class LinearizableReplies:
             )
             return StrictResult(valid=UNKNOWN, why=why)
         return None
+
+
+def _earlier_promotion(lost: LostWrite, promotions: Promotions) -> int | None:
+    """Return when the stale primary that acknowledged a write had been replaced, if it had been.
+
+    The counterexample then begins at that promotion.
+    """
+    write = lost.write.pair
+    promotion = next_primary(promotions, write.outcome.node or "", write.invoke.time, lost.shown_at)
+    return promotion[0] if promotion is not None and promotion[0] < write.invoke.time else None
+
+
+def _clearest_loss(lost: Iterable[LostWrite], recorded: Recorded) -> LostWrite:
+    """Return the lost write that `kept-writes` would cite first among `lost`."""
+    ranking, promotions = Ranking.of(recorded), Promotions.of(recorded)
+
+    def priority(each: LostWrite) -> tuple[Priority, int]:
+        shown = [each.write] if each.shown is each.write else [each.write, each.shown]
+        extent = ranking.extent([op.pair for op in shown], _earlier_promotion(each, promotions))
+        return ranking.priority(
+            WRITE_LOST, extent, severity=key_lifetime_rank(each)
+        ), each.write.call
+
+    return min(lost, key=priority)
 
 
 def _describe_with_reply(pair: Pair, describe: Callable[[Pair], str], recorded: Recorded) -> str:

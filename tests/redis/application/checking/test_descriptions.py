@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from typing import Any
 
 import pytest
@@ -20,10 +21,25 @@ from tests.support.application.timed_commands import (
     TimedCommand,
     check_commands,
 )
+from tests.support.exploration import seeds
 from tests.support.verdicts import violation_ids
 
 SHA = "628bd136a573a06b346879695681af12ccef300f"
 PICKLE = "!\x80\x05\x95… (254 bytes, sha256 2a365061c5a2a365)"
+
+
+@pytest.mark.parametrize("seed", seeds(3))
+def test_every_result_cites_the_lost_write_that_was_observed_soonest(seed: int) -> None:
+    read_times = random.Random(seed).sample(range(20_000, 30_000, 100), 40)
+    commands: list[TimedCommand] = []
+    for i, read_at in enumerate(read_times):
+        commands += [(9500 + i, f"SET order:{i} new", "OK"), (read_at, f"GET order:{i}", None)]
+    key = f"order:{read_times.index(min(read_times))}"
+    verdicts = check_commands(sorted(commands), FAILOVER)
+    first = verdicts["kept-writes"].evidence["findings"][0]
+    assert first["keys"] == [key]
+    assert first["sentence"] in verdicts["kept-writes"].why
+    assert f"SET {key} new was acknowledged" in verdicts["linearizable"].as_required().why
 
 
 def test_a_loss_is_described_by_its_effect_with_long_lived_keys_first() -> None:
