@@ -26,7 +26,7 @@ from harness.inputs.fault_parameters import (
     parameter_text,
     parse_nemesis,
 )
-from harness.inputs.quantities import parse_duration_s, parse_gate, split_list
+from harness.inputs.quantities import parse_byte_size, parse_duration_s, parse_gate, split_list
 from harness.inputs.stored_secrets import SecretHider, with_secrets
 from harness.registry import plugins
 
@@ -165,6 +165,8 @@ def _fields_from_option_names(given: dict[str, Any]) -> dict[str, Any]:
             )
         if field != name and isinstance(value, str) and field.endswith("_s"):
             value = parse_duration_s(value, name)
+        elif name == "value_size" and isinstance(value, str):
+            value = round(parse_byte_size(value, name))
         elif name in PAIR_TABLES and not isinstance(value, dict):
             value = parse_options(_repeated_values(value), name)
         elif name == "application_service":

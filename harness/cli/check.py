@@ -21,7 +21,7 @@ from harness.cli.check_gate import PassRule
 from harness.cli.completion import name_completer
 from harness.cli.field_mapping import field_options, mapping_options
 from harness.cli.gate_options import BASELINE_OPTION, GATE_OPTION
-from harness.cli.output.checks import Row, error_row, print_csv, print_json, print_rows
+from harness.cli.output.checks import Row, error_row, print_csv, print_json, print_rows, worst_row
 from harness.cli.output.screen import VERBOSE_OPTION
 from harness.cli.output.text import LiveLine
 from harness.cli.parameters import SYSTEM_OPTIONS, Command, RenamedOption, Time
@@ -381,7 +381,8 @@ class _BatchChecker:
         from harness.report.history_page import write_histories
 
         live("writing the report")
-        write_histories(self._report, self._file_options.model, self.report_entries)
+        outcome = worst_row(self.rows).conclusion
+        write_histories(self._report, self._file_options.model, self.report_entries, outcome)
         return self._report
 
     def _check_path(self, path: Path, live: LiveLine) -> Row:

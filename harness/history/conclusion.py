@@ -123,8 +123,8 @@ def _why_it_does_not_pass(results: Results, rule: AppliedRule, cause: str, code:
     if code not in _LABELS:
         return "a checker raised an exception"
     if cause == EXPECTED_INVALID and code == FAILED:
-        expected = "the gate was expected to fail" if results.gate else "a violation was expected"
-        return f"the run fails because {expected}"
+        finder = "the gate" if results.gate else "it"
+        return f"the run fails because {finder} did not find the expected violation"
     if results.gate:
         return "the gate failed" if code == FAILED else "the gate is unknown"
     if results.deciding_checks[cause].of_application and results.application is not None:

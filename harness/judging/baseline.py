@@ -16,7 +16,7 @@ from pathlib import Path
 import msgspec
 
 from harness.errors import UsageError
-from harness.history.conclusion import conclude, deciding_check
+from harness.history.conclusion import deciding_check
 from harness.history.migrations import reject_newer_format
 from harness.history.record import Results, RunRecord
 from harness.history.requirements import AppliedRule
@@ -160,20 +160,20 @@ class Gate:
         matches = [(k, k.claims(claims)) for k in entries]
         known = {name: k for k, ids in matches for name in ids if claims[name].valid is False}
         clean = {n for n, claim in claims.items() if claim.valid is True and not possible_of(claim)}
-        rule = AppliedRule(known=tuple(known))
-        conclusion, cause = (
-            conclude(results, rule),
-            deciding_check(results, results.exit_codes(known)),
-        )
-        why, application = results.why, results.application
+        cause = deciding_check(results, results.exit_codes(known))
+        why, headline = results.why, results.headline or results.why
+        application = results.application
         if cause and (known or results.gate or results.error_code):
-            why = f"{cause}: {claims[cause].why}"
+            claim = claims[cause]
+            why, headline = f"{cause}: {claim.why}", f"{cause}: {claim.headline or claim.why}"
+            if application is not None and not claim.of_application:
+                headline += f". {application.headline}"
         elif cause and application is not None and claims[cause].of_application:
             why = f"{application.label}: {application.why}"
         return Outcome(
             code=worst_code(results.exit_codes(known, allow_unknown=self.allow_unknown).values()),
             why=why,
-            headline=conclusion.headline,
+            headline=headline,
             known=known,
             passed=[k for k, ids in matches if ids and clean.issuperset(ids)],
             absent=[k for k in entries if not k.claims(results.claims)],

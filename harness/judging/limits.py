@@ -59,6 +59,11 @@ def _failover_limit(results: Results, tested: Scope, record: RunRecord | None) -
         return None if is_at_risk or _may_have_lost_writes(results) else Limit.NO_WRITE_AT_RISK
     if tested.failovers is None or tested.leaderless or record is None or not _has_replicas(record):
         return None
+    return lack_of_failovers(record)
+
+
+def lack_of_failovers(record: RunRecord) -> Limit:
+    """Return what is known about a run whose history shows no failover."""
     # Servers that the harness did not start may change roles behind their addresses.
     is_attached = record.spec.addresses is not None or record.deployment is not None
     return Limit.NO_OBSERVED_FAILOVER if is_attached else Limit.NO_FAILOVER

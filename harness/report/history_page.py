@@ -13,6 +13,7 @@ from harness.checkers.health.performance import MIN_OPS_PER_WINDOW, series
 from harness.checkers.verdict import Verdict
 from harness.checkers.witness import Witness, strongest_satisfied_models, witness_size
 from harness.history.columns import OPEN
+from harness.history.conclusion import Conclusion
 from harness.history.recorded import Recorded
 from harness.history.timestamps import has_real_timestamps
 from harness.report.drawings import charts
@@ -40,8 +41,13 @@ class CheckedHistory(NamedTuple):
     orders: Sequence[Witness] = ()
 
 
-def write_histories(path: Path, model: str, histories: Sequence[CheckedHistory]) -> None:
-    """Write the page for histories checked against `model`. Raises `HistoryError` on failure."""
+def write_histories(
+    path: Path, model: str, histories: Sequence[CheckedHistory], outcome: Conclusion | None = None
+) -> None:
+    """Write the page for histories checked against `model`. Raises `HistoryError` on failure.
+
+    `outcome` is that of the history that set the exit code. It leads if it overrides the verdict.
+    """
     template = TEMPLATES / "histories.html.j2"
     folder = _common_folder([checked.name for checked in histories])
     parts = sorted(
@@ -56,6 +62,7 @@ def write_histories(path: Path, model: str, histories: Sequence[CheckedHistory])
         histories=parts,
         counted=counted,
         folder=folder,
+        outcome=outcome if outcome is not None and outcome.overrides_verdict else None,
         worst="invalid" if labels[:1] == ["error"] else "".join(labels[:1]),
     )
     write_whole(path, page)

@@ -8,6 +8,7 @@ from harness.history.conclusion import Conclusion, conclude
 from harness.history.record import Results, RunRecord
 from harness.history.results import PrincipalResult, Scope
 from harness.history.sentences import format_count
+from harness.judging.limits import lack_of_failovers
 from harness.report.advice import Advice, next_step
 
 
@@ -36,17 +37,17 @@ def summarize(record: RunRecord, results: Results) -> Summary:
     return Summary(
         **msgspec.structs.asdict(conclude(results, record.applied)),
         principal=results.principal,
-        failovers=_describe_failovers(results.tested),
+        failovers=_describe_failovers(results.tested, record),
         untested=results.untested,
         next=next_step(record, results),
     )
 
 
-def _describe_failovers(tested: Scope | None) -> str:
+def _describe_failovers(tested: Scope | None, record: RunRecord) -> str:
     if tested is None or (tested.leaderless and not tested.unverified_failovers):
         return ""
     if tested.unverified_failovers > len(tested.failovers or ()):
         return f"a probe confirmed {format_count(tested.unverified_failovers, 'failover')}"
     if tested.failovers:
         return f"{format_count(len(tested.failovers), 'failover')} occurred"
-    return "" if tested.failovers is None else "no failover occurred"
+    return "" if tested.failovers is None else lack_of_failovers(record).value

@@ -23,6 +23,7 @@ from harness.results.listing import entry
 from tests.conftest import ROOT
 from tests.support.exploration import amount, random_for
 from tests.support.runs.archives import unpack_archive
+from tests.support.surface import IMPOSSIBLE_READ
 
 pytestmark = pytest.mark.system
 
@@ -159,3 +160,15 @@ def test_a_passed_check_fits_the_log_unless_details_are_requested(runs, tmp_path
 
     options = ["--nemesis", "partition"]
     assert widest_passed_check(*options) <= 100 < widest_passed_check(*options, "-v")
+
+
+def test_the_page_and_the_log_of_a_file_follow_its_baseline(tmp_path, capsys):
+    (tmp_path / "history.edn").write_text(IMPOSSIBLE_READ)
+    (tmp_path / "known.toml").write_text('[[known]]\nclaim = "*"')
+    options = ["--baseline", tmp_path / "known.toml", "--report", tmp_path / "page.html"]
+    arguments = ["check", tmp_path / "history.edn", "--model", "register", *options]
+    assert run_command(list(map(str, arguments))) == 0
+    log = capsys.readouterr()
+    assert stated_code(log.out) == 0
+    assert log.err.splitlines()[-1].startswith("passed (exit code 0)")
+    assert text_of((tmp_path / "page.html").read_text(), "h1").startswith("Passed.")

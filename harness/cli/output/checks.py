@@ -134,9 +134,10 @@ def print_rows(rows: Sequence[Row], report: Path | None = None) -> None:
         screen.show(
             [] if report is None else copyable_line("report", str(report)), _closing_block(rows)
         )
-    elif any(row.conclusion.overrides_verdict for row in rows):
-        worst = _worst_row(rows)
-        print_closing_line(worst.exit_code, f"{worst.file} is {worst.conclusion.outcome}")
+    elif any(row.conclusion.qualifier or _has_multiple_checks(row) for row in rows):
+        # A file's result without a pass rule is a single line, which needs no closing line.
+        worst = worst_row(rows)
+        print_closing_line(worst.exit_code, f"{worst.file}: {worst.conclusion.outcome}")
 
 
 def print_single_result(row: Row) -> None:
@@ -152,7 +153,8 @@ def _reason(row: Row) -> str:
     return conclusion.headline if is_other_check else row.why
 
 
-def _worst_row(rows: Sequence[Row]) -> Row:
+def worst_row(rows: Sequence[Row]) -> Row:
+    """Return the row that explains the exit code."""
     code = worst_code(row.exit_code for row in rows)
     with_code = [row for row in rows if row.exit_code == code]
     return max(with_code, key=lambda row: (row.conclusion.label != "valid", not row.passed))
@@ -187,19 +189,26 @@ def _print_details(row: Row, *, whole: bool = False) -> None:
 
 
 def _closing_block(rows: Sequence[Row]) -> list[screen.Line]:
-    worst = _worst_row(rows)
+    worst = worst_row(rows)
     conclusion = worst.conclusion
     if len(rows) > 1:
         is_plain = worst.passed and conclusion.code == PASSED
-        first = "" if is_plain else f"{worst.file}: {conclusion.headline}"
+        first = "" if is_plain else _with_file(worst, conclusion.headline)
         return conclusion_block(conclusion, _format_verdict_totals(rows), first)
-    size = "" if worst.operations is None else f", {format_count(worst.operations, 'operation')}"
+    tested = worst.results.tested  # a run has one count, which is that of its headline
+    operations = worst.operations if tested is None else sum(tested.operations.values())
+    size = "" if operations is None else f", {format_count(operations, 'operation')}"
     counts = ""
     if _has_multiple_checks(worst):
         from harness.cli.output.verdict import check_counts
 
         counts = check_counts(worst.results.gated_claims)
     return conclusion_block(conclusion, worst.file + size, conclusion.headline, counts)
+
+
+def _with_file(row: Row, text: str) -> str:
+    """Prefix the file's name, unless a syntax error already cites the file and its line."""
+    return text if text.startswith(f"{row.file}:") else f"{row.file}: {text}"
 
 
 def _format_verdict_totals(rows: Sequence[Row]) -> str:
@@ -213,19 +222,20 @@ def _format_verdict_totals(rows: Sequence[Row]) -> str:
 
 def print_table(rows: Sequence[Row]) -> None:
     """Print a table of all files, then the reason for each verdict other than valid."""
-    cells = [("verdict", "file", "operations", "holds", "counterexample")]
+    cells = [("verdict", "file", "operations", "holds", "counterexample", "outcome")]
     cells += [
         (
-            piped_lead(r.conclusion),
+            r.verdict,
             escape_unprintable(r.file),
             _format_optional_number(r.operations),
             ", ".join(r.strongest_models),
             _format_optional_number(r.counterexample_size),
+            r.conclusion.label if r.conclusion.overrides_verdict else "",
         )
         for r in rows
     ]
-    visible_columns = [i for i in range(1, 5) if i < 3 or any(row[i] for row in cells[1:])]
-    width = [min(MAX_COLUMN_WIDTH, max(len(row[i]) for row in cells)) for i in range(5)]
+    visible_columns = [i for i in range(1, 6) if i < 3 or any(row[i] for row in cells[1:])]
+    width = [min(MAX_COLUMN_WIDTH, max(len(row[i]) for row in cells)) for i in range(6)]
     for n, row in enumerate(cells):
         verdict = row[0].ljust(width[0])
         others = [
@@ -236,8 +246,7 @@ def print_table(rows: Sequence[Row]) -> None:
         echo(Styled(verdict, colour), "  ", "  ".join(others).rstrip())
     for r in rows:
         if not r.passed or r.exit_code or screen.is_verbose():
-            why, conclusion = _reason(r), r.conclusion
-            text = why if why.startswith(f"{r.file}:") else f"{r.file}: {why}"
+            text, conclusion = _with_file(r, _reason(r)), r.conclusion
             echo()
             if screen.is_terminal():
                 screen.show(paragraph(Styled(conclusion.label, COLOUR[conclusion.tone]), text))

@@ -34,6 +34,7 @@ from harness.inputs import user_errors as users_code
 from harness.inputs.files import create_folder_of
 from harness.judging.application_result import format_result_counts, guide_of, with_guide
 from harness.judging.baseline import Gate, Outcome, read_baseline
+from harness.judging.headline import accepted_losses
 from harness.printing import COLOUR, command_line, display_path, echo, echo_json
 from harness.report.junit import Suite, write_junit
 from harness.report.pass_rule import describe_gate, describe_requirements
@@ -341,13 +342,15 @@ class Outputs:
         if self.form not in ("text", "brief") or screen.is_terminal():
             return
         if len(self._runs) == len(self._checked_runs) == 1:
-            print_closing_line(code, _describe_outcome(self._checked_runs[0].summary))
+            print_closing_line(code, _describe_outcome(self._checked_runs[0]))
             return
         passed = sum(run.summary.code == PASSED for run in self._checked_runs)
         text = f"{passed} of {format_count(len(self._runs), 'run')} passed"
         text += f" ({self._verdict_counts()})" if self._checked_runs else ""
         if (cited := self._worst_run()) is not None:
-            text += f". {cited.name}: {_describe_outcome(cited.summary)}"
+            text += f". {cited.name}: {_describe_outcome(cited)}"
+        elif len(limits := {tuple(run.summary.untested[:1]) for run in self._checked_runs}) == 1:
+            text += "".join(f"; {limit}" for limit in limits.pop())
         print_closing_line(code, text)
 
     def summarize(self) -> None:
@@ -432,10 +435,19 @@ class Outputs:
         return f"Invalid seeds: {join_with_and(seeds, MAX_LISTED_SEEDS)}." if seeds else ""
 
 
-def _describe_outcome(summary: Summary) -> str:
+def _describe_outcome(run: _CheckedRun) -> str:
     """Return the outcome and the failovers, and the headline unless the run is simply valid."""
+    summary = run.summary
     text = "; ".join(filter(None, [summary.outcome, summary.failovers]))
-    return text if summary.label == "valid" and not summary.check else f"{text}. {summary.headline}"
+    if summary.label == "valid" and not summary.check and not accepted_losses(run.results):
+        return text
+    if (
+        summary.verdict == "valid"
+        and summary.untested[:1] == [summary.failovers]
+        and not summary.check
+    ):
+        text = summary.outcome  # the headline ends with that limit
+    return f"{text}. {summary.headline}"
 
 
 def _quoted_path(folder: Run) -> str:
@@ -482,7 +494,7 @@ def _json_summary(
         "verdict": VERDICT_NAMES[results.valid],
         "principal": msgspec.to_builtins(results.principal),
         "outcome": summary.outcome,
-        "headline": summary.headline,
+        "headline": outcome.headline,
         "untested": summary.untested,
         "next": summary.next and msgspec.to_builtins(summary.next),
         "why": outcome.why,

@@ -22,6 +22,7 @@ from harness.checkers.datatypes.expiry import ClockErrors
 from harness.checkers.durability.loss_groups import describe_groups, promotion_clause
 from harness.checkers.findings import Findings
 from harness.checkers.ranking import Priority, Ranking
+from harness.checkers.scope import count_own_reads
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import TrafficSeen, Verified
 from harness.history.operations import Pair
@@ -399,6 +400,8 @@ class LinearizableReplies:
                 valid=UNKNOWN, reasons=reasons, why=why_unknown, evidence=evidence, strict=strict
             )
         why = f"the replies to {format_count(analysis.operations, 'command')} are linearizable"
+        if own_reads := count_own_reads(recorded):
+            why += f" (including {format_count(own_reads, 'final read')} by the harness)"
         if lost:
             why += f", apart from {format_count(lost, 'lost write')}"
         if analysis.tolerated_reads:
