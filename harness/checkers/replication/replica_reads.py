@@ -21,6 +21,7 @@ from itertools import pairwise
 from typing import Any, NamedTuple
 
 from harness.account.faults import Faults
+from harness.account.read_roles import node_reads_with_roles
 from harness.checkers.deadlines import Deadline, max_recovery_of
 from harness.checkers.findings import Findings
 from harness.checkers.health.performance import quantiles
@@ -134,7 +135,7 @@ class GrowingPrefixes:
         self._judged = judged
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        reads = recorded.node_reads
+        reads = node_reads_with_roles(recorded)
         if not reads:
             return Verdict(
                 valid=UNKNOWN,
@@ -278,7 +279,7 @@ class LostReads:
     """
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        everything = recorded.node_reads + recorded.primary_reads
+        everything = node_reads_with_roles(recorded) + recorded.primary_reads
         final_values = final_elements(recorded)
         if final_values is None:
             return Verdict(
@@ -483,7 +484,7 @@ def measure_staleness(recorded: Recorded) -> tuple[list[ReadStaleness], int]:
             acknowledged.setdefault(key, []).append((p.done.time, value))
     backwards = dict(_backward_reads(recorded, last_states))
     reads = []
-    for r in recorded.node_reads:
+    for r in node_reads_with_roles(recorded):
         if r.role == "primary":
             continue
         seen = set(r.value)
@@ -504,7 +505,8 @@ def _last_states(recorded: Recorded) -> LastStates:
     """
     start = math.inf if recorded.final_index is None else recorded.final_index
     reads = [r for r in recorded.primary_reads if r.call < start]
-    reads += [r for r in recorded.node_reads + recorded.primary_reads if r.call >= start]
+    everything = node_reads_with_roles(recorded) + recorded.primary_reads
+    reads += [r for r in everything if r.call >= start]
     last = {r.key: r for r in reads if r.role != "replica"}
     return {key: (r.call, set(r.value)) for key, r in last.items()}
 
