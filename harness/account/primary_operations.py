@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Mapping, Sequence
 from dataclasses import replace
 
 from harness.account.attempts import Attempt, Attempts, intended_wait_ns
+from harness.account.doomed_writes import DoomedPeriod
 from harness.account.intervals import Window, long_gaps, uncovered_share
 from harness.account.outages import MIN_OUTAGE_NS, RESOLUTION_NS, OutageFinder
 from harness.account.service import ServiceState
@@ -128,14 +129,37 @@ class PrimaryOperations:
         rows = memoryview(b"".join([*parts, ok.rows[start:]])).cast("q")
         return OperationTable(writes.source, rows)
 
-    def retained_writes(self, lost: Sequence[Pair]) -> Attempts:
-        """Return the attempts to write, with the `lost` writes counted as failures."""
-        doomed, on_primary = {pair.invoke.index for pair in lost}, self._recorded.on_primary
+    def discarded(self, periods: Sequence[DoomedPeriod], lost: Sequence[Pair] | None) -> set[int]:
+        """Return the invocation indices of the successes that do not show available writes.
+
+        These are the `lost` writes, and all successes in each period that lost a write. Otherwise
+        an operation that changed nothing, such as a read-only transaction, would hide the period.
+
+        Args:
+            lost: None if the workload cannot list its lost writes.
+        """
+        listed = {pair.invoke.index for pair in lost or ()}
+        calls, wrote = set(listed), self._wrote or (lambda op: None)
+        by_node = self.writes.succeeded().groups(lambda p: p.outcome.node) if periods else {}
+        for node, since, until in periods:
+            own = by_node.get(node, self.writes[:0])
+            inside = own.between("began", since).between("ended", high=until)
+            if lost is None:
+                has_loss = any(wrote(pair.outcome) is not False for pair in inside)
+            else:
+                has_loss = not listed.isdisjoint(inside.column("call"))
+            if has_loss:
+                calls.update(inside.column("call"))
+        return calls
+
+    def retained_writes(self, lost: Container[int]) -> Attempts:
+        """Return the attempts to write, with those whose invocation index is `lost` as failures."""
+        on_primary = self._recorded.on_primary
         by_success = self._without_conflicts(self._without_no_ops(self.writes)).groups(
             lambda p: p.type == "ok" and on_primary(p)
         )
         return Attempts.of(
-            Attempt(began, ended, ok and call not in doomed)
+            Attempt(began, ended, ok and call not in lost)
             for ok, rows in by_success.items()
             for call, began, ended in zip(
                 rows.column("call"), rows.column("began"), rows.column("ended"), strict=True

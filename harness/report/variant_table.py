@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from harness.checkers.health.available_time import may_include_lost_writes
 from harness.history.sentences import format_share
 from harness.judging.principal import LOSS_WINDOW, WRITE_LATENCY
 from harness.report.comparison import CONFIRMED_MARK, NOT_MEASURED, Column, Comparison
@@ -127,7 +128,8 @@ def _primary_reads(column: Column) -> Cell:
 def _writable(column: Column) -> Cell:
     if (share := column.run.write_available) is None:
         return Cell(NOT_MEASURED)
-    return Cell(format_share(share) + CONFIRMED_MARK * column.has_write_concern)
+    bound = "<=" if may_include_lost_writes(column.checks) else ""
+    return Cell(bound + format_share(share) + CONFIRMED_MARK * column.has_write_concern)
 
 
 def _latency(column: Column) -> Cell:

@@ -2,6 +2,7 @@
 
 import shutil
 from collections import Counter
+from dataclasses import replace
 
 from tests.measurements import data_answers, outage_answers
 from tests.measurements.recordings import as_application, as_driver
@@ -22,26 +23,30 @@ OF_BUILT_IN_CLIENTS = (
     data_answers.latency,
     data_answers.latency_by_contention,
 )
+OF_REGISTER = (outage_answers.outage_bounds, outage_answers.inferred_availability)
 
 
 def compare_with_known_answers(seeds, folder):
     """Return how often each situation was tested. Raises a group of all the mismatches."""
     tested, mismatches = Counter(), []
     for seed in seeds:
-        cluster, run = run_scenario(scenario_of(seed), folder / str(seed))
-        for clients, view, comparisons in (
-            ("built-in", run, OF_BUILT_IN_CLIENTS),
-            ("application", as_application(cluster, run), OF_ALL_CLIENTS),
-            ("driver", as_driver(cluster, run), OF_ALL_CLIENTS),
+        scenario, own = scenario_of(seed), folder / str(seed)
+        cluster, run = run_scenario(scenario, own)
+        register = run_scenario(replace(scenario, workload="register"), own / "register")
+        for clients, truth, view, comparisons in (
+            ("built-in", cluster, run, OF_BUILT_IN_CLIENTS),
+            ("application", cluster, as_application(cluster, run), OF_ALL_CLIENTS),
+            ("driver", cluster, as_driver(cluster, run), OF_ALL_CLIENTS),
+            ("register", *register, OF_REGISTER),
         ):
             for compare in comparisons:
                 try:
-                    tested.update((clients, each) for each in compare(cluster, view))
+                    tested.update((clients, each) for each in compare(truth, view))
                 except (AssertionError, KeyError) as e:
                     e.add_note(f"seed {seed}, {clients} clients, {compare.__name__}")
                     mismatches.append(e)
         if not mismatches:
-            shutil.rmtree(folder / str(seed))
+            shutil.rmtree(own)
     if mismatches:
         raise ExceptionGroup("reported numbers differ from the known answers", mismatches)
     return tested

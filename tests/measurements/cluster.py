@@ -5,7 +5,7 @@ import math
 import random
 from dataclasses import dataclass
 
-from tests.measurements.scenarios import Incident, Span
+from tests.measurements.scenarios import NODES, Incident, Span
 
 ERROR_PAUSE_S = 0.02  # a worker completes an operation this long after its error
 
@@ -69,6 +69,16 @@ class Cluster:
     def sent(self, kind):
         """Return the workload's requests of one kind, without the final reads."""
         return [each for each in self.requests if each.kind == kind and each.began < self.stopped]
+
+    def unreplicated_writes(self):
+        """Return, for each replica, how many of the primary's acknowledged writes it lacks."""
+        now = self.now()
+        primary = self.scenario.primary_at(now)
+        writes = [each for each in self._writes if each.ok]
+        doomed = sum(now < w.lost_in.resumes for w in writes if w.lost_in)
+        kept = [now - w.ended for w in writes if w.is_kept]
+        lags = self.scenario.lag
+        return {n: doomed + sum(age < lags[n] for age in kept) for n in NODES if n != primary}
 
     async def serve(self, kind, client, node, key, element):
         """Return a read's elements. Raises `ConnectionRefusedError`, or hangs, in an outage."""

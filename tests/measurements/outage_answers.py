@@ -154,6 +154,33 @@ def availability(cluster, run):
         yield "three different shares"
 
 
+def inferred_availability(cluster, run):
+    """A workload that cannot list its lost writes reports the true share, or an upper bound."""
+    scenario, evidence = cluster.scenario, run.results.claims["availability"].evidence
+    incidents, requests = scenario.incidents, cluster.sent("write")
+    spans = [Span(each.doomed, each.resumes) for each in incidents]
+    least, most = _unavailable_s(scenario, spans, requests, lambda r: r.is_kept)
+    share = evidence.get("kept_write_available", evidence["write_available"])
+    reported_s = (1 - share) * (scenario.duration - cluster.requests[0].began)
+    rounding_s = 1e-4 * scenario.duration
+    assert reported_s <= most + rounding_s
+    text = text_of(run, "Availability")
+    shown = re.search(r"([\d.]+)% for writes", text)
+    assert 0 <= round(100 * share - float(shown[1]), 6) < 0.1  # rounded down
+    if evidence.get("may_include_lost_writes"):
+        # Only a stopped primary, or clients that pause, can leave the account in doubt.
+        assert scenario.pacing != "steady" or any(each.fault != "partition" for each in incidents)
+        is_linearizable = run.results.claims["linearizable"].valid is True
+        assert ("may include lost writes" in text) is not is_linearizable
+        yield "doubt ended by linearizability" if is_linearizable else "upper bound"
+        return
+    assert least - rounding_s <= reported_s
+    if scenario.pacing == "steady":
+        true_s = sum(min(each.until, scenario.duration) - each.since for each in spans)
+        assert abs(reported_s - true_s) <= len(spans) * _resolution_s(scenario)
+    yield from (f"inferred share: {each.kind}" for each in incidents)
+
+
 def availability_text(cluster, run):
     evidence = run.results.claims["availability"].evidence
     text = text_of(run, "Availability")

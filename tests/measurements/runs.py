@@ -14,6 +14,7 @@ from harness.generators import PENDING, Later, invocation, seconds
 from harness.judging.selection import common_checkers
 from harness.running.execution import record, starting
 from harness.topology import Shard, Topology
+from harness.workloads.register import Register
 from harness.workloads.replica_reads import ReplicaReads
 from harness.workloads.set import Set
 from tests.measurements.cluster import Cluster
@@ -71,6 +72,9 @@ class ScriptedClient(Client):
         cluster, node, (key, element) = Scripted.cluster, self.options.node, op.value
         kind = "write" if op.f != "read" else "node-read" if op.node else "read"
         result = await cluster.serve(kind, op.process, node, key, element)
+        if self.options.workload == "register":
+            latest = element if kind == "write" else next(reversed(result), None)
+            return op.completed("ok", value=[key, latest])
         if kind == "write":
             return op.completed("ok", value=[key, [element, None]])
         elements = sorted(result) if self.options.workload == "set" else result
@@ -93,6 +97,9 @@ class ScenarioClock(Probes):
         cluster.now = lambda: (clock() - origin) / 1e9
         yield
         cluster.stopped = cluster.now()
+
+    async def lag(self):
+        return Scripted.cluster.unreplicated_writes()
 
     # By default, these two send requests that reach the server's log but not the history.
     async def compare_replicas(self, *_):
@@ -119,7 +126,7 @@ async def send_heartbeats(host):
 
 class Scripted(Database):
     name = "scripted"
-    clients = {"set": ScriptedClient, "replica-reads": ScriptedClient}
+    clients = dict.fromkeys(("set", "replica-reads", "register"), ScriptedClient)
     features = Features(failover_ms=4000)
     cluster: Cluster = None
 
@@ -152,6 +159,7 @@ def run_scenario(scenario, folder):
         patch.object(Scripted, "cluster", cluster),
         patch.object(Set, "generator", lambda _: Paced(scenario, "add")),
         patch.object(ReplicaReads, "generator", lambda _: Paced(scenario, "append")),
+        patch.object(Register, "generator", lambda _: Paced(scenario, "write")),
         # Simulated runs omit `fails-over` only because its polling would change their traces.
         patch.object(record, "watches_failovers", lambda _: True),
         patch.object(starting, "watches_failovers", lambda _: True),
@@ -165,7 +173,7 @@ def run_scenario(scenario, folder):
             time_limit_s=scenario.duration,
             timeout_s=scenario.timeout,
             max_recovery_s=10,
-            concurrency=3 if scenario.workload == "set" else 4,
+            concurrency=4 if scenario.workload == "replica-reads" else 3,
             clients="stubborn" if is_split else "following",
             rate=0,
         )

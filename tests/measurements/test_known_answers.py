@@ -24,6 +24,10 @@ OTHER_SITUATIONS = (
     "0 failovers", "1 failovers", "2 failovers", "replaced primary", "unreplaced primary",
     "latency", "latency: write_in_flight", "latency: no_write_in_flight",
 )  # fmt: skip
+REGISTER_SITUATIONS = (
+    *(f"inferred share: {each}" for each in ("refusal", "hang", "fenced-failover", "split-brain")),
+    "upper bound", "doubt ended by linearizability", "tight bounds",
+)  # fmt: skip
 
 
 @pytest.mark.slow
@@ -32,6 +36,7 @@ OTHER_SITUATIONS = (
 def test_principal_numbers_match_the_known_answers(first, tmp_path):
     tested = compare_with_known_answers(SCENARIOS[first : first + BATCH_SIZE], tmp_path)
     required = {("built-in", each) for each in OTHER_SITUATIONS}
+    required |= {("register", each) for each in REGISTER_SITUATIONS}
     for clients in ("built-in", "application", "driver"):
         required |= {(clients, each) for each in OUTAGE_SITUATIONS}
     assert required - tested.keys() == set()

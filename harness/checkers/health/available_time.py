@@ -6,7 +6,10 @@ from bisect import bisect_right
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from harness.account.attempts import Attempts
+from harness.account.doomed_writes import DoomedWrites
 from harness.account.faults import Faults
 from harness.account.outages import MIN_OUTAGE_NS, Outage
 from harness.account.primary_operations import PrimaryOperations
@@ -23,6 +26,9 @@ from harness.spec import Spec
 # A run that was available for a smaller share of its time gets a warning.
 LOW_AVAILABILITY_SHARE: Final = 0.5
 MAX_STORED_RECOVERIES: Final = 50
+_UNCERTAIN: Final = "may_include_lost_writes"  # the field is absent unless it is true
+# `acknowledged` is linearizability of the writes that a write concern confirmed.
+_EXCLUDE_LOSS: Final = ("linearizable", "acknowledged")
 
 
 def measure_available_time(
@@ -31,7 +37,11 @@ def measure_available_time(
     writes: WriteOutages,
     lost: Sequence[Pair] | None,
 ) -> Verdict:
-    """Return the measurement for built-in clients. `lost` is None if lost writes are not known."""
+    """Return the measurement for built-in clients.
+
+    `lost` is None if the workload cannot list its lost writes. The account's doomed writes are
+    deducted either way.
+    """
     attempts = operations.attempts(operations.with_final)
     if not attempts.successes.ended:
         why = "no operation on the primary succeeded, so availability could not be measured"
@@ -43,7 +53,7 @@ def measure_available_time(
         "window_count": len(windows),
         "recoveries": recoveries[:MAX_STORED_RECOVERIES],
         "available": round(operations.share_outside(windows), 4),
-        **_shares(operations, writes, lost),
+        **_shares(recorded, operations, writes, lost),
     }
     why = f"available {describe_shares(evidence)}"
     if windows and count_driver_errors(recorded).may_explain_outages:
@@ -57,7 +67,10 @@ def measure_available_time(
 
 
 def _shares(
-    operations: PrimaryOperations, writes: WriteOutages, lost: Sequence[Pair] | None
+    recorded: Recorded,
+    operations: PrimaryOperations,
+    writes: WriteOutages,
+    lost: Sequence[Pair] | None,
 ) -> dict[str, Any]:
     def share(attempts: Attempts) -> float:
         return round(operations.share_outside(operations.windows(attempts)), 4)
@@ -71,8 +84,12 @@ def _shares(
         shares["read_available"] = share(operations.attempts(operations.reads))
     if operations.writes:
         shares["write_available"] = written = write_share(writes.overall)
-        if lost is not None:
-            retained = share(operations.retained_writes(lost)) if lost else written
+        doomed = DoomedWrites.of(recorded)
+        calls = operations.discarded(doomed.periods, lost)
+        if lost is None and not doomed.is_complete:
+            shares[_UNCERTAIN] = True
+        if calls or lost is not None:
+            retained = share(operations.retained_writes(calls)) if calls else written
             shares["kept_write_available"] = min(written, retained)
     shards = operations.by_shard(operations.all)
     if named := {name: share(operations.attempts(own)) for name, own in shards.items() if name}:
@@ -93,6 +110,25 @@ def _recoveries(recorded: Recorded, successes: Sequence[int]) -> list[dict[str, 
     return recoveries
 
 
+def may_include_lost_writes(checks: Mapping[str, Verdict]) -> bool:
+    """Return whether a run's share for writes is only an upper bound, given all its checks.
+
+    In a linearizable history, no client can have missed an acknowledged write.
+    """
+    if any(name in checks and checks[name].valid is True for name in _EXCLUDE_LOSS):
+        return False
+    return "availability" in checks and _UNCERTAIN in checks["availability"].evidence
+
+
+def with_settled_shares(checks: Mapping[str, Verdict]) -> Mapping[str, Verdict]:
+    """Return the checks to summarize, without a doubt about lost writes that another check ends."""
+    if "availability" not in checks or may_include_lost_writes(checks):
+        return checks
+    check = checks["availability"]
+    evidence = {name: value for name, value in check.evidence.items() if name != _UNCERTAIN}
+    return {**checks, "availability": replace(check, evidence=evidence)}
+
+
 def describe_shares(evidence: Mapping[str, Any], separator: str = ", ") -> str:
     """Return a phrase such as `100% for reads, 20% for writes`."""
     parts, notes = [], []
@@ -102,6 +138,8 @@ def describe_shares(evidence: Mapping[str, Any], separator: str = ", ") -> str:
         retained = evidence.get("kept_write_available", written)
         if format_share(retained) != format_share(written):
             notes.append(f"{format_share(written)} with lost writes")
+        if _UNCERTAIN in evidence:
+            notes.append("may include lost writes")
         shards = evidence.get("write_available_by_shard", {})
         if shards and shards[worst := min(shards, key=shards.get)] < retained:
             notes.append(f"{format_share(shards[worst])} in {worst}")

@@ -1,0 +1,109 @@
+"""Which acknowledged writes a failover discarded, whatever the workload.
+
+A write is doomed if a primary accepted it when it could no longer reach its successor: during a
+partition between the two that lasted until the promotion, or after the promotion. Times are in ns.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from harness.account.faults import Faults
+from harness.account.intervals import merged
+from harness.account.primaries import POLL_SKEW_NS, Failover, Primaries
+from harness.account.promotions import Promotions
+from harness.account.stops import stops_of
+from harness.history.columns import OPEN
+from harness.history.events import LagSeen
+from harness.history.recorded import Recorded
+
+
+class DoomedPeriod(NamedTuple):
+    """An interval in which every write that a node accepted was later discarded."""
+
+    node: str
+    since: int
+    until: int
+
+
+class DoomedWrites:
+    """What the faults, the promotions and the replication lag show about acknowledged writes.
+
+    A target that guarantees fencing has no doomed writes.
+
+    Attributes:
+        periods: The periods whose writes are known to be lost.
+        is_complete: False if a failover or a restart may have lost writes outside these periods.
+    """
+
+    def __init__(self, recorded: Recorded) -> None:
+        self.periods: list[DoomedPeriod] = []
+        self.is_complete = True
+        if recorded.fenced:
+            return
+        failovers, promotions = Primaries.of(recorded).failovers, Promotions.of(recorded)
+        for failover, promotion in zip(failovers, promotions.failovers(), strict=True):
+            until = _next_term(recorded, failover)
+            if until is None or not (lags := _lags_of(recorded, failover.new)):
+                # Without replication offsets, the nodes may share storage or merge their writes.
+                self.is_complete = False
+                continue
+            since = _partitioned_since(recorded, failover, promotion.since)
+            if since is None or not any(lag for at, lag in lags if since <= at <= promotion.since):
+                since, self.is_complete = promotion.since, False
+            self.periods.append(DoomedPeriod(failover.old, since, until))
+        if _has_restarted_primary(recorded):
+            self.is_complete = False
+
+    @classmethod
+    def of(cls, recorded: Recorded) -> DoomedWrites:
+        return recorded.derived(cls)
+
+
+def _next_term(recorded: Recorded, failover: Failover) -> int | None:
+    """Return the earliest time at which a replaced primary may have been promoted again, or OPEN.
+
+    Returns None if the node may have retained its own data, or if its name is also its successor's.
+    """
+    if failover.old == failover.new:
+        return None
+    primaries = Primaries.of(recorded)
+    for later, promotion in zip(
+        primaries.failovers, Promotions.of(recorded).failovers(), strict=True
+    ):
+        if later.new == failover.old and later.time > failover.time:
+            demotions = (since for since, _ in primaries.reported(failover.old, "replica"))
+            was_demoted = any(failover.time - POLL_SKEW_NS <= at <= later.time for at in demotions)
+            return promotion.after if was_demoted or not primaries.roles else None
+    return OPEN
+
+
+def _lags_of(recorded: Recorded, node: str) -> list[tuple[int, int]]:
+    """Return (time, lag) for the samples in which a replica's lag was known."""
+    return [
+        (time, lag)
+        for event in recorded.events.of(LagSeen)
+        for time, lag in zip(event.what.times, event.what.behind.get(node, ()), strict=False)
+        if lag is not None
+    ]
+
+
+def _partitioned_since(recorded: Recorded, failover: Failover, promoted_at: int) -> int | None:
+    """Return since when a successor had received nothing from the old primary; None if unknown."""
+    partitions = merged(
+        fault.certain
+        for fault in Faults.of(recorded)
+        if fault.certain and failover.old in fault.details.get("grudge", {}).get(failover.new, ())
+    )
+    return next((since for since, until in partitions if since <= promoted_at <= until), None)
+
+
+def _has_restarted_primary(recorded: Recorded) -> bool:
+    """Return whether a node stopped during a term as primary, after which it may lack writes."""
+    for terms in Primaries.of(recorded).terms.values():
+        ends = [*(since for since, _ in terms), OPEN][1:]
+        for (since, node), until in zip(terms, ends, strict=True):
+            stops = stops_of(recorded, node)
+            if any(since <= each.since < until and not each.is_pause for each in stops):
+                return True
+    return False
