@@ -25,6 +25,8 @@ def role_during(primaries: Primaries, node: str, begin: int, end: int) -> str | 
     """
     if primaries.terms and not any(primaries.terms.values()):
         return "replica"
+    if primaries.routes:  # the first routes may be recorded after the first operations
+        end = max(end, primaries.routes[0].since)
     routed = {each.node for each in primaries.routes if each.since <= end and begin < each.until}
     if node in routed:
         return "primary"

@@ -19,7 +19,7 @@ WEAKER_PROMISES: Final = (
     "eventual-set",
     "eventual-counter",
 )
-PROMISES: Final = (*WEAKER_PROMISES, "consecutive-tokens")
+PROMISES: Final = (*WEAKER_PROMISES, "consecutive-tokens", "replica-prefixes")
 # Stands for the relay in `harness.environments.embedded`, whose path must not be stored with a run.
 EMBEDDED_DRIVER: Final = "embedded-relay"
 ACTIONS: Final = ("setup", "init", "join", "ready", "version", "leader", "member", "remove", "add")

@@ -49,6 +49,11 @@ def test_a_mistake_is_reported_with_its_line(tmp_path, line, message):
         describe(tmp_path, line)
 
 
+def test_a_file_can_promise_monotonic_replica_reads(tmp_path):
+    database = database_of(tmp_path, 'start = "true"\npromises = ["replica-prefixes"]')
+    assert "replica-prefixes" in database.features.promises
+
+
 def test_any_value_is_either_refused_or_stored_unchanged(tmp_path):
     rng, accepted = random_for("descriptions"), 0
     values = ['"x"', '""', "1", "nan", "true", "[]", '["a", 1]', "[[1]]", "{}", '{ run = "x" }',
