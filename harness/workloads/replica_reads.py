@@ -37,6 +37,7 @@ from harness.workloads.keyed import ListWorkload
 APPENDS_PER_KEY = 200
 READS_PERCENT = 67
 IDLE_READ_EVERY = 4  # one in this many primary reads goes to a list that is complete
+VARIANT_READ_EVERY = 4  # one in this many reads is sent in the binding's variant
 # convergence is checked on this many of the newest lists
 FINAL_KEYS = 30
 # Limits how often all nodes are read. At half a second per round of reads, this exceeds the time
@@ -50,25 +51,36 @@ class AppendsAndReads(msgspec.Struct, frozen=True):
 
     Dedicated readers always use the same node, so that they reach it right after a restart. Some
     primary reads use the previous list, to measure the latency without a write in flight.
+
+    Attributes:
+        read_variant: See `ReplicaReads.read_variant`.
+        reads: The number of reads so far.
     """
 
     nodes: tuple[str, ...]
     reads_percent: int
     count: int = 0
     elements: int = APPENDS_PER_KEY  # the length of each list
+    read_variant: str | None = None
+    reads: int = 0
 
     def next(self, ctx: Context, /) -> Step:
         key = self.count // self.elements
         if is_read_only(ctx.worker):
             own = self.nodes[(ctx.worker + ctx.worker // 10) % len(self.nodes)]
-            return invocation(ctx, "read", [key, None], node=own), self
+            return self._read(ctx, key, own)
         if (roll := ctx.rng.randrange(100)) >= self.reads_percent:
             after = replace(self, count=self.count + 1)
             return invocation(ctx, "append", [key, self.count]), after
         node = ctx.rng.choice(self.nodes) if ctx.rng.getrandbits(1) else None
         if node is None and key and (roll + self.count) % IDLE_READ_EVERY == 0:
             key -= 1
-        return invocation(ctx, "read", [key, None], node=node), self
+        return self._read(ctx, key, node)
+
+    def _read(self, ctx: Context, key: int, node: str | None) -> Step:
+        reads = self.reads + 1
+        how = None if reads % VARIANT_READ_EVERY else self.read_variant
+        return invocation(ctx, "read", [key, None], node=node, how=how), replace(self, reads=reads)
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
         return self
@@ -143,6 +155,9 @@ class ReplicaReads(ListWorkload):
     The reads from each node must return growing prefixes that contain only appended values, and all
     nodes must converge after the faults are healed. The workload also measures the staleness of
     replicas.
+
+    Attributes:
+        read_variant: The `Op.how` of a minority of the reads under load. All other reads are plain.
     """
 
     name = "replica-reads"
@@ -153,6 +168,7 @@ class ReplicaReads(ListWorkload):
         "loss": "Lost writes",
     }
     minimum: Mapping[str, int] = {"read": 20, "append": 10}
+    read_variant: str | None = None
     _can_read: Callable[[str, Sequence[str]], bool] | None = None
 
     def restrict_final_reads(self, can_read: Callable[[str, Sequence[str]], bool]) -> None:
@@ -164,6 +180,7 @@ class ReplicaReads(ListWorkload):
             self.options.nodes,
             self.options.reads_or(READS_PERCENT),
             elements=self.options.values.cap_collection_size(APPENDS_PER_KEY),
+            read_variant=self.read_variant,
         )
 
     def final(self) -> Generator | None:

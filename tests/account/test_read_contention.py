@@ -42,6 +42,16 @@ def test_reads_are_classified_at_their_invocation(seed):
     assert sorted(found.no_write_in_flight.column("call")) == expected[False]
 
 
+@pytest.mark.parametrize(("forms", "calls"), [(["EXEC", None], [2]), (["EXEC", "MGET"], [0, 2])])
+def test_variants_are_measured_only_without_plain_reads(forms, calls):
+    ops = []
+    for how in forms:
+        for type in ("invoke", "ok"):
+            ops.append(Op(len(ops), len(ops), type, 0, "read", [0, 1], how=how))
+    found = ReadContention.of(Recorded(History(ops)), {"read"}, keys_of)
+    assert list(found.no_write_in_flight.column("call")) == calls
+
+
 @pytest.mark.system
 def test_memorydb_delays_only_reads_of_a_key_that_is_being_written(tmp_path):
     checked = simulate(tmp_path, workload="replica-reads", rate=4000, time_limit_s=0.6, seed=1)

@@ -94,6 +94,30 @@ class AnswersFromACopy(FaultyNode):
         return replies
 
 
+class CachesPlainReads(FaultyNode):
+    """Repeats its first reply to each GET or LRANGE that is not in a transaction."""
+
+    def execute_with_defect(
+        self, session: ReplicaSession, commands: Sequence[Command]
+    ) -> list[Any]:
+        replies = self.execute_correctly(session, commands)
+        if len(commands) > 1 or self.name_of(commands[0]) not in ("GET", "LRANGE"):
+            return replies
+        cache: dict[Command, list[Any]] = self.__dict__.setdefault("_cache", {})
+        return cache.setdefault(commands[0], replies)
+
+
+class CachesPlainReplicaReads(CachesPlainReads):
+    """Has the cache only while it is a replica."""
+
+    def execute_with_defect(
+        self, session: ReplicaSession, commands: Sequence[Command]
+    ) -> list[Any]:
+        if self.link is None:
+            return self.execute_correctly(session, commands)
+        return super().execute_with_defect(session, commands)
+
+
 class ExecutesTwice(FaultyNode):
     """Executes every twentieth write twice."""
 
@@ -242,6 +266,8 @@ def target(kind: type[FaultyNode]) -> type[FaultyRedisModel]:
 TargetStoresNothing = target(StoresNothing)
 TargetDropsWrites = target(DropsWrites)
 TargetAnswersFromACopy = target(AnswersFromACopy)
+TargetCachesPlainReads = target(CachesPlainReads)
+TargetCachesPlainReplicaReads = target(CachesPlainReplicaReads)
 TargetExecutesTwice = target(ExecutesTwice)
 TargetForgetsTimesToLive = target(ForgetsTimesToLive)
 TargetExpiresEarly = target(ExpiresEarly)

@@ -1,8 +1,9 @@
 """Redis commands for the workload `replica-reads`.
 
-One transaction appends an element to a list and also stores it under a second key, and another
-transaction reads both keys. If the list's last element differs from the second key, a node has
-exposed part of a transaction.
+Most reads are a plain LRANGE, as clients send it, because a cache or a proxy may treat a command in
+MULTI differently. The other reads test atomicity. One transaction appends an element to a list and
+also stores it under a second key, and another transaction reads both keys. If the list's last
+element differs from the second key, a node has exposed part of a transaction.
 """
 
 from __future__ import annotations
@@ -16,12 +17,14 @@ from harness.history.keyed_values import elements_of
 from harness.history.operations import Op, Pair
 from harness.history.table import depends_only_on_key
 from harness.redis.bindings import log_claims
+from harness.redis.bindings.read_variants import EXEC
 from harness.redis.client import (
     Form,
     RedisConnection,
     WrongReply,
     replies,
     unwatched_transaction,
+    with_role,
 )
 from harness.redis.requirements import REPLYING_ROLE, TRANSACTION, UsesCommands
 from harness.workloads.keyed import element_of
@@ -29,12 +32,14 @@ from harness.workloads.replica_reads import ReplicaReads
 
 
 class RedisReplicaReads(ReplicaReads, UsesCommands):
-    """Runs `replica-reads` on Redis, with one transaction for each operation.
+    """Runs `replica-reads` on Redis.
 
-    An append is RPUSH and SET, and a read is LRANGE and GET.
+    An append is a transaction of RPUSH and SET. A read is LRANGE, or a transaction of LRANGE and
+    GET.
     """
 
-    forms: Mapping[str, Form] = {"append": "exec", "read": "exec"}
+    forms: Mapping[str, Form] = {"append": "exec", EXEC: "exec"}
+    read_variant = EXEC
     append_action = "RPUSH"
     required_commands = f"RPUSH LRANGE GET SET ROLE {TRANSACTION}"
 
@@ -60,7 +65,8 @@ class RedisReplicaReads(ReplicaReads, UsesCommands):
 
     def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
         if pair.invoke.f == "read":
-            return [Exchange(f"LRANGE {key} 0 -1", elements_of(pair))]
+            suffix = " in MULTI" if pair.invoke.how == EXEC else ""
+            return [Exchange(f"LRANGE {key} 0 -1{suffix}", elements_of(pair))]
         element, length = argument_and_result(pair)
         return [Exchange(f"RPUSH {key} {element}", length)]
 
@@ -75,6 +81,10 @@ class RedisReplicaReads(ReplicaReads, UsesCommands):
             replies.ok("SET", set_reply)
             length = replies.integer("RPUSH", reply, least=1)
             return op.completed("ok", value=[key, [value, length]])
+        if op.how != EXEC:
+            reply, role = await with_role(connection, "LRANGE", name, 0, -1)
+            seen = self.options.values.numbers("LRANGE", reply)
+            return op.completed("ok", value=[key, seen], role=role)
         (reply, stored), role = await unwatched_transaction(
             connection, ("LRANGE", name, 0, -1), ("GET", last)
         )

@@ -1,7 +1,8 @@
 """Redis commands for the workloads `rw-register` and `list-append`.
 
 Besides MULTI and EXEC (`txn`), transactions are sent as Lua scripts (`script`) and with WATCH
-(`watched`), each in several variants. Registers are also read by MGET (`mget`).
+(`watched`), each in several variants. Registers are also read by MGET (`mget`). Some reads
+are one plain GET or LRANGE, because a cache or a proxy may treat a command in MULTI differently.
 """
 
 from __future__ import annotations
@@ -52,6 +53,9 @@ from harness.workloads.values import Values
 
 SCRIPTS_PERCENT = 30  # share of write transactions sent as Lua scripts
 WATCHED_PERCENT = 15  # share of write transactions that use WATCH
+PLAIN = "plain"  # the variant of `read` that reads one key, outside MULTI
+PLAIN_READS_PERCENT = 20
+MGET_PERCENT = 40  # share of the reads of registers
 # Variants of MULTI/EXEC. With WITH_ERROR, one command fails and the others take effect.
 WITH_ERROR = "with an error"
 EXEC_VARIANTS = (None, None, None, None, None, WITH_ERROR, DISCARDED, REFUSED, IN_PIPELINE)
@@ -75,7 +79,11 @@ class RedisReadsAndWrites(ReadsAndWrites, frozen=True):
     scripts: Sequence[str | None] = transaction_scripts.VARIANTS
 
     def _read(self, ctx: Context) -> Op:
-        if ctx.rng.randrange(2) or self.writes == "append":
+        share = ctx.rng.randrange(100)
+        if share < PLAIN_READS_PERCENT:
+            step = ["r", self.shape.choose_key(ctx.rng), None]
+            return invocation(ctx, "read", [self.group, [step]], how=PLAIN)
+        if share >= PLAIN_READS_PERCENT + MGET_PERCENT or self.writes == "append":
             return super()._read(ctx)
         return invocation(ctx, "mget", [self.group, self._random_reads(ctx, 2)])
 
@@ -107,6 +115,7 @@ class RedisTransactions(TransactionWorkload, UsesCommands):
     protected: frozenset[str] = frozenset()
     forms: Mapping[str, Form] = {
         "txn": "exec", "read": "exec", "watched": "exec", "script": "plain-script",
+        PLAIN: "command",
     }  # fmt: skip
     optional_commands: Mapping[str, str] = {
         "transactions as scripts": "EVAL HSET",
@@ -187,7 +196,8 @@ class RedisTransactions(TransactionWorkload, UsesCommands):
             return [Exchange(f"MGET {names}", [value for _, _, value in steps])]
         script = "FCALL" if "FCALL" in (pair.outcome.how or "") else "EVAL"
         form = {"script": script, "watched": "WATCH … EXEC"}.get(f, "MULTI … EXEC")
-        found = [Exchange(form, UNRECORDED if f == "read" else "executed")]
+        outcome = UNRECORDED if f == "read" else "executed"
+        found = [] if pair.invoke.how == PLAIN else [Exchange(form, outcome)]
         appends = self.writes == "append"
         writes = WriteCommands(Values(size=0), appends=appends)
         for kind, k, value in steps:
@@ -225,6 +235,9 @@ class RedisTransactions(TransactionWorkload, UsesCommands):
                 connection, names, commands, how, loaded, in_multi=in_multi
             )
             op = replace(op, created_state=tuple(loaded))
+        elif how == PLAIN:
+            reply, role = await with_role(connection, *commands[0])
+            result = [reply]
         elif op.f == "watched":
             reads = sum(kind == "r" for kind, _, _ in steps)
             assert how is not None
