@@ -45,6 +45,7 @@ __all__ = [
     "nodes_of",
     "process_of",
     "seconds",
+    "violation_count",
 ]  # fmt: skip
 
 MAX_DETAILED_FINDINGS = 20  # violations stored in detail; the rest are only counted
@@ -135,12 +136,22 @@ class _Candidate(msgspec.Struct, kw_only=True):
     finding: Finding | None = None
 
 
+def violation_count(failed: Verdict) -> int:
+    """Return the number of violations that a failed check counted or lists, and at least 1."""
+    # A user's evidence may have any shape.
+    counts, witnesses = failed.evidence.get("violations_by_id"), failed.evidence.get("witnesses")
+    if isinstance(counts, dict):
+        return max(1, sum(count for count in counts.values() if isinstance(count, int)))
+    return max(1, len(witnesses)) if isinstance(witnesses, list) else 1
+
+
 class Findings:
     """The violations found by one check. The most harmful and clearest are stored in detail."""
 
     def __init__(self, recorded: Recorded, without: Collection[str] = ()) -> None:
         """Start an empty collection that ignores the kinds of violation listed in `without`."""
         self._ignored_kinds = without
+        self.ignored = 0  # the number of violations of these kinds
         self._table = TableBuilder(recorded)
         self._ranking = Ranking.of(recorded)
         self._types: dict[str, ViolationType] = {}  # by type id
@@ -304,6 +315,7 @@ class Findings:
     ) -> None:
         """Count a violation, and hold it until it is known whether to store it in detail."""
         if type.kind in self._ignored_kinds:
+            self.ignored += 1
             return
         self.count(type, 1)
         lost_indices = [pair.invoke.index for pair in lost]

@@ -13,8 +13,10 @@ from msgspec import structs
 
 from harness.account.faults import Faults
 from harness.account.primaries import Primaries
+from harness.checkers.findings import violation_count
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
 from harness.history.events import ProcessEnded
+from harness.history.exemptions import ANOMALY, Excuse, exempt
 from harness.history.operations import History
 from harness.history.reasons import Reason
 from harness.history.record import Promise, RunRecord
@@ -63,8 +65,13 @@ def apply_guarantees(
         f"the target guarantees nothing under {kind} faults ({guarantees[kind].says}), so this "
         f"anomaly does not count as a violation: {failed[0]}: {claims[failed[0]].why}"
     )
-    rest = {n: structs.replace(v, judged=False) if n in failed else v for n, v in claims.items()}
+    rest = {n: _as_measurement(v) if n in failed else v for n, v in claims.items()}
     return {CLAIM: Verdict(valid=UNKNOWN, why=why, reasons=(Reason.NO_GUARANTEE,)), **rest}
+
+
+def _as_measurement(failed: Verdict) -> Verdict:
+    excused = exempt(Excuse.UNSUPPORTED_FAULT, "violated", violation_count(failed), ANOMALY)
+    return structs.replace(failed, judged=False, exemptions=excused + failed.exemptions)
 
 
 def applicable_record(record: RunRecord, recorded: Recorded) -> RunRecord:

@@ -8,6 +8,7 @@ from typing import Any, Final
 import msgspec
 
 from harness.history.deployment import DeploymentComparison
+from harness.history.exemptions import Exemption
 from harness.history.reasons import Reason
 from harness.history.requirements import Requirements
 from harness.verdicts import CODES, PASSED, UNKNOWN, VERDICT_NAMES, Basis, Valid, worst, worst_code
@@ -20,13 +21,21 @@ EXPECTED_INVALID: Final = "expected-invalid"  # see `Results.deciding_checks`
 class StrictResult(msgspec.Struct, frozen=True, kw_only=True):
     """The result of a check without the allowances that it makes by default.
 
-    Its fields have the same meaning as those of `Verdict`.
+    Its fields have the same meaning as those of `Verdict`. `evidence` adds to that of the check.
     """
 
     valid: Valid
     why: str
     reasons: tuple[str, ...] = ()
     headline: str | None = None
+    evidence: dict[str, Any] = {}
+
+    @classmethod
+    def of(cls, verdict: Verdict) -> StrictResult:
+        """Return a verdict that was reached without the allowances, with its counterexamples."""
+        return cls(
+            valid=verdict.valid, why=verdict.why, reasons=verdict.reasons, evidence=verdict.evidence
+        )
 
 
 class Verdict(msgspec.Struct, kw_only=True):
@@ -44,6 +53,8 @@ class Verdict(msgspec.Struct, kw_only=True):
         basis: What a failure rests on; None if the check has no finding or does not state it.
         strict: The result that counts if the user names the check, where that is worse. For
             example, an application's replies may be linearizable only apart from its lost writes.
+        exemptions: The evidence that the check set aside, each with its `reason`, `outcome`,
+            `count` and `unit`; empty in earlier releases.
     """
 
     valid: Valid
@@ -55,6 +66,12 @@ class Verdict(msgspec.Struct, kw_only=True):
     reasons: tuple[str, ...] = ()
     basis: Basis | None = None
     strict: StrictResult | None = None
+    exemptions: tuple[Exemption, ...] = ()
+
+    @property
+    def has_unguaranteed_violation(self) -> bool:
+        """Whether the check proved a violation that only a missing guarantee excuses."""
+        return any(each.lacks_only_guarantee for each in self.exemptions)
 
     def as_required(self) -> Verdict:
         """Return the result that counts if the user names this check."""
@@ -62,6 +79,7 @@ class Verdict(msgspec.Struct, kw_only=True):
         return msgspec.structs.replace(
             self, valid=result.valid, why=result.why, judged=not self.of_application,
             headline=result.headline, reasons=result.reasons, strict=None,
+            evidence=self.evidence | result.evidence,
         )  # fmt: skip
 
     def assert_valid(self) -> None:
@@ -221,7 +239,8 @@ class PrincipalResult(msgspec.Struct, frozen=True, kw_only=True):
     """A result in a few words, such as `Primary reads: linearizable`.
 
     Attributes:
-        valid: The worst result of `checks`, including those that only measure.
+        valid: The worst result of `checks`, including those that only measure, and violations
+            that only a missing guarantee excuses.
         checks: The ids of the checks that `text` summarizes.
         brief: The figures of `text` alone, for a table whose heading explains them; may be empty.
     """

@@ -19,6 +19,7 @@ from msgspec import ValidationError
 from msgspec.structs import replace
 
 from harness.account.faults import Faults
+from harness.history.exemptions import LOST_WRITE, Excuse
 from harness.history.names import key_label, use_naming
 from harness.history.record import Results, Verdict
 from harness.history.recorded import Recorded
@@ -171,7 +172,7 @@ def _run_headline(results: Results, worst_headline: str, claims: dict[str, Verdi
 
 
 def accepted_losses(results: Results) -> str:
-    """Describe the lost writes of a valid run that the user's options accept; "" without any."""
+    """Describe the lost writes and excused violations of a valid run; "" without any."""
     passed = {n: v.evidence for n, v in results.claims.items() if v.judged and v.valid is True}
     recorded = passed.get("kept-writes", {})
     # The check `loss` passes despite lost writes only if --max-loss tolerates all of them.
@@ -185,6 +186,22 @@ def accepted_losses(results: Results) -> str:
         )
         if count
     ]
+    exemptions = [each for check in results.claims.values() for each in check.exemptions]
+    parts += [
+        f"{each.amount} {each.circumstance} (not guaranteed)"
+        for each in exemptions
+        if each.lacks_only_guarantee
+    ]
+    parts += [
+        f"{each.amount} {each.circumstance}"
+        for each in exemptions
+        if each.unit == LOST_WRITE and each.reason in (Excuse.EVICTION, Excuse.NO_EFFECT)
+    ]
+    # If the check `loss` only measures, a valid run may have lost any number of writes.
+    loss = results.claims.get("loss")
+    measured = loss.evidence.get("lost") if loss and loss.valid is False else None
+    if results.valid is True and isinstance(measured, int) and measured:
+        parts.insert(0, f"{format_count(measured, LOST_WRITE)} (not guaranteed)")
     return " and ".join(parts)
 
 

@@ -77,7 +77,9 @@ def _violation_counts(results: Results) -> Iterator[_ImpactSentence]:
     if "redundancy" in failed:
         yield _ImpactSentence(_capitalize(failed["redundancy"].why))
     waited = results.claims.get("waited")
-    if waited is not None and waited.valid is True:
+    if waited is not None and waited.valid is not False and waited.has_unguaranteed_violation:
+        yield _ImpactSentence(waited.why)
+    elif waited is not None and waited.valid is True:
         yield _ImpactSentence(f"The guarantee of WAIT held: {waited.why}")
 
 

@@ -28,6 +28,7 @@ from harness.judging.application_result import with_application_result
 from harness.judging.basis import with_basis
 from harness.judging.blind_spots import apply_blind_spots
 from harness.judging.caveats import related_guarantees, run_caveats, scope_caveats
+from harness.judging.clock_exemptions import with_clock_exemptions
 from harness.judging.expected_loss import expected_loss_warnings
 from harness.judging.headline import with_headlines
 from harness.judging.principal import with_principal_results
@@ -97,7 +98,7 @@ def judge(
     # Decide. Blind spots come first, because they limit what a check has shown at all, whereas
     # the later steps decide whether a result counts.
     checked = _run_checkers(checkers, recorded, say, errors)
-    observed, unobserved = apply_blind_spots(checked, checkers.all, recorded)
+    observed, unobserved = apply_blind_spots(with_clock_exemptions(checked), checkers.all, recorded)
     claims = _apply_excuses_and_requests(observed, checkers, requirements, recorded, record)
     decision = _decide(claims, checkers, recorded, record)
 

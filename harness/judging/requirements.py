@@ -108,7 +108,9 @@ def under_write_concern(
     decisive = {
         name: AcknowledgedOnly(checkers[name], workload) for name in sorted(workload.protected)
     }
-    decisive["acknowledged"] = AcknowledgedOnly(linearizable, workload, alone=not decisive)
+    decisive["acknowledged"] = AcknowledgedOnly(
+        linearizable, workload, alone=not decisive, evaluates_exposed=False
+    )
     return {**checkers, **decisive, "linearizable": Measurement(linearizable)}
 
 

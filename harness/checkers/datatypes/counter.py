@@ -6,6 +6,7 @@ from collections.abc import Hashable, Mapping
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from harness.checkers.durability.acknowledged import with_unconfirmed_violations
 from harness.checkers.findings import Findings, at_node, process_of, seconds
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.keyed_values import key_of, number_of
@@ -111,6 +112,13 @@ class CounterAccounting:
         self._of_acknowledged = of_acknowledged
 
     def check(self, recorded: Recorded, /) -> Verdict:
+        verdict = self._check(recorded, reads_are_binding=not self._of_acknowledged)
+        if not self._of_acknowledged or verdict.valid is False:
+            return verdict
+        complete = self._check(recorded, reads_are_binding=True)
+        return with_unconfirmed_violations(verdict, complete)
+
+    def _check(self, recorded: Recorded, *, reads_are_binding: bool) -> Verdict:
         final = recorded.final_values
         findings = Findings(recorded)
         by_key: dict[Hashable, list[Pair]] = {}
@@ -124,9 +132,7 @@ class CounterAccounting:
             acknowledged += len(known)
             if adds:
                 sums[key] = _total_amount(known), _total_amount(adds)
-            seen += _check_counter(
-                key, pairs, findings, reads_are_binding=not self._of_acknowledged
-            )
+            seen += _check_counter(key, pairs, findings, reads_are_binding=reads_are_binding)
         unread = [k for k in sums if k not in (final or {})]
         evidence: dict[str, Any] = {
             "counters": len(sums),

@@ -12,6 +12,14 @@ from harness.checkers.findings import (
     Findings,
 )
 from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.exemptions import (
+    ANOMALY,
+    LOST_WRITE,
+    Excuse,
+    Exemption,
+    exempt,
+    with_exemptions,
+)
 from harness.history.keyed_values import elements_of, key_of, membership_of, number_of
 from harness.history.operations import Pair
 from harness.history.reasons import Reason
@@ -136,7 +144,22 @@ class SetAccounting:
             why = "no add was acknowledged, so there was nothing to check"
             return self._unknown_verdict(why, evidence, Reason.TOO_FEW_OPERATIONS)
         why = self._why_valid(acknowledged, format_count(sum(map(len, reads.values())), "read"))
-        return Verdict(valid=True, judged=self._judged, why=why, evidence=evidence)
+        exemptions = self._exemptions(findings.ignored)
+        return Verdict(
+            valid=True,
+            judged=self._judged,
+            why=with_exemptions(why, exemptions),
+            evidence=evidence,
+            exemptions=exemptions,
+        )
+
+    def _exemptions(self, ignored: int) -> tuple[Exemption, ...]:
+        """Describe the ignored violations that the run's options keep out of this check."""
+        if self._ignored_kinds == LOST_ELEMENT_TYPES:
+            return exempt(Excuse.OTHER_CHECK, "violated", ignored, LOST_WRITE)
+        if self._ignored_kinds == UNACKNOWLEDGED_ELEMENT_TYPES:
+            return exempt(Excuse.WRITE_CONCERN, "violated", ignored, ANOMALY)
+        return ()
 
     def _why_valid(self, acknowledged: int, reads: str) -> str:
         if ELEMENT_LOST not in self._ignored_kinds:

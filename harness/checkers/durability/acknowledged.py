@@ -20,8 +20,10 @@ from typing import Protocol, runtime_checkable
 from msgspec.structs import replace
 
 from harness.checkers.durability.ledger import Effect, Ledger, TraceableWorkload, Write
+from harness.checkers.findings import violation_count
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
 from harness.history.columns import OPEN
+from harness.history.exemptions import ANOMALY, REPLY, Excuse, exempt, with_exemptions
 from harness.history.operations import History, Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -74,6 +76,19 @@ class ReadsWholeKeys(Protocol):
         ...
 
 
+def with_unconfirmed_violations(verdict: Verdict, complete: Verdict) -> Verdict:
+    """Add the violations that a check finds only if it also relies on unconfirmed writes.
+
+    `complete` is the result of that check. The user declared the write concern, so these violations
+    stay excused under a gate.
+    """
+    if complete.valid is not False:
+        return verdict
+    exemptions = exempt(Excuse.WRITE_CONCERN, "violated", violation_count(complete), ANOMALY)
+    why = with_exemptions(verdict.why, exemptions)
+    return replace(verdict, why=why, exemptions=verdict.exemptions + exemptions)
+
+
 class AcknowledgedOnly:
     """Runs a checker on a history without the replies that depend on an unconfirmed write.
 
@@ -85,17 +100,25 @@ class AcknowledgedOnly:
     """
 
     def __init__(
-        self, checker: Checker, workload: ReportsDependencies, *, alone: bool = True
+        self,
+        checker: Checker,
+        workload: ReportsDependencies,
+        *,
+        alone: bool = True,
+        evaluates_exposed: bool = True,
     ) -> None:
         """Wrap a checker.
 
         Args:
             alone: Whether no other check covers the same property. If so, an unknown result of this
                 check affects the run's verdict.
+            evaluates_exposed: Whether to report what the checker finds with the exposed replies.
+                Otherwise they are only counted, because another check evaluates them.
         """
         self._checker = checker
         self._workload = workload
         self._alone = alone
+        self._evaluates_exposed = evaluates_exposed
 
     def check(self, recorded: Recorded, /) -> Verdict:
         confirmed = _Confirmations(recorded, self._workload)
@@ -117,11 +140,17 @@ class AcknowledgedOnly:
         remaining = (changed.get(op.index, op) for op in recorded.history)
         history = History(op for op in remaining if op is not None)
         verdict = self._checker.check(Recorded(history, recorded.record, fenced=recorded.fenced))
-        if exposed and verdict.valid == UNKNOWN:
-            # The ignored replies may be the only evidence, or may make the search feasible.
+        exemptions = exempt(Excuse.WRITE_CONCERN, "unchecked", len(exposed), REPLY)
+        is_evaluated = verdict.valid == UNKNOWN or (verdict.valid and self._evaluates_exposed)
+        if exposed and is_evaluated:
             complete = self._checker.check(recorded)
-            if complete.valid is True:
-                verdict, exposed = complete, []
+            if complete.valid is False:
+                verdict, exemptions = with_unconfirmed_violations(verdict, complete), ()
+            elif complete.valid is True and verdict.valid is True:
+                exemptions = exempt(Excuse.WRITE_CONCERN, "held", len(exposed), REPLY)
+            elif complete.valid is True:
+                # The ignored replies were the only evidence, or made the search feasible.
+                verdict, exposed, exemptions = complete, [], ()
         why = (
             f"ignoring {format_count(len(exposed), 'reply', 'replies')} that may depend on "
             "writes which the "
@@ -130,6 +159,7 @@ class AcknowledgedOnly:
         return replace(
             verdict,
             why=f"{why if exposed else ''}{verdict.why}",
+            exemptions=verdict.exemptions + exemptions,
             evidence={**verdict.evidence, "exposed": len(exposed)},
             judged=verdict.judged and (self._alone or verdict.valid != UNKNOWN),
         )

@@ -12,9 +12,11 @@ from collections.abc import Collection, Mapping
 
 from msgspec import structs, to_builtins
 
+from harness.checkers.findings import violation_count
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import TrafficSeen, UnrecordedTrafficSeen
 from harness.history.events import Evicted
+from harness.history.exemptions import ANOMALY, Excuse, exempt
 from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -73,6 +75,14 @@ def excuse_interference(
 
 def _excused(verdict: Verdict, excuse: str, code: Reason) -> Verdict:
     """Return a verdict with its failures made unknown, including that of its strict result."""
+    # The interference may explain any violation, so none remains proven.
+    unproven = sum(each.count for each in verdict.exemptions if each.lacks_only_guarantee)
+    unproven += violation_count(verdict) if verdict.valid is False else 0
+    if unproven:
+        reason = Excuse.EVICTION if code == Reason.EVICTION else Excuse.UNRECORDED_WRITES
+        others = tuple(each for each in verdict.exemptions if not each.lacks_only_guarantee)
+        exemptions = exempt(reason, "unchecked", unproven, ANOMALY) + others
+        verdict = structs.replace(verdict, exemptions=exemptions)
     if (strict := verdict.strict) is not None and strict.valid is False:
         strict = structs.replace(
             strict, valid=UNKNOWN, why=f"{excuse}: {strict.why}", reasons=(code,)

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
-from bisect import bisect
+from bisect import bisect, bisect_left
+from collections import Counter
 from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping, Sequence
 from functools import cache, partial
 from itertools import accumulate
+from operator import attrgetter
+from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from harness.account.faults import Faults
 from harness.account.primaries import Primaries
@@ -13,15 +18,18 @@ from harness.checkers.durability.ledger import Ledger
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN, freeze
+from harness.history.exemptions import LOST_WRITE, Excuse, Exemption, exempt, with_exemptions
 from harness.history.keyed_values import elements_of, key_of, number_of, payload_of
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count, join_with_and
+from harness.history.results import StrictResult
+from harness.history.sentences import format_count
 from harness.topology import Shard
-from harness.violations import TYPES
+from harness.violations import TYPES, ViolationType
 
 REPLICATED_WRITE_LOST = TYPES["replicated-write-lost"]
 STALE_READ = TYPES["replicated-write-stale-read"]
+NOT_GUARANTEED = "outside the guarantee of WAIT, "
 
 
 class WaitDurability:
@@ -31,15 +39,15 @@ class WaitDurability:
     asynchronous replication, and at every node. A later read violates it by returning nothing, a
     value that the write had replaced, or a list without the element.
 
-    Replicas confirm writes in memory, so a write and a read are not compared if a fault stopped a
-    process in between. The same goes for a slot migration, because the replicas of the receiving
+    Replicas confirm writes in memory, so nothing is guaranteed if a fault stopped a process between
+    a write and a read. The same goes for a slot migration, because the replicas of the receiving
     shard get a key later than its primary. WAIT confirms only the replicas of one shard. In
-    another shard, replicas and replaced primaries can lag for any time. After a migration, their
-    reads are not compared either.
+    another shard, replicas and replaced primaries can lag for any time after a migration. Such
+    reads are evaluated too, but their violations count only if the user names the check.
     """
 
     def __init__(self, stopping: Container[str], migrating: Container[str] = ()) -> None:
-        """Name the fault kinds across which a write and a read are not compared.
+        """Name the fault kinds across which WAIT guarantees nothing.
 
         Args:
             stopping: The fault kinds that stop processes.
@@ -48,60 +56,46 @@ class WaitDurability:
         self._stopping = stopping
         self._migrating = migrating
 
-    def _exempt_spans(self, recorded: Recorded) -> Iterator[tuple[int, int]]:
-        """Yield the range of history indices of each slot migration and each process stop."""
-        for each in Faults.of(recorded).injected():
-            if each.fault in self._migrating:
-                end = None if each.effect.get("goes_on") else each.healing_index
-                yield each.index, OPEN if end is None else end
-            elif each.fault in self._stopping:
-                yield each.index, each.index
-
-    def _exemption_causes(self, recorded: Recorded) -> str:
-        """Name the kinds of exempting faults that occurred."""
-        faults = Faults.of(recorded).injected().names()
-        causes = {"process exits": self._stopping, "slot migrations": self._migrating}
-        return join_with_and(
-            [cause for cause, kinds in causes.items() if any(fault in kinds for fault in faults)]
-        )
-
     def check(self, recorded: Recorded, /) -> Verdict:
         by_key: dict[Hashable, list[Pair]] = {}
         for p in recorded.pairs:
             by_key.setdefault(key_of(p.invoke), []).append(p)
-        findings = Findings(recorded)
-        migrations = (f.index for f in Faults.of(recorded).injected() if f.fault in self._migrating)
-        exempt = _ExemptSpans(
-            self._exempt_spans(recorded), min(migrations, default=OPEN), _ShardMembers(recorded)
-        )
-        writes = reads = skipped = 0
+        comparison = _Comparison(recorded, _Excuses(recorded, self._stopping, self._migrating))
+        writes = 0
         for pairs in by_key.values():
             ledger = Ledger.by_kind(pairs, reads={"read"})
             if replicated := sum(write.op.everywhere for write in ledger.acknowledged):
                 writes += replicated
                 ok_reads = [p for p in pairs if p.invoke.f == "read" and p.type == "ok"]
-                compared, exempted = _check_reads_of_key(ledger, ok_reads, exempt, findings)
-                reads, skipped = reads + compared, skipped + exempted
+                comparison.check_key(ledger, ok_reads)
+        reads, skipped = comparison.guaranteed_reads, comparison.excused_reads.total()
         evidence = {"writes": writes, "reads": reads}
         if skipped:
             evidence["skipped_reads"] = skipped
-        if findings:
-            return findings.verdict(evidence)
-        why = _summarize(writes, reads, skipped, self._exemption_causes(recorded))
-        if not reads:
-            return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
-        return Verdict(valid=True, why=why, evidence=evidence)
+        exemptions = comparison.exemptions()
+        if comparison.findings:
+            verdict = comparison.findings.verdict(evidence)
+            return replace(verdict, exemptions=exemptions)
+        excused = comparison.excused_findings
+        return Verdict(
+            valid=True if reads else UNKNOWN,
+            judged=bool(reads),
+            why=with_exemptions(_summarize(writes, reads, skipped, exemptions), exemptions),
+            evidence=evidence,
+            exemptions=exemptions,
+            strict=StrictResult.of(excused.verdict({}, NOT_GUARANTEED)) if excused else None,
+        )
 
 
-def _summarize(writes: int, reads: int, skipped: int, causes: str) -> str:
-    """Return the message of a check that found no violation."""
+def _summarize(writes: int, reads: int, skipped: int, exemptions: Sequence[Exemption]) -> str:
+    """Describe the reads that the guarantee covers, if they show no violation."""
     confirmed = f"WAIT confirmed {format_count(writes, 'write')} on every replica"
+    if reads and exemptions:
+        return f"{confirmed}, and its guarantee held in {format_count(reads, 'later read')}"
     if reads:
-        checked = f"{confirmed}, and {format_count(reads, 'later read')} found none of them lost"
-        unchecked = f"; the check skipped {format_count(skipped, 'other read')} because of {causes}"
-        return checked + unchecked if skipped else checked
+        return f"{confirmed}, and {format_count(reads, 'later read')} found none of them lost"
     if skipped:
-        return f"{confirmed}, but the check skipped every later read because of {causes}"
+        return f"{confirmed}, but its guarantee covers no later read"
     return (
         "no read followed a write that WAIT had confirmed on every replica, so there was nothing "
         "to check"
@@ -134,81 +128,169 @@ class _ShardMembers:
         return read.role != "primary" or read.node not in self._permanent_primaries
 
 
-class _ExemptSpans:
-    """The ranges of history indices during which a process stopped or slots migrated.
+class _Spans:
+    """Ranges of history indices."""
 
-    Writes and reads are not compared across such a range.
-    """
-
-    def __init__(
-        self, spans: Iterable[tuple[int, int]], first_migration: int, members: _ShardMembers
-    ) -> None:
-        """Create the ranges.
-
-        Args:
-            first_migration: The history index at which the first slot migration began.
-        """
-        self._first_migration = first_migration
-        self._members = members
+    def __init__(self, spans: Iterable[tuple[int, int]]) -> None:
         ordered = sorted(spans)
+        self.first = ordered[0][0] if ordered else OPEN
         self._begins = [begin for begin, _ in ordered]
         self._ends = list(accumulate((end for _, end in ordered), max))  # running maximum
 
-    def between(self, write: Pair, read: Pair) -> bool:
-        """Return whether a process stop or slot migration lies between a write and a read.
-
-        The interval runs from the invocation of the write to the end of the read. For a node of
-        another shard that may lag, it includes all earlier migrations, which that node may have
-        missed.
-        """
-        reply = read.outcome
-        if reply.index > self._first_migration and self._members.may_lag(write.outcome, reply):
-            return True
+    def lie_between(self, write: Pair, read: Pair) -> bool:
+        """Return whether a range overlaps the time from a write's invocation to a read's end."""
         begun = bisect(self._begins, _completion_index(read))
         return begun > 0 and self._ends[begun - 1] >= write.invoke.index
 
 
-def _check_reads_of_key(
-    ledger: Ledger, reads: list[Pair], exempt: _ExemptSpans, findings: Findings
-) -> tuple[int, int]:
-    """Check the reads of a key that follow a write which every replica confirmed.
+class _Excuses:
+    """The process stops and slot migrations, across which WAIT guarantees nothing."""
 
-    Returns how many of these reads were compared, and how many were exempt.
+    def __init__(
+        self, recorded: Recorded, stopping: Container[str], migrating: Container[str]
+    ) -> None:
+        stops, migrations = [], []
+        for each in Faults.of(recorded).injected():
+            if each.fault in migrating:
+                end = None if each.effect.get("goes_on") else each.healing_index
+                migrations.append((each.index, OPEN if end is None else end))
+            elif each.fault in stopping:
+                # The process may confirm writes until the injection is complete.
+                after = bisect_left(recorded.history, each.injected, key=attrgetter("time"))
+                stops.append((each.index, max(each.index, after - 1)))
+        self._stops, self._migrations = _Spans(stops), _Spans(migrations)
+        self._members = _ShardMembers(recorded)
+
+    def between(self, write: Pair, read: Pair) -> Excuse | None:
+        """Return why a read need not show a confirmed write; None if it must."""
+        if self._stops.lie_between(write, read):
+            return Excuse.PROCESS_EXIT
+        if self._migrations.lie_between(write, read) or self.may_lag(write, read):
+            return Excuse.SLOT_MIGRATION
+        return None
+
+    def may_lag(self, write: Pair, read: Pair) -> bool:
+        """Return whether a read's node may have missed an earlier migration of the key."""
+        reply = read.outcome
+        return reply.index > self._migrations.first and self._members.may_lag(write.outcome, reply)
+
+
+class _Miss(NamedTuple):
+    """A read that lacks a confirmed write.
+
+    Attributes:
+        saw: A description of the read's result.
+        older: The earlier acknowledged write whose value the read returned, if any.
     """
-    by_value = {number_of(w.pair.invoke): w.pair for w in ledger.acknowledged if w.op.f == "write"}
-    replicated = sorted(
-        (w.pair for w in ledger.acknowledged if w.op.everywhere), key=_completion_index
-    )
-    # Among the confirmed writes that completed before this read, the last to be invoked.
-    latest: Pair | None = None
-    appended: list[Pair] = []
-    last_seen = cache(partial(_last_read_by_value, reads))
-    count = skipped = at = 0
-    for read in reads:
-        while at < len(replicated) and _completion_index(replicated[at]) < read.invoke.index:
-            if latest is None or replicated[at].invoke.index > latest.invoke.index:
-                latest = replicated[at]
-            appended.append(replicated[at])
-            at += 1
-        if latest is None:
-            continue
-        if exempt.between(latest, read):
-            skipped += 1
-            continue
-        count += 1
-        value = payload_of(read)
-        if isinstance(value, list):
-            known = [p for p in appended if not exempt.between(p, read)]
-            lost = next((p for p in known if number_of(p.invoke) not in value), None)
-            if lost is not None:
-                saw = f"{format_count(len(value), 'value')} without it"
-                _report_missed_write(findings, read, saw, None, lost, last_seen)
-            continue
-        shown = None if value is None else by_value.get(number_of(read))
-        if value is None or (shown is not None and _completion_index(shown) < latest.invoke.index):
-            seen = "nothing" if shown is None else str(value)
-            _report_missed_write(findings, read, seen, shown, latest, last_seen)
-    return count, skipped
+
+    write: Pair
+    read: Pair
+    saw: str
+    older: Pair | None = None
+
+
+class _Comparison:
+    """Compares reads with the writes that every replica had confirmed before them.
+
+    Attributes:
+        findings: The violations of the guarantee.
+        excused_findings: The violations that the guarantee does not cover.
+        guaranteed_reads: The number of reads that the guarantee covers.
+        excused_reads: The number of other reads.
+    """
+
+    def __init__(self, recorded: Recorded, excuses: _Excuses) -> None:
+        self._excuses = excuses
+        self.findings, self.excused_findings = Findings(recorded), Findings(recorded)
+        self.guaranteed_reads = 0
+        self.excused_reads = Counter[Excuse]()
+        self._excused_losses, self._excused_stale_reads = Counter[Excuse](), Counter[Excuse]()
+        # Many reads may show one loss, so these hold the invocation indices of the reported writes.
+        self._lost: set[int] = set()
+        self._lost_with_excuse: set[int] = set()
+
+    def exemptions(self) -> tuple[Exemption, ...]:
+        found: tuple[Exemption, ...] = ()
+        for excuse in (Excuse.PROCESS_EXIT, Excuse.SLOT_MIGRATION):
+            lost = exempt(excuse, "violated", self._excused_losses[excuse], LOST_WRITE)
+            stale = exempt(excuse, "violated", self._excused_stale_reads[excuse], "stale read")
+            found += lost + stale or exempt(excuse, "held", self.excused_reads[excuse], "read")
+        return found
+
+    def check_key(self, ledger: Ledger, reads: list[Pair]) -> None:
+        """Check the reads of a key that follow a write which every replica confirmed."""
+        acknowledged = ledger.acknowledged
+        by_value = {number_of(w.pair.invoke): w.pair for w in acknowledged if w.op.f == "write"}
+        replicated = sorted(
+            (w.pair for w in acknowledged if w.op.everywhere), key=_completion_index
+        )
+        # Among the confirmed writes that completed before this read, the last to be invoked.
+        latest: Pair | None = None
+        last_seen = cache(partial(_last_read_by_value, reads))
+        at = 0
+        for read in reads:
+            while at < len(replicated) and _completion_index(replicated[at]) < read.invoke.index:
+                if latest is None or replicated[at].invoke.index > latest.invoke.index:
+                    latest = replicated[at]
+                at += 1
+            if latest is None:
+                continue
+            if excuse := self._excuses.between(latest, read):
+                self.excused_reads[excuse] += 1
+            else:
+                self.guaranteed_reads += 1
+            if isinstance(payload_of(read), list):
+                misses = _missing_elements(read, replicated[:at])
+            else:
+                misses = _missing_value(read, latest, by_value)
+            self._report_misses(misses, last_seen)
+
+    def _report_misses(
+        self, misses: Iterable[_Miss], last_seen: Callable[[], Mapping[Hashable, int]]
+    ) -> None:
+        """Report the writes that one read lacks: each loss once, and the read once if it is stale.
+
+        Args:
+            last_seen: Returns the result of `_last_read_by_value` for the key.
+        """
+        reported_as_stale: set[Excuse | None] = set()
+        for miss in misses:
+            write, read = miss.write, miss.read
+            excuse = self._excuses.between(write, read)
+            last_read = last_seen().get(freeze(number_of(write.invoke)), -1)
+            is_stale = last_read > _completion_index(read)
+            if excuse and (read.outcome.role == "replica" or self._excuses.may_lag(write, read)):
+                is_stale = True  # that node may be catching up, so it proves no loss
+            findings = self.excused_findings if excuse else self.findings
+            lost = self._lost_with_excuse if excuse else self._lost
+            if is_stale and excuse not in reported_as_stale:
+                reported_as_stale.add(excuse)
+                _report(findings, STALE_READ, miss)
+                if excuse:
+                    self._excused_stale_reads[excuse] += 1
+            elif not is_stale and write.invoke.index not in lost:
+                lost.add(write.invoke.index)
+                _report(findings, REPLICATED_WRITE_LOST, miss)
+                if excuse:
+                    self._excused_losses[excuse] += 1
+
+
+def _missing_elements(read: Pair, confirmed: Iterable[Pair]) -> Iterator[_Miss]:
+    """Yield the confirmed appends that the read of a list lacks."""
+    elements = elements_of(read)
+    present = set(map(freeze, elements))
+    saw = f"{format_count(len(elements), 'value')} without it"
+    return (_Miss(p, read, saw) for p in confirmed if number_of(p.invoke) not in present)
+
+
+def _missing_value(read: Pair, latest: Pair, by_value: Mapping[int, Pair]) -> Iterator[_Miss]:
+    """Yield the latest confirmed write if a read returned nothing, or a value that it replaced."""
+    if payload_of(read) is None:
+        yield _Miss(latest, read, "nothing")
+        return
+    shown = by_value.get(number_of(read))
+    if shown is not None and _completion_index(shown) < latest.invoke.index:
+        yield _Miss(latest, read, str(payload_of(read)), shown)
 
 
 def _last_read_by_value(reads: list[Pair]) -> dict[Hashable, int]:
@@ -222,42 +304,23 @@ def _last_read_by_value(reads: list[Pair]) -> dict[Hashable, int]:
     }
 
 
-def _report_missed_write(
-    findings: Findings,
-    read: Pair,
-    saw: str,
-    older: Pair | None,
-    write: Pair,
-    last_seen: Callable[[], Mapping[Hashable, int]],
-) -> None:
-    """Report a read that missed a confirmed write, as a stale read or as a lost write.
-
-    It is a stale read if a later read returned the write's value.
-
-    Args:
-        findings: Receives the violation.
-        read: The incorrect read.
-        saw: A description of the read's result.
-        older: The earlier acknowledged write whose value the read returned, if any.
-        write: The confirmed write that the read missed.
-        last_seen: Returns the result of `_last_read_by_value` for the key.
-    """
+def _report(findings: Findings, type: ViolationType, miss: _Miss) -> None:
+    write, read, saw, older = miss
     key, value = key_of(write.invoke), number_of(write.invoke)
-    is_stale = last_seen().get(freeze(value), -1) > _completion_index(read)
     rows = [
         *([] if older is None else [(older, f"write {saw}")]),
         (write, f"write {value}, on every replica"),
         (read, f"read {saw}"),
     ]
     findings.report(
-        STALE_READ if is_stale else REPLICATED_WRITE_LOST,
+        type,
         rows,
         key=key,
         value=value,
         first=write,
         wrong=read,
         saw=saw,
-        lost=[] if is_stale else [write],
+        lost=[write] if type is REPLICATED_WRITE_LOST else [],
     )
 
 

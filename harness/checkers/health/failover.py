@@ -16,6 +16,7 @@ from harness.checkers.deadlines import Deadline, max_recovery_of
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.elections import FailoverAwaited
+from harness.history.exemptions import Excuse, exempt
 from harness.history.faults import definition, has_tag
 from harness.history.observations import ACCESS, BlindSpot
 from harness.history.reasons import Reason
@@ -80,7 +81,12 @@ class FailsOver:
             for each, excuse in outages
         ]  # fmt: skip
         why = "; ".join([verdict.why, *clauses])
-        return replace(verdict, why=why, evidence={**verdict.evidence, "outages": rows})
+        return replace(
+            verdict,
+            why=why,
+            evidence={**verdict.evidence, "outages": rows},
+            exemptions=exempt(Excuse.NO_FAILOVER_REQUIRED, "unchecked", len(excused), "outage"),
+        )
 
 
 def _summary(

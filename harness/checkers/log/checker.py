@@ -8,6 +8,7 @@ from typing import Final
 
 import msgspec
 
+from harness.checkers.durability.acknowledged import with_unconfirmed_violations
 from harness.checkers.findings import MAX_DETAILED_FINDINGS, Findings
 from harness.checkers.log.report import Counts, Report, Violation
 from harness.checkers.verdict import UNKNOWN, Verdict
@@ -73,7 +74,14 @@ class OrderedLog:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         is_strict = recorded.record is not None and recorded.record.spec.consistency
-        options = Options(is_run=True, acknowledged_only=self._acknowledged_only and not is_strict)
+        acknowledged_only = self._acknowledged_only and not is_strict
+        verdict = self._check(recorded, acknowledged_only=acknowledged_only)
+        if not acknowledged_only or verdict.valid is False:
+            return verdict
+        return with_unconfirmed_violations(verdict, self._check(recorded, acknowledged_only=False))
+
+    def _check(self, recorded: Recorded, *, acknowledged_only: bool) -> Verdict:
+        options = Options(is_run=True, acknowledged_only=acknowledged_only)
         return check_logs(
             recorded.primary_pairs, recorded, lambda call: recorded.by_index[call], options
         )

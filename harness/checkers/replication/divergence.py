@@ -13,6 +13,7 @@ from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import TrafficSeen
 from harness.history.events import Difference, ReplicasCompared
+from harness.history.exemptions import Excuse, exempt
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count, replicas_match
 from harness.violations import TYPES
@@ -92,7 +93,12 @@ class ReplicasMatchPrimary:
                 f"{longest:.1f} s later on a "
                 f"replica: {RELATIVE_TTL_NOTE}"
             )
-        return Verdict(valid=True, evidence={**evidence, "late": late}, why=why)
+        return Verdict(
+            valid=True,
+            evidence={**evidence, "late": late},
+            why=why,
+            exemptions=exempt(Excuse.KNOWN_BUG, "violated", len(excused), "known bug"),
+        )
 
 
 def _with_deadline(verdict: Verdict, recorded: Recorded) -> Verdict:

@@ -310,7 +310,8 @@ def check_counts(checks: Mapping[str, Verdict]) -> str:
 def print_checks(checks: Mapping[str, Verdict], first: str = "") -> None:
     """Print a line for each check, failures first, for piped output.
 
-    A passed check's line is shortened, unless `--verbose` asks for the details and the titles.
+    A passed check's line is shortened, unless the check set evidence aside, or `--verbose` asks for
+    the details and the titles.
     """
     rank, print_line = {"failed": 0, "unknown": 1}, _line_printer(checks)
     for name, check in sorted(
@@ -321,7 +322,7 @@ def print_checks(checks: Mapping[str, Verdict], first: str = "") -> None:
         reason = (_difference_counts(check) or _reason(check)) + _basis_note(check)
         if screen.is_verbose():
             reason += f" [{_check_title(name, check)}]"
-        elif check.valid is True and not possible_of(check):
+        elif check.valid is True and not possible_of(check) and not check.exemptions:
             width = max(screen.PIPED_WIDTH - len(start), screen.MIN_TEXT_WIDTH)
             reason = textwrap.shorten(escape_unprintable(reason), width, placeholder=" …")
         print_line(start + reason)

@@ -10,6 +10,7 @@ from harness.checkers.datatypes.expiry import ClockErrors, check_expiring
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import freeze
+from harness.history.exemptions import REPLY, Excuse, exempt, with_exemptions
 from harness.history.keyed_values import generated_command_of, key_of, payload_of
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
@@ -93,7 +94,7 @@ class LinearizableCommands:
         """Create the checker.
 
         Args:
-            left_out: Returns whether the commands of a key group are excluded from the check.
+            left_out: Returns whether a key group is excluded, because its hash fields expire.
         """
         self._model = model
         self._left_out = left_out
@@ -105,6 +106,17 @@ class LinearizableCommands:
         self.unchecked = 0
 
     def check(self, recorded: Recorded, /) -> Verdict:
+        verdict = self._check_included(recorded)
+        if verdict.valid is not False:
+            left_out = sum(
+                p.type == "ok" and self._left_out(key_of(p.invoke)) for p in recorded.primary_pairs
+            )
+            exemptions = exempt(Excuse.FIELD_TTL, "unchecked", left_out, "operation")
+            verdict.why = with_exemptions(verdict.why, exemptions)
+            verdict.exemptions += exemptions
+        return verdict
+
+    def _check_included(self, recorded: Recorded) -> Verdict:
         if self._model.is_engine:  # the server imitates known bugs on purpose
             return with_causes(self._search(recorded), recorded)
         met = self._model.assume_fixed()
@@ -114,12 +126,14 @@ class LinearizableCommands:
         if occurred:
             verdict.evidence["known_bugs"] = {bug.label: 1 for bug in occurred}
             verdict.why += f", apart from known bugs: {', '.join(bug.label for bug in occurred)}"
+            verdict.exemptions += exempt(Excuse.KNOWN_BUG, "violated", len(occurred), "known bug")
         if verdict.valid is True and (ignored := len(self.unexplained) + self.unchecked):
             why = (
                 f"{format_count(ignored, 'reply', 'replies')} could not be checked "
                 "(see the check `unlike-the-model`)"
             )
             verdict.strict = StrictResult(valid=UNKNOWN, why=why)
+            verdict.exemptions += exempt(Excuse.UNKNOWN_EFFECT, "unchecked", ignored, REPLY)
         # The model has no patch level, so it also avoids bugs that the server's release has fixed.
         server = Version.parse(recorded.record.target.version if recorded.record else "")
         verdict.evidence["avoided_bugs"] = {

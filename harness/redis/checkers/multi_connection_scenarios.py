@@ -23,6 +23,7 @@ from harness.checkers.findings import Findings, Row
 from harness.checkers.verdict import UNKNOWN as UNDECIDED
 from harness.checkers.verdict import Verdict
 from harness.history.dialogues import HANG_UP, StepResult, steps_of, transcript_of
+from harness.history.exemptions import Excuse, exempt, with_exemptions
 from harness.history.keyed_values import key_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
@@ -96,10 +97,13 @@ class LinearizableScenarios:
             _delays_bounded_until(recorded, syncs) if self._logged else 0, self._closes,
         )  # fmt: skip
         self.unexplained, self.unchecked = Findings(recorded), 0
-        checked = undecided = replies = wrote = 0
+        checked = undecided = replies = wrote = demoted = 0
         known = Counter[str]()
         for pair in recorded.pairs:
-            if pair.type != "ok" or pair.value[1].get("demoted"):
+            if pair.type != "ok":
+                continue
+            if pair.value[1].get("demoted"):
+                demoted += 1
                 continue
             scenario = _CompletedScenario(self._model, pair, run)
             try:
@@ -150,7 +154,14 @@ class LinearizableScenarios:
         strict = None
         if undecided or self.unchecked or self.unexplained:
             strict = StrictResult(valid=UNDECIDED, why=f"ignoring some replies, {why}")
-        return Verdict(valid=True, why=why, evidence=evidence, strict=strict)
+        on_replicas = exempt(Excuse.REPLICA, "unchecked", demoted, "scenario")
+        exemptions = (
+            *exempt(Excuse.KNOWN_BUG, "violated", len(known), "known bug"),
+            *exempt(Excuse.UNKNOWN_EFFECT, "unchecked", self.unchecked, "scenario"),
+            *on_replicas,
+        )
+        why = with_exemptions(why, on_replicas)
+        return Verdict(valid=True, why=why, evidence=evidence, strict=strict, exemptions=exemptions)
 
 
 class UnexplainedScenarioReplies:

@@ -21,9 +21,11 @@ from harness.account.faults import Faults
 from harness.account.primaries import Primaries
 from harness.checkers.findings import Findings, process_of
 from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.exemptions import ANOMALY, Excuse, exempt
 from harness.history.keyed_values import key_of, number_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.results import StrictResult
 from harness.history.sentences import format_count
 from harness.violations import TYPES, ViolationType
 
@@ -154,7 +156,7 @@ class MessageDelivery:
     Args:
         logged: The target delivers messages from its shard's log. Subscribers must then miss no
             message, receive all messages in log order, and receive only durable messages. Otherwise
-            these three properties are only measured.
+            these three properties count only if the user names the check.
     """
 
     def __init__(self, *, logged: bool) -> None:
@@ -194,9 +196,16 @@ class MessageDelivery:
                 why="no subscriber received a message, so there was nothing to check",
                 evidence=evidence,
             )
-        if not self._logged and log_findings:
-            why += "; anomalies that the target permits: " + ", ".join(log_findings.summary())
-        return Verdict(valid=True, why=why, evidence=evidence)
+        if not log_findings:
+            return Verdict(valid=True, why=why, evidence=evidence)
+        why += "; anomalies that the target permits: " + ", ".join(log_findings.summary())
+        return Verdict(
+            valid=True,
+            why=why,
+            evidence=evidence,
+            exemptions=exempt(Excuse.NO_LOG, "violated", log_findings.counts.total(), ANOMALY),
+            strict=StrictResult.of(log_findings.verdict({})),
+        )
 
     def _check_subscription(
         self,

@@ -105,12 +105,20 @@ def test_only_another_shards_replica_or_stale_primary_may_lag_after_a_migration(
     verdict = WaitDurability([], ["move-slots"]).check(Recorded(history, record))
     if migrated and may_lag:
         assert (verdict.valid, verdict.evidence["skipped_reads"]) == ("unknown", 1)
-        assert verdict.why.endswith("skipped every later read because of slot migrations")
+        assert verdict.why.endswith("not guaranteed after slot migrations: 1 stale read")
     else:
         assert verdict.valid is False
 
 
-def test_a_valid_verdict_counts_the_reads_that_were_not_checked() -> None:
+@pytest.mark.parametrize(
+    ("seen", "role", "holds", "clause"),
+    [
+        (1, "primary", True, "correct, although not guaranteed after process exits: 2 reads"),
+        (None, "primary", False, "not guaranteed after process exits: 1 lost write"),
+        (None, "replica", False, "not guaranteed after process exits: 2 stale reads"),
+    ],
+)
+def test_reads_after_a_process_exit_count_only_on_request(seen, role, holds, clause) -> None:
     ops = [
         Op(0, 0, "invoke", 0, "write", [0, 1]),
         Op(0, MS, "ok", 0, "write", [0, 1], everywhere=True),
@@ -118,16 +126,58 @@ def test_a_valid_verdict_counts_the_reads_that_were_not_checked() -> None:
         Op(0, 3 * MS, "ok", 0, "read", [0, 1]),
         *operations(FaultBegan(fault="kill", did={"node": "n1"}), None, 0, 4 * MS),
         Op(0, 5 * MS, "invoke", 0, "read", [0, None]),
-        Op(0, 6 * MS, "ok", 0, "read", [0, None]),
+        Op(0, 6 * MS, "ok", 0, "read", [0, seen], role=role),
+        Op(0, 7 * MS, "invoke", 0, "read", [0, None]),
+        Op(0, 8 * MS, "ok", 0, "read", [0, seen], role=role),
     ]
     history = History(replace(op, index=i) for i, op in enumerate(ops))
     verdict = WaitDurability(["kill"]).check(Recorded(history, None))
     assert verdict.valid is True
-    assert verdict.evidence == {"writes": 1, "reads": 1, "skipped_reads": 1}
-    assert verdict.why.endswith("skipped 1 other read because of process exits")
+    assert verdict.evidence == {"writes": 1, "reads": 1, "skipped_reads": 2}
+    assert verdict.why.endswith(f"; {clause}")
+    assert verdict.as_required().valid is holds
 
 
-def test_nothing_is_checked_across_a_slot_migration() -> None:
+@pytest.mark.parametrize(("seen", "lost"), [([3], 2), ([1, 2, 3], 0)])
+def test_each_append_that_a_process_exit_lost_is_counted(seen: list[int], lost: int) -> None:
+    def append(value: int, at: int) -> list[Op]:
+        return [
+            Op(0, at * MS, "invoke", 0, "append", [0, value]),
+            Op(0, (at + 1) * MS, "ok", 0, "append", [0, value], everywhere=True),
+        ]
+
+    ops = [
+        *append(1, 0),
+        *append(2, 2),
+        *operations(FaultBegan(fault="kill", did={"node": "n1"}), None, 0, 4 * MS),
+        *append(3, 5),
+        Op(0, 7 * MS, "invoke", 0, "read", [0, None]),
+        Op(0, 8 * MS, "ok", 0, "read", [0, seen]),
+    ]
+    history = History(replace(op, index=i) for i, op in enumerate(ops))
+    verdict = WaitDurability(["kill"]).check(Recorded(history, None))
+    assert (verdict.valid, verdict.as_required().valid) == (True, not lost)
+    assert sum(each.count for each in verdict.exemptions) == lost
+
+
+@pytest.mark.parametrize(("written_ms", "valid"), [(2, "unknown"), (6, False)])
+def test_a_process_may_confirm_a_write_while_it_is_being_killed(written_ms, valid) -> None:
+    began, injected = operations(FaultBegan(fault="kill", did={"node": "n1"}), None, 0, MS)
+    ops = [
+        began,
+        replace(injected, time=5 * MS),
+        Op(0, written_ms * MS, "invoke", 0, "write", [0, 1]),
+        Op(0, (written_ms + 1) * MS, "ok", 0, "write", [0, 1], everywhere=True),
+        Op(0, 8 * MS, "invoke", 0, "read", [0, None]),
+        Op(0, 9 * MS, "ok", 0, "read", [0, None]),
+    ]
+    ops.sort(key=lambda op: op.time)
+    history = History(replace(op, index=i) for i, op in enumerate(ops))
+    verdict = WaitDurability(["kill"]).check(Recorded(history, None))
+    assert (verdict.valid, verdict.as_required().valid) == (valid, False)
+
+
+def test_nothing_is_guaranteed_across_a_slot_migration() -> None:
     began = FaultBegan(fault="move-slots", did={"first": 0})
     ended = FaultEnded(fault="move-slots", effective=True)
 

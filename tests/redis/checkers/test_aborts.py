@@ -52,4 +52,6 @@ def test_aborts_after_a_spontaneous_failover_are_not_checked(
     ops = [Op(0, 2, "invoke", 0, "watched", watched),
            Op(1, 9, "fail", 0, "watched", watched, ERROR),
            *operations(primaries, None, 2, 30)]  # fmt: skip
-    assert JustifiedAborts(ERROR).check(Recorded(History(ops))).valid == valid
+    verdict = JustifiedAborts(ERROR).check(Recorded(History(ops)))
+    assert verdict.as_required().valid == valid
+    assert verdict.why.endswith("not checked after a fault or failover: 1 abort") is bool(valid)

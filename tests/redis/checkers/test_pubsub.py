@@ -133,6 +133,14 @@ def test_properties_that_are_not_guaranteed_are_measured() -> None:
     )
     assert verdict.valid is True
     assert verdict.evidence["measured"] == {claim.MISSED: 1, claim.UNCOMMITTED: 1}
+    assert [(each.reason, each.count) for each in verdict.exemptions] == [("no-log", 2)]
+    assert verdict.as_required().valid is False
+
+
+def test_complete_delivery_without_a_log_passes_on_request() -> None:
+    rows = publish_op(0, 10), subscription_op(0, 50, heard=[0])
+    verdict = check_delivery(*rows, final=[0], logged=False)
+    assert (verdict.as_required().valid, verdict.exemptions) == (True, ())
 
 
 def test_the_verdict_is_unknown_without_messages() -> None:

@@ -25,6 +25,7 @@ from harness.checkers.ranking import Priority, Ranking
 from harness.checkers.scope import count_own_reads
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import TrafficSeen, Verified
+from harness.history.exemptions import LOST_WRITE, Excuse, Exemption, exempt
 from harness.history.operations import Pair
 from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
@@ -257,6 +258,10 @@ class AcknowledgedWritesChecker:
         self._analyzer = analyzer
 
     def check(self, recorded: Recorded, /) -> Verdict:
+        exemptions = _excused_losses(self._analyzer.of(recorded))
+        return replace(self._check_required_writes(recorded), exemptions=exemptions)
+
+    def _check_required_writes(self, recorded: Recorded) -> Verdict:
         analysis = self._analyzer.of(recorded)
         losses, policy = analysis.losses, analysis.policy
         undelivered, account = len(losses.undelivered), analysis.account
@@ -358,6 +363,22 @@ class AcknowledgedWritesChecker:
         return replace(findings.verdict(evidence), why=why)
 
 
+def _excused_losses(analysis: Analysis) -> tuple[Exemption, ...]:
+    """Count the writes whose reply the application received, and whose loss is no violation."""
+    losses, account = analysis.losses, analysis.account
+    tolerated = len(losses.may_lose) + len(losses.within_limit)
+    # The eviction of a key that --must-keep protects is a violation, and is counted as such.
+    listed = (*losses.violations, *losses.may_lose, *losses.within_limit, *losses.unconfirmed)
+    evicted = account.totals()["evicted"]
+    evicted -= sum(account.fate_of(each.write) == "evicted" for each in listed)
+    return (
+        *exempt(Excuse.LOSS_OPTION, "violated", tolerated, LOST_WRITE),
+        *exempt(Excuse.WRITE_CONCERN, "violated", len(losses.unconfirmed), LOST_WRITE),
+        *exempt(Excuse.EVICTION, "violated", evicted, LOST_WRITE),
+        *exempt(Excuse.NO_EFFECT, "violated", len(account.harmless_losses()), LOST_WRITE),
+    )
+
+
 class LinearizableReplies:
     """Checks that one order of the commands, without the lost writes, explains all replies."""
 
@@ -420,7 +441,12 @@ class LinearizableReplies:
                 f"; this excludes {format_count(replica_reads, 'replica read')}, which may be stale"
             )
             evidence["of_replicas"] = replica_reads
-        return Verdict(valid=True, why=why, evidence=evidence, strict=strict)
+        exemptions = (
+            *exempt(Excuse.OTHER_CHECK, "violated", lost, LOST_WRITE),
+            *exempt(Excuse.OTHER_CHECK, "violated", analysis.tolerated_reads, "stale read"),
+            *exempt(Excuse.REPLICA, "unchecked", replica_reads, "read"),
+        )
+        return Verdict(valid=True, why=why, evidence=evidence, strict=strict, exemptions=exemptions)
 
     def _with_lost_writes(self, analysis: Analysis, recorded: Recorded) -> StrictResult | None:
         """Return the result if no lost write is excused; None if there is nothing to excuse."""
