@@ -8,6 +8,7 @@ fault or one client therefore does not change the random choices of the others. 
 - `workers`: the choice of the next free worker.
 - `client/3`: the operations of worker 3.
 - `framing/3`: how worker 3 writes its requests to the socket.
+- `replica-reader/n2`: the times at which replica n2 is sampled.
 - `link/n1>n2`, `disk/n1`, `process/n1/2`: the components of a simulation.
 """
 

@@ -149,7 +149,8 @@ class SimulatedEnvironment:
         self._port_names = tuple(dict.fromkeys((*self._port_names, *names)))
 
     def address(self, process: str, *, seen_from: str, port: str = CLIENT) -> Address:
-        host = f"{process}@{seen_from}" if seen_from in self.client_hosts else process
+        is_harness = seen_from in self.client_hosts or seen_from == OPERATOR
+        host = f"{process}@{seen_from}" if is_harness else process
         return host, port_number(self._port_names, port)
 
     def control_address(self, process: str, port: str = CLIENT) -> Address:

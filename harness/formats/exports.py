@@ -20,6 +20,7 @@ from harness.formats.completions import is_transaction
 from harness.formats.log_records import has_steps
 from harness.history import NEMESIS, History, Op, Pair
 from harness.history.operations import OpType
+from harness.history.replica_samples import ReplicasSampled
 
 # The value of `ExportedEvent.returned` for an operation without an additional result. None cannot
 # be used, because it stands for a result of nil.
@@ -51,9 +52,10 @@ def to_exported_events(history: History, *, keyed: bool) -> Iterator[ExportedEve
         for event in _export_pair(pair, keyed):
             found[event.op.index] = event
     for op in history:
-        yield (
-            ExportedEvent(op, "info", op.f, op.value) if op.process == NEMESIS else found[op.index]
-        )
+        if op.process != NEMESIS:
+            yield found[op.index]
+        elif op.f != ReplicasSampled.NAME:  # an export has only the primary's operations
+            yield ExportedEvent(op, "info", op.f, op.value)
 
 
 def has_transactions(history: History, *, keyed: bool) -> bool:

@@ -29,6 +29,7 @@ from harness.history.elections import (
 from harness.history.observations import BlindSpot, ServiceExamined, StallsSeen
 from harness.history.operations import NEMESIS, Op, Pair
 from harness.history.redundancy import RedundancySeen
+from harness.history.replica_samples import ReplicasSampled
 from harness.history.session_continuity import SessionContinuity
 from harness.history.shadowed_faults import kind_of
 
@@ -571,6 +572,7 @@ RunEventPayload = (
     | ServiceExamined
     | RedundancySeen
     | FailoverAwaited
+    | ReplicasSampled
 )
 EventPayload = FaultBegan | FaultEnded | RunEventPayload
 _EVENT_TYPES_BY_NAME: dict[str, type[RunEventPayload]] = {

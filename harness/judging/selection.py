@@ -21,6 +21,7 @@ from harness.checkers.health.recovery import Recovers
 from harness.checkers.health.recovery_times import Redundancy
 from harness.checkers.replication.divergence import ConsumersMatchPrimary, ReplicasMatchPrimary
 from harness.checkers.replication.replies import AnsweredByReplica, WellFormedReplies
+from harness.checkers.replication.sampled_reads import sampled_read_checkers
 from harness.checkers.replication.slots import SlotOwnership
 from harness.checkers.replication.split_brain import NoSplitBrain
 from harness.checkers.replication.topology import CorrectTopology
@@ -45,7 +46,12 @@ def common_checkers(
     scope: Scope,
 ) -> dict[str, Checker]:
     """Return the checkers that a run has besides its workload's `own`."""
-    return _true_time_checker(own, recorded) | _generic_checkers(workload, recorded, record, scope)
+    promises = (record.asked.promises or ()) if record.asked else ()
+    return (
+        _true_time_checker(own, recorded)
+        | sampled_read_checkers(recorded, promised="replica-prefixes" in promises)
+        | _generic_checkers(workload, recorded, record, scope)
+    )
 
 
 def _true_time_checker(

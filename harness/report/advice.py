@@ -129,7 +129,7 @@ def _untested_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
         elif failovers is not None and not any(each.at_risk for each in failovers):
             gap = "No failover put a write at risk" if failovers else "No failover occurred"
             yield from _follow_up(record, Purpose.FAILOVER, f"{gap}. {replace_it}")
-        if record.faults:
+        if record.faults and "staleness" not in results.claims:
             text = "The staleness of replicas was not measured. Compare replica and primary reads."
             yield from _follow_up(record, Purpose.STALENESS, text)
     yield from _follow_up(record, Purpose.CRASH, "No kill fault was injected. Test crash recovery.")

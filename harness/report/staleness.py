@@ -8,6 +8,7 @@ from typing import Final
 import msgspec
 
 from harness.checkers.replication.replica_reads import measure_staleness
+from harness.checkers.replication.sampled_reads import measure_sampled_staleness, sampled_reads
 from harness.history.record import Results
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_ms
@@ -35,7 +36,8 @@ def staleness_plot(results: Results, recorded: Recorded) -> StalenessPlot | None
     nodes = check.evidence.values() if check else ()
     if not any(isinstance(node, dict) and "versions" in node for node in nodes):
         return None
-    reads, _ = measure_staleness(recorded)
+    measure = measure_sampled_staleness if sampled_reads(recorded) else measure_staleness
+    reads, _ = measure(recorded)
     reads = [read for read in reads if not read.backwards]
     top_ms = max((read.ms for read in reads), default=0.0)
     peaks: dict[str, dict[int, float]] = {}

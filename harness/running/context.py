@@ -33,6 +33,7 @@ from harness.running.events import (
 from harness.running.execution.clients import WorkerFactory
 from harness.running.execution.primaries import PrimaryTracker
 from harness.running.execution.redundancy_watch import RedundancyWatch
+from harness.running.execution.replica_reader import ReplicaReader
 from harness.running.execution.stall_meter import StallMeter
 from harness.running.execution.versions import versions
 from harness.workloads.values import Values
@@ -85,6 +86,7 @@ class RunContext:
         self._has_noted_observations = False
         self.tried: Counter[str] = Counter()
         self.clients = WorkerFactory(parts, self.keys_of)
+        self.replica_reader = ReplicaReader(self)
         self.faults_left: Generator = Nothing()  # the faults not begun by the time limit
         self.next_process = 0
         self.undo = contextlib.AsyncExitStack()

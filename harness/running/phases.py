@@ -17,6 +17,7 @@ from harness.running.execution.auditing import audit, look_for_crashes, probe_no
 from harness.running.execution.driving import drive, run_final_reads, run_script
 from harness.running.execution.examination.reads import examine_nodes
 from harness.running.execution.examination.writes import examine_writes
+from harness.running.execution.replica_reader import compare_sampled_keys
 from harness.running.execution.starting import connect, prepare, start
 from harness.running.healing import heal
 from harness.spec import Spec
@@ -24,8 +25,8 @@ from harness.workloads.base import Scripted
 
 Phase = Callable[[RunContext], Awaitable[None]]
 PHASES: Final[Sequence[Phase]] = (
-    start, prepare, connect, drive, heal, run_final_reads, examine_nodes, probe_nodes, audit,
-    examine_writes, look_for_crashes,
+    start, prepare, connect, drive, heal, run_final_reads, compare_sampled_keys, examine_nodes,
+    probe_nodes, audit, examine_writes, look_for_crashes,
 )  # fmt: skip
 SCRIPTED: Final[Sequence[Phase]] = (start, prepare, run_script, look_for_crashes)
 

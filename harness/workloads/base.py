@@ -264,6 +264,15 @@ class PreparesOnServer(Protocol):
 
 
 @runtime_checkable
+class SamplesReplicas(Protocol):
+    """A workload of registers whose replicas a separate reader samples during the run."""
+
+    def replica_read(self) -> Op | None:
+        """Return the read to send to a replica now; None to send nothing."""
+        ...
+
+
+@runtime_checkable
 class RestrictsTargets(Protocol):
     """A workload that can run on only some targets or environments."""
 

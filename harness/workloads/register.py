@@ -25,6 +25,7 @@ from harness.workloads.base import (
 )
 from harness.workloads.consistency import REGISTER_MODELS, register_claims
 
+READS_AND_WRITES = "Reads and writes"  # the label of the principal result
 WORKERS_PER_KEY = 5
 OPERATIONS_PER_KEY = 400
 READS_PERCENT = 38
@@ -120,8 +121,10 @@ class Register(Workload):
 
     name = "register"
     principal: Mapping[str, str] = {
-        "linearizable": "Reads and writes",
-        "consistency": "Reads and writes",
+        "linearizable": READS_AND_WRITES,
+        "consistency": READS_AND_WRITES,
+        "staleness": "Replica reads",
+        "converged": "Replica reads",
         "availability": "Availability",
     }
     reads = frozenset({"read"})

@@ -41,6 +41,7 @@ DUPLICATED_APPEND = TYPES["replica-duplicated-append"]
 FAILED_APPEND_VISIBLE = TYPES["replica-failed-append-visible"]
 NEVER_APPENDED = TYPES["replica-value-never-appended"]
 REORDERED = TYPES["replica-reordered"]
+CONVERGENCE_BOUND_S = 30.0
 NO_FINAL_READS = "the run has no final reads, so the final state of the data could not be checked"
 
 
@@ -346,6 +347,20 @@ def _last_read_by_node_and_key(reads: Iterable[Read]) -> dict[tuple[str, Hashabl
     return last
 
 
+class FinalReads(NamedTuple):
+    """The reads at individual nodes after healing.
+
+    Attributes:
+        keys: The keys that were read, with or without a reply.
+        reads: The successful reads.
+        missing: Each (node, key) whose last read got no reply.
+    """
+
+    keys: Sequence[Hashable]
+    reads: Sequence[Read]
+    missing: Sequence[tuple[str, Hashable]]
+
+
 class Converged:
     """Checks that all nodes return the same list for every key in the final reads.
 
@@ -353,7 +368,7 @@ class Converged:
     only if they were read at least `bound_s` after healing, which --max-recovery extends.
     """
 
-    def __init__(self, nodes: Sequence[str], bound_s: float = 30.0) -> None:
+    def __init__(self, nodes: Sequence[str], bound_s: float = CONVERGENCE_BOUND_S) -> None:
         self._nodes = list(nodes)
         self._bound_s = bound_s
 
@@ -370,17 +385,11 @@ class Converged:
                 ),
                 reasons=(Reason.NOT_RECOVERED,),
             )
-        final_reads = [p for p in recorded.pairs if p.invoke.index >= start and p.invoke.node]
-        last = _last_read_by_node_and_key(r for r in recorded.node_reads if r.call >= start)
-        # In a cluster, a read addressed to one node may be served by another node that has the key.
-        replied = {(p.invoke.node, key_of(p.invoke)): p.type == "ok" for p in final_reads}
-        keys = sorted({key_of(p.invoke) for p in final_reads}, key=repr)
+        keys, final_reads, missing = self._final_reads(recorded, start)
+        last = _last_read_by_node_and_key(final_reads)
         reads = {k: [r for (_, key), r in last.items() if key == k] for k in keys}
         lists = {k: {r.value for r in key_reads} for k, key_reads in reads.items()}
         differing = [k for k in keys if len(lists[k]) > 1]
-        missing = [(n, k) for k in keys for n in self._nodes if not replied.get((n, k))]
-        if absent_nodes(recorded):  # only the remaining nodes of each key's shard were read
-            missing = [each for each in missing if each in replied]
         took_s = (max((r.time for r in last.values()), default=healed) - healed) / 1e9
         # Nodes that were read at different times may differ legitimately, so the time allowed for
         # convergence is compared with the earliest final read of a differing key.
@@ -407,9 +416,7 @@ class Converged:
         if differing:
             findings = Findings(recorded)
             for key in differing:
-                rows = [_read_row(recorded, r) for r in reads[key]]
-                findings.report(NOT_CONVERGED, rows, key=key, after_s=took_s, reads=reads[key],
-                                moment=recorded.healing_clause)  # fmt: skip
+                self._report(findings, recorded, reads[key], took_s)
             return deadline.apply(
                 findings.verdict(evidence, f"of {format_count(len(keys), 'key')}, ")
             )
@@ -419,6 +426,25 @@ class Converged:
             why = f"{cause}, so it is unknown whether all nodes converged"
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         return self._agreement(recorded, list(reads.values()), took_s, evidence)
+
+    def _final_reads(self, recorded: Recorded, start: int) -> FinalReads:
+        """Return the reads from the index `start` on."""
+        attempts = [p for p in recorded.pairs if p.invoke.index >= start and p.invoke.node]
+        # In a cluster, a read addressed to one node may be served by another node that has the key.
+        replied = {(p.invoke.node, key_of(p.invoke)): p.type == "ok" for p in attempts}
+        keys = sorted({key_of(p.invoke) for p in attempts}, key=repr)
+        missing = [(n, k) for k in keys for n in self._nodes if not replied.get((n, k))]
+        if absent_nodes(recorded):  # only the remaining nodes of each key's shard were read
+            missing = [each for each in missing if each in replied]
+        return FinalReads(keys, [r for r in recorded.node_reads if r.call >= start], missing)
+
+    def _report(
+        self, findings: Findings, recorded: Recorded, reads: Sequence[Read], after_s: float
+    ) -> None:
+        """Report that the last reads of one key differ."""
+        rows = [_read_row(recorded, r) for r in reads]
+        findings.report(NOT_CONVERGED, rows, key=reads[0].key, after_s=after_s, reads=reads,
+                        moment=recorded.healing_clause)  # fmt: skip
 
     def _agreement(
         self, recorded: Recorded, reads: list[list[Read]], took_s: float, evidence: dict[str, Any]
@@ -558,8 +584,10 @@ class Staleness:
     went backwards. Lag cannot explain that, so messages and the fields on lag omit such reads.
     """
 
+    _measure = staticmethod(measure_staleness)
+
     def check(self, recorded: Recorded, /) -> Verdict:
-        reads, lost = measure_staleness(recorded)
+        reads, lost = self._measure(recorded)
         if not reads:
             return Verdict(
                 valid=UNKNOWN,

@@ -1,6 +1,7 @@
 """Redis commands for the workload `register`.
 
 They add compare-and-set by WATCH, and batches of keys that are written only once (`cold_keys`).
+On servers that the harness starts, a separate reader also samples the replicas.
 """
 
 from __future__ import annotations
@@ -50,6 +51,7 @@ class RedisRegister(Register, UsesCommands):
         super().__init__(options)
         self._values = options.values
         self._cold_keys = cold_keys.ColdKeys(options)
+        self._last_written_key: int | None = None
         if "log" in options.promises:  # other servers reply to every kind of read immediately
             self.read_variants = tuple(VARIANT_COMMANDS)
             self.optional_commands = dict(self.optional_commands) | {
@@ -69,6 +71,21 @@ class RedisRegister(Register, UsesCommands):
 
     def claims(self) -> dict[str, Checker]:
         return {**super().claims(), **log_claims(self, self.options)}
+
+    def on_send(self, op: Op) -> None:
+        super().on_send(op)
+        if op.f != "read":
+            self._last_written_key = key_of(op)
+
+    def replica_read(self) -> Op | None:
+        """Return a GET of the key with the latest write, which a replica most likely lacks."""
+        # A subclass may store other data, and the owner of attached servers expects no such reads.
+        if type(self) is not RedisRegister or not self.options.owned:
+            return None
+        key = self._last_written_key
+        if key is None or key >= cold_keys.FIRST_BATCH:
+            return None
+        return Op(-1, 0, "invoke", 0, "read", [key, None])
 
     def wrote(self, op: Op) -> bool:
         return bool(self.effects(op))

@@ -14,6 +14,7 @@ from harness.checkers.durability.ledger import Effect, TraceableWorkload
 from harness.checkers.findings import Findings
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.operation_text import action_text, noun_of_key
+from harness.checkers.replication.sampled_reads import completion_of, row_of, sampled_reads
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN, freeze
 from harness.history.events import DifferentKey, Digests, LogEntry, LogRead
@@ -35,6 +36,7 @@ UNLOGGED: Final = TYPES["write-not-logged"]
 FAILED_WRITE_LOGGED: Final = TYPES["failed-write-logged"]
 LOGGED_TWICE: Final = TYPES["write-logged-twice"]
 UNCOMMITTED: Final = TYPES["uncommitted-read"]
+UNCOMMITTED_AT_REPLICA: Final = TYPES["replica-uncommitted-read"]
 TORN_ENTRY: Final = TYPES["torn-log-entry"]
 STATE_DIFFERS: Final = TYPES["state-differs-from-log"]
 
@@ -118,6 +120,7 @@ class LogAudit:
             return Verdict(valid=UNKNOWN, why=f"the transaction log could not be read: {failed[0]}")
         logged, findings = _LogIndex(log), Findings(recorded)
         checked, examples = self._check_operations(findings, recorded, logged)
+        self._check_sampled_reads(findings, recorded, logged)
         self._check_commit_times(findings, recorded)
         problems = findings.summary()
         violation_count = findings.counts.total()
@@ -207,6 +210,17 @@ class LogAudit:
             _report_operation(findings, TORN_ENTRY, p, entries=count)
             examples.append(_evidence_example(TORN_ENTRY, p.outcome, commands))
         return attempted, examples
+
+    def _check_sampled_reads(
+        self, findings: Findings, recorded: Recorded, logged: _LogIndex
+    ) -> None:
+        """Report the sampled reads of replicas whose values are missing from the log."""
+        for read in sampled_reads(recorded):
+            if any(e not in logged.entry_of for e in self._workload.shown(completion_of(read))):
+                findings.report(
+                    UNCOMMITTED_AT_REPLICA, key=read.key, nodes=[read.node], time=read.replied,
+                    value=read.value, more=[row_of(read)], read=read,
+                )  # fmt: skip
 
     def _successes_agree(self, recorded: Recorded, logged: _LogIndex) -> bool:
         """Return whether the columns prove that the primary's successes agree with the log.

@@ -20,6 +20,7 @@ from harness.running.execution.worker import (
     WorkerOptions,
     routing_of,
 )
+from harness.simulation.world import OPERATOR
 from harness.workloads.register import WORKERS_PER_KEY
 
 TIMEOUTS_S = (0.25, 0.4, 0.7, 1.0, 1.5, 2.5, 5.0)
@@ -93,6 +94,19 @@ class WorkerFactory:
             prefix=parts.prefix,
             leaderless=node is not None,
             number=0 if node is None else parts.env.nodes.index(node),
+        )
+        return parts.worker(parts.target, parts.workload, options)
+
+    def for_sampling(self) -> Worker:
+        """Return a worker for reads that name their node, which varies nothing at random."""
+        parts = self._parts
+        options = WorkerOptions(
+            # All connections of a simulated link share its random delays, so reads from a client
+            # host would change the timing of that host's clients.
+            host=OPERATOR if parts.env.simulated else parts.env.client_hosts[0],
+            timeout_s=max(MIN_EXAMINATION_TIMEOUT_S, parts.spec.timeout_s or 0),
+            keys_of=parts.workload.keys_of,
+            prefix=parts.prefix,
         )
         return parts.worker(parts.target, parts.workload, options)
 

@@ -89,7 +89,7 @@ async def drive(run: RunContext) -> None:
         faults = TimeLimit(schedule_faults(run.parts.plan.faults, limit), limit + HEAL_GRACE_NS)
     run.undo.push_async_callback(run.primaries.stop_polling)
     run.primaries.start_polling()
-    async with run.probes.watch_replicas(run.workload):
+    async with run.probes.watch_replicas(run.workload), run.replica_reader.sampling():
         if (operations := run.parts.plan.operations) is not None:
             clients = TimeLimit(replay_operations(operations, run.workload), limit)
             run.faults_left = await _run_generators(run, clients, faults=faults)

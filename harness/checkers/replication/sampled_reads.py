@@ -1,0 +1,258 @@
+"""Checks the sampled reads of registers at replicas: their values, staleness and convergence.
+
+A register shows only one value, so the order of its versions comes from real time: a write is newer
+than a value if it was invoked after that value had been written.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Hashable, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from harness.account.faults import Faults
+from harness.checkers.findings import Findings, Row
+from harness.checkers.replication.replica_reads import (
+    Converged,
+    FinalReads,
+    ReadStaleness,
+    Staleness,
+)
+from harness.checkers.verdict import UNKNOWN, Checker, Verdict
+from harness.history.keyed_values import key_of
+from harness.history.operations import Op, OpType, Pair
+from harness.history.recorded import Read, Recorded
+from harness.history.replica_samples import ReplicasSampled, SampledRead
+from harness.history.sentences import format_count
+from harness.violations import TYPES
+
+NEVER_WRITTEN = TYPES["replica-value-never-written"]
+NOT_CONVERGED = TYPES["replica-values-not-converged"]
+
+
+def sampled_reads(recorded: Recorded) -> list[SampledRead]:
+    """Return the run's sampled reads, including those that failed, in order of completion."""
+    return [read for event in recorded.events.of(ReplicasSampled) for read in event.what.reads]
+
+
+def sampled_read_checkers(recorded: Recorded, *, promised: bool) -> dict[str, Checker]:
+    """Return the checks of the sampled reads by id; none if the run has no such reads.
+
+    Args:
+        promised: Whether the target guarantees that its replicas follow the primary.
+    """
+    if not recorded.events.of(ReplicasSampled):
+        return {}
+    nodes = sorted({read.node for read in sampled_reads(recorded) if read.final})
+    return {
+        "node-values": _RequiredIfPromised(SampledValues(), promised=promised),
+        "converged": _RequiredIfPromised(SampledConvergence(nodes), promised=promised),
+        "staleness": SampledStaleness(),
+    }
+
+
+class _RequiredIfPromised:
+    """Lets a check decide the verdict only if the target promises its property.
+
+    An unknown result decides nothing, because a short run may sample too little.
+    """
+
+    def __init__(self, checker: Checker, *, promised: bool) -> None:
+        self._checker = checker
+        self._promised = promised
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        verdict = self._checker.check(recorded)
+        return replace(verdict, judged=self._promised and verdict.valid != UNKNOWN)
+
+
+def completion_of(read: SampledRead) -> Op:
+    """Return a sampled read as the completion of an operation. It has no index in the history."""
+    type_: OpType = "ok" if read.error is None else "fail"
+    return Op(-1, read.replied, type_, -1, "read", [read.key, read.value], read.error, read.node)
+
+
+def row_of(read: SampledRead) -> Row:
+    """Return a sampled read as a row of a violation's table."""
+    return _row(read.node, read.sent, read.replied, read.error or _shown(read.value))
+
+
+def _row(node: str, sent: int, replied: int, result: str) -> Row:
+    who = f"the replica reader at {node}"
+    return Row(begin_s=sent / 1e9, end_s=replied / 1e9, who=who, what=f"read {result}")
+
+
+def _shown(value: int | None) -> str:
+    return "nil" if value is None else str(value)
+
+
+class _Write(NamedTuple):
+    """A write that may have taken effect. Times are in ns.
+
+    Attributes:
+        acknowledged: None if the outcome is unknown.
+        node: The node that replied.
+    """
+
+    value: int
+    invoked: int
+    acknowledged: int | None
+    node: str | None
+
+
+def _writes_by_key(recorded: Recorded) -> dict[Hashable, list[_Write]]:
+    """Return the writes that may have taken effect on each sampled key."""
+    writes: dict[Hashable, list[_Write]] = {read.key: [] for read in sampled_reads(recorded)}
+    attempts = recorded.table.where(lambda p: p.invoke.f != "read" and p.type != "fail")
+    for p in attempts.where(lambda p: key_of(p.invoke) in writes, "key"):
+        if (value := _written_value(p)) is not None:
+            acknowledged = p.outcome.time if p.type == "ok" else None
+            write = _Write(value, p.invoke.time, acknowledged, p.outcome.node)
+            writes[key_of(p.invoke)].append(write)
+    return writes
+
+
+def _written_value(pair: Pair) -> int | None:
+    """Return the value of a write or a compare-and-set; None if the comparison failed."""
+    _, argument = pair.value
+    if pair.invoke.f == "write":
+        written: int = argument
+        return written
+    expected, written, *found = argument
+    return None if found and found[0] != expected else written
+
+
+def _writes_shown_by(read: SampledRead, recorded: Recorded) -> list[_Write]:
+    """Return the writes whose value a read may have returned. A plan may repeat a value."""
+    writes = recorded.derived(_writes_by_key)[read.key]
+    return [w for w in writes if w.value == read.value and w.invoked <= read.replied]
+
+
+class SampledValues:
+    """Checks that each sampled read returned nil, or the value of a write that had not failed."""
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        reads = sampled_reads(recorded)
+        with_values = [read for read in reads if read.value is not None]
+        wrong = [read for read in with_values if not _writes_shown_by(read, recorded)]
+        wrong += [read for read in reads if completion_of(read).is_wrong_reply]
+        findings = Findings(recorded)
+        for read in wrong:
+            findings.report(
+                NEVER_WRITTEN, key=read.key, nodes=[read.node], time=read.replied,
+                value=read.value, more=[row_of(read)], read=read,
+            )  # fmt: skip
+        evidence = {"reads": len(reads), "with_values": len(with_values)}
+        if findings:
+            return findings.verdict(evidence)
+        at_replicas = sum(read.role != "primary" for read in with_values)
+        if not at_replicas:
+            why = "no replica read returned a value, so there was nothing to check"
+            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+        why = f"{format_count(at_replicas, 'replica read')} returned only written values"
+        return Verdict(valid=True, why=why, evidence=evidence)
+
+
+class SampledConvergence(Converged):
+    """Checks that all nodes return the same value for each key in the final sampled reads."""
+
+    def _final_reads(self, recorded: Recorded, start: int) -> FinalReads:
+        final = [read for read in sampled_reads(recorded) if read.final]
+        reads = [
+            Read(
+                key=read.key,
+                node=read.node,
+                value=() if read.value is None else (read.value,),
+                call=position,
+                ret=position,
+                called=read.sent,
+                time=read.replied,
+                process="",
+                role=read.role,
+            )
+            for position, read in enumerate(final)
+            if read.error is None
+        ]
+        replied = {(read.node, read.key): read.error is None for read in final}
+        keys = sorted({read.key for read in final})
+        return FinalReads(keys, reads, [each for each, ok in replied.items() if not ok])
+
+    def _report(
+        self, findings: Findings, recorded: Recorded, reads: Sequence[Read], after_s: float
+    ) -> None:
+        values = {r.node: _shown(r.value[0] if r.value else None) for r in reads}
+        findings.report(
+            NOT_CONVERGED, key=reads[0].key, nodes=list(values), time=reads[-1].time,
+            more=[_row(r.node, r.called, r.time, values[r.node]) for r in reads],
+            after_s=after_s, moment=recorded.healing_clause, values=values,
+        )  # fmt: skip
+
+
+def measure_sampled_staleness(recorded: Recorded) -> tuple[list[ReadStaleness], int]:
+    """Return what `measure_staleness` returns for lists. Registers give no count of lost writes."""
+    reads = [read for read in sampled_reads(recorded) if read.error is None]
+    retained = _retained_writes(reads, recorded)
+    faults = Faults.of(recorded).effective()
+    first_seen: dict[tuple[int, int | None], int] = {}
+    # By node and key: when the write of the newest value was invoked, and the last read of it.
+    newest: dict[tuple[str, int], tuple[int, SampledRead]] = {}
+    measured = []
+    for read in reads:
+        seen_at = first_seen.setdefault((read.key, read.value), read.replied)
+        shown = _writes_shown_by(read, recorded)
+        if read.final or read.role == "primary" or (read.value is not None and not shown):
+            continue
+        # The value had been written by this time. Nil precedes every write.
+        written_by = max((w.acknowledged or seen_at for w in shown), default=-1)
+        missed = [
+            w.acknowledged
+            for w in retained[read.key]
+            if w.acknowledged is not None and written_by < w.invoked and w.acknowledged < read.sent
+        ]
+        ms = (read.sent - min(missed, default=read.sent)) // 1000 / 1000
+        staleness = ReadStaleness(read.node, read.sent, ms, len(missed))
+        newest_invoked, earlier = newest.get((read.node, read.key), (-1, read))
+        if written_by < newest_invoked:
+            overlapping = sorted(faults.possibly_active(earlier.sent, read.replied).names())
+            staleness = staleness._replace(backwards=True, faults=overlapping)
+        elif shown:
+            newest[read.node, read.key] = shown[0].invoked, read
+        measured.append(staleness)
+    return measured, 0
+
+
+class SampledStaleness(Staleness):
+    """Measures how far the sampled reads lag behind acknowledged writes."""
+
+    _measure = staticmethod(measure_sampled_staleness)
+
+
+def _retained_writes(
+    reads: Sequence[SampledRead], recorded: Recorded
+) -> dict[Hashable, list[_Write]]:
+    """Return the writes by key, without those that may be lost instead of late.
+
+    A later write hides the loss of an earlier write to a register. But a node replicates its writes
+    in order, so a write was retained if the same node's next writes reached another node or a final
+    read, and no fault began in between.
+    """
+    writes = recorded.derived(_writes_by_key)
+    if recorded.fenced:  # a replaced primary acknowledges nothing
+        return writes
+    fault_starts = sorted(fault.began for fault in Faults.of(recorded))
+
+    def period(write: _Write) -> tuple[str | None, int]:
+        return write.node, bisect_right(fault_starts, write.invoked)
+
+    retained_until: dict[tuple[str | None, int], int] = {}
+    for read in reads:
+        for write in _writes_shown_by(read, recorded):
+            if read.final or read.node != write.node:
+                before = retained_until.get(period(write), -1)
+                retained_until[period(write)] = max(before, write.invoked)
+    return {
+        key: [w for w in of_key if w.invoked <= retained_until.get(period(w), -1)]
+        for key, of_key in writes.items()
+    }
