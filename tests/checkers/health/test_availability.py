@@ -9,8 +9,8 @@ import pytest
 
 from harness.checkers.health.availability import Availability
 from harness.checkers.health.available_time import low_availability_warning
-from harness.checkers.verdict import UNKNOWN, Valid
-from harness.history.events import Ended, FaultBegan, SlotsSeen, operations
+from harness.checkers.verdict import UNKNOWN, Valid, Verdict
+from harness.history.events import Ended, FaultBegan, Primaries, SlotsSeen, operations
 from harness.history.operations import History
 from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
@@ -19,6 +19,7 @@ from harness.judging.principal import summarize
 from harness.topology import slot_of
 from tests.support.exploration import seeds
 from tests.support.history_builders import MS, Row, overlapping
+from tests.support.timelines import timeline
 
 
 def write(call: int, ret: int, type: str = "ok") -> Row:
@@ -165,6 +166,17 @@ def test_time_in_which_only_lost_writes_succeeded_is_not_available() -> None:
     (headline,) = summarize({"availability": "Availability"}, {"availability": verdict})
     assert headline.text == "40% for writes (100% with lost writes)"
     assert "kept_write_available" not in Availability().check(run).evidence
+
+
+@pytest.mark.parametrize("linearizable", [True, False, UNKNOWN])
+def test_only_a_linearizable_run_ends_the_doubt_about_lost_writes(linearizable) -> None:
+    failover = Primaries(changes=[(0, "s1", "n1"), (1000 * MS, "s1", "n2")])
+    requests = [(at / 10, at / 10, "n1" if at < 10 else "n2", None) for at in range(21)]
+    verdict = Availability().check(timeline((2, failover), requests=requests))
+    checks = {"availability": verdict, "linearizable": Verdict(valid=linearizable, why="")}
+    (headline,) = summarize({"availability": "Availability"}, checks)
+    note = "" if linearizable is True else " (may include lost writes)"
+    assert headline.text == f"100% for writes{note}"
 
 
 def test_gap_between_writes_around_a_fault_is_reported_for_applications() -> None:
