@@ -125,9 +125,10 @@ class Features:
 
     Attributes:
         promises: Additional guarantees. `replica-prefixes`: reads from each replica are growing
-            prefixes. `fenced`: a node that is not the primary rejects operations meant for the
-            primary. `closes-when-down`: a node closes the connection after reporting that the
-            cluster is down. `log`: the transaction log can be audited. The other names in
+            prefixes. `replica-convergence`: they eventually match the primary. `fenced`: a node
+            that is not the primary rejects operations meant for the primary. `closes-when-down`: a
+            node closes the connection after reporting that the cluster is down. `log`: the
+            transaction log can be audited. The other names in
             `harness.inputs.description.PROMISES` select the model that a workload checks.
         depends_on: The parts of the environment on which correctness may depend.
         clock_error_ms: The largest error of a node's clock when no fault changes it.

@@ -19,7 +19,9 @@ WEAKER_PROMISES: Final = (
     "eventual-set",
     "eventual-counter",
 )
-PROMISES: Final = (*WEAKER_PROMISES, "consecutive-tokens", "replica-prefixes")
+# Each of these promises implies that replicas converge and return only written values.
+REPLICA_PROMISES: Final = ("replica-convergence", "replica-prefixes")
+PROMISES: Final = (*WEAKER_PROMISES, "consecutive-tokens", *REPLICA_PROMISES)
 # Stands for the relay in `harness.environments.embedded`, whose path must not be stored with a run.
 EMBEDDED_DRIVER: Final = "embedded-relay"
 ACTIONS: Final = ("setup", "init", "join", "ready", "version", "leader", "member", "remove", "add")

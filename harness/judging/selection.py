@@ -32,6 +32,7 @@ from harness.checkers.verdict import Checker
 from harness.history.events import ReplicasCompared
 from harness.history.record import ResolvedSpec, RunRecord, Scope
 from harness.history.recorded import Recorded
+from harness.inputs.description import REPLICA_PROMISES
 from harness.judging.requirements import under_write_concern
 from harness.spec import ALL
 from harness.violations.checks import CHECKS
@@ -47,9 +48,10 @@ def common_checkers(
 ) -> dict[str, Checker]:
     """Return the checkers that a run has besides its workload's `own`."""
     promises = (record.asked.promises or ()) if record.asked else ()
+    replicas_converge = any(name in promises for name in REPLICA_PROMISES)
     return (
         _true_time_checker(own, recorded)
-        | sampled_read_checkers(recorded, promised="replica-prefixes" in promises)
+        | sampled_read_checkers(recorded, promised=replicas_converge)
         | _generic_checkers(workload, recorded, record, scope)
     )
 

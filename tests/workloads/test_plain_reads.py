@@ -6,6 +6,7 @@ from collections import Counter
 
 import pytest
 
+from tests.extensions.faulty_servers import FaultyRedisModel
 from tests.support.scripted_runs import simulate
 
 pytestmark = pytest.mark.system
@@ -29,6 +30,20 @@ def test_replicas_whose_plain_reads_stay_stale_have_not_converged(tmp_path):
     claims = run(tmp_path, "TargetCachesPlainReplicaReads", "replica-reads").results.claims
     assert (claims["linearizable"].valid, claims["converged"].valid) == (True, False)
     assert all(node["stale"] > node["reads"] / 2 for node in claims["staleness"].evidence.values())
+
+
+@pytest.mark.parametrize(
+    ("server", "promises", "valid"),
+    [
+        ("FaultyRedisModel", {"replica-convergence"}, True),
+        ("TargetCachesPlainReplicaReads", {"replica-convergence"}, False),
+        ("TargetCachesPlainReplicaReads", set(), False),
+    ],
+)
+def test_register_requires_promised_convergence(tmp_path, monkeypatch, server, promises, valid):
+    monkeypatch.setattr(FaultyRedisModel, "promises", frozenset(promises))
+    converged = run(tmp_path, server, "register").results.claims["converged"]
+    assert (converged.valid, converged.judged) == (valid, bool(promises)), converged.why
 
 
 def test_every_node_receives_both_forms_and_latency_is_measured_on_plain_reads(tmp_path):

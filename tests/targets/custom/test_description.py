@@ -49,9 +49,10 @@ def test_a_mistake_is_reported_with_its_line(tmp_path, line, message):
         describe(tmp_path, line)
 
 
-def test_a_file_can_promise_monotonic_replica_reads(tmp_path):
-    database = database_of(tmp_path, 'start = "true"\npromises = ["replica-prefixes"]')
-    assert "replica-prefixes" in database.features.promises
+@pytest.mark.parametrize("promise", ["replica-convergence", "replica-prefixes"])
+def test_a_file_can_make_promises_about_replica_reads(tmp_path, promise):
+    database = database_of(tmp_path, f'start = "true"\npromises = ["{promise}"]')
+    assert promise in database.features.promises
 
 
 def test_any_value_is_either_refused_or_stored_unchanged(tmp_path):
