@@ -19,7 +19,7 @@ from msgspec import ValidationError
 from msgspec.structs import replace
 
 from harness.account.faults import Faults
-from harness.history.exemptions import LOST_WRITE, Excuse
+from harness.history.exemptions import ANOMALY, LOST_WRITE, Excuse
 from harness.history.names import key_label, use_naming
 from harness.history.record import Results, Verdict
 from harness.history.recorded import Recorded
@@ -46,6 +46,12 @@ OUTAGE_CAUSE_WINDOW_NS: Final = 250_000_000  # a fault this close to an outage's
 # Where a long headline may end, best first, with the least length that keeps enough of the reason.
 # A cut before "but" would state the expected value without the wrong one.
 _CLAUSE_ENDS: Final = (("; ", 0), (r": |, (?!but )(?=[a-z]{2})| \([^()]*\)$", 100))
+# By reason and unit, the tolerated losses that `accepted_losses` does not take from the evidence.
+_OTHER_EXCUSED_LOSSES: Final = (
+    (Excuse.EVICTION, LOST_WRITE),
+    (Excuse.NO_EFFECT, LOST_WRITE),
+    (Excuse.WRITE_CONCERN, ANOMALY),
+)
 
 
 class _Cause(NamedTuple):
@@ -195,7 +201,7 @@ def accepted_losses(results: Results) -> str:
     parts += [
         f"{each.amount} {each.circumstance}"
         for each in exemptions
-        if each.unit == LOST_WRITE and each.reason in (Excuse.EVICTION, Excuse.NO_EFFECT)
+        if each.is_violation and (each.reason, each.unit) in _OTHER_EXCUSED_LOSSES
     ]
     # If the check `loss` only measures, a valid run may have lost any number of writes.
     loss = results.claims.get("loss")

@@ -15,17 +15,19 @@ from typing import Final
 from msgspec.structs import replace
 
 from harness.checkers.consistency.checker import implied_models
-from harness.checkers.health.available_time import describe_shares
+from harness.checkers.health.available_time import describe_shares, with_settled_shares
 from harness.checkers.health.performance import latency_quantiles
 from harness.checkers.health.recovery_times import recovery_results
 from harness.checkers.replication.replica_reads import backwards_clause
 from harness.checkers.replication.sessions import AGGREGATE_SOURCES, LINEARIZABLE
+from harness.history.exemptions import exemption_clauses
 from harness.history.recorded import Recorded
 from harness.history.results import PrincipalResult, Results, Verdict
 from harness.history.sentences import format_ms
-from harness.verdicts import UNKNOWN, worst
+from harness.verdicts import UNKNOWN, Valid, worst
 from harness.violations.titles import title
 from harness.workloads.base import Workload
+from harness.workloads.register import READS_AND_WRITES
 
 DEFAULT_COUNT: Final = 3
 MAX_TEXT_CHARS: Final = 120
@@ -76,23 +78,47 @@ def under_gate(results: Results, gate: Sequence[str]) -> Results:
 
 def summarize(labels: Mapping[str, str], checks: Mapping[str, Verdict]) -> list[PrincipalResult]:
     """Return one result for each label. Checks that the run lacks are left out."""
+    checks = with_settled_shares(checks)
     groups: dict[str, list[str]] = {}
     for name, label in labels.items():
         if name in checks:
             groups.setdefault(label, []).append(name)
+    # Beside a result on replica reads, a label that names no node could seem to include them.
+    scopes = {READS_AND_WRITES: " on the primary"} if "staleness" in checks else {}
     return [
         PrincipalResult(
             label=label,
-            text="; ".join(_describe(name, checks[name], alone=len(names) == 1) for name in names),
-            valid=worst(checks[name].valid for name in names),
+            text="; ".join(
+                _describe(name, checks[name], alone=len(names) == 1, scope=scopes.get(label, ""))
+                for name in names
+            ),
+            valid=worst(_observed_result(checks[name]) for name in names),
             checks=names,
         )
         for label, names in groups.items()
     ]
 
 
-def _describe(name: str, check: Verdict, *, alone: bool) -> str:
+def _observed_result(check: Verdict) -> Valid:
+    return False if check.has_unguaranteed_violation else check.valid
+
+
+def _describe(name: str, check: Verdict, *, alone: bool, scope: str) -> str:
+    """Describe a check's result and the evidence that it set aside. Violations come first."""
     topic = "" if alone else f"{title(name, decided=False).lower()}: "
+    clauses = exemption_clauses(check.exemptions)
+    has_violation = any(each.is_violation for each in check.exemptions)
+    if has_violation and name not in _PHRASES and not check.judged:
+        return topic + "; ".join(clauses)  # the shortened reason would omit or repeat them
+    if not has_violation or check.valid is not True:
+        result = _describe_result(name, check, topic) + (scope if check.valid is True else "")
+        return "; ".join([result, *clauses])
+    if name in _PHRASES:
+        return "; ".join([*clauses, f"otherwise {_describe_result(name, check, topic)}"])
+    return topic + "; ".join([*clauses, "no other violations"])
+
+
+def _describe_result(name: str, check: Verdict, topic: str) -> str:
     if check.valid == UNKNOWN:
         return f"{topic}unknown"
     if name in _PHRASES:
@@ -171,6 +197,8 @@ def _sessions(check: Verdict) -> str:
     broken = {model for node in nodes for model in node["broke"]}
     # A model that implies a violated model is violated too, so only the weakest are named.
     weakest = [m for m in sorted(broken - {LINEARIZABLE}) if broken.isdisjoint(implied_models(m))]
+    if not broken and check.strict is not None and check.strict.valid is False:
+        return "went back in time (not required in this run)"
     if not broken:
         return "unknown" if any(node["unknown"] for node in nodes) else "no violations"
     return f"do not satisfy {', '.join(weakest) or 'linearizability'} (not required in this run)"

@@ -64,6 +64,9 @@ def test_without_a_guarantee_a_loss_is_measured_and_the_run_is_unknown(
         "promised: the target guarantees nothing under pause faults (it says so)"
     )
     assert (results.claims["set"].valid, results.claims["set"].judged) == (False, False)
+    (contents,) = (each.text for each in results.principal if each.checks == ["set"])
+    assert contents.startswith("not guaranteed under this run's faults: ")
+    assert results.with_gate(["set"]).exit_code == 1
     monkeypatch.undo()
     assert pipeline.judge(Run(tmp_path / "run")).results.valid == "unknown", "guarantees are stored"
 
