@@ -216,5 +216,5 @@ def test_hunt_finds_a_failing_program_and_check_repeats_its_result(redis_server,
     found = Run(next(tmp_path.glob("hunt/2*/application/found")))
     assert run_command(["check", str(found.path)]) == 1
     out = capsys.readouterr().out
-    assert out.startswith("valid ")
+    assert out.startswith("valid, but the application failed ")
     assert "The application failed: exit code 1; last output: 1 test failed" in out

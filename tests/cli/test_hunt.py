@@ -47,7 +47,7 @@ def test_violation_is_shrunk_into_a_regression_test_and_hunt_continues(
     (hunt,) = (folder / "results" / "hunt").iterdir()
     stored = json.loads((hunt / "hunt.json").read_text())
     (group,) = stored["groups"]
-    headline = "log-audit: acknowledged writes are missing from the transaction log"
+    headline = "linearizable: writes are lost"
     assert f"found    {headline}:" in output
     assert f"failed      {headline} [" in output
     assert "again       harness run --target memorydb" in output

@@ -41,7 +41,7 @@ def test_combinations_run_and_are_shown_together(
     (matrix_folder,) = (folder / "results" / "matrix").iterdir()
     page = (matrix_folder / "index.html").read_text()
     found = entries(matrix_folder)
-    assert len(found) == page.count('/report.html" title=') == 4
+    assert len(found) == page.count('<a class="grid-mark ') == 4
     by_target = {target: [e for e in found if e.target == target] for target in ("memorydb",)}
     assert {e.verdict for e in by_target["memorydb"]} == {"valid"}
 

@@ -250,7 +250,7 @@ def printed_verdict(output: str) -> str | None:
     for line in output.splitlines():
         if line.startswith("{"):
             return str(json.loads(line)["verdict"])
-        if (word := line.partition(" ")[0]) in EXIT_CODES:
+        if (word := line.partition(" ")[0].removesuffix(",")) in EXIT_CODES:
             return word
     return None
 

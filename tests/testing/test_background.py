@@ -81,7 +81,7 @@ def test_documented_example_that_kills_a_primary_passes(
         capture_output=True, text=True, check=False,
     )  # fmt: skip
     assert "1 passed" in result.stdout, result.stdout + result.stderr
-    down = harness("down")
+    down = harness("down", "-v")
     assert "1 of 1 kill fault had an effect" in down.stdout
     assert down.returncode == 0, down.stdout
 

@@ -71,8 +71,18 @@ class BlockingTlsConnection(redis.Connection):
     def __init__(self, *, credentials: Credentials, **options: Any) -> None:
         super().__init__(**options)  # type: ignore[no-untyped-call]
         self._credentials = credentials
+        self._is_new = False
+
+    def can_read(self, timeout: float = 0) -> bool:
+        """Return whether a reply is pending, for which redis-py's pool discards a connection.
+
+        The session tickets of TLS 1.3 make a new socket readable, although they are no reply.
+        """
+        was_new, self._is_new = self._is_new, False
+        return not was_new and bool(super().can_read(timeout))
 
     def _connect(self) -> ssl.SSLSocket:
+        self._is_new = True
         context = _shared_context(self._credentials)
         # `wrap_socket` takes over the descriptor, so this closes the socket only after an error.
         with super()._connect() as plain:  # type: ignore[no-untyped-call]
