@@ -170,7 +170,7 @@ def test_the_harness_runs_in_a_container_if_the_engine_network_is_unreachable(
         )
     assert str(refused.value).endswith(f"{RUN_ON_ENGINE_HOST} run …")
     options = ("--compose-project", "alone", "--time-limit", "3", "--nemesis", "partition-client")
-    result = run_outside_engine_network(engine, tmp_path, image_name, *SHORT_RUN, *options)
+    result = run_outside_engine_network(engine, tmp_path, image_name, *SHORT_RUN, *options, "-v")
     assert result.code == 0, result.out + result.err
     assert "1 of 1 partition-client fault had an effect" in result.out
 
