@@ -685,7 +685,8 @@ declare namespace data {
    * A result in a few words, such as `Primary reads: linearizable`.
    *
    * Attributes:
-   *     valid: The worst result of `checks`, including those that only measure.
+   *     valid: The worst result of `checks`, including those that only measure, and violations
+   *         that only a missing guarantee excuses.
    *     checks: The ids of the checks that `text` summarizes.
    *     brief: The figures of `text` alone, for a table whose heading explains them; may be empty.
    */
