@@ -7,11 +7,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from harness import pipeline
-from harness.checkers.replication.sampled_reads import sampled_reads
+from harness.checkers.replication.sampled_reads import SampledValues, sampled_reads
 from harness.formats.exports import to_exported_events
 from harness.history.operations import Op
+from harness.history.recorded import Recorded
 from harness.history.replica_samples import ReplicasSampled
 from harness.redis.bindings.register import RedisRegister
 from harness.report.staleness import staleness_plot
@@ -140,3 +142,31 @@ def test_attached_servers_are_not_sampled(owned: bool) -> None:
     workload = RedisRegister(WorkloadOptions(nodes=NODES, concurrency=1, owned=owned))
     workload.on_send(Op(0, 0, "invoke", 0, "write", [0, 1]))
     assert (workload.replica_read() is not None) == owned
+
+
+def test_an_invented_value_is_shown_even_without_a_promise(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    break_replica_reads(monkeypatch, lambda values: b"987654321")
+    run = run_job(tmp_path).run
+    record = run.read_record()
+    promises = [each for each in record.asked.promises if not each.startswith("replica-")]
+    run.write_record(replace(record, asked=replace(record.asked, promises=promises)))
+    results = pipeline.judge(run).results
+    assert results.claims["node-values"].judged is False
+    (replica_reads,) = (each for each in results.principal if each.label == "Replica reads")
+    assert replica_reads.valid is False
+    assert "not guaranteed on replicas" in replica_reads.text
+
+
+def test_a_replica_is_not_blamed_for_the_primarys_wrong_error(tmp_path: Path) -> None:
+    run = run_job(tmp_path)
+    shown = {(read.key, read.value) for read in sampled_reads(run.recorded)}
+    history = [
+        replace(op, type="fail", error="wrong")
+        if (op.f, op.type) == ("write", "ok") and tuple(op.value) in shown
+        else op
+        for op in run.recorded.history
+    ]
+    assert history != list(run.recorded.history)
+    assert SampledValues().check(Recorded(history, run.record)).valid is True

@@ -123,6 +123,7 @@ class Register(Workload):
     principal: Mapping[str, str] = {
         "linearizable": READS_AND_WRITES,
         "consistency": READS_AND_WRITES,
+        "node-values": "Replica reads",
         "staleness": "Replica reads",
         "converged": "Replica reads",
         "availability": "Availability",

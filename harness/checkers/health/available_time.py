@@ -136,10 +136,11 @@ def describe_shares(evidence: Mapping[str, Any], separator: str = ", ") -> str:
         parts.append(f"{format_share(evidence['read_available'])} for reads")
     if (written := evidence.get("write_available")) is not None:
         retained = evidence.get("kept_write_available", written)
-        if format_share(retained) != format_share(written):
-            notes.append(f"{format_share(written)} with lost writes")
         if _UNCERTAIN in evidence:
             notes.append("may include lost writes")
+        if format_share(retained) != format_share(written):
+            which = "all" if _UNCERTAIN in evidence else "lost"
+            notes.append(f"{format_share(written)} with {which} writes")
         shards = evidence.get("write_available_by_shard", {})
         if shards and shards[worst := min(shards, key=shards.get)] < retained:
             notes.append(f"{format_share(shards[worst])} in {worst}")

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from harness.account.faults import Faults
-from harness.checkers.findings import Findings, Row
+from harness.checkers.findings import Findings, Row, violation_count
 from harness.checkers.replication.replica_reads import (
     Converged,
     FinalReads,
@@ -21,11 +21,11 @@ from harness.checkers.replication.replica_reads import (
     Staleness,
 )
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
+from harness.history.exemptions import ANOMALY, Excuse, exempt
 from harness.history.keyed_values import key_of
 from harness.history.operations import Op, OpType, Pair
 from harness.history.recorded import Read, Recorded
 from harness.history.replica_samples import ReplicasSampled, SampledRead
-from harness.history.sentences import format_count
 from harness.violations import TYPES
 
 NEVER_WRITTEN = TYPES["replica-value-never-written"]
@@ -65,6 +65,9 @@ class _RequiredIfPromised:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         verdict = self._checker.check(recorded)
+        if verdict.valid is False and not self._promised:
+            excused = exempt(Excuse.REPLICA, "violated", violation_count(verdict), ANOMALY)
+            verdict = replace(verdict, exemptions=excused)
         return replace(verdict, judged=self._promised and verdict.valid != UNKNOWN)
 
 
@@ -131,12 +134,22 @@ def _writes_shown_by(read: SampledRead, recorded: Recorded) -> list[_Write]:
 
 
 class SampledValues:
-    """Checks that each sampled read returned nil, or the value of a write that had not failed."""
+    """Checks that each sampled read returned nil, or a value that a client had sent.
+
+    If a write took effect although it failed, the primary's reply was wrong, and not the replica's.
+    The checks of the primary and of the log report that.
+    """
 
     def check(self, recorded: Recorded, /) -> Verdict:
         reads = sampled_reads(recorded)
         with_values = [read for read in reads if read.value is not None]
-        wrong = [read for read in with_values if not _writes_shown_by(read, recorded)]
+        failed = recorded.table.where(lambda p: p.invoke.f != "read" and p.type == "fail")
+        refused = {(key_of(p.invoke), _written_value(p)) for p in failed}
+        wrong = [
+            read
+            for read in with_values
+            if not _writes_shown_by(read, recorded) and (read.key, read.value) not in refused
+        ]
         wrong += [read for read in reads if completion_of(read).is_wrong_reply]
         findings = Findings(recorded)
         for read in wrong:
@@ -147,11 +160,10 @@ class SampledValues:
         evidence = {"reads": len(reads), "with_values": len(with_values)}
         if findings:
             return findings.verdict(evidence)
-        at_replicas = sum(read.role != "primary" for read in with_values)
-        if not at_replicas:
+        if all(read.role == "primary" for read in with_values):
             why = "no replica read returned a value, so there was nothing to check"
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
-        why = f"{format_count(at_replicas, 'replica read')} returned only written values"
+        why = "the replicas returned only values that clients had written"
         return Verdict(valid=True, why=why, evidence=evidence)
 
 
