@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from harness import pipeline
 from harness.checkers.replication.sampled_reads import SampledValues, sampled_reads
 from harness.formats.exports import to_exported_events
-from harness.history.operations import Op
+from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
 from harness.history.replica_samples import ReplicasSampled
 from harness.redis.bindings.register import RedisRegister
@@ -169,4 +169,4 @@ def test_a_replica_is_not_blamed_for_the_primarys_wrong_error(tmp_path: Path) ->
         for op in run.recorded.history
     ]
     assert history != list(run.recorded.history)
-    assert SampledValues().check(Recorded(history, run.record)).valid is True
+    assert SampledValues().check(Recorded(History(history), run.record)).valid is True

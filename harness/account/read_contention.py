@@ -39,13 +39,14 @@ class ReadContention(NamedTuple):
         if recorded.final_index is not None:
             table = table.between("call", high=recorded.final_index)
         table = table.sorted_by("call")
-        forms = plain_forms(table.where(lambda p: p.invoke.f in reads))
         overlap = _core.subtract(_written_until(table, reads, keys_of), table.column("call"))
 
         def reads_with_overlap(low: int, high: int) -> OperationTable:
             positions = _core.rows_between(overlap, _core.row_numbers(len(table)), low, high)
             selected = OperationTable(table.source, _core.take(table.rows, positions))
-            return selected.where(lambda p: p.invoke.f in reads and p.invoke.how in forms)
+            selected = selected.where(lambda p: p.invoke.f in reads)
+            forms = plain_forms(selected)
+            return selected.where(lambda p: p.invoke.how in forms)
 
         return cls(reads_with_overlap(1, OPEN), reads_with_overlap(-OPEN, 0))
 
@@ -54,7 +55,7 @@ def plain_forms(reads: OperationTable) -> Collection[str | None]:
     """Return the values of `Op.how` of the reads whose latency represents a client's read.
 
     Variants such as a read in MULTI test correctness, and their latency includes other work. They
-    count only if the run has no plain read.
+    count only if none of the reads is plain.
     """
     forms = reads.groups(lambda p: p.invoke.how).keys()
     return {None} if None in forms else set(forms)

@@ -16,6 +16,7 @@ from harness.history.events import Digests, EventPayload, LogEntry
 from harness.history.observations import ACCESS, LOGIN, BlindSpot
 from harness.history.operations import NEMESIS, Op
 from harness.history.recorder import Recorder
+from harness.history.replica_samples import SampledRead
 from harness.host import Address
 from harness.inputs.credentials import Credentials
 from harness.nemesis.nemesis import ELECTION_WAIT_S, Nemesis
@@ -33,7 +34,6 @@ from harness.running.events import (
 from harness.running.execution.clients import WorkerFactory
 from harness.running.execution.primaries import PrimaryTracker
 from harness.running.execution.redundancy_watch import RedundancyWatch
-from harness.running.execution.replica_reader import ReplicaReader
 from harness.running.execution.stall_meter import StallMeter
 from harness.running.execution.versions import versions
 from harness.workloads.values import Values
@@ -59,6 +59,8 @@ class RunContext:
         stalls: Measures the harness's scheduling delay from the history's time zero on.
         tried: The number of test writes sent to each node while waiting for recovery.
         probes: The queries that inspect the database outside the workload.
+        sampled_reads: The reads of replicas that the history does not have yet.
+        sampled_keys: A read of each key that was sampled, the newest key last.
         next_process: The first process number for the next set of clients.
     """
 
@@ -86,7 +88,8 @@ class RunContext:
         self._has_noted_observations = False
         self.tried: Counter[str] = Counter()
         self.clients = WorkerFactory(parts, self.keys_of)
-        self.replica_reader = ReplicaReader(self)
+        self.sampled_reads: list[SampledRead] = []
+        self.sampled_keys: dict[int, Op] = {}
         self.faults_left: Generator = Nothing()  # the faults not begun by the time limit
         self.next_process = 0
         self.undo = contextlib.AsyncExitStack()

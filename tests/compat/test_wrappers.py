@@ -139,7 +139,9 @@ def test_a_subclass_may_call_its_base_by_name(
     plain = run_and_check(tmp_path / "plain", "memorydb", name)
     subclassed = run_and_check(tmp_path / "own", "memorydb", f"{__name__}:ByName")
     assert subclassed.results.valid == plain.results.valid
-    assert subclassed.results.claims.keys() == plain.results.claims.keys()
+    # A subclass of `register` sends no reads to the replicas, so it lacks their checks.
+    sampled = {"converged", "node-values", "staleness"} if name == "register" else set()
+    assert subclassed.results.claims.keys() == plain.results.claims.keys() - sampled
     assert [(p.type, p.value) for p in subclassed.recorded.pairs] == [
         (p.type, p.value) for p in plain.recorded.pairs
     ]

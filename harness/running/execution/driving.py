@@ -39,6 +39,7 @@ from harness.running.execution.overtime import Overtime, OvertimeClients
 from harness.running.execution.planned_operations import replay_operations
 from harness.running.execution.probing_nemesis import ProbingNemesis
 from harness.running.execution.record import start_history_clock
+from harness.running.execution.replica_reader import ReplicaReader
 from harness.running.execution.request_schedule import RequestSchedule
 from harness.running.execution.until_recovered import OpenOutages, UntilRecovered
 from harness.running.healing import ConcurrentHealing, PlannedDuration
@@ -89,7 +90,7 @@ async def drive(run: RunContext) -> None:
         faults = TimeLimit(schedule_faults(run.parts.plan.faults, limit), limit + HEAL_GRACE_NS)
     run.undo.push_async_callback(run.primaries.stop_polling)
     run.primaries.start_polling()
-    async with run.probes.watch_replicas(run.workload), run.replica_reader.sampling():
+    async with run.probes.watch_replicas(run.workload), ReplicaReader(run).sampling():
         if (operations := run.parts.plan.operations) is not None:
             clients = TimeLimit(replay_operations(operations, run.workload), limit)
             run.faults_left = await _run_generators(run, clients, faults=faults)

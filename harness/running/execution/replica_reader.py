@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Iterator, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -21,14 +21,12 @@ from harness.history.keyed_values import key_of
 from harness.history.operations import Op
 from harness.history.replica_samples import ReplicasSampled, SampledRead
 from harness.random_streams import stream
+from harness.running.context import RunContext
 from harness.running.execution.interpreter import crashed_completion
 from harness.running.execution.worker import Worker
 from harness.topology import Shard
 from harness.workloads.base import SamplesReplicas
 from harness.workloads.replica_reads import FINAL_KEYS
-
-if TYPE_CHECKING:
-    from harness.running.context import RunContext
 
 # The mean interval between two reads of one replica is the longest that these three limits give.
 MIN_INTERVAL_S: Final = 0.1
@@ -47,8 +45,7 @@ class ReplicaReader:
     def __init__(self, run: RunContext) -> None:
         self._run = run
         self._workers: dict[str, Worker] = {}  # by node, so that a silent node delays no other
-        self._reads: list[SampledRead] = []
-        self._sampled: dict[int, Op] = {}  # a read of each sampled key, the newest key last
+        self._reads, self._sampled = run.sampled_reads, run.sampled_keys
 
     @contextlib.asynccontextmanager
     async def sampling(self) -> AsyncIterator[None]:
@@ -184,4 +181,4 @@ def _batches(reads: Sequence[SampledRead]) -> Iterator[list[SampledRead]]:
 
 async def compare_sampled_keys(run: RunContext) -> None:
     """Record the sampled reads of replicas, after waiting for the replicas to converge."""
-    await run.replica_reader.finish()
+    await ReplicaReader(run).finish()
