@@ -43,7 +43,7 @@ class DoomedWrites:
             return
         failovers, promotions = Primaries.of(recorded).failovers, Promotions.of(recorded)
         for failover, promotion in zip(failovers, promotions.failovers(), strict=True):
-            until = _next_term(recorded, failover)
+            until = None if _may_survive(recorded, failover) else _next_term(recorded, failover)
             if until is None or not (lags := _lags_of(recorded, failover.new)):
                 # Without replication offsets, the nodes may share storage or merge their writes.
                 self.is_complete = False
@@ -58,6 +58,38 @@ class DoomedWrites:
     @classmethod
     def of(cls, recorded: Recorded) -> DoomedWrites:
         return recorded.derived(cls)
+
+
+def _may_survive(recorded: Recorded, failover: Failover) -> bool:
+    """Return whether a later primary may have inherited the data of a replaced primary.
+
+    Sentinels can leave a replaced primary its replicas, and then promote one of those. The writes
+    of the successor are then lost instead.
+    """
+    primaries = Primaries.of(recorded)
+
+    def history_of(node: str, role: str, time: int) -> str:
+        reports = [
+            r for r in primaries.roles if (r.node, r.role) == (node, role) and r.since <= time
+        ]
+        return reports[-1].history if reports else ""
+
+    old_history = history_of(failover.old, "primary", failover.time)
+    demotions = [since for since, _ in primaries.reported(failover.old, "replica")]
+    for later in primaries.failovers:
+        if (
+            later.shard != failover.shard
+            or later.time <= failover.time
+            or later.new == failover.old
+        ):
+            continue
+        inherited = history_of(later.new, "replica", later.time)
+        if old_history and inherited:
+            if inherited == old_history:
+                return True
+        elif not any(failover.time - POLL_SKEW_NS <= at <= later.time for at in demotions):
+            return True
+    return False
 
 
 def _next_term(recorded: Recorded, failover: Failover) -> int | None:

@@ -132,8 +132,8 @@ class PrimaryOperations:
     def discarded(self, periods: Sequence[DoomedPeriod], lost: Sequence[Pair] | None) -> set[int]:
         """Return the invocation indices of the successes that do not show available writes.
 
-        These are the `lost` writes, and all successes in each period that lost a write. Otherwise
-        an operation that changed nothing, such as a read-only transaction, would hide the period.
+        These are the `lost` writes, and the successes between them in each period. Otherwise an
+        operation that changed nothing, such as a read-only transaction, would hide the period.
 
         Args:
             lost: None if the workload cannot list its lost writes.
@@ -145,11 +145,11 @@ class PrimaryOperations:
             own = by_node.get(node, self.writes[:0])
             inside = own.between("began", since).between("ended", high=until)
             if lost is None:
-                has_loss = any(wrote(pair.outcome) is not False for pair in inside)
-            else:
-                has_loss = not listed.isdisjoint(inside.column("call"))
-            if has_loss:
-                calls.update(inside.column("call"))
+                if any(wrote(pair.outcome) is not False for pair in inside):
+                    calls.update(inside.column("call"))
+            elif known := listed.intersection(inside.column("call")):
+                first, last = min(known), max(known)
+                calls.update(call for call in inside.column("call") if first <= call <= last)
         return calls
 
     def retained_writes(self, lost: Container[int]) -> Attempts:

@@ -58,3 +58,33 @@ def test_a_fenced_target_has_no_doomed_writes():
     run = failover()
     run.fenced = True
     assert (DoomedWrites.of(run).periods, DoomedWrites.of(run).is_complete) == ([], True)
+
+
+@pytest.mark.parametrize(("followed", "is_doomed"), [("of-n1", False), ("of-n2", True)])
+def test_writes_survive_if_a_replica_of_the_old_primary_is_promoted_later(followed, is_doomed):
+    routes = [(seconds(at), "s1", node) for at, node in ((0, "n1"), (PROMOTED_S, "n2"), (12, "n3"))]
+    reports = [
+        (0, "n1", "primary", "of-n1"),
+        (0, "n2", "replica", "of-n1"),
+        (PROMOTED_S, "n2", "primary", "of-n2"),
+        (9, "n3", "replica", followed),
+        (12, "n3", "primary", "of-n3"),
+    ]
+    changes = [
+        NodeRole(since=seconds(at), node=node, role=role, history=history)
+        for at, node, role, history in reports
+    ]
+    ended = FaultEnded(fault="partition", number=1, effective=True, effect={"bytes_held": 9})
+    doomed = DoomedWrites.of(
+        timeline(
+            (
+                PARTITIONED_S,
+                FaultBegan(fault="partition", number=1, did={"grudge": {"n2": ["n1"]}}),
+            ),
+            (8, ended),
+            (30, Primaries(changes=routes)),
+            (30, RolesSeen(changes=changes)),
+            (30, LagSeen(times=[seconds(3)], behind={"n2": [500]})),
+        )
+    )
+    assert doomed.periods == (WHOLE_PARTITION if is_doomed else [])
