@@ -33,8 +33,8 @@ DEFAULT_COUNT: Final = 3
 MAX_TEXT_CHARS: Final = 120
 LOSS_WINDOW: Final = "Loss window"
 WRITE_LATENCY: Final = "Write latency"
-# The other results on replica reads imply that these checks have passed.
-_ONLY_IF_FAILED: Final = ("node-values",)
+# Beside the result of another check, these checks are mentioned only if they fail.
+_IMPLIED_BY: Final = {"node-values": "staleness"}
 
 
 def with_principal_results(
@@ -83,7 +83,8 @@ def summarize(labels: Mapping[str, str], checks: Mapping[str, Verdict]) -> list[
     checks = with_settled_shares(checks)
     groups: dict[str, list[str]] = {}
     for name, label in labels.items():
-        if name in checks and (name not in _ONLY_IF_FAILED or checks[name].valid is False):
+        is_implied = name in _IMPLIED_BY and _IMPLIED_BY[name] in labels
+        if name in checks and (not is_implied or checks[name].valid is False):
             groups.setdefault(label, []).append(name)
     # Beside a result on replica reads, a label that names no node could seem to include them.
     scopes = {READS_AND_WRITES: " on the primary"} if "staleness" in checks else {}
