@@ -147,7 +147,7 @@ def missing_line(sample: str, output: str, varies: str = "") -> str | None:
         pattern = ".*".join(re.escape(part) for part in re.split(" ?… ?", shown))
         if varies:
             pattern = re.sub(r"\d+(?:,\d{3}(?!\d))*(\\\.\d+)*", _number_pattern, pattern)
-            pattern = re.sub(r"s$", "s?", pattern)  # a count of 1 has no plural
+            pattern = re.sub(r"s(?=;|$)", "s?", pattern)  # a count of 1 has no plural
         if not any(re.fullmatch(pattern, " ".join(each.split())) for each in printed):
             return line
     return None
