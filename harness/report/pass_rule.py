@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from harness.history.results import Results
 from harness.history.sentences import format_count, join_with_and
-from harness.judging.baseline import Gate
 from harness.verdicts import FAILED, PASSED
 from harness.violations.checks import CHECKS
 
@@ -31,25 +30,17 @@ def describe_requirements(results: Results) -> str:
     return text
 
 
-def describe_stored_gate(results: Results) -> str:
-    """Omit the exit code, because a run stores neither its baseline nor --allow-unknown."""
-    return describe_gate(results, None, Gate().outcome(None, results).headline)
-
-
-def describe_gate(results: Results, code: int | None, why: str = "") -> str:
-    """Return the result of --gate, given the exit code and its reason; "" without that option."""
+def describe_gate(results: Results, code: int) -> str:
+    """Return the result of --gate, given the exit code; "" without that option."""
     if not results.gate:
         return ""
-    exit_code = "" if code is None else f" (exit code {code})"
-    code = results.exit_code if code is None else code
     result = {PASSED: "passed", FAILED: "failed"}.get(results.exit_code, "is unknown")
     if code == PASSED != results.exit_code:
         option = "--baseline" if results.exit_code == FAILED else "--allow-unknown"
         result += f", which {option} accepts"
     elif code != results.exit_code:  # a baseline accepts the failures, and unknown checks remain
         result = "is unknown"
-    reason = f": {why}" if why and code != PASSED else ""
-    parts = [f"--gate {','.join(results.gate)} {result}{exit_code}{reason}"]
+    parts = [f"--gate {','.join(results.gate)} {result} (exit code {code})"]
     for name in results.gate:
         check, definition = results.claims.get(name), CHECKS.get(name)
         if check is None or definition is None or check.judged or check.valid is not True:
