@@ -16,6 +16,8 @@ from harness.verdicts import CODES, PASSED, UNKNOWN, VERDICT_NAMES, Basis, Valid
 # These checks decide whether a run tested enough, so no gate passes without them.
 EVIDENCE_CHECKS: Final = ("coverage", "judged-keys", "error-replies")
 EXPECTED_INVALID: Final = "expected-invalid"  # see `Results.deciding_checks`
+# Begins each finding without proof in results.json. Outputs that show it as a status remove it.
+POSSIBLE_LABEL: Final = "possible: "
 
 
 class StrictResult(msgspec.Struct, frozen=True, kw_only=True):

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from harness.history.reasons import Reason
 from harness.history.record import ApplicationResult, Results, Verdict, describe_result
+from harness.history.results import POSSIBLE_LABEL
 from harness.history.sentences import format_count
 from harness.judging.headline import MAX_HEADLINE_CHARS
 from harness.spec import APPLICATION, Spec
@@ -53,7 +54,7 @@ def with_application_result(results: Results, spec: Spec) -> Results:
 
 def _fail_on_warnings(name: str, check: Verdict) -> Verdict:
     """Return a check as failed if it has findings without proof, or unknown if it is untested."""
-    findings = [text.removeprefix("possible: ") for text in possible_of(check)]
+    findings = [text.removeprefix(POSSIBLE_LABEL) for text in possible_of(check)]
     if not findings and check.valid is True and UNTESTED in check.evidence:
         why = f"--fail-on {name} could not be checked: {check.evidence[UNTESTED]}"
         return replace(
@@ -165,7 +166,7 @@ def possible_of(check: Verdict) -> list[str]:
 
 def finding_of(check: Verdict) -> str:
     """Return a check's reason, for outputs that show the check's result next to it."""
-    return check.why.removeprefix("possible: ") if check.of_application else check.why
+    return check.why.removeprefix(POSSIBLE_LABEL) if check.of_application else check.why
 
 
 def further_possible_of(check: Verdict) -> list[str]:

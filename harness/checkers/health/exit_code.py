@@ -17,6 +17,7 @@ from harness.history.application_events import ApplicationEnded
 from harness.history.observations import PROGRAM_LOGIN_REFUSED, BlindSpot
 from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
+from harness.history.results import POSSIBLE_LABEL
 
 QUOTED_OUTPUT_LINES: Final = 2  # lines of output in the message; the evidence has more
 GUIDE: Final = "docs/reference/results.md#a-program-that-is-stopped"
@@ -64,7 +65,7 @@ class ExitCode:
             HANG_FACTOR * ended.longest_s, ended.longest_s + HANG_MARGIN_S
         ):
             possible = (
-                f"possible: the application's last run hung; it was stopped after "
+                f"{POSSIBLE_LABEL}the application's last run hung; it was stopped after "
                 f"{ended.unfinished_s:g} s, and no other run took more than {ended.longest_s:g} s"
             )
             evidence |= {"unfinished": True, "possible": [possible], "guide": GUIDE}

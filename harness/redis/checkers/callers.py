@@ -17,6 +17,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import DriverCall, DriverCalled
 from harness.history.columns import OPEN
 from harness.history.recorded import Recorded
+from harness.history.results import POSSIBLE_LABEL
 from harness.history.sentences import format_count
 from harness.redis.checkers.driver import calls_of
 
@@ -108,12 +109,20 @@ class CallerOutages:
     def check(self, recorded: Recorded, /) -> Verdict:
         calls, summary = calls_of(recorded), _summary_of(recorded)
         found = list(outages(calls))
-        verdict = self._measure(calls, found, WriteOutages.of(recorded, driver_attempts))
+        writes = WriteOutages.of(recorded, driver_attempts)
+        verdict = _measure(calls, found, writes)
         if summary.until is None:  # earlier releases did not record when the database recovered
             return verdict
         verdict.of_application = True
         if unrecovered := [each for each in found if each.until is None]:
-            _judge_unrecovered(verdict, unrecovered, calls, summary.recovered, summary.until)
+            named = _judge_unrecovered(
+                verdict, unrecovered, calls, summary.recovered, summary.until
+            )
+            if verdict.headline:  # a headline about the same callers replaces their count
+                uncounted = 0 if named == len(unrecovered) else len(unrecovered)
+                verdict.why = "; ".join(
+                    [verdict.headline, *_clauses(calls, found, writes, uncounted)]
+                )
         if summary.client is not None:
             verdict.why += f"; the client was constructed as {summary.client}"
             verdict.evidence["client"] = summary.client
@@ -129,47 +138,54 @@ class CallerOutages:
             excused.headline = None  # it would blame the callers without naming the overload
         return excused
 
-    def _measure(
-        self, calls: Sequence[DriverCall], found: Sequence[Outage], writes: WriteOutages
-    ) -> Verdict:
-        recovered = [(each.until - each.since, each) for each in found if each.until is not None]
-        never_recovered = sorted(each.caller for each in found if each.until is None)
-        errors = Counter(call.error for call in calls if call.error is not None)
-        callers = len({call.caller for call in calls})
-        longest_ns, longest = max(recovered, default=(0, None))
-        parts = [of_writes] if (of_writes := describe_longest(writes)) else []
-        if longest is not None:
-            length = "" if of_writes else f"{seconds(longest_ns)}, "
-            parts.append(
-                f"{len({each.caller for _, each in recovered})} of "
-                f"{format_count(callers, 'caller')} "
-                f"had calls that failed or took {SLOW_CALL_NS / 1e9:g} s or longer (longest: "
-                f"{length}caller {longest.caller}, starting at {seconds(longest.since)})"
-            )
-        if never_recovered:
-            parts.append(_never_again(len(never_recovered)))
-        if errors:
-            ((commonest, _),) = errors.most_common(1)
-            parts.append(
-                f"{format_count(errors.total(), 'call')} failed, most often with "
-                f"{commonest[:MAX_ERROR_CHARS]}{'…' if commonest[MAX_ERROR_CHARS:] else ''}"
-            )
-        why = "; ".join(parts) or (
-            f"none of the library's {format_count(callers, 'caller')} had a call that "
-            "failed or took "
-            f"{SLOW_CALL_NS / 1e9:g} s or longer"
+
+def _measure(calls: Sequence[DriverCall], found: Sequence[Outage], writes: WriteOutages) -> Verdict:
+    never_recovered = sorted(each.caller for each in found if each.until is None)
+    why = "; ".join(_clauses(calls, found, writes, len(never_recovered))) or (
+        f"none of the library's {_count_callers(calls)} had a call that failed or took "
+        f"{SLOW_CALL_NS / 1e9:g} s or longer"
+    )
+    lengths = [each.until - each.since for each in found if each.until is not None]
+    evidence: dict[str, Any] = {
+        "longest_s": max(lengths, default=0) / 1e9,
+        "never": never_recovered,
+        "errors": dict(_errors(calls).most_common(5)),
+        **longest_bounds(writes),
+    }
+    return Verdict(valid=bool(calls) or UNKNOWN, judged=False, why=why, evidence=evidence)
+
+
+def _clauses(
+    calls: Sequence[DriverCall], found: Sequence[Outage], writes: WriteOutages, unrecovered: int
+) -> list[str]:
+    """Describe the outages. `unrecovered` is the number of callers to report as never recovered."""
+    recovered = [(each.until - each.since, each) for each in found if each.until is not None]
+    parts = [of_writes] if (of_writes := describe_longest(writes)) else []
+    if recovered:
+        longest_ns, longest = max(recovered)
+        length = "" if of_writes else f"{seconds(longest_ns)}, "
+        parts.append(
+            f"{len({each.caller for _, each in recovered})} of {_count_callers(calls)} "
+            f"had calls that failed or took {SLOW_CALL_NS / 1e9:g} s or longer (longest: "
+            f"{length}caller {longest.caller}, starting at {seconds(longest.since)})"
         )
-        evidence: dict[str, Any] = {
-            "longest_s": longest_ns / 1e9,
-            "never": never_recovered,
-            "errors": dict(errors.most_common(5)),
-            **longest_bounds(writes),
-        }
-        return Verdict(valid=bool(calls) or UNKNOWN, judged=False, why=why, evidence=evidence)
+    if unrecovered:
+        parts.append(f"{format_count(unrecovered, 'caller')} never got a successful reply again")
+    if errors := _errors(calls):
+        ((commonest, _),) = errors.most_common(1)
+        parts.append(
+            f"{format_count(errors.total(), 'call')} failed, most often with "
+            f"{commonest[:MAX_ERROR_CHARS]}{'…' if commonest[MAX_ERROR_CHARS:] else ''}"
+        )
+    return parts
 
 
-def _never_again(callers: int) -> str:
-    return f"{format_count(callers, 'caller')} never got a successful reply again"
+def _count_callers(calls: Sequence[DriverCall]) -> str:
+    return format_count(len({call.caller for call in calls}), "caller")
+
+
+def _errors(calls: Sequence[DriverCall]) -> Counter[str]:
+    return Counter(call.error for call in calls if call.error is not None)
 
 
 def _judge_unrecovered(
@@ -178,8 +194,10 @@ def _judge_unrecovered(
     calls: Sequence[DriverCall],
     recovered: int | None,
     until: int,
-) -> None:
+) -> int:
     """Update the verdict for the callers whose last call did not succeed.
+
+    Returns the number of callers that the verdict's headline is about, or 0 if it gets none.
 
     Args:
         recovered: When the database was found to have recovered, if it was.
@@ -187,7 +205,7 @@ def _judge_unrecovered(
     """
     lasting = [each for each in unrecovered if until - each.since >= STUCK_NS]
     if not lasting:  # these callers had recovered from the faults, and failed as the run ended
-        return
+        return 0
     verdict.evidence["guide"] = GUIDE
     callers = format_count(len(lasting), "caller")
     if recovered is None:
@@ -195,23 +213,20 @@ def _judge_unrecovered(
         verdict.headline = (
             f"{callers} did not recover, but the database may not have recovered either"
         )
-    elif stuck := [each.caller for each in lasting if _is_stuck(each, calls, recovered, until)]:
+        return len(lasting)
+    if stuck := [each.caller for each in lasting if _is_stuck(each, calls, recovered, until)]:
         verdict.valid = False
         verdict.evidence["stuck"] = sorted(stuck)
         verdict.headline = (
             f"{format_count(len(stuck), 'caller')} got no successful reply in the "
             f"{(until - recovered) / 1e9:.1f} s after the database had recovered"
         )
-    else:
-        verdict.evidence["possible"] = [
-            f"possible: {callers} did not recover, but made too few calls after the database had "
-            "recovered; increase --rate"
-        ]
-        return
-    # Omit the measurement's clause if the headline is about the same callers.
-    repeated = _never_again(len(verdict.evidence.get("stuck", lasting)))
-    clauses = [clause for clause in verdict.why.split("; ") if clause != repeated]
-    verdict.why = "; ".join([verdict.headline, *clauses])
+        return len(stuck)
+    verdict.evidence["possible"] = [
+        f"{POSSIBLE_LABEL}{callers} did not recover, but made too few calls after the database "
+        "had recovered; increase --rate"
+    ]
+    return 0
 
 
 def _is_stuck(outage: Outage, calls: Sequence[DriverCall], recovered: int, until: int) -> bool:

@@ -24,6 +24,7 @@ from harness.history.columns import freeze
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.recorded_commands import command_of, database_of, group_of
+from harness.history.results import POSSIBLE_LABEL
 from harness.history.script_events import strip_call_numbers
 from harness.history.sentences import format_count
 from harness.redis.application.checking.attempts import application_attempts, sent_writes
@@ -224,6 +225,6 @@ class RetriedWritesChecker:
         evidence: dict[str, Any] = {}
         if findings:
             found = findings.verdict({"guide": f"{GUIDE}#possible-duplicate"})
-            why = f"possible: {found.why}"
+            why = POSSIBLE_LABEL + found.why
             evidence = {**found.evidence, "possible": [why]}
         return Verdict(valid=True, judged=False, of_application=True, why=why, evidence=evidence)

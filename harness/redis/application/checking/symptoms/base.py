@@ -16,6 +16,7 @@ from harness.history.client_activity import ClientActivity
 from harness.history.observations import CLIENT_ACTIVITY, BlindSpot
 from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
+from harness.history.results import POSSIBLE_LABEL
 from harness.history.session_continuity import SESSIONS
 from harness.redis.application.checking.symptoms.recovery import MIN_GRACE_NS, Recovery
 from harness.verdicts import Basis
@@ -148,7 +149,7 @@ class ClientCheck(ABC):
         recovery = Recovery(recorded, activity)
         found = sorted(self.symptoms(activity, recovery), key=lambda s: s.severity, reverse=True)
         proven = list(dict.fromkeys(each.sentence for each in found if each.proven))
-        possible = list(dict.fromkeys(f"possible: {s.sentence}" for s in found if not s.proven))
+        possible = list(dict.fromkeys(POSSIBLE_LABEL + s.sentence for s in found if not s.proven))
         verdict.valid, verdict.basis = not proven, found[0].basis if found else None
         verdict.evidence = {
             "guide": f"{GUIDE}#{self.section}",
