@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import os
 import signal
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from harness.environments.ports import PortReservations
 from harness.environments.ssh import hosts, scripts, supervisors
+from harness.environments.ssh.connection import RemoteShell
+from harness.errors import EnvironmentFailed
 from tests.conftest import processes_using_folder, require_server_binary
 from tests.support.conditions import wait_until
 from tests.support.daemon import redis_process
@@ -156,3 +160,16 @@ fe8000000000000000fc00fffe000001 04 40 20 80     eth0
 """
     assert hosts.parse_host_addresses(listed) == ["10.1.0.2", "fd09::2"]
     assert hosts.parse_host_addresses(sh(scripts.print_addresses()).stdout)
+
+
+def test_only_a_failed_heartbeat_script_means_that_the_watchdog_has_cleaned_up(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(scripts, "HEARTBEAT_INTERVAL_S", 0)
+    unreachable = EnvironmentFailed("the proxy command ended with exit code 255")
+    host = Mock(in_thread=AsyncMock(side_effect=[unreachable, ("", 0, ""), ("", 1, "")]))
+    host.login.name, host.user = "h1", RemoteShell(host, "exec sh")
+    owner = Mock(folder="/run", _lost_watchdogs={})
+    asyncio.run(hosts.Hosts._send_heartbeats(owner, host))
+    assert host.in_thread.await_count == 3
+    assert [*owner._lost_watchdogs] == ["the watchdog of h1"]

@@ -204,6 +204,10 @@ class HostConnection:
         self._threads.shutdown(wait=False, cancel_futures=True)
 
 
+class ScriptFailed(EnvironmentFailed):
+    """A host was reached and ran a script, but the script's exit code was not 0."""
+
+
 class RemoteShell:
     """A persistent `sh` on a host, which runs one script at a time."""
 
@@ -217,7 +221,7 @@ class RemoteShell:
         out, code, error = await self.capture(script, SCRIPT_TIMEOUT_S)
         if code != 0:
             lines = (error or out).strip().splitlines() or ["no error output"]
-            raise EnvironmentFailed(
+            raise ScriptFailed(
                 f"host {self._connection.login.name}: exit code {code}: {lines[0][:200]}"
             )
         return out

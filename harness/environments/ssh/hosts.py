@@ -22,7 +22,7 @@ from harness.environments.protocol import EnvironmentOptions
 from harness.environments.shell import Shell
 from harness.environments.ssh import scripts
 from harness.environments.ssh.config import parse_hosts
-from harness.environments.ssh.connection import HostConnection
+from harness.environments.ssh.connection import HostConnection, ScriptFailed
 from harness.errors import EnvironmentFailed, UsageError
 from harness.printing import echo
 
@@ -133,10 +133,11 @@ class Hosts:
             number += 1
             try:
                 await host.user.run(scripts.write_heartbeat(self.folder, number))
-            except EnvironmentFailed as e:
-                if "exit code" in str(e):  # the run's folder is gone: the watchdog has cleaned up
-                    self._lost_watchdogs.setdefault(f"the watchdog of {host.login.name}")
-                    return
+            except ScriptFailed:  # the run's folder is gone: the watchdog has cleaned up
+                self._lost_watchdogs.setdefault(f"the watchdog of {host.login.name}")
+                return
+            except EnvironmentFailed:  # the host may be reachable again before its watchdog acts
+                pass
             await asyncio.sleep(scripts.HEARTBEAT_INTERVAL_S)
 
     def user_shell(self, node: str) -> Shell:
