@@ -97,7 +97,7 @@ def test_the_band_of_an_election_is_not_captioned_as_an_injection() -> None:
     read = Op(0, 5, "invoke", 0, "read", None)
     shown = [operation(Pair(read, read.completed("ok", time=6)))]
     for label, is_election in (("n1 became the primary", True), ("n1 was killed", False)):
-        marks = [Mark(label=label, time=0, end=9)]
+        marks = [Mark(label=label, time=0, end=9, is_election=is_election)]
         found = Explanation(sentence="", operations=shown, steps=[], marks=marks)
         assert found.has_uncertain_election is is_election
         assert found.has_slow_injection is not is_election

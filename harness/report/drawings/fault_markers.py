@@ -22,7 +22,6 @@ MAX_FAULT_MARKS: Final = 2  # faults shown in addition to a promotion
 # limits the promotions shown if it is unknown which promotion lost a write
 MAX_PROMOTION_MARKS: Final = 3
 ROUTING_DELAY_NS: Final = 2_000_000_000  # clients learn of a promotion within this time
-_ELECTED: Final = "became the primary"
 
 
 class Mark(msgspec.Struct, frozen=True, kw_only=True):
@@ -34,6 +33,7 @@ class Mark(msgspec.Struct, frozen=True, kw_only=True):
         fault: The fault's number; None for an election, and in an imported history.
         until: When the fault ended, if it outlasted its injection.
         is_unhealed: Whether the fault lasted beyond the history.
+        is_election: Whether a node became the primary, as opposed to a fault.
     """
 
     label: str
@@ -42,14 +42,11 @@ class Mark(msgspec.Struct, frozen=True, kw_only=True):
     fault: int | None = None
     until: int | None = None
     is_unhealed: bool = False
+    is_election: bool = False
 
     @property
     def outlasts_injection(self) -> bool:
         return self.is_unhealed or self.until is not None
-
-    @property
-    def is_election(self) -> bool:
-        return self.label.endswith(_ELECTED)
 
 
 class FaultMarks:
@@ -136,12 +133,12 @@ class FaultMarks:
             if since <= each.injected and each.began <= until:
                 yield _mark(each)
         for term in self._elections:
-            label = f"{term.node} {_ELECTED}"
+            label = f"{term.node} became the primary"
             if since <= term.since <= until:
-                yield Mark(label=label, time=term.since)
+                yield Mark(label=label, time=term.since, is_election=True)
             # The harness notices an election late, so the new primary may reply before that.
             elif term.after < until < term.since and last.at == f"at {term.node}":
-                yield Mark(label=label, time=max(since, term.after), end=until)
+                yield Mark(label=label, time=max(since, term.after), end=until, is_election=True)
 
 
 def _mark(fault: FaultSpan) -> Mark:
