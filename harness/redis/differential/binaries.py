@@ -16,7 +16,6 @@ from msgspec.structs import replace
 from harness.history.differential_events import REPLIES, Mismatch, RoundsCompared
 from harness.redis.differential.actions import Action, name_of, quoted
 from harness.redis.differential.differences import (
-    ERROR_TEXT,
     REPLY,
     STATE,
     TTL_FIELDS,
@@ -133,9 +132,9 @@ class Binaries:
         for at, each in {each.title: (at, each) for at, each in reversed(found)}.values():
             self.commands.setdefault(each.title, {_name(each)})
             if each.harm in ("data", "reply"):
-                variants = self._variants[each.title.partition(" (")[0]]
+                variants = self._variants[each.variant_of or each.title]
                 variants.setdefault(each.title, _options(each))
-            if each.title.startswith(ERROR_TEXT):
+            if each.is_error_text:
                 self._titles_by_error.setdefault(each.deviation.expected, each.title)
             groups = [g for s in case.steps[: at + 1] for g in (*zip(s.opening), s.commands)]
             results[self._mismatch(each)] = [Action(group, time_ms=time_ms) for group in groups]
@@ -178,8 +177,8 @@ class Binaries:
             title = next((t for t, each in variants.items() if each <= own or own <= each), "")
             if not title and len(variants) < MAX_VARIANTS:
                 title = f"{found.title} (with {', '.join(sorted(own))})"
-            return found._replace(title=title or found.title)
-        if found.title in self.commands or not found.title.startswith(ERROR_TEXT):
+            return found._replace(title=title or found.title, variant_of=found.title)
+        if found.title in self.commands or not found.is_error_text:
             return found
         title = self._titles_by_error.get(found.deviation.expected, found.title)
         return found._replace(title=title)

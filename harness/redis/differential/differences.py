@@ -33,12 +33,11 @@ Harm = Literal["protocol", "data", "reply", "signal", "form"]
 REPLY, STATE = "reply", "state"
 _PUSHES, _ACCESS = "pushes", "access"
 _INVALIDATE: Final = b">2\r\n$10\r\ninvalidate\r\n"
-ERROR_TEXT: Final = "text of the error"
-_OF_EXPIRY: Final = "for a key that has already expired"
 _NO_KEY: Final[Tree] = (ord("$"), b"none")
 _ARRAY: Final = ord("*")
 _UNFINISHED: Final[Tree] = (NOTE, b"an unfinished reply")
 _EXTRA: Final[Tree] = (NOTE, b"an extra reply")
+_NO_PUSH: Final[Tree] = (NOTE, b"no push")
 _TYPES: Final = {
     "+": "a status", "-": "an error", ":": "an integer", "$": "a string", "*": "an array",
     ",": "a double", "%": "a map", "~": "a set", "#": "a boolean", "=": "a verbatim string",
@@ -49,20 +48,28 @@ _ECHOED: Final = re.compile(r"(?s)(?<!\w)['`\"].*['`\"]|(?<=: ).*|-?\b\d[\d.e+-]
 # Fields of a key's state on which any later command may depend, unlike a stream's counters.
 _CONTENTS: Final = ("", "type", "value", "length", "entries")
 TTL_FIELDS: Final = ("ttl", "field-ttls")
-_EVENT: Final = re.compile(r'"([^"]*)" on ')
 # The code that looks up and stores keys sends these events for all commands.
 _GENERIC_EVENTS: Final = frozenset({"keymiss", "new", "overwritten", "type_changed"})
 _CACHED_TRANSCRIPTS: Final = 1024
 
 
 class Difference(NamedTuple):
-    """A deviation in one part of the transcripts of a step."""
+    """A deviation in one part of the transcripts of a step.
+
+    Attributes:
+        is_error_text: Both binaries return the same error code, with different texts.
+        is_of_expiry: A signal differs for a key that had expired before the step.
+        variant_of: The original title, if the difference is grouped by the options of its call.
+    """
 
     step: Step
     part: str
     deviation: Deviation
     harm: Harm
     title: str
+    is_error_text: bool = False
+    is_of_expiry: bool = False
+    variant_of: str = ""
 
 
 def differences(
@@ -82,7 +89,7 @@ def differences(
         if not diverged and len({*one, *other}) == 1:
             continue
         deviations = _deviations(one, other, len(step.commands), step.opening)
-        found = [_named(step, *each) for each in deviations]
+        found = [_named(step, *each, one[0], other[0]) for each in deviations]
         has_pattern = not step.keys or step.call[0].startswith(b"SORT")
         reached = diverged if has_pattern else step.keys
         inherited = {field for key in reached for field in diverged.get(key, ())}
@@ -111,17 +118,21 @@ def _causes(found: Sequence[Difference]) -> list[Difference]:
         if each.part == REPLY and not varies and is_cause:
             return [each]
     effects = sorted(filter(_has_effect, found), key=lambda each: each.part != STATE)
-    own = [each for each in effects if not each.title.endswith(_OF_EXPIRY)]
+    own = [each for each in effects if not each.is_of_expiry]
     # A write that only one binary makes also explains the signals for an expired key.
     explained = effects if own and own[0].harm != "signal" else own
     return own[:1] + [each for each in found if each not in explained]
 
 
-def _named(step: Step, part: str, deviation: Deviation) -> Difference:
+def _named(
+    step: Step, part: str, deviation: Deviation, one: Transcript, other: Transcript
+) -> Difference:
     family = command_family(name_of(step.call))
     what, field, expected, actual, _ = deviation
-    if title := _form_title(deviation, name_of(step.call)):
+    if title := _form_title(deviation):
         return Difference(step, part, deviation, "form", title)
+    if title := _error_text_title(deviation, name_of(step.call)):
+        return Difference(step, part, deviation, "form", title, is_error_text=True)
     if part == STATE:
         if field == "type" and _NO_KEY in (expected, actual):
             field = "a missing key" if actual == _NO_KEY else "an extra key"
@@ -129,7 +140,7 @@ def _named(step: Step, part: str, deviation: Deviation) -> Difference:
     if part in (_PUSHES, _ACCESS):
         return Difference(step, part, deviation, "signal", _mode_title(step, part, deviation))
     if part != REPLY:
-        return Difference(step, part, deviation, "signal", _signal_title(step, part, deviation))
+        return _named_signal(step, part, deviation, _events(one), _events(other))
     detail = f"another {field or what}"
     if what == "type" or is_error(actual):
         detail = f"{_type_of(actual)} instead of {_type_of(expected)}"
@@ -140,39 +151,56 @@ def _named(step: Step, part: str, deviation: Deviation) -> Difference:
 
 
 def _mode_title(step: Step, part: str, deviation: Deviation) -> str:
-    expected, actual = describe(deviation.expected), describe(deviation.actual)
-    if part == _PUSHES and "no push" not in (expected, actual):  # all modes send pushes alike
-        return f"{actual} instead of {expected}"
+    expected, actual = deviation.expected, deviation.actual
+    if part == _PUSHES and _NO_PUSH not in (expected, actual):  # all modes send pushes alike
+        return f"{describe(actual)} instead of {describe(expected)}"
     mode = b", ".join(b" ".join(each[1:]) for each in step.opening if each[0] == b"CLIENT").decode()
     if NO_TOUCH in step.opening:
         return f"idle time after {command_family(name_of(step.call))} under CLIENT {mode}"
     return f"{'tracked keys' if part == _ACCESS else part} under CLIENT {mode}"
 
 
-def _signal_title(step: Step, part: str, deviation: Deviation) -> str:
-    """An event that accompanies others, such as an expiry, comes from code that commands share."""
-    one, other = ({*_EVENT.findall(describe(s))} for s in (deviation.expected, deviation.actual))
-    title = f"notification {', '.join(sorted(one ^ other))}" if one != other else part
-    if step.has_expired_key and title in (WATCH, INVALIDATIONS, "notification expired"):
-        return f"{describe(deviation.actual) if part == WATCH else title} {_OF_EXPIRY}"
-    is_shared = one != other and (one & other or one ^ other <= _GENERIC_EVENTS)
-    return title if is_shared else f"{title} after {command_family(name_of(step.call))}"
+def _named_signal(
+    step: Step, part: str, deviation: Deviation, one: set[str], other: set[str]
+) -> Difference:
+    """Name a difference in a signal, given the keyspace events that each binary sent.
+
+    An event that accompanies others, such as an expiry, comes from code that commands share.
+    """
+    events = one ^ other if part == NOTIFICATIONS else set()
+    title = f"notification {', '.join(sorted(events))}" if events else part
+    is_of_expiry = step.has_expired_key and (part != NOTIFICATIONS or events == {"expired"})
+    if is_of_expiry:
+        signal = describe(deviation.actual) if part == WATCH else title
+        title = f"{signal} for a key that has already expired"
+    elif not (events and (one & other or events <= _GENERIC_EVENTS)):
+        title += f" after {command_family(name_of(step.call))}"
+    return Difference(step, part, deviation, "signal", title, is_of_expiry=is_of_expiry)
 
 
-def _form_title(deviation: Deviation, name: str) -> str:
-    what, field, expected, actual, _ = deviation
+def _form_title(deviation: Deviation) -> str:
+    what, field, *_ = deviation
     if what == "notation":
         return "notation of numbers"
     if what == "presence":
         return f"field {field}, which only one binary returns"
-    errors = [each[1] for each in (expected, actual) if is_error(each) and type(each[1]) is bytes]
-    if sum(bool(_UNKNOWN_COMMAND.match(each)) for each in errors) == 1:
+    if sum(bool(_UNKNOWN_COMMAND.match(each)) for each in _errors(deviation)) == 1:
         return "commands that only one binary has"
-    if len(errors) < 2 or _type_of(expected) != _type_of(actual):
+    return ""
+
+
+def _errors(deviation: Deviation) -> list[bytes]:
+    replies = deviation.expected, deviation.actual
+    return [each[1] for each in replies if is_error(each) and type(each[1]) is bytes]
+
+
+def _error_text_title(deviation: Deviation, name: str) -> str:
+    errors = _errors(deviation)
+    if len(errors) < 2 or _type_of(deviation.expected) != _type_of(deviation.actual):
         return ""
     text = _ECHOED.sub("…", errors[1].decode("latin-1"))
     text = re.sub(rf"(?i)\b{re.escape(name)}\b", "…", text)
-    return f"{ERROR_TEXT} {textwrap.shorten(text, 60, placeholder=' …')}"
+    return f"text of the error {textwrap.shorten(text, 60, placeholder=' …')}"
 
 
 def _type_of(reply: Tree) -> str:
@@ -255,7 +283,7 @@ def _split_pushes(data: bytes) -> tuple[bytes, Tree]:
             pushes.append((at, "a push" if parts_of(parts_of(push)[1]) else "a push for all keys"))
             data = data[:at] + data[end:]
     if not pushes:
-        return data, (NOTE, b"no push")
+        return data, _NO_PUSH
     at, noun = pushes[0]
     place = "inside" if _UNFINISHED in _parsed(data[:at]) else "before"
     return data, (NOTE, f"{noun} {place if data[at:] else 'after'} the reply".encode())
@@ -278,8 +306,18 @@ def _watch(data: bytes) -> Tree:
     return NOTE, b"no WATCH abort" if data.endswith(b"*0\r\n") else b"a WATCH abort"
 
 
+def _keyspace_messages(data: bytes) -> list[list[Tree]]:
+    """Return the channel and the event of each keyspace notification."""
+    return [parts[2:] for parts in map(parts_of, _parsed(data)) if len(parts) == 4]
+
+
+def _events(transcript: Transcript) -> set[str]:
+    names = (name for _, (_, name) in _keyspace_messages(transcript.messages))
+    return {name.decode("latin-1") for name in names if isinstance(name, bytes)}
+
+
 def _notifications(data: bytes) -> Tree:
-    messages = [parts[2:] for parts in map(parts_of, _parsed(data)) if len(parts) == 4]
+    messages = _keyspace_messages(data)
     texts = [f"{describe(event)} on {describe(channel)}" for channel, event in messages]
     return _listed("notification", [each.replace("__keyspace@0__:", "") for each in texts])
 

@@ -90,6 +90,10 @@ def _arguments(program: str) -> str:
     return program.strip().partition(" ")[2]
 
 
+class PeerNotStarted(Interrupted):
+    """The second binary did not start, or did not become ready."""
+
+
 class ScratchServers:
     """Local processes. Create this object before a fault can change the run's primary.
 
@@ -207,7 +211,7 @@ class ScratchServers:
         try:
             await self._processes.start(replace(spec, argv=[*spec.argv, *options]))
         except EnvironmentFailed as e:
-            raise Interrupted(str(e)) from e
+            raise (PeerNotStarted if spec.node == PEER else Interrupted)(str(e)) from e
         self._log_starts[name] = log_start
         await self._await_ready(node)
         settings = SETTINGS | SETTINGS_BY_ROLE[spec.node]
@@ -237,7 +241,8 @@ class ScratchServers:
             if self._processes.state(node.name) == "dead":
                 break
             await asyncio.sleep(POLL_S)
-        raise Interrupted(f"{node.name} did not start: {self._processes.tail(node.name, 2)}")
+        failure = PeerNotStarted if self._specs[node.name].node == PEER else Interrupted
+        raise failure(f"{node.name} did not start: {self._processes.tail(node.name, 2)}")
 
     def has_exited(self) -> bool:
         return any(self._processes.state(name) == "dead" for name in self._log_starts)

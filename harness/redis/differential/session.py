@@ -19,7 +19,11 @@ from harness.redis.differential.connection import Interrupted, NoReply, Rejected
 from harness.redis.differential.reloading import allowed_copies
 from harness.redis.differential.rounds import EVENT_NAMES, Source
 from harness.redis.differential.scratch_rounds import SCHEDULE, ScratchRounds
-from harness.redis.differential.scratch_servers import PEER, ScratchServers, why_no_scratch_servers
+from harness.redis.differential.scratch_servers import (
+    PeerNotStarted,
+    ScratchServers,
+    why_no_scratch_servers,
+)
 from harness.redis.differential.shard_rounds import ShardRounds
 from harness.redis.differential.sweep import Found, Sweep
 from harness.redis.differential.sweep_plan import Part
@@ -79,12 +83,12 @@ class Session:
             run.undo.callback(trials.binaries.close)
         try:
             await trials.probe()
+        except PeerNotStarted as e:
+            raise UsageError(
+                f"--workload-option compare-with: {peer} must be a Redis-compatible server "
+                f"that accepts --bind, --port and --dir ({str(e).strip(': ')})"
+            ) from e
         except Interrupted as e:
-            if str(e).startswith(PEER):
-                raise UsageError(
-                    f"--workload-option compare-with: {peer} must be a Redis-compatible server "
-                    f"that accepts --bind, --port and --dir ({str(e).strip(': ')})"
-                ) from e
             self._note_problem(e)
             return
         self._omitted, self._refused_settings = trials.omitted, servers.refused_settings
