@@ -10,16 +10,47 @@ import msgspec
 
 from harness.account.faults import Faults
 from harness.db import TARGETS
-from harness.history.differential_events import MismatchFound, command_family
-from harness.history.logged_errors import load_errors, logged_errors
+from harness.history.differential_events import Mismatch, MismatchFound, command_family
+from harness.history.events import Crashed, Events, ReplicasCompared
+from harness.history.logged_errors import in_transaction, load_errors, logged_errors
 from harness.judging.violations import Violation
 from harness.pipeline import CheckedRun
 from harness.registry import load
+from harness.violations import Rank
 
 # Unrelated crashes share these causes.
 _VAGUE_CRASH: Final = re.compile(r"SIG\w+|signal [\w ]+|exit code -?\d+|data rejected")
 # Replicas and the AOF receive the same commands, so one bug shows in both.
 _COPIES: Final = dict.fromkeys(("replica", "aof"), "copy")
+
+
+class FailureFacts(msgspec.Struct, frozen=True, kw_only=True):
+    """The facts of a violation and its run that a `BugCatalogue` compares with documented bugs.
+
+    Attributes:
+        server: The name and version of the server.
+        check: The id of the failed check.
+        error: The error that the server logged, or the `Crashed.cause` of its crash.
+        quote: The server's own text about a crash, from its log or its reply.
+        trigger: The command or event that the minimized counterexample needs.
+        faults: The names of the injected faults.
+        settings: The target's options, and the settings that are in force on all nodes.
+        write_concern: The value of --write-concern.
+        mismatch: The failed comparison, in a run of `differential`.
+        script: The minimized counterexample, as lines for the database's command-line client.
+    """
+
+    server: str
+    check: str
+    rank: Rank
+    error: str
+    quote: str
+    trigger: str
+    faults: frozenset[str]
+    settings: dict[str, str]
+    write_concern: str
+    mismatch: Mismatch | None
+    script: list[str]
 
 
 class BugCatalogue(Protocol):
@@ -28,12 +59,8 @@ class BugCatalogue(Protocol):
     An optional method `fixes(server)` returns a release that lacks each bug, by label.
     """
 
-    def identify(self, server: str, description: str) -> str:
-        """Return the label of the bug that matches a failure, or an empty string.
-
-        `description` has lines that begin with `check`, `rank`, `error`, `trigger`, `faults`,
-        `run` and `sentence`, followed by the minimized commands.
-        """
+    def identify(self, failure: FailureFacts) -> str:
+        """Return the label of the bug that matches a failure, or an empty string."""
 
     def summaries(self) -> dict[str, str]:
         """Return a sentence about each bug, by label."""
@@ -82,9 +109,7 @@ def clues_of(violation: Violation, checked: CheckedRun) -> Clues:
         earlier = [each.fault for each in faults if each.began < found.at]
         clues = _mismatch_clues(found, earlier)
     elif violation.claim == "copies" and violation.cause:
-        # The key's last write, which the cause also names, may have followed the divergence.
-        type, _, aspect = violation.cause.partition(" after ")[0].partition(" ")
-        clues = Clues(symptoms=(_data_symptom(_COPIES["replica"], type, aspect),))
+        clues = _divergence_clues(violation, events)
     if violation.rank == "crash":
         error = crash_error(violation.cause)
     elif found is not None:
@@ -93,19 +118,22 @@ def clues_of(violation: Violation, checked: CheckedRun) -> Clues:
         error = _first_logged(load_errors, checked)
     elif violation.rank == "lost" or (violation.rank == "wrong" and not violation.cause):
         error = _first_logged(logged_errors, checked)
-    lines = [
-        f"check {violation.claim}",
-        f"rank {violation.rank}",
-        f"error {error or violation.cause}",
-        f"trigger {clues.trigger}",
-        f"faults {' '.join(each.fault for each in faults)}",
-        f"run {record.command}",
-        f"sentence {violation.sentence}",
+    failure = FailureFacts(
+        server=record.target.version,
+        check=violation.claim,
+        rank=violation.rank,
+        error=violation.cause if violation.rank == "crash" else error,
+        quote=_crash_quote(violation, found, events),
+        trigger=clues.trigger,
+        faults=frozenset(faults.names()),
+        settings=record.spec.options | record.target.common_settings,
+        write_concern=record.spec.write_concern,
+        mismatch=None if found is None else found.mismatch,
         # A script that is not minimized may contain the commands of any bug by chance.
-        *(violation.reproduction if found is not None and found.last_write else ()),
-    ]
+        script=violation.reproduction if found is not None and found.last_write else [],
+    )
     catalogue = catalogue_of(record.spec.target)
-    bug = catalogue.identify(record.target.version, "\n".join(lines)) if catalogue else ""
+    bug = catalogue.identify(failure) if catalogue else ""
     # Many bugs need the same command or event, so a documented bug must not absorb the others.
     return msgspec.structs.replace(clues, error=error, bug=bug, links=() if bug else clues.links)
 
@@ -117,6 +145,24 @@ def _reports(violation: Violation, found: MismatchFound) -> bool:
         and violation.reproduction == (found.script if found.reproduced else [])
         and [*violation.keys] == ([found.mismatch.key] if found.mismatch.key else [])
     )
+
+
+def _crash_quote(violation: Violation, found: MismatchFound | None, events: Events) -> str:
+    if found is not None:
+        return found.mismatch.actual if found.mismatch.failure else ""
+    return next((e.what.quote for e in events.of(Crashed) if e.what.cause == violation.cause), "")
+
+
+def _divergence_clues(violation: Violation, events: Events) -> Clues:
+    """The key's last write is no clue, because it may have followed the divergence."""
+    for event in events.of(ReplicasCompared):
+        for each in event.what.differences:
+            time = event.time if each.time is None else each.time
+            if (each.key, time) == (violation.key, violation.start_ns) and (
+                {each.node, each.primary} == {*violation.nodes}
+            ):
+                return Clues(symptoms=(_data_symptom(_COPIES["replica"], each.type, each.aspect),))
+    return Clues()
 
 
 def _first_logged(errors_in: Callable[[str], list[str]], checked: CheckedRun) -> str:
@@ -140,8 +186,8 @@ def _mismatch_clues(found: MismatchFound, earlier_faults: list[str]) -> Clues:
         # A fault may corrupt whichever key is being written, so the symptoms vary.
         links.append(f"{mismatch.comparison} after the fault {earlier_faults[-1]}")
     symptoms: tuple[str, ...] = (_data_symptom(path, mismatch.type, mismatch.aspect),)
-    if mismatch.logged:  # a server blames EXEC for the error of any command in a transaction
-        symptoms = mismatch.logged, f"{mismatch.logged.rpartition(' for ')[0]} for EXEC", *symptoms
+    if mismatch.logged:
+        symptoms = mismatch.logged, in_transaction(mismatch.logged), *symptoms
     return Clues(
         trigger=found.trigger,
         links=tuple(links),

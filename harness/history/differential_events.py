@@ -40,6 +40,7 @@ class Mismatch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         type: The type of the key; empty if the mismatch concerns no single key.
         expected: The state of the primary, or the reply of `reference`.
         reference: The model or the second server that a reply was compared with.
+        command: The command whose reply differs from the model's; empty before release 0.7.
         logged: The latest error that the replica logged, if it failed to apply a command.
     """
 
@@ -52,6 +53,7 @@ class Mismatch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     expected: str = ""
     actual: str = ""
     reference: str = ""
+    command: str = ""
     logged: str = ""
 
     @property

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, Literal
+from typing import Final, Literal, NamedTuple
 
 from harness.redis.version import Version
 
@@ -35,6 +35,24 @@ _GEO_SEARCHES: Final = ("GEORADIUS", "GEORADIUS_RO", "GEORADIUSBYMEMBER", "GEORA
 _SUBNORMAL: Final = re.compile(r"[-(\d.]+E-3[12]\d")
 
 
+class Symptom(NamedTuple):
+    """A kind of wrong reply.
+
+    Attributes:
+        reply: A regular expression for the start of the wrong reply, or of its wrong part, in RESP.
+        field: The field of XINFO that is wrong; empty for any part of the reply.
+        commands: The commands that may return the reply; empty for any command.
+    """
+
+    reply: bytes
+    field: str = ""
+    commands: _Strings = ()
+
+
+_OK: Final = Symptom(rb"\+OK\r")
+_NIL: Final = Symptom(rb"\$-1|_")
+
+
 @dataclass(frozen=True, kw_only=True, eq=False)
 class KnownBug:
     """A known bug or limitation of a server.
@@ -49,7 +67,7 @@ class KnownBug:
         commands: The names of the commands that can cause the difference; empty for any command.
         trigger: Tests whether such a command, in upper case, can cause the difference in a part.
             None means that every form of the command can.
-        symptom: A regular expression for the start of the wrong reply, as a finding describes it.
+        symptoms: The wrong replies that the bug explains; empty for any reply.
         has_checkable_replies: Whether rounds that compare only replies may send an avoided trigger.
     """
 
@@ -61,7 +79,7 @@ class KnownBug:
     aspects: tuple[str, ...] = ()
     commands: tuple[str, ...] = ()
     trigger: Callable[[_Strings, _Strings], bool] | None = None
-    symptom: str = ""
+    symptoms: tuple[Symptom, ...] = ()
     has_checkable_replies: bool = False
 
     @property
@@ -90,6 +108,15 @@ class KnownBug:
     def is_triggered_by(self, command: _Strings, part: _Strings = ()) -> bool:
         """Return whether a command, in upper case, is one of `commands` and meets `trigger`."""
         return command[0] in self.commands and (self.trigger is None or self.trigger(command, part))
+
+    def explains(self, command: str, reply: bytes, field: str) -> bool:
+        """Return whether a command's wrong reply is one of the `symptoms`; see `Symptom`."""
+        return not self.symptoms or any(
+            re.match(each.reply, reply)
+            and each.field in ("", field)
+            and (not each.commands or command in each.commands)
+            for each in self.symptoms
+        )
 
     def excuses(self, version: Version) -> bool:
         """Like `affects`, but any product may imitate what every version of Redis does."""
@@ -248,7 +275,7 @@ SORT_AFTER_UNDERFLOW: Final = KnownBug(
         "ZREMRANGEBYSCORE",
     ),
     trigger=lambda command, _: any(_SUBNORMAL.fullmatch(each) for each in command),
-    symptom=r"the error .ERR One or more scores",
+    symptoms=(Symptom(rb"-ERR One or more scores"),),
 )
 NEGATIVE_LIMIT_OFFSET: Final = KnownBug(
     id="negative-limit-offset",
@@ -265,7 +292,7 @@ NEGATIVE_LIMIT_OFFSET: Final = KnownBug(
         "ZREVRANGEBYSCORE",
     ),
     trigger=lambda command, _: " LIMIT -" in " ".join(command),
-    symptom=r"\[[^\]]|[1-9]\d* for ZRANGESTORE ",
+    symptoms=(Symptom(rb"\*[1-9]"), Symptom(rb":[1-9]", commands=("ZRANGESTORE",))),
     has_checkable_replies=True,
 )
 XSETID_BELOW_DELETED_ID: Final = KnownBug(
@@ -275,7 +302,7 @@ XSETID_BELOW_DELETED_ID: Final = KnownBug(
     versions={"redis": "7.0..7.2"},
     comparisons=("aof-rewrite",),
     aspects=("last-generated-id", "entries-added", "max-deleted-entry-id"),
-    symptom=r"the status OK ",
+    symptoms=(_OK,),
 )
 # The arguments that crash or hang Kvrocks are withheld, so fuzzers avoid the whole commands.
 SORT_CRASH: Final = KnownBug(
@@ -324,7 +351,7 @@ LAG_AFTER_TRIM: Final = _reply_bug(
     reference="redis 13473",
     versions={"redis": "7.0..8.2", "valkey": "..9.2"},
     aspects=("lag",),
-    symptom=r"-?\d+ in lag ",
+    symptoms=(Symptom(rb":", field="lag"),),
 )
 LAG_AFTER_DELETE: Final = _reply_bug(
     id="lag-after-delete",
@@ -332,21 +359,21 @@ LAG_AFTER_DELETE: Final = _reply_bug(
     reference="redis 13338",
     versions={"redis": "7.0..8.2", "valkey": "..9.2"},
     aspects=("lag",),
-    symptom=r"-?\d+ in lag ",
+    symptoms=(Symptom(rb":", field="lag"),),
 )
 LAST_ENTRY_AFTER_DELETE: Final = _reply_bug(
     id="last-entry-after-delete",
     summary="XREAD with the id + misses the last entry if a later entry was deleted",
     reference="redis 13632",
     versions={"redis": "7.4..8.2", "valkey": "8.0..9.2"},
-    symptom=r"(a )?nil|(the map )?\[",
+    symptoms=(_NIL, Symptom(rb"[*%]")),
 )
 LAST_ENTRY_OF_NEW_STREAM: Final = _reply_bug(
     id="last-entry-of-new-stream",
     summary="XREAD with the id + returns an error for a stream that never had an entry",
     reference=_REPLIES_PAGE,
     versions={"redis": "7.4..8.2"},
-    symptom=r"the error .ERR the stream last",
+    symptoms=(Symptom(rb"-ERR the stream last"),),
 )
 LARGEST_ID_READS_NEW_ENTRIES: Final = _reply_bug(
     id="largest-id-reads-new-entries",
@@ -355,14 +382,14 @@ LARGEST_ID_READS_NEW_ENTRIES: Final = _reply_bug(
     versions=_UNFIXED,
     commands=("XREADGROUP",),
     trigger=lambda command, _: f"{2**64 - 1}-{2**64 - 1}" in command,
-    symptom=r"(a )?nil|(the map )?\[",
+    symptoms=(_NIL, Symptom(rb"[*%]")),
 )
 CLAIM_OF_DELETED_ENTRY: Final = _reply_bug(
     id="claim-of-deleted-entry",
     summary="XCLAIM and XAUTOCLAIM return nil for a deleted entry, which stays pending",
     reference="redis 10227",
     versions={"redis": "..7.0"},
-    symptom=r"\[|\d+ in pel-count ",
+    symptoms=(Symptom(rb"\*\d"), Symptom(rb":\d", field="pel-count")),
 )
 POP_OF_ZERO_ELEMENTS: Final = _reply_bug(
     id="pop-of-zero-elements",
@@ -371,21 +398,21 @@ POP_OF_ZERO_ELEMENTS: Final = _reply_bug(
     versions={"redis": "..7.0"},
     commands=("LPOP", "RPOP"),
     trigger=lambda command, _: command[2:] == ("0",),
-    symptom=r"(a )?nil ",
+    symptoms=(_NIL, Symptom(rb"\*-1")),
 )
 POP_OF_ABSENT_LIST: Final = _reply_bug(
     id="pop-of-absent-list",
     summary="LPOP and RPOP with a count return nil instead of a nil array for an absent key",
     reference="redis 10095",
     versions={"redis": "..6.2.7"},
-    symptom=r"nil ",
+    symptoms=(_NIL,),
 )
 POP_OF_NO_MEMBERS: Final = _reply_bug(
     id="pop-of-no-members",
     summary="ZPOPMIN and ZPOPMAX accept a negative count, and with 0 a key of any type",
     reference="redis 9711",
     versions={"redis": "..7.0"},
-    symptom=r"\[\] ",
+    symptoms=(Symptom(rb"\*0"),),
 )
 LSET_INDEX_OVERFLOW: Final = _reply_bug(
     id="lset-index-overflow",
@@ -394,7 +421,7 @@ LSET_INDEX_OVERFLOW: Final = _reply_bug(
     versions={"redis": "7.2..8.9", "valkey": "..9.2"},
     commands=("LSET",),
     trigger=lambda command, _: _reaches(2**31, command[2:3]),
-    symptom=r"the status OK ",
+    symptoms=(_OK,),
 )
 LPOS_RANK_OVERFLOW: Final = _reply_bug(
     id="lpos-rank-overflow",
@@ -403,7 +430,7 @@ LPOS_RANK_OVERFLOW: Final = _reply_bug(
     versions={"redis": "..7.2"},
     commands=("LPOS",),
     trigger=lambda command, _: _reaches(2**63, command[3:]),
-    symptom=r"\[?\d",
+    symptoms=(Symptom(rb"(\*\d+\r\n)?:\d"),),
 )
 DECREMENT_OVERFLOW: Final = _reply_bug(
     id="decrement-overflow",
@@ -412,7 +439,7 @@ DECREMENT_OVERFLOW: Final = _reply_bug(
     versions={"redis": "..7.0"},
     commands=("DECRBY",),
     trigger=lambda command, _: _reaches(2**63, command[2:]),
-    symptom=r"-\d+ ",
+    symptoms=(Symptom(rb":-"),),
 )
 EXPIRY_OVERFLOW: Final = _reply_bug(
     id="expiry-overflow",
@@ -421,7 +448,7 @@ EXPIRY_OVERFLOW: Final = _reply_bug(
     versions={"redis": "..7.0"},
     commands=("EXPIRE", "EXPIREAT", "SET", "SETEX", "GETEX"),
     trigger=lambda command, _: _reaches(2**53, command[3 if command[0] == "SET" else 2 :]),
-    symptom=r"(?!the error)",
+    symptoms=(Symptom(rb"[^-]"),),
 )
 INFINITE_INCREMENT: Final = _reply_bug(
     id="infinite-increment",
@@ -430,7 +457,7 @@ INFINITE_INCREMENT: Final = _reply_bug(
     versions={"redis": "..6.2.12 7.0..7.0.11"},
     commands=("HINCRBYFLOAT",),
     trigger=lambda command, _: command[-1].endswith("INF"),
-    symptom=r"-1 for PTTL ",
+    symptoms=(Symptom(rb":-1\r", commands=("PTTL",)),),
 )
 UNCHECKED_FIELDS_KEYWORD: Final = _reply_bug(
     id="unchecked-fields-keyword",
@@ -445,21 +472,21 @@ UNCHECKED_BIT_RANGE: Final = _reply_bug(
     summary="BITCOUNT and BITPOS accept invalid arguments if the key is absent",
     reference="redis 11734",
     versions={"redis": "..7.4", "valkey": "..8.0"},
-    symptom=r"(0|-1) ",
+    symptoms=(Symptom(rb":(0|-1)\r"),),
 )
 RANGE_BEFORE_STRING: Final = _reply_bug(
     id="range-before-string",
     summary="GETRANGE returns the first byte for a range that ends before the string",
     reference="redis 12272",
     versions=_UNFIXED,
-    symptom=r".(\\x..|\\?.). for ",
+    symptoms=(Symptom(rb"\$1\r"),),
 )
 EXPIRED_FIELD_COUNTED: Final = _reply_bug(
     id="expired-field-counted",
     summary="HSET and HDEL count a field that has expired but is not deleted yet",
     reference=_REPLIES_PAGE,
     versions={"redis": "7.4..8.9"},
-    symptom=r"\d for H(SET|DEL) ",
+    symptoms=(Symptom(rb":\d\r", commands=("HSET", "HDEL")),),
 )
 DATE_LINE: Final = KnownBug(
     id="date-line",

@@ -32,7 +32,7 @@ from harness.redis.differential.reply_rules import (
 )
 from harness.redis.known_bugs import EXPIRED_FIELD_COUNTED, SORT_AFTER_UNDERFLOW, KnownBug
 from harness.redis.probes.known_differences import reply_bugs
-from harness.redis.resp import Command, Tree
+from harness.redis.resp import Command, Tree, encode_tree
 from harness.redis.version import Version
 from harness.redis.workloads.server_info import loop_ms, model_of
 
@@ -261,15 +261,13 @@ class Lockstep:
         if (found := rules.difference(expected, actual)) is None:
             self.totals.compared += not is_read_back
             return is_error(actual) or not (command[0] == b"SPOP" or b"FLOAT" in command[0])
-        place = f" in {found.field}" if found.field else ""
-        symptom = f"{describe(found.actual)}{place} for {' '.join(map(quoted, command)):.120}"
-        if bug := self._known_bug(each, symptom):
+        if bug := self._known_bug(each, found):
             self.totals.known[bug.label] += 1
         elif _is_error_like(_REFUSED, actual) or self._lacks(expected):
             self.totals.skipped.add(name_of(command))
             return is_read_back
         else:
-            self._report(each, found, symptom)
+            self._report(each, found)
         return False
 
     def _lacks(self, expected: Tree) -> bool:
@@ -279,21 +277,25 @@ class Lockstep:
         has_newer_options = Version.parse(self._version).since(*_NEWER_OPTIONS_SINCE)
         return has_newer_options and _is_error_like(_UNKNOWN_OPTION, expected)
 
-    def _known_bug(self, each: _Expectation, symptom: str) -> KnownBug | None:
+    def _known_bug(self, each: _Expectation, found: Difference) -> KnownBug | None:
         # The trigger of the SORT bug may be any earlier command.
         bugs = *each.bugs, *reply_bugs(each.cause, self._version), SORT_AFTER_UNDERFLOW
         version = Version.parse(self._version)
-        return next((b for b in bugs if b.affects(version) and re.match(b.symptom, symptom)), None)
+        wrong = name_of(each.command), encode_tree(found.actual), found.field
+        return next((bug for bug in bugs if bug.affects(version) and bug.explains(*wrong)), None)
 
-    def _report(self, each: _Expectation, found: Difference, symptom: str) -> None:
+    def _report(self, each: _Expectation, found: Difference) -> None:
         family = command_family(name_of(each.cause))
+        place = f" in {found.field}" if found.field else ""
+        call = " ".join(map(quoted, each.command))
         mismatch = Mismatch(
             comparison=REPLIES,
             reference=f"the model of {self._version.capitalize()}",
             aspect="lag of a consumer group" if found.field == "lag" else f"result of {family}",
             key=next(iter(keys_of(each.command)), b"").decode("latin-1"),
             expected=describe(found.expected),
-            actual=symptom,
+            actual=f"{describe(found.actual)}{place} for {call:.120}",
+            command=name_of(each.command),
         )
         self.totals.mismatches.setdefault(mismatch, each.position)
 

@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from harness.campaigns.clues import Clues, catalogue_of, clues_of
+from harness.campaigns.clues import Clues, FailureFacts, catalogue_of, clues_of
 from harness.campaigns.engine import IN_PROCESS
 from harness.campaigns.hunt import campaign, page
 from harness.campaigns.hunt.avoidance import avoided_in
@@ -19,6 +19,7 @@ from harness.campaigns.hunt.gaps import unknown_reason
 from harness.campaigns.hunt.groups import FailureGroups
 from harness.campaigns.journal import read_entries
 from harness.campaigns.outcome import Outcome, RunFailure, Signature
+from harness.checkers.replication.divergence import ReplicasMatchPrimary
 from harness.cli.output.hunts import print_hunt
 from harness.errors import ChoiceRefused, UsageError
 from harness.history import events
@@ -26,6 +27,7 @@ from harness.history.crash_reports import find_crashes
 from harness.history.differential_events import Mismatch, MismatchFound
 from harness.history.logged_errors import logged_errors
 from harness.history.operations import History
+from harness.history.record import TargetInfo
 from harness.history.recorded import Recorded
 from harness.judging.violations import violations
 from harness.redis.differential.checker import CHECKS, NoMismatches
@@ -171,32 +173,6 @@ def test_occurred_and_avoided_bugs_are_separate(tmp_path: Path, capsys) -> None:
             assert part in text
 
 
-@pytest.mark.parametrize(
-    ("server", "lines", "reference"),
-    [
-        ("Redis 7.4.0", ["rank lost", "faults power", "run --write-concern waitaof=1,1"], "13793"),
-        ("Valkey 9.1.2", ["rank lost", "faults power", "run waitaof=1,0"], "13793"),
-        ("Valkey 9.1.0", ["error 'NOPERM' for EXEC", "run --option 'user=default off'"], "3983"),
-        ("Redis 8.8.0", ["rank crash", "XDEL s 2", "XTRIM s MINID 2"], "15808"),
-        (
-            "Redis 8.6.0",
-            [
-                "sentence the model returned [f, v], but the server returned [] for HGETALL k",
-                "HPEXPIRE k 1 FIELDS 1 f\nDEBUG SLEEP 0.003",
-                "HSETEX k KEEPTTL FIELDS 1 f v",
-            ],
-            "keepttl",
-        ),
-    ],
-)
-def test_a_match_needs_the_version_and_every_symptom(server, lines, reference) -> None:
-    identify = catalogue_of("redis").identify
-    assert reference in identify(server, "\n".join(lines))
-    assert not identify("Redis 99.0.0", "\n".join(lines))
-    for omitted in lines:
-        assert not identify(server, "\n".join(line for line in lines if line != omitted))
-
-
 def test_recognized_bugs_are_in_the_track_record() -> None:
     text = (Path(__file__).parents[3] / "docs/findings/track-record.md").read_text()
     assert [b.id for b in SYMPTOMS if b.reference.removeprefix("docs/findings/") not in text] == []
@@ -216,13 +192,142 @@ def test_an_unknown_reason_continues_after_its_context() -> None:
     assert unknown_reason(outcome) == "on the scratch servers: no reply within N s"
 
 
-def redis_8_run(*found: MismatchFound) -> Mock:
+def redis_8_run(*found: object, version: str = "Redis 8.8.0") -> Mock:
     history = History()
     for each in found:
         history += events.operations(each, None, len(history), 0)
     checked = Mock(recorded=Recorded(history), results=Mock(violations=[]))
-    checked.record.spec, checked.record.target.version = Spec(target="redis"), "Redis 8.8.0"
+    checked.record.spec = Spec(target="redis")
+    checked.record.target = TargetInfo(target="redis", version=version)
     return checked
+
+
+def checked_clues(run: Mock, check: str, checker) -> list[Clues]:
+    """Return the clues of a checker's violations, after removing all their wording."""
+    run.results.claims = {check: checker.check(run.recorded)}
+    found = violations(run.results, run.recorded)
+    return [clues_of(replace(each, sentence="", heading="", summary=""), run) for each in found]
+
+
+def bug_of(found: MismatchFound, version: str = "Redis 8.8.0") -> str:
+    check = next(name for name in CHECKS if found.mismatch.comparison in CHECKS[name])
+    (clues,) = checked_clues(
+        redis_8_run(found, version=version), check, NoMismatches(CHECKS[check])
+    )
+    return clues.bug
+
+
+def with_script(script: str, **mismatch) -> MismatchFound:
+    lines = script.split("; ")
+    last = lines[-1].split()[0]
+    return MismatchFound(
+        mismatch=Mismatch(key="k", **mismatch), at=1, script=lines, last_write=last, trigger=last,
+        trials=1, reproduced=1,
+    )  # fmt: skip
+
+
+KEEPTTL = "HPEXPIRE k 1 FIELDS 1 f; DEBUG SLEEP 0.003; HSETEX k KEEPTTL FIELDS 1 f v"
+SCRIPTED_BUGS = {
+    "empty-stream-node": with_script(
+        "XDEL k 2; XTRIM k MINID 2", comparison="rdb", aspect="data rejected", failure=True
+    ),
+    "vector-set-rewrite": with_script(
+        "VADD k VALUES 1 1 a; CONFIG SET aof-use-rdb-preamble no; BGREWRITEAOF",
+        comparison="aof-rewrite", aspect="signal 11", failure=True,
+    ),
+    "vector-update": with_script(
+        "VADD k VALUES 1 1 a; VADD k VALUES 1 2 a",
+        comparison="replica", type="vectorset", aspect="vector",
+    ),
+    "empty-vector-attribute": with_script(
+        'VADD k VALUES 1 1 a SETATTR ""', comparison="rdb", type="vectorset", aspect="attributes"
+    ),
+    "hpersist-after-expiry": with_script(
+        "HPERSIST k FIELDS 1 f", comparison="aof", type="hash", aspect="existence"
+    ),
+    "approximate-trim": with_script(
+        "XTRIM k MINID ~ 2 DELREF", comparison="replica", type="stream", aspect="value"
+    ),
+    "msetex-repeated-ttl": with_script(
+        "MSETEX 1 k v EX 1 EX 2", comparison="replica", type="string", aspect="existence"
+    ),
+    "keepttl-on-expired-field": with_script(
+        KEEPTTL, comparison="replies", aspect="result of HSETEX", command="HGETALL"
+    ),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("id", SCRIPTED_BUGS)
+def test_a_match_needs_the_version_and_every_command(id: str) -> None:
+    found = SCRIPTED_BUGS[id]
+    assert bug_of(found).startswith(id)
+    assert not bug_of(found, "Redis 99.0.0")
+    for line in found.script:
+        rest = [each for each in found.script if each != line]
+        trigger = found.trigger if line != found.script[-1] else "SET"
+        assert not bug_of(replace(found, script=rest, trigger=trigger))
+
+
+@pytest.mark.parametrize(
+    ("id", "changes"),
+    [
+        ("vector-set-rewrite", {"aspect": "rdb.c:1"}),
+        ("empty-vector-attribute", {"aspect": "vector"}),
+        ("hpersist-after-expiry", {"aspect": "expiry"}),
+        ("hpersist-after-expiry", {"comparison": "continued"}),
+        ("approximate-trim", {"type": "list"}),
+        ("keepttl-on-expired-field", {"command": "HPTTL"}),
+        ("keepttl-on-expired-field", {"type": "reply"}),
+    ],
+)
+def test_a_match_needs_the_symptom(id: str, changes: dict[str, str]) -> None:
+    found = SCRIPTED_BUGS[id]
+    assert not bug_of(replace(found, mismatch=replace(found.mismatch, **changes)))
+
+
+def test_a_wrong_reply_of_an_earlier_release_is_recognized_without_its_command() -> None:
+    assert "keepttl" in bug_of(
+        with_script(KEEPTTL, comparison="replies", aspect="result of HSETEX")
+    )
+
+
+@pytest.mark.parametrize(
+    ("fields", "id"),
+    [
+        ({"logged": "'ERR syntax error' for MSETEX"}, "msetex-repeated-ttl"),
+        ({"logged": "'ERR syntax error' for SET"}, ""),
+        ({"failure": True, "actual": "Stream listpack bad entry count"}, "empty-stream-node"),
+        ({"failure": True, "actual": "Duplicate set members"}, ""),
+    ],
+)
+def test_the_text_of_a_server_identifies_a_bug_without_a_script(fields, id: str) -> None:
+    mismatch = Mismatch(comparison="aof", aspect="data rejected", **fields)
+    assert bug_of(MismatchFound(mismatch=mismatch, at=1)).partition(" ")[0] == id
+
+
+@pytest.mark.parametrize(
+    ("reference", "symptoms", "other_values"),
+    [
+        (
+            "13793",
+            {"rank": "lost", "faults": {"power"}, "write_concern": "waitaof=1,0", "settings": {}},
+            ["wrong", {"kill"}, "waitaof=0,1", {"appendfsync": "always"}],
+        ),
+        ("3983", {"error": "'NOPERM' for EXEC", "settings": {"user": "default off"}}, ["", {}]),
+        ("13353", {"error": "corrupted cluster config file", "faults": {"power-all"}}, ["", set()]),
+    ],
+)
+def test_a_match_needs_the_faults_and_settings(reference: str, symptoms, other_values) -> None:
+    identify = catalogue_of("redis").identify
+    unrelated = FailureFacts(
+        server="Valkey 9.1.0", check="durable", rank="wrong", error="", quote="", trigger="",
+        faults=frozenset(), settings={}, write_concern="none", mismatch=None, script=[],
+    )  # fmt: skip
+    found = replace(unrelated, **symptoms)
+    assert reference in identify(found)
+    assert not identify(replace(found, server="Valkey 99.0.0"))
+    for name, value in zip(symptoms, other_values, strict=True):
+        assert not identify(replace(found, **{name: value}))
 
 
 def clues_of_mismatches(*found: MismatchFound) -> dict[str, Clues]:
@@ -238,8 +343,8 @@ def mismatch_on(type: str, **fields) -> MismatchFound:
 
 
 def test_simultaneous_mismatches_have_their_own_clues() -> None:
-    minimized = mismatch_on("set", script=["SPOP"], last_write="SPOP", trigger="SPOP", reproduced=1)
-    found = [minimized, mismatch_on("hash"), mismatch_on("list")]
+    shrunk = mismatch_on("set", script=["SPOP"], last_write="SPOP", trigger="SPOP", reproduced=1)
+    found = [shrunk, mismatch_on("hash"), mismatch_on("list")]
     alone = {key: clues for each in found for key, clues in clues_of_mismatches(each).items()}
     assert clues_of_mismatches(*found) == alone
 
@@ -253,8 +358,14 @@ def test_a_script_of_one_command_links_all_comparisons(setup: list[str]) -> None
 
 
 def test_a_divergence_has_the_same_symptom_in_every_workload() -> None:
-    divergence = Mock(claim="copies", cause="hash field-expiry after HPEXPIREAT")
-    (symptom,) = clues_of(divergence, redis_8_run()).symptoms
+    divergence = events.Difference(
+        key="k", primary="n1", node="n2", at_primary="1", at_node="2", type="hash",
+        aspect="field-expiry",
+    )  # fmt: skip
+    other = replace(divergence, key="other", type="set", aspect="value")
+    run = redis_8_run(events.ReplicasCompared(differences=[other, divergence], count=2))
+    found = checked_clues(run, "copies", ReplicasMatchPrimary())
+    (symptom,) = {each.precise_symptom for each in found} - {"copy set value"}
     for aspect in ("field-expiry", "value"):
         mismatch = Mismatch(comparison="replica", aspect=aspect, key="k", type="hash")
         clues = clues_of_mismatches(MismatchFound(mismatch=mismatch, at=1))["k"]

@@ -199,3 +199,26 @@ def test_only_a_jump_of_the_clock_explains_a_short_ttl(jump_ms):
     version, command = "redis 7.0.15", "SET k v EX 1000"
     server = server_of(version, instead={command: "SET k v EX 400"})
     assert bool(compare(server, version, command, jumps=[jump_ms]).mismatches) == (not jump_ms)
+
+
+@pytest.mark.parametrize(
+    ("bug", "command", "field", "explained", "other"),
+    [
+        ("NEGATIVE_LIMIT_OFFSET", "ZRANGE", "", [b"a"], []),
+        ("NEGATIVE_LIMIT_OFFSET", "ZRANGE", "", [b"a"], 1),
+        ("NEGATIVE_LIMIT_OFFSET", "ZRANGESTORE", "", 1, 0),
+        ("LAG_AFTER_TRIM", "XINFO GROUPS", "lag", 2, None),
+        ("CLAIM_OF_DELETED_ENTRY", "XCLAIM", "", [None], 1),
+        ("CLAIM_OF_DELETED_ENTRY", "XINFO STREAM", "pel-count", 1, NIL_ARRAY),
+        ("POP_OF_ZERO_ELEMENTS", "LPOP", "", NIL_ARRAY, [b"a"]),
+        ("POP_OF_ABSENT_LIST", "LPOP", "", None, NIL_ARRAY),
+        ("EXPIRY_OVERFLOW", "EXPIRE", "", 1, Error("ERR other")),
+        ("INFINITE_INCREMENT", "PTTL", "", -1, -10),
+        ("RANGE_BEFORE_STRING", "GETRANGE", "", b"\xff", b"ten bytes!"),
+        ("EXPIRED_FIELD_COUNTED", "HDEL", "", 1, 10),
+    ],
+)
+def test_a_known_bug_explains_only_its_own_replies(bug, command, field, explained, other) -> None:
+    explains = getattr(known_bugs, bug).explains
+    assert explains(command, encode(explained, 2), field)
+    assert not explains(command, encode(other, 2), field)
