@@ -262,3 +262,12 @@ def test_the_second_binary_gets_the_users_settings(tmp_path, redis_server, monke
     assert check.valid is True, check.why
     assert check.evidence["refused_settings"] == ["tcp-backlog"]
     assert "refused CONFIG SET of tcp-backlog" in check.why
+
+
+@pytest.mark.real
+def test_a_second_binary_that_does_not_start_is_a_usage_error(tmp_path, redis_server) -> None:
+    (peer := tmp_path / "peer").write_text("#!/bin/sh\necho unknown option\nexit 1\n")
+    peer.chmod(0o755)
+    options = {"compare-with": str(peer)}
+    with pytest.raises(UsageError, match=r"must be a Redis-compatible server.*unknown option"):
+        checks_of(tmp_path, redis_server, nodes=1, time_limit_s=0.5, workload_options=options)
