@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from harness.account.intervals import Window, complement, merged
 from harness.history.fault_timeline import FaultSpan, planned_faults
-from harness.history.faults import Tag, has_tag
+from harness.history.faults import Tag
 
 if TYPE_CHECKING:
     from harness.history.recorded import Recorded
@@ -63,8 +63,8 @@ class Faults:
         return self.where(lambda each: each.fault in names)
 
     def tagged(self, *tags: Tag) -> Faults:
-        """Select the faults that have any of the tags. A user's fault has none."""
-        return self.where(lambda each: any(has_tag(each.kind, tag) for tag in tags))
+        """Select the faults that have any of the tags."""
+        return self.where(lambda each: each.facts.has(*tags))
 
     def on(self, node: str | None) -> Faults:
         """Select the faults that name a process as a victim. A partition names only links."""
@@ -120,7 +120,7 @@ class Faults:
 
 
 def _planned(recorded: Recorded) -> Faults:
-    return Faults(planned_faults(recorded.events), recorded.ended_at)
+    return Faults(planned_faults(recorded.events, recorded.facts_of), recorded.ended_at)
 
 
 def _attempted(recorded: Recorded) -> Faults:

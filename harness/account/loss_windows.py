@@ -160,6 +160,6 @@ def _refusals(recorded: Recorded, node: str | None) -> Iterator[tuple[int, int]]
                 (closed if streak.code == REFUSED else errors).extend((t, t) for t in streak.times)
     yield from _times(own.where(lambda p: p.outcome.role == "replica"))
     # These faults may refuse one client on behalf of a node that still serves the others.
-    forged, blocked = faults.named("command"), faults.named("partition-client")
+    forged, blocked = faults.tagged("forges-replies"), faults.tagged("blocks-clients")
     yield from (each for each in errors if not forged.possibly_active(*each))
     yield from (each for each in closed if not blocked.possibly_active(*each))

@@ -7,7 +7,6 @@ from collections.abc import Container, Iterator
 from typing import Final, NamedTuple
 
 from harness.account.primaries import Primaries, Role, Terms
-from harness.history.faults import has_tag
 from harness.history.recorded import Recorded
 
 PROMOTION_DETECTION_DELAY_NS: Final = 1_000_000_000  # how late the harness may notice a new primary
@@ -183,11 +182,11 @@ def _is_routed_to(node: str, terms: Terms, begin: int, end: int) -> bool:
 
 def _may_have_been_killed(recorded: Recorded, node: str, begin: int, end: int) -> bool:
     return any(
-        has_tag(each.kind, "kills") and (node in each.victims or not each.victims)
+        each.facts.has("kills") and (node in each.victims or not each.victims)
         for each in recorded.faults
         if begin <= each.injected
         # A pod returns only after its removal is complete.
-        if (each.injected if has_tag(each.kind, "replaced") else each.began) <= end
+        if (each.injected if each.facts.has("replaced") else each.began) <= end
     )
 
 

@@ -12,16 +12,11 @@ from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS
 from harness.history.client_activity import ClientActivity
 from harness.history.columns import OPEN
 from harness.history.fault_timeline import FaultSpan
-from harness.history.faults import has_tag
 from harness.history.recorded import Recorded
 
 # The harness polls the primaries and roles, so it may see a change this much later than a client.
 POLL_DELAY_NS: Final = 500_000_000
 RECONNECT_NS: Final = 10**9  # Redis replicas reconnect and acknowledge once a second
-# Faults after whose injection new connections work at once, even if they are healed much later.
-_MOMENTARY: Final = frozenset(
-    {"endpoint-move", "failover", "half-open", "reset", "restart", "server-failover", "takeover"}
-)
 
 
 class ServiceState(NamedTuple):
@@ -58,8 +53,9 @@ class ServiceState(NamedTuple):
         return next((each for each in self.working if each[0] >= max(time, 1)), (OPEN, OPEN))
 
 
-def is_momentary(fault: FaultSpan) -> bool:
-    return fault.fault in _MOMENTARY or fault.error is not None
+def reconnects_at_once(fault: FaultSpan) -> bool:
+    """Return whether new connections work after the injection. A failed one is rolled back."""
+    return fault.facts.has("reconnects-at-once") or fault.error is not None
 
 
 def new_primary_at(fault: FaultSpan) -> int | None:
@@ -77,10 +73,10 @@ def _disruption(fault: FaultSpan, primaries: Primaries) -> Window:
 
 def disrupted_until(fault: FaultSpan, primaries: Primaries) -> int:
     """Return until when a fault may have kept clients from every primary; OPEN if forever."""
-    if is_momentary(fault):
+    if reconnects_at_once(fault):
         return fault.injected
     healed, failovers = OPEN if fault.healed is None else fault.healed, primaries.failovers
-    endings = failovers if _is_ended_by_promotion(fault.fault) else []
+    endings = failovers if _is_ended_by_promotion(fault) else []
     if hanging := fault.details.get("hanging"):  # the processes that clients cannot reach
         endings = [each for each in failovers if each.old in hanging and each.new not in hanging]
     times = [each.time for each in endings if fault.began <= each.time < healed]
@@ -91,10 +87,10 @@ def disrupted_until(fault: FaultSpan, primaries: Primaries) -> int:
     return max(fault.injected, *times) if times else healed
 
 
-def _is_ended_by_promotion(fault: str) -> bool:
+def _is_ended_by_promotion(fault: FaultSpan) -> bool:
     """Return whether a fault only disables nodes, so that a new primary can serve all clients."""
-    is_partition = fault.startswith("partition") and fault != "partition-client"
-    return is_partition or has_tag(fault, "down") or has_tag(fault, "paused")
+    facts = fault.facts
+    return facts.has("network-partition", "down", "paused") and not facts.has("blocks-clients")
 
 
 def without_primary(

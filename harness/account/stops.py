@@ -12,11 +12,7 @@ from typing import NamedTuple
 from harness.account.faults import Faults
 from harness.history.events import ProcessEnded
 from harness.history.fault_timeline import FaultSpan
-from harness.history.faults import has_tag
 from harness.history.recorded import Recorded
-
-# Compound faults that kill their `node` at the end of their injection.
-_KILL_WHEN_INJECTED = frozenset({"split-and-kill", "pause-and-kill", "move-and-kill"})
 
 
 class Stop(NamedTuple):
@@ -31,8 +27,8 @@ def stops_of(recorded: Recorded, node: str | None) -> Iterator[Stop]:
     """Yield the proven stops of a process, in any order."""
     for fault in Faults.of(recorded).effective().on(node):
         if (since := _stopped_at(fault)) is not None:
-            is_back = has_tag(fault.kind, "restarts") and not has_tag(fault.kind, "down")
-            is_pause = has_tag(fault.kind, "paused")
+            is_back = fault.facts.has("restarts") and not fault.facts.has("down")
+            is_pause = fault.facts.has("paused")
             # A resumed process replies at once, whereas healing waits for a restarted process.
             healed = fault.healing if is_pause else fault.healed
             yield Stop(since, fault.injected if is_back else healed or recorded.ended_at, is_pause)
@@ -43,16 +39,16 @@ def stops_of(recorded: Recorded, node: str | None) -> Iterator[Stop]:
 
 def _stopped_at(fault: FaultSpan) -> int | None:
     """Return when a fault stopped its victims; None if it did not, or at an unknown time."""
-    kind = fault.kind
-    if kind == "cut-and-kill":
+    facts = fault.facts
+    if facts.has("kills-when-healed"):
         return fault.healing
-    if has_tag(kind, "down") or has_tag(kind, "paused") or has_tag(kind, "replaced"):
+    if facts.has("down", "paused", "replaced"):
         return fault.injected
-    if has_tag(kind, "restarts"):  # the injection begins with the kill, and includes the restart
+    if facts.has("restarts"):  # the injection begins with the kill, and includes the restart
         away_ms = fault.effect.get("away_ms")
         return (
             fault.began
             if away_ms is None
             else max(fault.began, fault.injected - int(away_ms * 1e6))
         )
-    return fault.injected if kind in _KILL_WHEN_INJECTED else None
+    return fault.injected if facts.has("kills-when-injected") else None

@@ -11,7 +11,6 @@ from harness.account.faults import Faults
 from harness.checkers.scope import BUS_LINK_SUFFIX
 from harness.history import remedies
 from harness.history.fault_timeline import FaultSpan
-from harness.history.faults import has_tag
 from harness.history.recorded import Recorded
 from harness.history.sentences import join_with_and
 
@@ -56,7 +55,7 @@ class EmptyShardFaults:
 
     def _may_reach_data(self, fault: FaultSpan) -> bool:
         # A restart endangers only earlier writes.
-        until = fault.injected if has_tag(fault.kind, "restarts") else fault.healed
+        until = fault.injected if fault.facts.has("restarts") else fault.healed
         until = self._recorded.ended_at if until is None else until
         holders = {node for node, since in self._has_data_since.items() if since <= until}
         earlier = Faults.of(self._recorded).possibly_active(0, until)

@@ -17,7 +17,6 @@ from harness.history.columns import freeze
 from harness.history.names import key_label
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import describe_fault_action
 from harness.verdicts import Basis
 from harness.violations import ViolationType, format_violation_count, type_of
 from harness.violations.harm import Difference
@@ -460,7 +459,7 @@ class TableBuilder:
                 begin_s=each.began / 1e9,
                 end_s=None if each.ended is None else each.ended / 1e9,
                 who=each.fault,
-                what=str(describe_fault_action(each.fault, each.details))[:MAX_FAULT_CHARS],
+                what=str(each.sentence)[:MAX_FAULT_CHARS],
                 fault=each.number,
             )
             for each in Faults.of(self._recorded).injected().possibly_active(begin, end)

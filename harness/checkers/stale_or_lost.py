@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from harness.account.faults import Faults
 from harness.account.promotions import Promotions
 from harness.checkers.witness import Diagnosis
-from harness.history.faults import has_tag
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.violations import TYPES, type_of
@@ -68,7 +67,7 @@ def _is_after_failover(first: Pair, wrong: Pair, recorded: Recorded) -> bool:
 def was_stopped(recorded: Recorded, node: str, begin: int, end: int) -> bool:
     """Return whether a fault stopped a node's process between two times, in ns."""
     return any(
-        has_tag(each.kind, "restarts") and node in detail_values(each.details)
+        each.facts.has("restarts") and node in detail_values(each.details)
         for each in Faults.of(recorded).injected()
         if begin <= each.injected and each.began <= end
     )

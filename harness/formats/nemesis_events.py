@@ -22,6 +22,7 @@ from harness.formats.jepsen_logs import printed_records
 from harness.formats.layout import Record
 from harness.history import NEMESIS, History
 from harness.history.compressed import read_decompressed
+from harness.history.fault_table import facts_of
 from harness.history.fault_timeline import FaultSpan
 from harness.history.sentences import format_value
 from harness.history.wording import format_grudge
@@ -140,7 +141,9 @@ def _actions(events: Iterable[Record]) -> list[FaultSpan]:
         name, time = str(event.get("f")).removeprefix(":"), event["time"]
         began, pending = (actions.pop().began, None) if name == pending else (time, name)
         label = f"nemesis {name}{_detail(event.get('value'))}"
-        actions.append(FaultSpan(fault=name, label=label, began=began, injected=time))
+        actions.append(
+            FaultSpan(fault=name, facts=facts_of(name), wording=label, began=began, injected=time)
+        )
     return actions
 
 

@@ -31,7 +31,6 @@ from harness.history.operations import NEMESIS, Op, Pair
 from harness.history.redundancy import RedundancySeen
 from harness.history.replica_samples import ReplicasSampled
 from harness.history.session_continuity import SessionContinuity
-from harness.history.shadowed_faults import kind_of
 
 START, STOP = "start-", "stop-"
 
@@ -57,11 +56,6 @@ class FaultBegan(msgspec.Struct, frozen=True, kw_only=True):
     did: dict[str, Any] = {}
     skipped: str | None = None
     waited: int = 0
-
-    @property
-    def kind(self) -> str:
-        """The name under which to look up the fault's tags."""
-        return kind_of(self.fault, self.did)
 
 
 class FaultEnded(msgspec.Struct, frozen=True, kw_only=True):

@@ -4,23 +4,28 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from harness.history.faults import DIED_AFTER_MS, has_tag
-from harness.history.sentences import describe_fault_action
-from harness.history.shadowed_faults import kind_of
+from harness.history.faults import DIED_AFTER_MS, FactsOf, FaultFacts
+from harness.history.sentences import FaultSentence, describe_fault_action
 
 if TYPE_CHECKING:
     from harness.history.events import Events
+
+# Keys in the effect of a fault that ends by itself. Both are times since its injection: when the
+# fault was last seen to be active, and when it was first seen to be over, if it was.
+OBSERVED_MS: Final = "observed_ms"
+ENDED_AFTER_MS: Final = "ended_after_ms"
 
 
 class FaultSpan(msgspec.Struct, frozen=True, kw_only=True):
     """One fault, from its injection until it was healed. Times are in ns.
 
     Attributes:
-        label: A clause such as `n1 was killed`.
+        facts: What the fault's definition declares.
+        wording: The `label`, if it does not follow from `details`.
         began, injected: The interval of the injection, in which the fault took effect.
         healing, healed: The interval in which the fault was healed; None if it never was.
         number: The fault's number in a run; None in an imported history.
@@ -36,7 +41,8 @@ class FaultSpan(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     fault: str
-    label: str
+    facts: FaultFacts = FaultFacts()
+    wording: str | None = None
     began: int
     injected: int
     healing: int | None = None
@@ -62,7 +68,9 @@ class FaultSpan(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def ended(self) -> int | None:
         """The end of the fault as reports show it; None if it lasted beyond the history."""
-        if not self.happened or (has_tag(self.kind, "momentary") and not self.interrupted):
+        if ENDED_AFTER_MS in self.effect:
+            return self.injected + int(self.effect[ENDED_AFTER_MS]) * 10**6
+        if not self.happened or (self.facts.has("momentary") and not self.interrupted):
             return self.injected + self.lingers
         if self.healed is not None and DIED_AFTER_MS in self.effect:
             return min(self.healed, self.injected + int(self.effect[DIED_AFTER_MS]) * 10**6)
@@ -87,13 +95,20 @@ class FaultSpan(msgspec.Struct, frozen=True, kw_only=True):
             return None
         if DIED_AFTER_MS in self.effect:  # a death is noticed after an unknown delay
             return None
-        lasts = has_tag(self.kind, "lasting") or has_tag(self.kind, "down")
+        lasts = self.facts.has("lasting", "down")
         return (self.injected, self.healing) if lasts and self.injected <= self.healing else None
 
     @property
-    def kind(self) -> str:
-        """The name under which to look up the fault's tags."""
-        return kind_of(self.fault, self.details)
+    def sentence(self) -> FaultSentence:
+        """The description of the injection. Only wording may use it: it loads a fault's class."""
+        return describe_fault_action(self.fault, self.details, self.facts)
+
+    @property
+    def label(self) -> str:
+        """A clause such as `n1 was killed`."""
+        if self.wording is not None:
+            return self.wording
+        return self.sentence.what if self.happened else self.fault
 
     @property
     def is_request(self) -> bool:
@@ -118,12 +133,12 @@ class FaultSpan(msgspec.Struct, frozen=True, kw_only=True):
         return self.began <= end and (self.healed is None or self.healed >= begin)
 
 
-def fault_spans(events: Events) -> Iterator[FaultSpan]:
+def fault_spans(events: Events, facts_of: FactsOf) -> Iterator[FaultSpan]:
     """Yield the faults that a run injected."""
-    return (each for each in planned_faults(events) if each.happened)
+    return (each for each in planned_faults(events, facts_of) if each.happened)
 
 
-def planned_faults(events: Events) -> Iterator[FaultSpan]:
+def planned_faults(events: Events, facts_of: FactsOf) -> Iterator[FaultSpan]:
     """Yield a run's faults, including those that failed or were skipped."""
     if not events:  # `harness check` starts faster without the event types
         return
@@ -132,12 +147,12 @@ def planned_faults(events: Events) -> Iterator[FaultSpan]:
     errors = {(e.what.fault, e.what.number): e.error for e in events.of(FaultEnded) if e.error}
     for start, stop in events.faults():
         effect = {} if stop is None else stop.what.effect
-        fault, details = start.what.fault, start.what.did
+        fault, details, facts = start.what.fault, start.what.did, facts_of(start.what)
         # A fault that waits for a trigger names a node only if the trigger fired.
-        fired = start.ended is not None and (not has_tag(fault, "deferred") or "node" in details)
+        fired = start.ended is not None and (not facts.has("deferred") or "node" in details)
         yield FaultSpan(
             fault=fault,
-            label=describe_fault_action(fault, details).what if start.happened else fault,
+            facts=facts,
             began=start.time,
             injected=max(start.time, start.ended or 0),
             healing=None if stop is None else stop.time,

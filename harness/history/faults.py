@@ -1,63 +1,93 @@
-"""Looks up the properties of a history's faults, and detects pauses that had no effect.
+"""The facts that checks need about a fault, and the detection of pauses that had no effect.
 
-The properties come from the fault's definition. Only the built-in definitions are consulted.
-Reading a stored run therefore never imports a user's code, and gives the same result wherever the
-same release is installed.
+A fault's definition declares the facts, and a run stores them in test.json. Checks therefore
+neither load fault classes nor compare names. `fault_table` covers histories without stored facts.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import TYPE_CHECKING, Final, Literal
 
+import msgspec
 from msgspec.structs import replace
 
 from harness.history.operations import Pair
 from harness.history.table import OperationTable
-from harness.registry import load_built_in
 
 if TYPE_CHECKING:
-    from harness.history.events import Events
+    from harness.history.events import Events, FaultBegan
 
+# Stored runs contain these strings. docs/guides/extending.md explains them to users.
 Tag = Literal[
+    # --- timing
     "lasting",  # the fault stays active until it is healed
     "momentary",  # the injection returns a `CompletedFault`, so there is nothing to heal
+    "reconnects-at-once",  # new connections work after the injection, however late it is healed
     # The fault waits for a trigger, such as a failpoint. Its start event names a node only if the
     # trigger fired.
     "deferred",
-    "kills",  # kills processes, which may explain a loss of data
+    "gradual",  # the fault takes effect at any time during a long injection
+    # --- processes
+    "kills",  # always kills processes, whereas `Traits.ends_processes` says that they may end
+    "kills-when-injected",  # the last steps of the injection kill the node that the event names
+    "kills-when-healed",  # the first step of healing kills the node that the start event names
     "restarts",  # only kills and restarts the nodes that the fault's start event names
     "down",  # the affected nodes stay down until the fault is healed
     "replaced",  # a controller restarts the affected nodes at any time; healing waits for that
     "paused",  # the nodes that the fault's start event names cannot reply until it is healed
-    "gradual",  # the fault takes effect at any time during a long injection
+    "reconfigures",  # changes a server's version, settings or identity, so it may refuse to start
+    # --- links
+    # The fault does nothing but block links. `Traits.partitions` is the planner's measure of how
+    # much of the fault tolerance a fault uses, and also applies to some compound faults.
+    "network-partition",
+    "blocks-clients",  # the partition separates clients from servers, so no failover can end it
+    # The fault only stops processes or blocks links. `down`, `paused` and `network-partition`
+    # imply this.
+    "stops-or-blocks",
+    "drops-silently",  # connections die, and a client finds out only through a timeout
+    "forges-replies",  # a proxy may reply with an error on behalf of a healthy server
+    # --- disks and clocks
+    "cuts-power",  # discards the unsynced writes of the `nodes` that the start event names
+    "alters-files",  # corrupts or erases the files of the process that the start event names
+    "delays-disk",  # only delays disk operations, and so cannot corrupt data
     "clock",  # changes a clock
+    # --- roles and shards
     "holds-writes",  # a server delays write commands while the fault is active
     "hands-over",  # servers transfer a shard or slots, and may delay write commands meanwhile
+    "reshards",  # slots or nodes may move to another shard
 ]
 
 
-def definition(fault: str) -> Any:
-    """Return the `harness.nemesis.definition.Definition` class of a built-in fault, or None. By
-    convention, any other fault whose name begins with "partition" is read as a partition."""
-    found = load_built_in("harness.faults", fault)
-    if found is None and fault.startswith("partition"):
-        return load_built_in("harness.faults", "partition")
-    return found
+class FaultFacts(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What checks know about a kind of fault. The defaults describe an unknown fault.
+
+    Attributes:
+        tags: The definition's tags, sorted. A later release may store further tags.
+        keeps_memory: No process can lose the contents of its memory; see `Traits.ends_processes`.
+        moves_primary: The fault requests a failover; see `Traits.moves_primary`.
+        built_in: The built-in fault that this fault is or extends; empty if there is none.
+        has_own_sentence: The sentence of `built_in` does not describe this fault.
+    """
+
+    tags: tuple[str, ...] = ()
+    keeps_memory: bool = False
+    moves_primary: bool = False
+    built_in: str = ""
+    has_own_sentence: bool = False
+
+    def has(self, *tags: Tag) -> bool:
+        """Return whether the fault has any of the tags."""
+        return any(tag in self.tags for tag in tags)
+
+    @property
+    def is_opaque(self) -> bool:
+        """Whether the fault may do anything to any node, as a user's command may."""
+        return not self.tags and not self.built_in
 
 
-def has_tag(fault: str, tag: Tag) -> bool:
-    """Return whether the definition of a fault has a tag. A user's fault has none."""
-    found = definition(fault)
-    return found is not None and tag in found.tags
-
-
-def may_stop_processes(fault: str) -> bool:
-    """Return whether a fault may erase the memory of a process, as any user's fault may."""
-    traits = getattr(definition(fault), "traits", None)
-    return has_tag(fault, "kills") or getattr(traits, "ends_processes", True)
-
+FactsOf = Callable[["FaultBegan"], FaultFacts]
 
 # Key in `FaultEnded.effect` that lists the nodes that replied although they were paused.
 REPLIED: Final = "replied"
@@ -67,7 +97,9 @@ HEALED_IMMEDIATELY: Final = "healed_immediately"
 DIED_AFTER_MS: Final = "died_after_ms"
 
 
-def refute_pauses(events: Events, get_pairs: Callable[[], Sequence[Pair]]) -> Events:
+def refute_pauses(
+    events: Events, facts_of: FactsOf, get_pairs: Callable[[], Sequence[Pair]]
+) -> Events:
     """Return the events, with each pause that did not stop its node marked as ineffective.
 
     A pause did not stop its node if the node replied during the pause to a request that was sent
@@ -81,7 +113,7 @@ def refute_pauses(events: Events, get_pairs: Callable[[], Sequence[Pair]]) -> Ev
 
     refuted = {}
     for began, ended in events.faults():
-        if began.ended is None or ended is None or not has_tag(began.what.fault, "paused"):
+        if began.ended is None or ended is None or not facts_of(began.what).has("paused"):
             continue
         pairs, did = get_pairs(), began.what.did
         first = bisect_left(pairs, began.index, key=lambda p: p.invoke.index)

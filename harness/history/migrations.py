@@ -11,7 +11,7 @@ no plan. A standalone history of that format is recognized by the values of its 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -20,6 +20,7 @@ import msgspec
 from harness.errors import UsageError
 from harness.history import events
 from harness.history.events import START, STOP, LogEntry, LogRead
+from harness.history.fault_table import BUILT_IN
 from harness.history.operations import NEMESIS, History, Op
 from harness.history.reasons import Reason
 from harness.history.record import FORMAT, Results
@@ -49,19 +50,6 @@ PROMISES: Final[Mapping[int, Mapping[str, tuple[str, ...]]]] = {
         "memorydb": ("fenced", "log", "replica-prefixes"),
         **dict.fromkeys(("redis", "valkey", "redis-model", "cluster", "sentinel"), ()),
     },
-}
-# What each kind of fault may damage, for runs whose test.json does not store this.
-HARMS: Final[Mapping[str, Sequence[str]]] = {
-    **dict.fromkeys(
-        ("cut-and-kill", "kill", "pause-and-kill", "restart", "split-and-kill", "upgrade"),
-        ("memory",),
-    ),
-    **dict.fromkeys(
-        ("damage", "damage-snapshot", "power", "power-all", "wipe"), ("disks", "memory")
-    ),
-    **dict.fromkeys(("membership", "move-and-kill"), ("memory", "slots")),
-    "move-slots": ("slots",),
-    "slow-disk": ("disks",),
 }
 # The number of successful operations, by kind, that a run of format 1 required. Only workloads that
 # have since gained kinds of operation are listed.
@@ -104,7 +92,7 @@ def upgrade_run_record(data: Data, path: Path, history: Callable[[], History]) -
         minimum = MINIMUM.get(data["spec"]["workload"]) if found == 1 else None
         kinds = [kind for kind in data.get("faults", ()) if ":" not in kind]
         # User-defined faults (`module:Class`) are left out, so their current definition applies.
-        harms = {kind: HARMS.get(kind, ()) for kind in kinds}
+        harms = {kind: BUILT_IN[kind].harms if kind in BUILT_IN else () for kind in kinds}
         asked = {"promises": promises, "harms": harms, "minimum": minimum}
         # Commit ecc1e04 stored these fields at the top level of test.json.
         asked |= {name: data[name] for name in asked if name in data}

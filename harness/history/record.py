@@ -11,6 +11,7 @@ from typing import Any, Final
 import msgspec
 
 from harness.history.deployment import DeploymentComparison
+from harness.history.faults import FaultFacts
 from harness.history.requirements import AppliedRule, Requirements
 from harness.history.results import ApplicationResult as ApplicationResult
 from harness.history.results import FailoverRecord as FailoverRecord
@@ -195,6 +196,7 @@ class ResolvedSpec(msgspec.Struct, frozen=True, kw_only=True):
         promises: The target's guarantees; see `Features`.
         minimum: The required number of successful operations, by kind.
         harms: What each kind of fault may damage: `disks`, `memory` or `slots`.
+        facts: What checks know about each kind of fault. Query it with `fault_table.facts_of`.
         claims: The workload's checks.
         invariants: Whether processes checked internal invariants.
         under: The target's declared guarantee under each kind of fault.
@@ -209,6 +211,7 @@ class ResolvedSpec(msgspec.Struct, frozen=True, kw_only=True):
     promises: list[str] | None = None
     minimum: dict[str, int] | None = None
     harms: dict[str, list[str]] = {}
+    facts: dict[str, FaultFacts] = {}
     claims: list[str] = []
     invariants: bool = False
     under: dict[str, Promise] = {}

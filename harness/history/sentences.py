@@ -10,9 +10,10 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from harness.history.faults import DIED_AFTER_MS, HEALED_IMMEDIATELY, definition
-from harness.history.shadowed_faults import kind_of
+from harness.history.fault_table import facts_of
+from harness.history.faults import DIED_AFTER_MS, HEALED_IMMEDIATELY, FaultFacts
 from harness.history.wording import format_details
+from harness.registry import load_built_in
 
 
 class FaultSentence(NamedTuple):
@@ -30,13 +31,17 @@ class FaultSentence(NamedTuple):
         return f"{self.what}, {self.detail}" if self.detail else self.what
 
 
-def describe_fault_action(fault: str, details: Mapping[str, Any]) -> FaultSentence:
+def describe_fault_action(
+    fault: str, details: Mapping[str, Any], facts: FaultFacts | None = None
+) -> FaultSentence:
     """Describe the injection of a fault, such as `n2 was promoted, 8.7 kB behind`.
 
-    The definition of a built-in fault supplies the sentence. For any other fault, the details are
-    listed.
+    The definition of a built-in fault supplies the sentence, also for its subclasses. For any other
+    fault, the details are listed, because reading a run must not import a user's code.
     """
-    if (fault_class := definition(kind_of(fault, details))) is not None:
+    facts = facts or facts_of(fault, None, details)
+    fault_class = load_built_in("harness.faults", facts.built_in)
+    if fault_class is not None and not facts.has_own_sentence:
         # The details may not fit the definition if the run is old, or if a user's fault has the
         # name of a built-in fault.
         with contextlib.suppress(AttributeError, LookupError, TypeError, ValueError):
@@ -263,6 +268,12 @@ _EFFECT_FORMATTERS: Final[Mapping[str, Callable[[Any], str]]] = {
     ),
     "failed_calls": lambda count: f"{format_count(count, 'disk operation')} failed",
     "gave_up": lambda did: "the process exited" if did else "",
+    "observed_ms": lambda ms: f"it was observed for {format_duration_ms(ms)}",
+    "ended_after_ms": lambda _: "",
+    "lingers_ms": lambda _: "",
+    "too_few_keys": lambda count: (
+        f"a save of {format_count(count, 'key')} could not be made to last as planned"
+    ),
     "full_syncs": lambda count: f"{format_count(count, 'full synchronization')} began",
     "readmitted_ms": lambda ms: f"the process rejoined the quorum after {format_duration_ms(ms)}",
     "noticed": lambda was: f"the corruption was {'detected' if was else 'not detected'}",

@@ -17,7 +17,7 @@ from harness.account.primaries import Primaries
 from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS, Promotions
 from harness.checkers.stale_or_lost import detail_values
 from harness.history.fault_timeline import FaultSpan
-from harness.history.faults import Tag, has_tag
+from harness.history.faults import Tag
 from harness.history.recorded import Recorded
 
 
@@ -61,10 +61,9 @@ def likely_cause(
     candidates = [
         each
         for each in Faults.of(recorded).effective()
-        if (each.began if each.is_request or has_tag(each.kind, "gradual") else each.injected)
-        <= end
+        if (each.began if each.is_request or each.facts.has("gradual") else each.injected) <= end
         if each.injected >= begin
-        or ((each.is_request or has_tag(each.kind, "lasting")) and each.overlaps(begin, end))
+        or ((each.is_request or each.facts.has("lasting")) and each.overlaps(begin, end))
         if not nodes or not _hit_only_bystanders(each, nodes, end, recorded)
     ]
     if (
@@ -74,13 +73,13 @@ def likely_cause(
     ):
         # An election that follows a crash of both nodes is only a consequence of that crash.
         for each in candidates:
-            hit = each.details.get("nodes", ()) if has_tag(each.kind, "kills") else ()
+            hit = each.details.get("nodes", ()) if each.facts.has("kills") else ()
             if each.began <= found.time and {acked_by, exposed_by} <= {*hit}:
                 return _describe_fault(each, begin, end)
         return found
     preferred: list[Tag] = ["clock", "kills"] if timed else ["kills"]
     for tag in (*preferred, None):
-        tagged = [each for each in candidates if tag is None or has_tag(each.kind, tag)]
+        tagged = [each for each in candidates if tag is None or each.facts.has(tag)]
         if tagged:
             return _describe_fault(_most_relevant_fault(tagged, begin, acked_by), begin, end)
     return None
@@ -90,7 +89,7 @@ def shard_peers(recorded: Recorded, nodes: Sequence[str]) -> set[str]:
     """Return the nodes that can exchange data with any of `nodes`; an empty set if unknown."""
     found = recorded.record and recorded.record.found
     shards = [set(shard.nodes) for shard in found.shards] if found else []
-    if Faults.of(recorded).named("move-slots", "move-and-kill", "move-replica", "membership"):
+    if Faults.of(recorded).tagged("reshards"):
         return set()  # the record lists only the initial shards
     return {node for shard in shards if not shard.isdisjoint(nodes) for node in shard}
 
@@ -127,8 +126,8 @@ def fault_behind_failover(recorded: Recorded, old: str, new: str, time: int) -> 
         if not each.effective or each.promoted or not each.overlaps(earliest, time):
             continue
         grudge = each.details.get("grudge", {})
-        if each.fault.startswith("partition") and old in grudge.get(new, ()):
-            return replace(each, label=f"{old} was partitioned from {new}")
+        if each.facts.has("network-partition") and old in grudge.get(new, ()):
+            return replace(each, wording=f"{old} was partitioned from {new}")
         # Every partition lists the primaries of its time, even if it blocks none of their links.
         if old in grudge or old in detail_values({**each.details, "primaries": None}):
             return each
@@ -198,6 +197,6 @@ def _most_relevant_fault(faults: Sequence[FaultSpan], begin: int, node: str | No
 def _describe_fault(fault: FaultSpan, begin: int, end: int) -> Cause:
     """Return a fault as a clause that starts with `while` or `after`."""
     active = fault.healing is None or fault.injected < begin or fault.healing > end
-    conjunction = "while" if active and has_tag(fault.kind, "lasting") else "after"
-    promoted = fault.promoted if fault.fault == "failover" else None
+    conjunction = "while" if active and fault.facts.has("lasting") else "after"
+    promoted = fault.promoted if fault.facts.moves_primary else None
     return Cause(f"{conjunction} {fault.label}", fault.began, promoted)

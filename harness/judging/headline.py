@@ -20,8 +20,9 @@ from msgspec.structs import replace
 
 from harness.account.faults import Faults
 from harness.history.exemptions import ANOMALY, LOST_WRITE, Excuse
+from harness.history.fault_table import facts_of
 from harness.history.names import key_label, use_naming
-from harness.history.record import Results, Verdict
+from harness.history.record import Results, RunRecord, Verdict
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count, join_with_and
 from harness.history.wording import label_faults
@@ -117,7 +118,7 @@ def with_headlines(results: Results, recorded: Recorded) -> Results:
     first = next(iter(headlines.values()), "")
     if found and found[0].rank == "lost":
         first = _with_size_of_loss(_wording(found[0], recorded), results)
-    headline = _run_headline(results, first, claims)
+    headline = _run_headline(results, first, claims, recorded.record)
     records = [each.record() for each in found]
     results = replace(results, claims=claims, headline=headline, violations=records)
     return replace(results, database_headline=results.headline)
@@ -161,7 +162,9 @@ def _with_size_of_loss(worst: _Wording, results: Results) -> str:
     return next(filter(_fits, options), headline)
 
 
-def _run_headline(results: Results, worst_headline: str, claims: dict[str, Verdict]) -> str:
+def _run_headline(
+    results: Results, worst_headline: str, claims: dict[str, Verdict], record: RunRecord | None
+) -> str:
     """Return a run's result in one sentence.
 
     `worst_headline` describes its most severe violation, if any.
@@ -174,7 +177,7 @@ def _run_headline(results: Results, worst_headline: str, claims: dict[str, Verdi
         names = [name for name, check in claims.items() if check.judged and check.valid == UNKNOWN]
         names.sort(key=lambda n: (n != "coverage", "blind_spots" not in claims[n].evidence))
         return next(filter(None, (claims[name].headline for name in names)), INCONCLUSIVE)
-    return _valid_run_headline(results)
+    return _valid_run_headline(results, record)
 
 
 def accepted_losses(results: Results) -> str:
@@ -211,7 +214,7 @@ def accepted_losses(results: Results) -> str:
     return " and ".join(parts)
 
 
-def _valid_run_headline(results: Results) -> str:
+def _valid_run_headline(results: Results, record: RunRecord | None) -> str:
     """Return a headline such as `No violations in 14,587 operations under 8 network partitions`.
 
     If it is too long, the description of the run is shortened. The finding and the limit stay.
@@ -231,14 +234,13 @@ def _valid_run_headline(results: Results) -> str:
         remark = ". The history is not linearizable"
         remarks = [f"{remark}, which WAIT does not guarantee", remark]
     limit = f"; {results.untested[0]}" if results.untested else ""
-    options = [
-        f"{finding}{extent}{remark}{limit}" for remark in remarks for extent in _extents(results)
-    ]
+    extents = _extents(results, record)
+    options = [f"{finding}{extent}{remark}{limit}" for remark in remarks for extent in extents]
     shortest = _abbreviate(finding, room=MAX_HEADLINE_CHARS - len(remarks[-1] + limit))
     return next(filter(_fits, options), f"{shortest}{remarks[-1]}{limit}")
 
 
-def _extents(results: Results) -> list[str]:
+def _extents(results: Results, record: RunRecord | None) -> list[str]:
     """Return the clauses that describe a run's operations and faults, the longest first."""
     tested = results.tested
     if tested is None:
@@ -252,19 +254,16 @@ def _extents(results: Results) -> list[str]:
     kinds = [name for name, each in tested.faults.items() if each.effective]
     if not kinds:
         return [load]
-    noun = "network partition" if all(map(_is_partition, kinds)) else "injected fault"
+    are_partitions = all(facts_of(kind, record).has("network-partition") for kind in kinds)
+    noun = "network partition" if are_partitions else "injected fault"
     count = sum(each.effective for each in tested.faults.values())
     under_faults = f"{load} under {format_count(count, noun)}"
-    if kinds != ["partition"]:
+    if kinds != noun.split()[-1:]:  # a name that only repeats the noun is omitted
         names = join_with_and([label_faults(kind, tested) for kind in kinds], MAX_FAULT_KINDS)
         return [f"{under_faults}: {names}", under_faults, load]
-    if tested.faults["partition"].only_clients:
+    if tested.faults[kinds[0]].only_clients:
         return [f"{under_faults} between clients and servers only", load]
     return [under_faults, load]
-
-
-def _is_partition(fault: str) -> bool:
-    return fault == "partition" or fault.startswith("partition-")
 
 
 def violation_headline(violation: Violation, recorded: Recorded) -> str:
@@ -343,7 +342,7 @@ def _stale_primary_clause(replaced: Replacement) -> str:
 def _partition_clause(recorded: Recorded, old: str | None, new: str | None, time: int) -> str:
     """Name a partition that kept the old primary's writes from the new primary at its promotion."""
     is_blocked = any(
-        _is_partition(each.fault) and old in each.details.get("grudge", {}).get(new, ())
+        each.facts.has("network-partition") and old in each.details.get("grudge", {}).get(new, ())
         for each in Faults.of(recorded).certainly_active(time)
     )
     return f" while partitioned from {old}" if is_blocked else ""

@@ -8,7 +8,7 @@ from __future__ import annotations
 from enum import Enum
 from typing import Final
 
-from harness.history.faults import may_stop_processes
+from harness.history.fault_table import facts_of
 from harness.history.record import Results, RunRecord, Scope
 
 # The keys under which the evidence of a passed check counts lost writes.
@@ -44,7 +44,8 @@ def limits(results: Results, record: RunRecord | None) -> list[Limit]:
     found = [] if failover is None else [failover]
     # A user's command may do anything, even under the name of a built-in fault.
     may_have_crashed = record is None or any(
-        kind in record.spec.fault_commands or may_stop_processes(kind) for kind in effective
+        kind in record.spec.fault_commands or not facts_of(kind, record).keeps_memory
+        for kind in effective
     )
     if not may_have_crashed:
         found.append(Limit.NO_CRASH)

@@ -12,7 +12,6 @@ from typing import NamedTuple
 from harness.account.faults import Faults
 from harness.account.primaries import Primaries
 from harness.account.promotions import Promotions
-from harness.history.faults import definition, has_tag, may_stop_processes
 from harness.history.operations import Pair
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
@@ -87,14 +86,14 @@ def restart_explains(violation: Violation, recorded: Recorded) -> bool:
 
 def _restarts(recorded: Recorded) -> Iterator[_Restart]:
     primaries = Primaries.of(recorded)
-    for fault in Faults.of(recorded).where(lambda each: may_stop_processes(each.kind)):
+    for fault in Faults.of(recorded).where(lambda each: not each.facts.keeps_memory):
         # Compound faults and users' faults may stop a node at any time until they are healed.
         stopped = int(min(fault.possibly_until, recorded.ended_at))
         returned = fault.began
-        if fault.happened and has_tag(fault.kind, "down"):
+        if fault.happened and fault.facts.has("down"):
             stopped, returned = fault.injected, fault.healing or fault.began
         nodes: list[str | None] = [*sorted(fault.victims)] or [fault.details.get("process")]
-        if definition(fault.kind) is None and primaries.roles:
+        if fault.facts.is_opaque and primaries.roles:
             # A user's fault does not record what it stopped, but the role queries show it.
             signs = [*(r for r in primaries.roles if r.role is None), *primaries.new_histories()]
             nodes = [each.node for each in signs if each.since >= fault.began]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from harness.errors import UsageError
-from harness.history.shadowed_faults import SHADOWABLE
+from harness.history.fault_table import SHADOWABLE
 from harness.inputs.fault_parameters import is_failover_request
 from harness.nemesis.protocol import Fault
 from harness.nemesis.requested_failover import RequestedFailover

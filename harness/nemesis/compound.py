@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, ClassVar, Literal
 
+from harness.db import Database
 from harness.environments.protocol import Grudge
 from harness.errors import EnvironmentFailed
 from harness.history.sentences import FaultSentence
@@ -373,7 +374,7 @@ class PartitionTurn(Compound):
     name = "partition-turn"
     steps = (select_victim, *REVERSE_PARTITION_STEPS)
     traits = replace(Partition.traits, in_all=False)
-    tags = frozenset({"lasting"})
+    tags = frozenset({"lasting", "network-partition"})
     requires = (NODE_LINKS, min_nodes(2))
     parameters = {
         "deaf_ms": Parameter(
@@ -397,7 +398,7 @@ class CutAndKill(Compound):
     name = "cut-and-kill"
     steps = (select_victim, block(links_around_victim, victim_dies=True), kill_on_heal)
     traits = replace(KILL_TRAITS, disturbs=frozenset({"links", "processes"}), often=True)
-    tags = frozenset({"kills"})
+    tags = frozenset({"kills", "kills-when-healed", "stops-or-blocks"})
     requires = (KILLS, min_nodes(2), NODE_LINKS)
     parameters = {"victim": PRIMARY}
     records = ("node", "grudge")
@@ -417,7 +418,7 @@ class SplitAndKill(Compound):
         kill_during_partition,
     )
     traits = replace(CutAndKill.traits, often=False)
-    tags = frozenset({"kills"})
+    tags = frozenset({"kills", "kills-when-injected"})
     requires = (KILLS, LOG, NODE_LINKS)
     parameters = {
         "victim": PRIMARY,
@@ -456,7 +457,7 @@ class PauseAndKill(Compound):
         select_victim, pause_replicas, wait("behind_ms"), kill, wait("silent_ms"), resume_replicas,
     )  # fmt: skip
     traits = replace(KILL_TRAITS, needs_replica=True)
-    tags = frozenset({"kills"})
+    tags = frozenset({"kills", "kills-when-injected", "stops-or-blocks"})
     requires = (KILLS, min_nodes(2), PAUSES)
     parameters = {
         "victim": PRIMARY,
@@ -488,7 +489,7 @@ class MoveAndKill(Compound):
     traits = replace(
         KILL_TRAITS, disturbs=frozenset({"processes", "roles"}), moves_slots=True, often=True
     )
-    tags = frozenset({"kills", "hands-over"})
+    tags = frozenset({"kills", "hands-over", "kills-when-injected", "reshards"})
     requires = (KILLS, *MoveSlots.requires)
     parameters = {
         **MoveSlots.parameters,
@@ -514,6 +515,10 @@ class MoveAndKill(Compound):
         share = chance.rng.random() ** 2 if whose == "source" else 1 - chance.rng.random() / 2
         after_ms = round(MIGRATION_MS * share)
         return {**super().draw(chance, system), "whose": whose, "after_ms": after_ms}
+
+    def injection_ms(self, arguments: Arguments, target: Database) -> int:
+        """Reserve time for a longer wait than the random ones, which would shorten the kill."""
+        return max(0, int(arguments["after_ms"]) - MIGRATION_MS)
 
 
 def _stale_majority_steps(harm: Step) -> Sequence[Step]:

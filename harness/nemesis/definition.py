@@ -23,10 +23,12 @@ from dataclasses import dataclass
 from typing import Annotated, Any, ClassVar, NotRequired, TypedDict, cast
 
 from msgspec import Meta
+from msgspec.structs import replace
 
 from harness.db import Database
 from harness.environments.protocol import Environment
-from harness.history.faults import Tag
+from harness.history.fault_table import BUILT_IN, assumed_facts
+from harness.history.faults import FaultFacts, Tag
 from harness.history.sentences import (
     FaultSentence,
     format_duration_ms,
@@ -40,6 +42,7 @@ from harness.nemesis.system import System
 
 Draw = Callable[[DrawContext, System[Any, Any]], Any]
 Heal = Callable[[], Coroutine[Any, Any, Effect]]
+_SENTENCE_FIELDS = ("describe", "sentence", "group_sentence", "detail")
 
 
 @dataclass(frozen=True)
@@ -110,7 +113,8 @@ class Definition:
     Attributes:
         name: The name in --nemesis, plans and histories.
         traits: How the planner combines the fault with others.
-        tags: How checkers and reports interpret the fault in a history.
+        tags: How checkers and reports interpret the fault in a history. A run stores them; see
+            `declared_facts`.
         requires: The fault's requirements. The first unmet requirement is reported.
         parameters: The parameters, in the order in which random values are generated. Reordering
             them changes the plan of every seed.
@@ -211,6 +215,30 @@ class Definition:
 def variant_of(fault: Fault, target: Database) -> Fault:
     """Return `Definition.variant`, or the fault itself if it is not a `Definition`."""
     return fault.variant(target) if isinstance(fault, Definition) else fault
+
+
+def declared_facts(fault: Fault) -> FaultFacts:
+    """Return the facts that a run stores about a fault, from its tags, traits and base classes."""
+    traits, tags = fault.traits, tuple(sorted(getattr(fault, "tags", ())))
+    built_in, has_own_sentence = "", False
+    for cls in type(fault).__mro__:
+        if _is_built_in(cls):
+            built_in = vars(cls)["name"]
+            break
+        has_own_sentence |= not vars(cls).keys().isdisjoint(_SENTENCE_FIELDS)
+    if not tags and not built_in:  # traits alone were written for the planner, and prove nothing
+        return replace(assumed_facts(fault.name), moves_primary=traits.moves_primary)
+    return FaultFacts(
+        tags=tags,
+        keeps_memory=not traits.ends_processes and "kills" not in tags,
+        moves_primary=traits.moves_primary,
+        built_in=built_in,
+        has_own_sentence=bool(built_in) and has_own_sentence,
+    )
+
+
+def _is_built_in(cls: type) -> bool:
+    return cls.__module__.startswith("harness.") and vars(cls).get("name") in BUILT_IN
 
 
 class _SentenceFormatter(string.Formatter):

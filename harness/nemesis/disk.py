@@ -96,7 +96,7 @@ class SlowDisk(Definition):
 
     name = "slow-disk"
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"disks"}), widens=True, preloads=True)
-    tags = frozenset({"lasting"})
+    tags = frozenset({"lasting", "delays-disk"})
     requires = (SLOWS,)
     parameters = {
         "fsync_ms": Parameter(
@@ -134,7 +134,7 @@ class StalledDisk(Definition):
 
     name = "stalled-disk"
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"disks"}), in_all=False, preloads=True)
-    tags = frozenset({"lasting"})
+    tags = frozenset({"lasting", "delays-disk"})
     requires = (SLOWS,)
     parameters = {
         "victim": DISK_VICTIM,
@@ -148,6 +148,7 @@ class StalledDisk(Definition):
     measures = ("node", "syncs")
     effective_if = "at least one fsync was delayed"
     sentence = "a disk sync on {node} stalled for {sync_ms:duration}"
+    detail = "or until the fault was healed"
 
     async def inject(
         self, system: System[CanSlowDisks, Database], arguments: Arguments

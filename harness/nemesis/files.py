@@ -88,7 +88,7 @@ class FileFault(Definition):
     """A fault on a replica of the transaction log, or else its variant `on_nodes`."""
 
     traits = DATA_DESTROYING_TRAITS
-    tags = frozenset({"kills", "restarts"})
+    tags = frozenset({"kills", "restarts", "alters-files"})
     on_nodes: ClassVar[type[Definition]]
 
     def variant(self, target: Database) -> Definition:

@@ -124,7 +124,7 @@ class CutAndRemove(Compound):
         in_all=False,
         partitions=True,
     )
-    tags = frozenset({"lasting"})
+    tags = frozenset({"lasting", "reconfigures"})
     requires = (
         *Reconfigure.requires,
         target_has(ProposesRemovals, "asking a chosen node to remove a member"),

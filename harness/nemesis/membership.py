@@ -48,7 +48,7 @@ class MoveReplica(Definition):
     traits = Traits(
         layer=Layer.LINKS, disturbs=frozenset({"roles"}), in_all=False, needs_replica=True
     )
-    tags = frozenset({"lasting"})
+    tags = frozenset({"lasting", "reshards"})
     requires = (
         STARTS,
         target_has(MovesReplicas, "moving a replica to another shard"),
@@ -119,6 +119,7 @@ class Membership(Definition):
     primary of a new shard and receive slots, which healing migrates to another shard."""
 
     name = "membership"
+    tags = frozenset({"reconfigures", "reshards"})
     traits = Traits(
         layer=Layer.ROLES,
         disturbs=frozenset({"processes", "roles"}),

@@ -49,7 +49,7 @@ class MoveSlots(Definition):
 
     name = "move-slots"
     traits = Traits(layer=Layer.ROLES, disturbs=frozenset({"roles"}), moves_slots=True)
-    tags = frozenset({"hands-over"})
+    tags = frozenset({"hands-over", "reshards"})
     requires = (
         target_has(MovesSlots, "slot migration"),
         target_is(

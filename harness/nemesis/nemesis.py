@@ -11,8 +11,9 @@ from harness.environments.application_faults import ProxiesApplications
 from harness.errors import EnvironmentFailed, error_reason
 from harness.history import events
 from harness.history.events import FaultBegan, FaultEnded
-from harness.history.faults import HEALED_IMMEDIATELY, has_tag
+from harness.history.faults import HEALED_IMMEDIATELY
 from harness.history.operations import Op
+from harness.nemesis.definition import declared_facts
 from harness.nemesis.in_memory import InMemoryFault
 from harness.nemesis.partition import Partition
 from harness.nemesis.protocol import Effect, Fault, Injected, NoPrimary, Skipped
@@ -107,7 +108,8 @@ class Nemesis:
             self._in_memory[injected.resource] = injected
         # The wait can use up a fault's duration. A real partition that is healed immediately may
         # still hold a heartbeat, which tests nothing. A simulated seed must keep its history.
-        needs_time = isinstance(self._faults[name], Partition) or has_tag(name, "paused")
+        fault = self._faults[name]
+        needs_time = isinstance(fault, Partition) or declared_facts(fault).has("paused")
         if waited and needs_time and not self._system.env.simulated:
             self._too_short_until[number] = asyncio.get_running_loop().time() + MIN_DELAYED_FAULT_S
         return FaultBegan(fault=name, number=number, did=injected.did, waited=waited)

@@ -273,6 +273,7 @@ class HalfOpen(LinkFault):
     An application's connections stay dead after healing, and its keepalive probes go unanswered."""
 
     name = "half-open"
+    tags = LinkFault.tags | {"reconnects-at-once", "drops-silently"}
     requires = (
         ANY_LINKS,
         Requirement(
@@ -328,7 +329,7 @@ class Reset(Definition):
     connections and, if the environment supports it, connections to other processes."""
 
     name = "reset"
-    tags = frozenset({"momentary"})
+    tags = frozenset({"momentary", "reconnects-at-once"})
     traits = LINK_FAULT_TRAITS
     requires = (ANY_LINKS,)
     parameters = {"victim": ANY_NODE}
@@ -354,7 +355,7 @@ class Disconnect(Definition):
 
     name = "disconnect"
     traits = replace(LINK_FAULT_TRAITS, layer=Layer.PROCESSES, in_all=False)
-    tags = frozenset({"lasting"})
+    tags = frozenset({"lasting", "stops-or-blocks"})
     requires = (environment_can(CanDisconnect, "disconnect a node from its network"),)
     parameters = {"victim": ANY_PROCESS}
     records = ("node", "was_primary")

@@ -39,7 +39,7 @@ class NewAddress(Definition):
 
     name = "new-address"
     traits = replace(KILL_TRAITS, in_all=False, moves_addresses=True)
-    tags = frozenset({"kills", "restarts", "down"})
+    tags = frozenset({"kills", "restarts", "down", "reconfigures"})
     requires = (
         environment_can(CanChangeAddress, "restart a node at a new address"),
         Requirement("nodes that can learn a new address", _check_peers_can_follow),

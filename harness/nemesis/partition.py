@@ -327,7 +327,7 @@ class Partition(Definition):
 
     name = "partition"
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}), partitions=True)
-    tags = frozenset({"lasting"})
+    tags = frozenset({"lasting", "network-partition"})
     requires = (if_permitted(ANY_LINKS, "partition"),)
     parameters = {
         "kind": Parameter(
@@ -435,6 +435,7 @@ def _make_preset_class(kind: str) -> type[Partition]:
         "name": f"partition-{kind}",
         "kind": kind,
         "traits": replace(Partition.traits, in_all=False),
+        "tags": Partition.tags | ({"blocks-clients"} if kind == "client" else set()),
         "requires": (*shape.requires, *GROUP_REQUIRES[shape.group], *enough_nodes),
     }
     return type("Partition" + kind.title().replace("-", ""), (Partition,), fields)

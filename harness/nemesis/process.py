@@ -192,7 +192,7 @@ class Restart(Definition):
 
     name = "restart"
     traits = KILL_TRAITS
-    tags = frozenset({"kills", "restarts", "momentary"})
+    tags = frozenset({"kills", "restarts", "momentary", "reconnects-at-once"})
     requires = (KILLS,)
     parameters, records = Kill.parameters, Kill.records
     measures = ("node", "nodes", "away_ms", "outlived")
@@ -453,7 +453,7 @@ class Upgrade(Definition):
 
     name = "upgrade"
     traits = KILL_TRAITS
-    tags = frozenset({"kills", "hands-over", "momentary"})
+    tags = frozenset({"kills", "hands-over", "momentary", "reconfigures"})
     requires = (
         STARTS,
         KILLS,
@@ -547,7 +547,7 @@ class PowerLoss(Definition):
 
     name = "power"
     traits = replace(KILL_TRAITS, disturbs=frozenset({"processes", "disks"}), preloads=True)
-    tags = frozenset({"kills", "restarts", "down"})
+    tags = frozenset({"kills", "restarts", "down", "cuts-power"})
     requires = (environment_can(CanCutPower, "simulate power failures"),)
     parameters = {
         "victim": Parameter(

@@ -39,6 +39,8 @@ class Layer(IntEnum):
 class Traits:
     """How the planner combines a fault with others.
 
+    Checks also use `moves_primary`, `ends_processes` and `harms`, which a run stores.
+
     Attributes:
         layer: When the fault begins and is healed, relative to the faults that it overlaps.
         disturbs: What the fault acts on, such as disks. It cannot cause a violation on a target
@@ -46,8 +48,8 @@ class Traits:
         in_all: Whether `--nemesis all` includes the fault.
         often: Whether `--nemesis all` selects the fault twice as often as others.
         stops_everything: No process runs while the fault is active.
-        moves_primary: The fault makes another node the primary.
-        ends_processes: Processes lose the contents of their memory.
+        moves_primary: The fault makes another node the primary, so that failover is not automatic.
+        ends_processes: Processes may lose the contents of their memory.
         graceful: Processes get time to save their data before they exit.
         moves_slots: Keys migrate to other shards while the fault is active.
         moves_addresses: A process gets a new address.

@@ -42,7 +42,7 @@ class PromoteReplica(Definition):
 
     name = "failover"
     traits = Traits(layer=Layer.ROLES, disturbs=frozenset({"roles"}), moves_primary=True)
-    tags = frozenset({"hands-over"})
+    tags = frozenset({"hands-over", "reconnects-at-once"})
     requires: ClassVar[Sequence[Requirement]] = (
         Requirement("an environment that controls the nodes", _check_controls_nodes),
         target_has(Failover, "manual failover"),
@@ -117,7 +117,7 @@ class TakeOver(PromoteReplica):
 
     name = "takeover"
     traits = replace(PromoteReplica.traits, in_all=False, administrative=True)
-    tags = frozenset()
+    tags = frozenset({"reconnects-at-once"})
     requires = (target_has(TakesOver, "CLUSTER FAILOVER TAKEOVER"), min_nodes(2))
 
     async def _promote(self, target: Any, node: str) -> dict[str, Any]:

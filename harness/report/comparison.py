@@ -9,6 +9,7 @@ from statistics import mode
 from typing import Final, NamedTuple
 
 from harness.errors import HarnessError
+from harness.history.fault_table import facts_of
 from harness.history.record import Results, RunRecord
 from harness.history.results import PrincipalResult, Verdict
 from harness.history.sentences import join_with_and
@@ -230,7 +231,8 @@ def fairness_remarks(records: Mapping[str, RunRecord]) -> Iterator[str]:
     declared = {name: each.asked for name, each in records.items() if each.asked and each.faults}
     by_method: dict[str, list[str]] = {}
     for name, asked in declared.items():
-        if asked.manual_failover and "failover" in records[name].faults:
+        built_in = {facts_of(kind, records[name]).built_in for kind in records[name].faults}
+        if asked.manual_failover and "failover" in built_in:
             by_method.setdefault(asked.manual_failover, []).append(name)
     if len(by_method) > 1:
         methods = (f"{method} on {join_with_and(names)}" for method, names in by_method.items())

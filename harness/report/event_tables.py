@@ -64,7 +64,7 @@ def _describe_action(fault: FaultSpan) -> str:
         return "not completed"
     if fault.skipped is not None:
         return f"skipped: {fault.skipped}"
-    return fault.error or str(sentences.describe_fault_action(fault.fault, fault.details))
+    return fault.error or str(fault.sentence)
 
 
 def events(recorded: Recorded) -> list[EventRow]:

@@ -13,7 +13,6 @@ import msgspec
 from harness.account.faults import Faults
 from harness.account.promotions import terms_of_primaries
 from harness.history.recorded import Recorded
-from harness.history.sentences import describe_fault_action
 from harness.judging.violation_time import ViolationInterval
 from harness.report.downtime import down_intervals, subtract_intervals
 
@@ -113,7 +112,7 @@ def _fault_rows(recorded: Recorded, end: int) -> Iterator[Line]:
     row."""
     by_kind: dict[str, list[Segment]] = {}
     for each, until in Faults.of(recorded).injected().with_ends():
-        description = str(describe_fault_action(each.fault, each.details))
+        description = str(each.sentence)
         segment = _make_segment(each.began, until, end, description)
         by_kind.setdefault(each.fault, []).append(segment)
     kinds = list(by_kind)

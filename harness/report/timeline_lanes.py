@@ -177,7 +177,7 @@ def _fault_lanes(recorded: Recorded) -> list[Lane]:
     """Return one time-axis row for each kind of fault that was injected."""
     lanes: dict[str, Lane] = {}
     for each, until in Faults.of(recorded).injected().with_ends():
-        sentence = sentences.describe_fault_action(each.fault, each.details)
+        sentence = each.sentence
         labels = dict.fromkeys([str(sentence), sentence.what, _short_label(each.details)])
         period = _period_from_nanos(each.began, until, "fault", str(sentence), *labels)
         lanes.setdefault(each.fault, Lane(name=each.fault, periods=[])).periods.append(period)

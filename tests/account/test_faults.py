@@ -59,5 +59,5 @@ def test_overlapping_faults_enclose_the_true_downtime(seed: int) -> None:
 def test_imported_faults_may_be_loaded_after_a_query() -> None:
     recorded = with_faults()
     assert not Faults.of(recorded)
-    recorded.imported_faults = [FaultSpan(fault="start", label="", began=1, injected=2)]
+    recorded.imported_faults = [FaultSpan(fault="start", began=1, injected=2)]
     assert Faults.of(recorded).possibly_active(5).names() == {"start"}

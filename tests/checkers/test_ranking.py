@@ -66,7 +66,7 @@ def random_case(rng: random.Random, model: str, count: int) -> tuple[list[Row], 
 def with_faults(rows: list[Row], times_ms: list[int]) -> Recorded:
     recorded = overlapping(rows)
     recorded.imported_faults = [
-        FaultSpan(fault="test", label="a fault", began=at * MS, injected=at * MS, healed=at * MS)
+        FaultSpan(fault="test", wording="a fault", began=at * MS, injected=at * MS, healed=at * MS)
         for at in times_ms
     ]
     return recorded

@@ -15,7 +15,7 @@ import pytest
 
 from harness import registry
 from harness.errors import EnvironmentFailed
-from harness.history.faults import has_tag
+from harness.history.fault_table import facts_of
 from harness.history.sentences import describe_fault_action
 from harness.inputs.entry_points import EntryPoint
 from harness.nemesis import catalogue
@@ -59,7 +59,7 @@ def test_describing_a_fault_does_not_import_user_classes(monkeypatch: pytest.Mon
         assert (
             str(describe_fault_action(name, {"node": "n1"})) == f"the fault {name} began, node n1"
         )
-        assert not has_tag(name, "kills")
+        assert facts_of(name).is_opaque
 
 
 @pytest.mark.slow

@@ -2,10 +2,10 @@
 
 import pytest
 
-from harness.history.events import FaultBegan
-from harness.history.faults import definition
+from harness.history.fault_table import facts_of
 from harness.history.sentences import describe_fault_action
 from harness.nemesis import catalogue
+from harness.nemesis.definition import declared_facts
 from harness.nemesis.user_command import UserCommand
 
 
@@ -17,5 +17,6 @@ def test_a_command_inherits_nothing_from_the_built_in_fault(name: str) -> None:
     assert isinstance(catalogue.fault(name, commands), UserCommand)
     assert name not in [each.name for each in catalogue.parse_nemesis_option("all", commands)]
     assert str(describe_fault_action(name, did)) == "the command “a” ran for n1"
-    assert definition(FaultBegan(fault=name, did=did).kind) is None
-    assert definition(FaultBegan(fault=name, did={"node": "n1"}).kind).name == name
+    assert declared_facts(catalogue.fault(name, commands)).is_opaque
+    assert facts_of(name, None, did).is_opaque
+    assert facts_of(name, None, {"node": "n1"}).built_in == name

@@ -12,6 +12,7 @@ import pytest
 from harness.environments.protocol import Exit
 from harness.errors import EnvironmentFailed, NotExecuted
 from harness.history.events import FaultBegan, FaultEnded, encode_invocation
+from harness.history.fault_table import facts_of
 from harness.history.fault_timeline import FaultSpan
 from harness.history.faults import DIED_AFTER_MS
 from harness.history.operations import NEMESIS, Op
@@ -113,7 +114,7 @@ def test_a_fault_lasts_until_it_is_healed_or_its_server_dies(
 
 def test_the_reported_interval_ends_with_the_server() -> None:
     span = FaultSpan(
-        fault="client-pause", label="", began=0, injected=10**6, healing=10**9, healed=10**9,
-        confirmed=True, effect={DIED_AFTER_MS: 5},
+        fault="client-pause", facts=facts_of("client-pause"), began=0, injected=10**6,
+        healing=10**9, healed=10**9, confirmed=True, effect={DIED_AFTER_MS: 5},
     )  # fmt: skip
     assert (span.ended, span.certain) == (6 * 10**6, None)

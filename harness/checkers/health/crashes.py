@@ -41,12 +41,6 @@ VIOLATION_ID_BY_CRASH_KIND: Final[Mapping[CrashKind, str]] = {
     "data": "data-refused",
     "restart": "restart-failed",
 }
-# Faults after which a server may refuse to start, because its version, settings or identity differ.
-_RECONFIGURING_FAULTS: Final = (
-    "upgrade", "config-set", "new-address", "membership", "cut-and-remove",
-)  # fmt: skip
-# Disk faults that only delay fsync, and so cannot corrupt data.
-_DELAYING_FAULTS: Final = ("slow-disk", "stalled-disk")
 # How late an exit may be recorded: the server writes its crash report first, and hosts are polled.
 EXIT_DELAY_NS: Final = 2 * 10**9
 # The same for a deliberate panic. Redis-Raft was measured to exit 5 s after a failed fsync.
@@ -187,7 +181,7 @@ def crash_excuse(crash: Crashed, recorded: Recorded) -> str | None:
     for fault in Faults.of(recorded):
         if crash.until is not None and fault.began > crash.until:
             continue
-        if fault.fault in ("damage", "wipe") and "node" in fault.details:
+        if fault.facts.has("alters-files") and "node" in fault.details:
             continue  # a run records only the crashes of nodes whose files were intact
         victims = _disk_fault_victims(fault)
         if victims and crash.process not in victims:
@@ -216,7 +210,7 @@ def _reason_crash_is_allowed(fault: FaultSpan, crash: Crashed, recorded: Recorde
     is_command = record is not None and kind in record.spec.fault_commands
     guarantee = None if is_command else asked.under.get(kind)
     alters_data = is_command or {"disks", "memory"} <= set(asked.harms.get(kind, ()))
-    if crash.kind == "restart" and (alters_data or kind in _RECONFIGURING_FAULTS):
+    if crash.kind == "restart" and (alters_data or fault.facts.has("reconfigures")):
         return f"a server may refuse to start after {kind} faults"
     earliest = (crash.until if crash.fatal else crash.after) or 0
     end = fault.injected if fault.error else fault.healed
@@ -231,7 +225,7 @@ def _reason_crash_is_allowed(fault: FaultSpan, crash: Crashed, recorded: Recorde
     if "fails" in details and same_start and (gave_up or may_have_given_up):
         return f"a server may exit under {kind} faults when it cannot write"
     if guarantee is None:
-        if may_have_loaded or (active and (alters_data or kind.startswith("clock-"))):
+        if may_have_loaded or (active and (alters_data or fault.facts.has("clock"))):
             return f"the target does not specify its behavior under {kind} faults"
     elif not guarantee.binds:
         if may_have_loaded or not alters_data:
@@ -246,9 +240,7 @@ def _disk_fault_victims(fault: FaultSpan) -> list[str]:
     details = fault.details
     if "fails" in details:
         return [str(details.get("node"))]
-    return (
-        [str(node) for node in details.get("nodes", ())] if fault.fault.startswith("power") else []
-    )
+    return [str(node) for node in details.get("nodes", ())] if fault.facts.has("cuts-power") else []
 
 
 def _unspecified_exits(recorded: Recorded) -> Iterator[str]:
@@ -307,7 +299,7 @@ class UnexplainedDamage:
             why = "no server process reported corrupt data"
             return Verdict(valid=True, judged=False, why=why)
         injected = Faults.of(recorded).injected().where(lambda f: f.fault in self._disk_faults)
-        explained = sorted(injected.names().difference(_DELAYING_FAULTS))
+        explained = sorted(injected.names() - injected.tagged("delays-disk").names())
         if explained:
             why = (
                 "a server process reported corrupt data, which the injected faults "

@@ -17,7 +17,7 @@ from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.elections import FailoverAwaited
 from harness.history.exemptions import Excuse, exempt
-from harness.history.faults import definition, has_tag
+from harness.history.faults import FaultFacts
 from harness.history.observations import ACCESS, BlindSpot
 from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
@@ -27,8 +27,6 @@ OVERDUE_FACTOR: Final = 3  # times the expected failover time
 RETRIES: Final = 2
 # A process that has just restarted may need seconds before it votes, whatever the timeouts are.
 MIN_LIMIT_MS: Final = 10_000
-_MANUAL_FAILOVERS: Final = frozenset({"failover", "server-failover", "takeover"})
-_OTHER_SAMPLED_FAULTS: Final = frozenset({"disconnect", "cut-and-kill", "pause-and-kill"})
 MIN_REPORT_NS: Final = 500_000_000
 MAX_DESCRIBED: Final = 3  # outages in a message; the evidence has all
 _EXCUSES: Final = {
@@ -212,29 +210,28 @@ def _disturbances(wait: FailoverAwaited, recorded: Recorded) -> Iterator[tuple[i
         if spot.observation == ACCESS and spot.until is not None:
             yield spot.since or 0, spot.until
     for each in Faults.of(recorded):
-        fault, did = each.kind, each.details
-        if wait.status.is_due and definition(fault) is None:
+        facts, did = each.facts, each.details
+        if wait.status.is_due and facts.is_opaque:
             continue
         end = recorded.ended_at if each.healed is None else each.healed
         injected = end if each.interrupted else each.injected
         is_on_primary = wait.primary in (did.get("nodes") or [did.get("node")])
         if each.error is not None:  # a failed injection is rolled back
             yield each.began, injected
-        elif has_tag(fault, "clock"):
+        elif facts.has("clock"):
             yield each.began, end + wait.timing.cooldown_ms * 10**6
-        elif has_tag(fault, "replaced"):  # the wait itself ends when the replacement runs
+        elif facts.has("replaced"):  # the wait itself ends when the replacement runs
             yield each.began, injected
-        elif not _is_sampled(fault) or (each.healed is not None and not each.confirmed):
+        elif not _is_sampled(facts) or (each.healed is not None and not each.confirmed):
             yield each.began, end
         elif is_on_primary:  # it may be running while it is being stopped or restarted
             yield each.began, injected
             yield end if each.healing is None else each.healing, end
 
 
-def _is_sampled(fault: str) -> bool:
+def _is_sampled(facts: FaultFacts) -> bool:
     """Return whether a fault only stops processes or blocks links."""
-    stops = has_tag(fault, "down") or has_tag(fault, "paused")
-    return stops or fault.startswith("partition") or fault in _OTHER_SAMPLED_FAULTS
+    return facts.has("stops-or-blocks", "down", "paused", "network-partition")
 
 
 def _automatic_failovers(recorded: Recorded) -> Iterator[Failover]:
@@ -244,6 +241,7 @@ def _automatic_failovers(recorded: Recorded) -> Iterator[Failover]:
     only waits for a pod, so an election counts for as long as the pod is seen to be down.
     """
     faults = Faults.of(recorded).injected()
+    manual = faults.where(lambda each: each.facts.moves_primary).names()
     waits = [event.what for event in recorded.events.of(FailoverAwaited) if not event.what.excused]
     for failover in Primaries.of(recorded).failovers:
         old, time = failover.old, failover.time
@@ -253,5 +251,5 @@ def _automatic_failovers(recorded: Recorded) -> Iterator[Failover]:
         earliest = time - PROMOTION_DETECTION_DELAY_NS
         if any(w.primary == old and w.since <= time and earliest <= w.until for w in waits):
             active |= faults.tagged("replaced").possibly_active(time).names()
-        if (active or not faults) and not active & _MANUAL_FAILOVERS:
+        if (active or not faults) and not active & manual:
             yield failover

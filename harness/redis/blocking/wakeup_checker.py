@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from harness.account.faults import Faults
 from harness.checkers.findings import Findings, Row
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.faults import Tag, has_tag
+from harness.history.faults import FaultFacts, Tag
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -139,11 +139,11 @@ def _flushes_cluster(pair: Pair) -> bool:
     )  # a cluster has one database
 
 
-def faults_during(recorded: Recorded, pair: Pair) -> list[str]:
-    """Return the kinds of the faults that overlap a completed operation."""
+def faults_during(recorded: Recorded, pair: Pair) -> list[FaultFacts]:
+    """Return the facts about the faults that overlap a completed operation."""
     assert pair.done is not None
     faults = Faults.of(recorded, with_skipped=True)  # a skipped fault may have sent commands
-    return [each.kind for each in faults.possibly_active(pair.invoke.time, pair.done.time)]
+    return [each.facts for each in faults.possibly_active(pair.invoke.time, pair.done.time)]
 
 
 def report(findings: Findings, pair: Pair, found: Violation, node: str, rows: list[Row]) -> None:
@@ -157,12 +157,14 @@ def report(findings: Findings, pair: Pair, found: Violation, node: str, rows: li
     )  # fmt: skip
 
 
-def _check_wakeup(pair: Pair, faults: list[str], findings: Findings, excuses: Excuses) -> int:
+def _check_wakeup(
+    pair: Pair, faults: list[FaultFacts], findings: Findings, excuses: Excuses
+) -> int:
     """Report a scenario's first violation, which often causes more; return the checked clients."""
     scenario, result = decode(pair, Wakeup, WakeupResult)
     # Any fault may withhold the replies of a single connection.
     lacks_reply = NO_REPLY in str(pair.value)
-    if any(lacks_reply or has_tag(fault, tag) for fault in faults for tag in INTERFERING_FAULTS):
+    if any(lacks_reply or fault.has(*INTERFERING_FAULTS) for fault in faults):
         return 0
     for found in WakeupRules(scenario, result).violations():
         if not excuses.apply(found.known_as):
@@ -173,7 +175,9 @@ def _check_wakeup(pair: Pair, faults: list[str], findings: Findings, excuses: Ex
     return len(scenario.waiters)
 
 
-def _check_acknowledgement(pair: Pair, faults: list[str], findings: Findings, _: Excuses) -> int:
+def _check_acknowledgement(
+    pair: Pair, faults: list[FaultFacts], findings: Findings, _: Excuses
+) -> int:
     """Report a scenario's violations, and return the number of checked clients."""
     if faults:  # a node that restarts or reopens its append-only file revokes acknowledgements
         return 0

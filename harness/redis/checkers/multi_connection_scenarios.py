@@ -24,6 +24,7 @@ from harness.checkers.verdict import UNKNOWN as UNDECIDED
 from harness.checkers.verdict import Verdict
 from harness.history.dialogues import HANG_UP, StepResult, steps_of, transcript_of
 from harness.history.exemptions import Excuse, exempt, with_exemptions
+from harness.history.faults import FaultFacts
 from harness.history.keyed_values import key_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
@@ -206,6 +207,10 @@ def _fault_free_until(recorded: Recorded, syncs: SlowFsyncIntervals) -> int:
     return faults.first_began()
 
 
+def _only_migrates(facts: FaultFacts) -> bool:
+    return facts.has("reshards") and facts.has("hands-over") and facts.keeps_memory
+
+
 def _delays_bounded_until(recorded: Recorded, syncs: SlowFsyncIntervals) -> int:
     """Return the time until which message delays were bounded, or 0 if they never were.
 
@@ -215,7 +220,7 @@ def _delays_bounded_until(recorded: Recorded, syncs: SlowFsyncIntervals) -> int:
     record = recorded.record
     if record is None or not record.environment.simulated or record.spec.world is not None:
         return 0
-    faults = _other_faults(recorded, syncs).where(lambda each: each.fault != "move-slots")
+    faults = _other_faults(recorded, syncs).where(lambda each: not _only_migrates(each.facts))
     first_primary: dict[str, str | None] = {}
     terms = terms_of_primaries(recorded)
     # The cause of a failover may have begun well before the failover, so go back one second.

@@ -73,6 +73,7 @@ FAILOVER_RETRY_MS, FAILOVER_RETRY_PAUSE_S = 3000, 0.2
 SENTINEL_HELLO_TIMEOUT_S = 3.0  # Sentinels exchange hello messages every 2 s.
 SENTINEL_HELLO_CHANNEL = "__sentinel__:hello"
 MAX_PAUSE_MS = 20_000  # A paused server resumes after this time, even if the harness was killed.
+PAUSE_RENEWAL_S = 5.0
 PAUSE_PROBE_TIMEOUT_S = 0.3  # A write that takes longer than this counts as paused.
 
 
@@ -111,7 +112,7 @@ class ServerFailover(Definition):
         moves_primary=True,
         administrative=True,
     )
-    tags = frozenset({"hands-over", "momentary"})
+    tags = frozenset({"hands-over", "momentary", "reconnects-at-once"})
     requires = (
         Requirement("servers that have a failover command", _check_supports_failover),
         ADMIN_COMMANDS,
@@ -293,7 +294,7 @@ async def _wait_for_new_primary(
 
 
 class ClientPause(Definition):
-    """Suspend a server's writes with CLIENT PAUSE WRITE until the fault is healed, or for 20 s."""
+    """Suspend a server's writes with CLIENT PAUSE WRITE until the fault is healed."""
 
     name = "client-pause"
     traits = replace(PAUSE_TRAITS, in_all=False, administrative=True)
@@ -316,10 +317,35 @@ class ClientPause(Definition):
 
 class _PausedWrites(InMemoryFault):
     _first_probe: asyncio.Task[bool] | None = None
+    _renewal: asyncio.Task[None] | None = None
 
     async def apply(self) -> None:
-        await send_admin_command(self.system, self.node, "CLIENT", "PAUSE", MAX_PAUSE_MS, "WRITE")
+        await self._pause()
         self._first_probe = asyncio.create_task(self._holds_a_write())
+        self._healing = asyncio.Event()
+        self._renewal = asyncio.create_task(self._renew())
+
+    async def _pause(self) -> None:
+        await send_admin_command(self.system, self.node, "CLIENT", "PAUSE", MAX_PAUSE_MS, "WRITE")
+
+    async def _renew(self) -> None:
+        """Extend the pause until the fault is healed or its server dies."""
+        while True:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(PAUSE_RENEWAL_S):
+                    await self._healing.wait()
+                return
+            with suppress(EnvironmentFailed, Skipped):  # the next renewal is still in time
+                await self.follow_restart()
+                if self.has_died:
+                    return
+                await self._pause()
+
+    async def heal(self) -> Effect:
+        if self._renewal is not None:
+            self._healing.set()
+            await asyncio.shield(self._renewal)  # a renewal in flight must not follow UNPAUSE
+        return await super().heal()
 
     async def _holds_a_write(self) -> bool:
         target = self.system.target
@@ -417,6 +443,7 @@ class ConfigSet(Definition):
     restores the previous value."""
 
     name = "config-set"
+    tags = frozenset({"reconfigures"})
     traits = Traits(
         layer=Layer.PROCESSES,
         disturbs=frozenset({"processes", "links"}),

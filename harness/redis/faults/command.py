@@ -55,7 +55,7 @@ class CommandFault(Definition):
 
     name = "command"
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}), in_all=False)
-    tags = frozenset({"lasting"})
+    tags = frozenset({"lasting", "forges-replies"})
     requires = (APPLICATIONS,)
     parameters = {
         "action": Parameter(

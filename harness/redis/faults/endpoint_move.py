@@ -54,7 +54,7 @@ class EndpointMove(Definition):
 
     name = "endpoint-move"
     traits = replace(PromoteReplica.traits, in_all=False)
-    tags = frozenset({"hands-over"})
+    tags = frozenset({"hands-over", "reconnects-at-once"})
     requires = (
         environment_can(CanMoveEndpoint, "give applications an endpoint"),
         Requirement("one shard without Sentinels", _check_has_endpoint),

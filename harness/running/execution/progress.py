@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from harness.history import events
 from harness.history.events import FaultBegan
-from harness.history.faults import has_tag
 from harness.history.operations import NEMESIS, Op
 from harness.history.sentences import format_count
+from harness.nemesis.definition import declared_facts
+from harness.nemesis.protocol import Fault
 from harness.running.events import Event, Message, PhaseBegan, StatusUpdate
 
 Notify = Callable[[str], None]
@@ -25,7 +26,8 @@ class Progress:
             break.
     """
 
-    def __init__(self, say: Notify, time_limit_s: float) -> None:
+    def __init__(self, say: Notify, time_limit_s: float, faults: Sequence[Fault] = ()) -> None:
+        self._gradual = {each.name for each in faults if declared_facts(each).has("gradual")}
         self._display = say
         self._time_limit_s = time_limit_s
         self._shown_at = self._done_when_shown = 0
@@ -66,7 +68,7 @@ class Progress:
     def _track_fault(self, op: Op) -> None:
         found = events.fault_of(op)
         if found is None or op.type == "invoke":
-            if found is not None and has_tag(found[1], "gradual"):
+            if found is not None and found[1] in self._gradual:
                 self._faults.setdefault(found[1])
             return
         if found[0] is FaultBegan and op.error is None and not events.was_skipped(op):

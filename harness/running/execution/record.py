@@ -6,16 +6,21 @@ from datetime import UTC, datetime
 
 import msgspec
 
+from harness.history.fault_table import SHADOWABLE
 from harness.history.record import DiscoveredServers, Promise, ResolvedSpec, RunRecord
-from harness.history.shadowed_faults import SHADOWABLE, USER_COMMAND
 from harness.inputs.credentials import PASSWORD_VARIABLE
 from harness.inputs.suggestions import options_of
 from harness.judging.requirements import resolve_requirements
+from harness.nemesis.definition import declared_facts
+from harness.nemesis.protocol import Fault
 from harness.running.building.assembly import key_prefix
 from harness.running.context import RunContext
 from harness.running.execution.compatibility import compatibility_of
 from harness.running.resolution.resolving import AROUND_HOLD_S, configured_hold_s
 from harness.workloads.base import Scripted
+
+# A name for which no target declares a guarantee of its own.
+UNLISTED_FAULT = "fault-command"
 
 
 def build_run_record(run: RunContext, *, started: bool = False) -> RunRecord:
@@ -25,7 +30,7 @@ def build_run_record(run: RunContext, *, started: bool = False) -> RunRecord:
         started: Whether the servers are up, so that their configuration can be included.
     """
     spec, plan, target = run.spec, run.parts.plan, run.target
-    remedies = list(target.remedies(plan.kinds))
+    remedies = list(target.remedies([*plan.kinds, *_extended_faults(run)]))
     sooner = target.features.sooner
     loss_warning = data_loss_warning(run)
     info, servers = target.describe(), compatibility_of(run)
@@ -95,6 +100,7 @@ def _resolved_spec(run: RunContext) -> ResolvedSpec:
         promises=sorted(run.target.features.promises),
         minimum=dict(run.workload.minimum) if generated else {},
         harms={fault.name: fault.traits.harms for fault in run.faults},
+        facts={fault.name: declared_facts(fault) for fault in run.faults},
         claims=list(run.workload.claims()),
         invariants=bool(run.target.features.broken_invariant),
         under=_guarantees_by_fault(run),
@@ -118,12 +124,26 @@ def watches_failovers(run: RunContext) -> bool:
 
 
 def _guarantees_by_fault(run: RunContext) -> dict[str, Promise]:
-    kinds = dict.fromkeys(SHADOWABLE.intersection(run.spec.fault_commands), USER_COMMAND)
-    found = {
-        f.name: run.target.promise_under(kinds.get(f.name, f.name), f.traits.known_to_disturb)
-        for f in run.faults
-    }
+    found = {fault.name: _guarantee_under(fault, run) for fault in run.faults}
     return {name: promise for name, promise in found.items() if promise is not None}
+
+
+def _guarantee_under(fault: Fault, run: RunContext) -> Promise | None:
+    """Return the target's guarantee for a fault's name, or else for the fault that it extends."""
+    disturbs = fault.traits.known_to_disturb
+    general = run.target.promise_under(UNLISTED_FAULT, disturbs)
+    if fault.name in SHADOWABLE and fault.name in run.spec.fault_commands:
+        return general
+    names = filter(None, (fault.name, declared_facts(fault).built_in))
+    specific = (run.target.promise_under(name, disturbs) for name in names)
+    return next((promise for promise in specific if promise != general), general)
+
+
+def _extended_faults(run: RunContext) -> list[str]:
+    """Return the built-in faults that the plan contains only under other names."""
+    kinds = run.parts.plan.kinds
+    extended = (declared_facts(fault).built_in for fault in run.faults if fault.name in kinds)
+    return [name for name in extended if name and name not in kinds]
 
 
 def _class_name(instance: object) -> str:

@@ -38,7 +38,7 @@ class Runner:
             say: Displays the progress line.
             phases: The phases to execute; by default, those that the workload needs.
         """
-        progress = Progress(say, parts.spec.time_limit_s)
+        progress = Progress(say, parts.spec.time_limit_s, parts.faults)
         self._context = RunContext(parts, run, [progress, *listeners])
         self._phases = phases_of(parts) if phases is None else phases
 

@@ -138,7 +138,7 @@ class _Writes:
         self.has_stopped = recovery.working_ns(self._last, recovery.until) >= MIN_GRACE_NS
         self._injected = [
             (each.began, each.possibly_until, code)
-            for each in Faults.of(recorded).named("command")
+            for each in Faults.of(recorded).tagged("forges-replies")
             if (code := each.details.get("error"))
         ]
 

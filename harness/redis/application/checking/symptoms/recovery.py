@@ -8,12 +8,17 @@ from typing import Final, NamedTuple
 
 from harness.account.faults import Faults
 from harness.account.primaries import Primaries
-from harness.account.service import POLL_DELAY_NS, disrupted_until, is_momentary, without_primary
+from harness.account.service import (
+    POLL_DELAY_NS,
+    disrupted_until,
+    reconnects_at_once,
+    without_primary,
+)
 from harness.checkers.deadlines import max_recovery_of
 from harness.history import client_activity
 from harness.history.application_events import ApplicationEnded
 from harness.history.client_activity import ClientActivity
-from harness.history.faults import has_tag, may_stop_processes
+from harness.history.faults import FaultFacts
 from harness.history.recorded import Recorded
 
 SECOND_NS: Final = 1_000_000_000
@@ -40,7 +45,7 @@ class Fault(NamedTuple):
     since: int
     down_until: float
     healed: float
-    kind: str
+    facts: FaultFacts
 
 
 class Recovery:
@@ -73,9 +78,9 @@ class Recovery:
 
     def _faults(self, recorded: Recorded) -> Iterator[Fault]:
         for fault in Faults.of(recorded):
-            healed = fault.injected if is_momentary(fault) else fault.possibly_until
+            healed = fault.injected if reconnects_at_once(fault) else fault.possibly_until
             down_until = disrupted_until(fault, self.primaries)
-            yield Fault(fault.fault, fault.began, down_until, healed, fault.kind)
+            yield Fault(fault.fault, fault.began, down_until, healed, fault.facts)
 
     def was_primary(self, node: str, time: int) -> bool:
         """Return whether clients were routed to a node at `time`, or shortly before."""
@@ -121,7 +126,7 @@ class Recovery:
         """Yield the intervals at whose end the database may lack earlier writes."""
         yield from ((each.time - POLL_DELAY_NS, each.time) for each in self.promotions)
         for fault in self.faults:
-            if may_stop_processes(fault.kind) or has_tag(fault.kind, "hands-over"):
+            if not fault.facts.keeps_memory or fault.facts.has("hands-over"):
                 yield fault.since, fault.down_until
             elif any(fault.since <= each.time <= fault.healed for each in self.promotions):
                 yield fault.since, fault.healed + AFTERMATH_NS  # two nodes accepted writes

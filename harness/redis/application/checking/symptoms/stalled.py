@@ -155,7 +155,7 @@ def _is_overdue(queue: QueueActivity, recovery: Recovery, fault: Fault, until: i
     if queue.interrupted is None or queue.attempts < MIN_ATTEMPTS:
         return False
     interrupted = queue.interrupted
-    if fault.name == "half-open":  # only a timeout tells the client that its connection is dead
+    if fault.facts.has("drops-silently"):  # only a timeout reveals that the connection is dead
         interrupted = max(fault.since, queue.hung_since + queue.timeout)
     # Without a backlog, the consumer is known to be needed only while items keep becoming due.
     has_backlog = queue.waiting - queue.added >= MIN_BACKLOG and "RANGE" not in queue.command
