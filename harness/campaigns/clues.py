@@ -33,7 +33,7 @@ class FailureFacts(msgspec.Struct, frozen=True, kw_only=True):
         error: The error that the server logged, or the `Crashed.cause` of its crash.
         quote: The server's own text about a crash, from its log or its reply.
         trigger: The command or event that the minimized counterexample needs.
-        faults: The names of the injected faults.
+        fault_tags: The tags of all injected faults.
         settings: The target's options, and the settings that are in force on all nodes.
         write_concern: The value of --write-concern.
         mismatch: The failed comparison, in a run of `differential`.
@@ -46,7 +46,7 @@ class FailureFacts(msgspec.Struct, frozen=True, kw_only=True):
     error: str
     quote: str
     trigger: str
-    faults: frozenset[str]
+    fault_tags: frozenset[str]
     settings: dict[str, str]
     write_concern: str
     mismatch: Mismatch | None
@@ -125,7 +125,7 @@ def clues_of(violation: Violation, checked: CheckedRun) -> Clues:
         error=violation.cause if violation.rank == "crash" else error,
         quote=_crash_quote(violation, found, events),
         trigger=clues.trigger,
-        faults=frozenset(faults.names()),
+        fault_tags=frozenset(tag for each in faults for tag in each.facts.tags),
         settings=record.spec.options | record.target.common_settings,
         write_concern=record.spec.write_concern,
         mismatch=None if found is None else found.mismatch,

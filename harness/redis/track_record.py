@@ -19,7 +19,6 @@ if TYPE_CHECKING:
 
 _PROPAGATION_PAGE: Final = "docs/findings/redis-propagation.md"
 _COPY_CHECKS: Final = ("replication", "persistence")
-_POWER_FAILURES: Final = frozenset({"power", "power-all"})
 
 
 def _reported(failure: FailureFacts, text: str) -> bool:
@@ -69,7 +68,7 @@ SYMPTOMS: Final[Mapping[KnownBug, Callable[[FailureFacts], bool]]] = {
         f.rank == "lost"
         and f.write_concern.startswith("waitaof=1")
         and f.settings.get("appendfsync") != "always"
-        and bool(f.faults & _POWER_FAILURES)
+        and "cuts-power" in f.fault_tags
     ),
     KnownBug(
         id="empty-stream-node",
@@ -157,7 +156,7 @@ SYMPTOMS: Final[Mapping[KnownBug, Callable[[FailureFacts], bool]]] = {
         summary="a power failure damages nodes.conf",
         reference="redis 13353",
         versions={"redis": "..8.9", "valkey": "..9.2"},
-    ): lambda f: "corrupted cluster config file" in f.error and bool(f.faults & _POWER_FAILURES),
+    ): lambda f: "corrupted cluster config file" in f.error and "cuts-power" in f.fault_tags,
 }
 
 

@@ -30,6 +30,7 @@ from harness.history.operations import History
 from harness.history.record import TargetInfo
 from harness.history.recorded import Recorded
 from harness.judging.violations import violations
+from harness.nemesis.process import PowerLoss
 from harness.redis.differential.checker import CHECKS, NoMismatches
 from harness.redis.track_record import SYMPTOMS
 from harness.spec import Spec
@@ -226,6 +227,7 @@ def with_script(script: str, **mismatch) -> MismatchFound:
     )  # fmt: skip
 
 
+POWER = PowerLoss.tags
 KEEPTTL = "HPEXPIRE k 1 FIELDS 1 f; DEBUG SLEEP 0.003; HSETEX k KEEPTTL FIELDS 1 f v"
 SCRIPTED_BUGS = {
     "empty-stream-node": with_script(
@@ -310,18 +312,18 @@ def test_the_text_of_a_server_identifies_a_bug_without_a_script(fields, id: str)
     [
         (
             "13793",
-            {"rank": "lost", "faults": {"power"}, "write_concern": "waitaof=1,0", "settings": {}},
-            ["wrong", {"kill"}, "waitaof=0,1", {"appendfsync": "always"}],
+            {"rank": "lost", "fault_tags": POWER, "write_concern": "waitaof=1,0", "settings": {}},
+            ["wrong", {"kills"}, "waitaof=0,1", {"appendfsync": "always"}],
         ),
         ("3983", {"error": "'NOPERM' for EXEC", "settings": {"user": "default off"}}, ["", {}]),
-        ("13353", {"error": "corrupted cluster config file", "faults": {"power-all"}}, ["", set()]),
+        ("13353", {"error": "corrupted cluster config file", "fault_tags": POWER}, ["", set()]),
     ],
 )
 def test_a_match_needs_the_faults_and_settings(reference: str, symptoms, other_values) -> None:
     identify = catalogue_of("redis").identify
     unrelated = FailureFacts(
         server="Valkey 9.1.0", check="durable", rank="wrong", error="", quote="", trigger="",
-        faults=frozenset(), settings={}, write_concern="none", mismatch=None, script=[],
+        fault_tags=frozenset(), settings={}, write_concern="none", mismatch=None, script=[],
     )  # fmt: skip
     found = replace(unrelated, **symptoms)
     assert reference in identify(found)
