@@ -520,6 +520,7 @@ declare namespace data {
    *     promises: The target's guarantees; see `Features`.
    *     minimum: The required number of successful operations, by kind.
    *     harms: What each kind of fault may damage: `disks`, `memory` or `slots`.
+   *     facts: What checks know about each kind of fault. Query it with `fault_table.facts_of`.
    *     claims: The workload's checks.
    *     invariants: Whether processes checked internal invariants.
    *     under: The target's declared guarantee under each kind of fault.
@@ -534,6 +535,7 @@ declare namespace data {
     promises: Array<string> | null;
     minimum: Record<string, number> | null;
     harms: Record<string, Array<string>>;
+    facts: Record<string, FaultFacts>;
     claims: Array<string>;
     invariants: boolean;
     under: Record<string, Promise>;
@@ -542,6 +544,24 @@ declare namespace data {
     fails_over: boolean;
     manual_failover: string;
     failover_timeout_ms: number;
+  }
+
+  /**
+   * What checks know about a kind of fault. The defaults describe an unknown fault.
+   *
+   * Attributes:
+   *     tags: The definition's tags, sorted. A later release may store further tags.
+   *     keeps_memory: No process can lose the contents of its memory; see `Traits.ends_processes`.
+   *     moves_primary: The fault requests a failover; see `Traits.moves_primary`.
+   *     built_in: The built-in fault that this fault is or extends; empty if there is none.
+   *     has_own_sentence: The sentence of `built_in` does not describe this fault.
+   */
+  interface FaultFacts {
+    tags: Array<string>;
+    keeps_memory: boolean;
+    moves_primary: boolean;
+    built_in: string;
+    has_own_sentence: boolean;
   }
 
   /**
@@ -878,6 +898,7 @@ declare namespace data {
    *     fault: The fault's number; None for an election, and in an imported history.
    *     until: When the fault ended, if it outlasted its injection.
    *     is_unhealed: Whether the fault lasted beyond the history.
+   *     is_election: Whether a node became the primary, as opposed to a fault.
    */
   interface Mark {
     label: string;
@@ -886,6 +907,7 @@ declare namespace data {
     fault: number | null;
     until: number | null;
     is_unhealed: boolean;
+    is_election: boolean;
   }
 
   /**
