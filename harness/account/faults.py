@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING
 
 from harness.account.intervals import Window, complement, merged
+from harness.history.fault_table import facts_in
 from harness.history.fault_timeline import FaultSpan, planned_faults
 from harness.history.faults import Tag
 
@@ -120,7 +121,7 @@ class Faults:
 
 
 def _planned(recorded: Recorded) -> Faults:
-    return Faults(planned_faults(recorded.events, recorded.facts_of), recorded.ended_at)
+    return Faults(planned_faults(recorded.events, facts_in(recorded.record)), recorded.ended_at)
 
 
 def _attempted(recorded: Recorded) -> Faults:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from harness.history.faults import FaultFacts
+from harness.history.faults import FactsOf, FaultFacts
 
 if TYPE_CHECKING:
     from harness.history.record import RunRecord
@@ -114,6 +114,11 @@ def facts_of(
         moves_primary=row.moves_primary,
         built_in=fault,
     )
+
+
+def facts_in(record: RunRecord | None) -> FactsOf:
+    """Return a function that finds the facts for the start events of a run's faults."""
+    return lambda began: facts_of(began.fault, record, began.did)
 
 
 def assumed_facts(fault: str) -> FaultFacts:

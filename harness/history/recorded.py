@@ -8,16 +8,16 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from harness.history.columns import Columns, columns_of
-from harness.history.fault_table import facts_of
+from harness.history.fault_table import facts_in
 from harness.history.fault_timeline import fault_spans
-from harness.history.faults import FaultFacts, refute_pauses
+from harness.history.faults import refute_pauses
 from harness.history.keyed_values import key_of, payload_of
 from harness.history.names import Naming
 from harness.history.operations import History, Op, Pair
 from harness.history.table import OperationTable
 
 if TYPE_CHECKING:
-    from harness.history.events import Events, FaultBegan
+    from harness.history.events import Events
     from harness.history.fault_timeline import FaultSpan
     from harness.history.record import RunRecord
 
@@ -112,16 +112,12 @@ class Recorded:
         from harness.history.events import read as read_events
 
         events = read_events(self.outline.nemesis_pairs())
-        return refute_pauses(events, self.facts_of, lambda: self.table)
-
-    def facts_of(self, began: FaultBegan) -> FaultFacts:
-        """Return the facts about an injected fault."""
-        return facts_of(began.fault, self.record, began.did)
+        return refute_pauses(events, facts_in(self.record), lambda: self.table)
 
     @cached_property
     def faults(self) -> Sequence[FaultSpan]:
         """The timeline of faults. A run's events take precedence over `imported_faults`."""
-        return list(fault_spans(self.events, self.facts_of)) or self.imported_faults
+        return list(fault_spans(self.events, facts_in(self.record))) or self.imported_faults
 
     @property
     def is_traffic(self) -> bool:

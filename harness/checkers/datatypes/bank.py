@@ -53,7 +53,8 @@ class ListedTransfers:
         history = History(
             op if op.process == NEMESIS else _as_set_op(op) for op in recorded.history
         )
-        verdict = SetAccounting("transfer ").check(Recorded(history, fenced=recorded.fenced))
+        as_set = Recorded(history, recorded.record, fenced=recorded.fenced)
+        verdict = SetAccounting("transfer ").check(as_set)
         if verdict.valid is False:
             return verdict
         findings = Findings(recorded)

@@ -241,7 +241,8 @@ def _automatic_failovers(recorded: Recorded) -> Iterator[Failover]:
     only waits for a pod, so an election counts for as long as the pod is seen to be down.
     """
     faults = Faults.of(recorded).injected()
-    manual = faults.where(lambda each: each.facts.moves_primary).names()
+    # A provider may serve a request by failing the primary, which does test automatic failover.
+    manual = faults.where(lambda each: each.facts.moves_primary and not each.is_request).names()
     waits = [event.what for event in recorded.events.of(FailoverAwaited) if not event.what.excused]
     for failover in Primaries.of(recorded).failovers:
         old, time = failover.old, failover.time
