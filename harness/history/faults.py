@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 Tag = Literal[
     # --- timing
     "lasting",  # the fault stays active until it is healed
-    "momentary",  # the injection returns a `CompletedFault`, so there is nothing to heal
+    "momentary",  # the fault ends with its injection or by itself, so healing undoes nothing
     "reconnects-at-once",  # new connections work after the injection, however late it is healed
     # The fault waits for a trigger, such as a failpoint. Its start event names a node only if the
     # trigger fired.

@@ -53,6 +53,8 @@ class System(Generic[E_co, T_co]):
         shapes: For each link, the arguments of `Network.shape` that faults have set.
         damaged: The nodes on which file faults have acted.
         concurrency: The number of clients, if it is known.
+        filler_prefix: The prefix of the keys that a fault may add temporarily; None if the run's
+            clients or checks would notice such keys.
     """
 
     env: E_co
@@ -72,6 +74,7 @@ class System(Generic[E_co, T_co]):
     successors: set[str] = field(default_factory=set)
     damaged: dict[str, DamageState] = field(default_factory=dict)
     concurrency: int | None = None
+    filler_prefix: str | None = None
 
     @property
     def helpers(self) -> list[str]:

@@ -151,6 +151,8 @@ class Workload:
         any_key: Whether every value is [key, argument], any integer is a valid key, and `state_in`
             is equal on nodes with the same data. Only then can the final examination prove that
             writes are refused or that nodes diverge.
+        sees_all_keys: Whether its clients or checks list or count all keys of a server. Faults
+            then add no keys of their own.
         weaker_models: The values of `WorkloadOptions.weaker_model` that `claims` supports. A run
             that claims another model is refused.
         used: The integer keys that need a final read, in order of first use.
@@ -166,6 +168,7 @@ class Workload:
     least_timeout_s = 0.0
     independent_keys = False
     any_key = False
+    sees_all_keys = False
     weaker_models: Sequence[str] = ()
     forms: Mapping[str, str] = {}
     tunables: Mapping[str, Tunable] = {}

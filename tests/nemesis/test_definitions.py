@@ -44,7 +44,7 @@ def test_a_definition_is_complete(name: str) -> None:
     details = {field: EXAMPLE_DETAILS.get(field, 7) for field in fault.records}
     assert not describe_fault_action(name, details).what.startswith("the fault ")
     is_momentary = "return CompletedFault(" in inspect.getsource(fault.inject)
-    assert ("momentary" in fault.tags) == is_momentary
+    assert ("momentary" in fault.tags) == (is_momentary or "lingers_ms" in fault.measures)
     # A fault that waits for a trigger records further fields when the trigger fires.
     if "deferred" not in fault.tags:
         used = {field for _, field, _, _ in string.Formatter().parse(fault.detail) if field}

@@ -68,6 +68,7 @@ class Application(UsesCommands):
         "fresh-cache": "Cache freshness",
     }
     reads = frozenset({"read"})
+    sees_all_keys = True
     forms: Mapping[str, Form] = {"script": "script", "exec": "exec"}
     optional_commands: Mapping[str, str] = {
         "final values in databases other than 0": "SELECT",

@@ -64,6 +64,7 @@ class Differential(UsesCommands):
         SWEEP_OPTION: Tunable(str, SYNTAX),
     }
     least_timeout_s = 3.0
+    sees_all_keys = True
     required_commands = "GET SET DEL TYPE TIME INFO KEYS FLUSHALL"
     optional_commands = {
         "reloaded files and lazily expired keys": "DEBUG",

@@ -96,6 +96,7 @@ class Keyspace(UsesCommands):
     blind: frozenset[str] = frozenset({"remove", "contains", "read", "size", "any"})
     protected: frozenset[str] = frozenset()
     minimum: Mapping[str, int] = {"add": 10, "remove": 10, "read": 10}
+    sees_all_keys = True
     required_commands = "SET DEL EXISTS DBSIZE SCAN"
     optional_commands = {"random keys": "RANDOMKEY", "listings by KEYS": "KEYS"}
     commands_by_kind = {"any": "RANDOMKEY", "KEYS": "KEYS"}

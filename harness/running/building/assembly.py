@@ -195,9 +195,11 @@ def build(
     if resolved.concern is not None and isinstance(env, CanStart):
         rules.check_replicas(spec, resolved.concern, target)
     any_node = routing_of(spec, target) == "any"
+    prefix = key_prefix(env, folder, spec.key_prefix)
     system = System(
-        env, target, spec.beyond_tolerance, any_node=any_node, concurrency=spec.concurrency
-    )
+        env, target, spec.beyond_tolerance, any_node=any_node, concurrency=spec.concurrency,
+        filler_prefix=None if workload.sees_all_keys else f"{prefix}filler:",
+    )  # fmt: skip
     if fixed_faults is None:
         full_plan = generate_plan(spec, system, list(resolved.faults.values()), workload.depends_on)
     else:
@@ -210,8 +212,7 @@ def build(
     _intercept_system_calls(env, faults)
     return RunParts(
         spec=spec, env=env, target=target, workload=workload, system=system, plan=full_plan,
-        faults=faults, concern=resolved.concern,
-        prefix=key_prefix(env, folder, spec.key_prefix), protocol=resolved.protocol,
+        faults=faults, concern=resolved.concern, prefix=prefix, protocol=resolved.protocol,
         worker=_worker_type(resolved, env, folder),
     )  # fmt: skip
 
