@@ -24,6 +24,7 @@ from harness.history.operations import CRASHED
 from harness.history.record import Promise, Results, RunRecord, Scope
 from harness.history.recorded import Recorded
 from harness.history.sentences import describe_fault_effect, format_count, join_with_and
+from harness.judging.overlaps import missed_overlaps
 from harness.judging.requirements import unchecked_model_warnings
 from harness.spec import Spec
 from harness.workloads.base import Scripted, Workload
@@ -177,6 +178,7 @@ def run_caveats(recorded: Recorded, record: RunRecord, bug_hits: int | None) -> 
                 f"the {each.fault} fault at {each.began / 1e9:.1f} s had no effect: "
                 f"{describe_fault_effect({REPLIED: replied})}"
             )
+    yield from missed_overlaps(recorded, record)
     if omitted := sum(omitted_operations(recorded).values()):
         yield (
             f"{omitted:,} operations were checked but not stored, so the report's timeline and "

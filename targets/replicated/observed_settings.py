@@ -106,6 +106,9 @@ class ObservedDatabase(OperatorFailover):
                 settings.append(replace(configured[name], value=configured[name].value.lower()))
             elif configured and name in _ASSUMED_DEFAULTS:
                 settings.append(Setting(name, _ASSUMED_DEFAULTS[name], _SERVER_DEFAULT))
+        values = {(each.name, each.value) for each in settings}
+        if ("appendonly", "yes") in values and ("appendfsync", "no") not in values:
+            settings = [_with_rewrite_warning(each) for each in settings]
         if any(each.name == "min-replicas-to-write" and each.value != "0" for each in settings):
             return [_with_lag_warning(each) for each in settings]
         return settings
@@ -154,6 +157,16 @@ def _origin(observed: Setting, configured: Mapping[str, Setting]) -> str:
     # The harness cannot read an included file that exists only on the servers' hosts.
     is_overridden = given.origin == SET_BY_HARNESS and given.value != observed.value
     return "an included file" if is_overridden else given.origin
+
+
+def _with_rewrite_warning(setting: Setting) -> Setting:
+    if (setting.name, setting.value) != ("no-appendfsync-on-rewrite", "yes"):
+        return setting
+    warning = (
+        "with no-appendfsync-on-rewrite yes, a server ignores appendfsync during a rewrite or a "
+        "background save, so a power failure at that time can lose acknowledged writes"
+    )
+    return replace(setting, warning=warning)
 
 
 def _with_lag_warning(setting: Setting) -> Setting:
