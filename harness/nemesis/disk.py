@@ -148,7 +148,7 @@ class StalledDisk(Definition):
     measures = ("node", "syncs")
     effective_if = "at least one fsync was delayed"
     sentence = "a disk sync on {node} stalled for {sync_ms:duration}"
-    detail = "or until the fault was healed"
+    detail = "unless healing ended the stall sooner"
 
     async def inject(
         self, system: System[CanSlowDisks, Database], arguments: Arguments

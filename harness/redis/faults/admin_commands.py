@@ -316,13 +316,15 @@ class ClientPause(Definition):
 
 
 class _PausedWrites(InMemoryFault):
-    _first_probe: asyncio.Task[bool] | None = None
-    _renewal: asyncio.Task[None] | None = None
+    def __init__(self, system: System[Any, Any], resource: str, did: dict[str, Any]) -> None:
+        super().__init__(system, resource, did)
+        self._first_probe: asyncio.Task[bool] | None = None
+        self._renewal: asyncio.Task[None] | None = None
+        self._healing = asyncio.Event()
 
     async def apply(self) -> None:
         await self._pause()
         self._first_probe = asyncio.create_task(self._holds_a_write())
-        self._healing = asyncio.Event()
         self._renewal = asyncio.create_task(self._renew())
 
     async def _pause(self) -> None:
