@@ -102,6 +102,8 @@ def _scenario(nemesis: str, workloads: str, *options: Options, **settings: Any) 
         settings.setdefault("time_limit_s", FAULT_FREE_S)
     elif nemesis in ("move-slots", "cut-replication"):  # clients need no time to recover from these
         settings |= {"interval_s": 3.0, "rest_s": 0.3}
+    elif {*nemesis.split(",")} == {"resync", "cut-replication"}:
+        settings["interval_s"] = 1.5  # a slow save of a few keys sends no byte to cut until it ends
     return HuntScenario(
         nemesis=nemesis,
         workloads=tuple(workloads.split()),

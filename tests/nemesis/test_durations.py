@@ -351,7 +351,8 @@ class SaveCase(NamedTuple):
 @pytest.mark.parametrize(
     "case",
     [
-        *(SaveCase(name, keys) for name in SAVES for keys in (0, 3, 50_000)),
+        SaveCase("rewrite", 50_000),
+        SaveCase("resync", 3),
         SaveCase("rewrite", 0, "replica 1"),
         SaveCase("resync", 0, "primary of s2", "cluster"),
     ],

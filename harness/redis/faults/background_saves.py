@@ -47,7 +47,8 @@ SAVE_DELAY_SETTING = "rdb-key-save-delay"
 # The longest delay while a few keys come and go, as a burst of new keys would multiply it.
 MAX_KEY_DELAY_US = 500_000
 STABLE_NS = 200 * 10**6  # an unchanged number of keys counts as stable after this time
-SLEEP_OVERHEAD_US = 50  # Linux extends each sleep by its timer slack
+# Linux extends each sleep by its timer slack, and a busy machine by more (about 110 µs on 2 cores).
+SLEEP_OVERHEAD_US, MAX_SLEEP_OVERHEAD_US = 50, 150
 POLL_S, OBSERVE_INTERVAL_S = 0.01, 0.05  # before and after the fork
 FILLER_REPLICATION_TIMEOUT_NS = 10**9
 FILLER_TTL_MS = 3000  # in addition to the wait for replicas
@@ -230,8 +231,10 @@ class _SaveDelay:
         us = self.ms * 1000 / max(1, self.keys)
         is_stable = self.keys > 0 and env.now() - self.counted_at >= STABLE_NS
         self.key_us = us if is_stable or self.keys >= FILLER_KEYS else min(us, MAX_KEY_DELAY_US)
-        self.max_key_us = max(self.max_key_us, self.key_us)
-        setting = _delay_setting(self.key_us, 0 if env.simulated else SLEEP_OVERHEAD_US)
+        least_us, most_us = (0, 0) if env.simulated else (SLEEP_OVERHEAD_US, MAX_SLEEP_OVERHEAD_US)
+        setting = _delay_setting(self.key_us, least_us)
+        longest_us = setting + most_us if setting >= 0 else (1 + most_us) / -setting
+        self.max_key_us = max(self.max_key_us, longest_us)
         await send_admin_command(
             self.system, self.node, "CONFIG", "SET", SAVE_DELAY_SETTING, setting
         )
