@@ -100,3 +100,24 @@ if(CMAKE_SYSTEM_NAME STREQUAL "Linux" AND CMAKE_SIZEOF_VOID_P EQUAL 8)
     install(TARGETS harness-supervisor RUNTIME DESTINATION harness/native)
   endif()
 endif()
+
+# Real servers in the simulator: harness/native/lockstep/kernel.c. Its traps are specific to x86-64,
+# and it replaces functions of glibc. On other platforms, the harness refuses such runs.
+if(CMAKE_SYSTEM_NAME STREQUAL "Linux" AND CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64"
+    AND CMAKE_SIZEOF_VOID_P EQUAL 8)
+  include(CheckSymbolExists)
+  check_symbol_exists(__GLIBC__ "features.h" HARNESS_GLIBC)
+endif()
+if(HARNESS_GLIBC)
+  file(GLOB LOCKSTEP_SOURCES harness/native/lockstep/*.c)
+  add_library(harness-lockstep MODULE ${LOCKSTEP_SOURCES})
+  target_compile_options(harness-lockstep PRIVATE -std=gnu11 -fvisibility=hidden -D_GNU_SOURCE
+    -U_FORTIFY_SOURCE)
+  # With lazy binding, the loader would run inside signal handlers and in a new fork child.
+  target_link_options(harness-lockstep PRIVATE -pthread -Wl,-z,now)
+  target_link_libraries(harness-lockstep PRIVATE ${CMAKE_DL_LIBS})
+  if(HARNESS_STRICT)
+    target_compile_options(harness-lockstep PRIVATE -Wall -Wextra -Werror)
+  endif()
+  install(TARGETS harness-lockstep LIBRARY DESTINATION harness/native)
+endif()

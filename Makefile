@@ -5,7 +5,8 @@
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
-NATIVE := $(wildcard harness/native/*.?pp harness/native/*/*.?pp harness/native/preload/*)
+NATIVE := $(wildcard harness/native/*.?pp harness/native/*/*.?pp harness/native/preload/* \
+  harness/native/lockstep/*)
 # The versions to install: pinned (constraints.txt), or the lowest or newest in pyproject.toml.
 VERSIONS := pinned
 

@@ -178,6 +178,7 @@ class Features:
 
         bugs: The deliberate bugs that --bug can enable: a description of each, by name.
         usual_nodes: The default for --nodes.
+        runs_binary: The servers are Redis or Valkey binaries, which `--env simulated` can run.
         by_command: The class to use instead when --command is passed.
         by_sentinels: The target to use instead when Sentinels monitor the running servers.
         creates_user: The servers that the harness starts get the user that --user names.
@@ -226,6 +227,7 @@ class Features:
 
     bugs: Mapping[str, str] = field(default_factory=dict)
     usual_nodes: int | None = None
+    runs_binary: bool = False
     by_command: type[Database] | None = None
     by_sentinels: str | None = None
     creates_user: bool = False

@@ -10,7 +10,7 @@ from typing import Any, Generic, TypeVar
 
 import redis.exceptions as rx
 
-from harness.environments.protocol import Environment
+from harness.environments.protocol import Environment, runs_models
 from harness.errors import EnvironmentFailed, LoginRefused, NotExecuted
 from harness.redis.client import ConnectFailed, Credentials, RedisConnection, WrongReply, replies
 from harness.redis.client.parsers import rejection_text
@@ -172,7 +172,7 @@ class ControlPath:
                 why = self.last_error(node)
                 raise EnvironmentFailed(f"{node} {what} after {timeout_s:.0f} s{why}")
             await asyncio.sleep(pause_s)
-            if not self._env.simulated:
+            if not runs_models(self._env):
                 pause_s = min(pause_s * POLL_BACKOFF, MAX_POLL_S)
 
     async def require_running(self, node: str) -> None:

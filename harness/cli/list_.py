@@ -19,8 +19,14 @@ from harness.cli.completion import name_completer
 from harness.cli.help import Row, format_two_columns
 from harness.cli.output.fault_details import describe_fault
 from harness.cli.parameters import Command
-from harness.db import TARGETS, Database, TargetOptions
-from harness.environments.protocol import ENVIRONMENTS, CanStart, Environment, EnvironmentOptions
+from harness.db import TARGETS, Database, TargetOptions, features_of
+from harness.environments.protocol import (
+    ENVIRONMENTS,
+    CanStart,
+    Environment,
+    EnvironmentOptions,
+    variant_for,
+)
 from harness.errors import HarnessError, UsageError
 from harness.history.files import gc_disabled
 from harness.hunting import bugs_of
@@ -292,7 +298,7 @@ def find_deployments(only: str | None = None) -> Deployments:
         for target in usable_names("harness.targets") if only is None else [only]:
             for environment in usable_names("harness.environments"):
                 try:
-                    env = _unopened_environment(environment, Path(folder) / target)
+                    env = _unopened_environment(environment, target, Path(folder) / target)
                     instance = _unstarted_target(target, env)
                 except HarnessError as e:
                     missing[target] = str(e)
@@ -311,12 +317,13 @@ def _unstarted_target(name: str, env: Environment) -> Database:
     return instance
 
 
-def _unopened_environment(name: str, folder: Path) -> Environment:
+def _unopened_environment(name: str, target: str, folder: Path) -> Environment:
     """Construct an environment from placeholder addresses and example options, without opening it.
 
     Raises `UsageError` if the environment needs more than these placeholders.
     """
-    plugin_class = load(ENVIRONMENTS, name)
+    runs_binary = features_of(load(TARGETS, target)).runs_binary
+    plugin_class = variant_for(load(ENVIRONMENTS, name), runs_binary=runs_binary)
     first_error: UsageError | None = None
     for addresses in (None, PLACEHOLDER_ADDRESSES):
         options = EnvironmentOptions(

@@ -19,6 +19,7 @@ from typing import Any, Final, Literal, NamedTuple, Protocol, runtime_checkable
 
 from harness.environments.nodes import CLIENT
 from harness.errors import UsageError
+from harness.history.observations import LongComputation
 from harness.history.record import EnvironmentInfo
 from harness.host import Address, Host
 from harness.inputs.credentials import Credentials
@@ -162,8 +163,7 @@ class Environment(Protocol):
     before `open`.
 
     Attributes:
-        simulated: Whether time, network and disks are simulated, and processes are coroutines that
-            take a `Host`.
+        simulated: Whether time is virtual, and the network is simulated. See also `runs_models`.
         processes: The host of each declared process, nodes first. A node's host has the node's
             name.
         client_hosts: The hosts from which clients connect.
@@ -223,6 +223,30 @@ class Environment(Protocol):
 
     def describe(self) -> EnvironmentInfo:
         """Return the description of the environment that is stored with the results."""
+        ...
+
+
+def runs_models(env: Environment | EnvironmentClass) -> bool:
+    """Return whether the servers are Python models: coroutines that take a `Host`.
+
+    A run with models omits some waits and probes, because the seeds of stored runs and of
+    regression tests depend on every message. A simulated real server gets all of them.
+    """
+    return getattr(env, "runs_models", env.simulated)
+
+
+@runtime_checkable
+class SimulatesBinaries(Environment, Protocol):
+    """A simulation whose processes are real programs.
+
+    Attributes:
+        long_computations: The periods in which a program was charged much virtual time.
+    """
+
+    long_computations: list[LongComputation]
+
+    def admit_binary(self, binary: Path, version: str) -> None:
+        """Record a binary that the run may start. Raises `UsageError` if it cannot be simulated."""
         ...
 
 
@@ -930,3 +954,12 @@ class EnvironmentClass(Protocol):
 
 
 ENVIRONMENTS = Group[EnvironmentClass]("harness.environments")
+
+
+def variant_for(environment: EnvironmentClass, *, runs_binary: bool) -> EnvironmentClass:
+    """Return the class that implements an environment for a kind of target.
+
+    A user's subclass does not inherit the variant, which would silently replace it.
+    """
+    has_variant = runs_binary and "for_binaries" in vars(environment)
+    return environment.for_binaries() if has_variant else environment  # type: ignore[attr-defined]

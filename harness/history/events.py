@@ -26,7 +26,7 @@ from harness.history.differential_events import MismatchFound, RoundsCompared
 from harness.history.elections import (
     FailoverAwaited,
 )
-from harness.history.observations import BlindSpot, ServiceExamined, StallsSeen
+from harness.history.observations import BlindSpot, LongComputation, ServiceExamined, StallsSeen
 from harness.history.operations import NEMESIS, Op, Pair
 from harness.history.redundancy import RedundancySeen
 from harness.history.replica_samples import ReplicasSampled
@@ -563,6 +563,7 @@ RunEventPayload = (
     | RoundsCompared
     | BlindSpot
     | StallsSeen
+    | LongComputation
     | ServiceExamined
     | RedundancySeen
     | FailoverAwaited

@@ -75,6 +75,18 @@ class StallsSeen(msgspec.Struct, frozen=True, kw_only=True):
     stalls: list[Stall] = []
 
 
+class LongComputation(msgspec.Struct, frozen=True, kw_only=True):
+    """The simulator charged a real server for an interval, in ns, in which the server never waited.
+
+    The length of the interval is an estimate, because the simulator cannot measure computation.
+    """
+
+    NAME: ClassVar[str] = "long-computation"
+    process: str
+    since: int
+    until: int
+
+
 Service = Literal["leader", "reads", "writes"]
 
 

@@ -22,6 +22,7 @@ class Reason(StrEnum):
     REQUEST_FAILED = "request-failed"
     BLIND_SPOT = "blind-spot"
     OVERLOAD = "overload"
+    MODELLED_TIME = "modelled-time"
     EVICTION = "eviction"
     UNRECORDED_WRITES = "unrecorded-writes"
     NO_GUARANTEE = "no-guarantee"

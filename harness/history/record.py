@@ -159,18 +159,40 @@ class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
         return {each.name: each.value for each in self.settings if not each.nodes}
 
 
+class SimulatedBinaries(msgspec.Struct, frozen=True, kw_only=True):
+    """The real servers that a simulation ran, and the network that it modelled for them.
+
+    Attributes:
+        versions_by_sha256: The product and version of each binary. A run replays only with the
+            same binaries.
+        latency_ns: The minimum one-way delay of every link.
+        jitter_ns: The largest random delay that is usually added to it.
+    """
+
+    versions_by_sha256: dict[str, str]
+    latency_ns: int
+    jitter_ns: int
+
+
 class EnvironmentInfo(msgspec.Struct, frozen=True, kw_only=True):
     """The environment in which a run's nodes ran.
 
     Attributes:
         addresses: The address of each node that is on a real network, by node name.
         caveats: What this environment leaves untested.
+        binaries: Set if the run simulated real servers, rather than Python models.
     """
 
     environment: str
     simulated: bool = False
     addresses: dict[str, str] = {}
     caveats: list[str] = []
+    binaries: SimulatedBinaries | None = None
+
+    @property
+    def runs_models(self) -> bool:
+        """Whether the servers were Python models in the simulator."""
+        return self.simulated and self.binaries is None
 
 
 class Promise(msgspec.Struct, frozen=True):

@@ -31,6 +31,7 @@ from harness.judging.caveats import related_guarantees, run_caveats, scope_cavea
 from harness.judging.clock_exemptions import with_clock_exemptions
 from harness.judging.expected_loss import expected_loss_warnings
 from harness.judging.headline import with_headlines
+from harness.judging.long_computations import describe_long_computations, excuse_long_computations
 from harness.judging.principal import with_principal_results
 from harness.judging.requirements import apply_requests, resolve_requirements
 from harness.judging.restarts import restart_explains, settings_allow_loss
@@ -99,6 +100,7 @@ def judge(
     # the later steps decide whether a result counts.
     checked = _run_checkers(checkers, recorded, say, errors)
     observed, unobserved = apply_blind_spots(with_clock_exemptions(checked), checkers.all, recorded)
+    observed = excuse_long_computations(observed, recorded)
     claims = _apply_excuses_and_requests(observed, checkers, requirements, recorded, record)
     decision = _decide(claims, checkers, recorded, record)
 
@@ -112,6 +114,7 @@ def judge(
         warnings=[
             *warnings,
             *unobserved,
+            *describe_long_computations(recorded),
             *scope_caveats(observed, scope, recorded, record, workload),
             *run_caveats(recorded, record, bug_hits),
         ],

@@ -17,6 +17,7 @@ from harness.environments.protocol import (
     CanPause,
     CanStart,
     Environment,
+    SimulatesBinaries,
 )
 from harness.errors import UsageError
 from harness.registry import load, names
@@ -42,6 +43,8 @@ def unavailable_reason(
     """
     if environment is not None and not isinstance(env, environment[0]):
         kind, what = environment
+        if isinstance(env, SimulatesBinaries):
+            return f"the {env.name} environment {what} with real servers{_real_time_hint(kind)}"
         alternatives = _hint_for_capability("harness.environments", kind)
         custom_hint = "" if env.simulated or isinstance(env, CanStart) else CUSTOM_FAULT_HINT
         if isinstance(env, ManagesPods) and kind in (CanKill, CanPause):
@@ -64,11 +67,22 @@ def _hint_for_capability(group: str, kind: type | tuple[type, ...]) -> str:
 
 @functools.cache  # `harness list` needs each hint for every target and environment
 def _cached_hint(group: str, kind: type | tuple[type, ...], _registered: tuple[str, ...]) -> str:
-    kinds = kind if isinstance(kind, tuple) else (kind,)
-    members = [_own_members(each) for each in kinds]
+    return _format_supported_by_hint(group, lambda found: _implements(found, kind))
+
+
+@functools.cache
+def _real_time_hint(kind: type | tuple[type, ...]) -> str:
+    """Return a hint that names the environments that implement `kind` for real servers."""
+    if _implements(load("harness.environments", "local"), kind):
+        return "; use --env local"
     return _format_supported_by_hint(
-        group, lambda found: any(all(hasattr(found, name) for name in each) for each in members)
+        "harness.environments", lambda found: not found.simulated and _implements(found, kind)
     )
+
+
+def _implements(found: type, kind: type | tuple[type, ...]) -> bool:
+    kinds = kind if isinstance(kind, tuple) else (kind,)
+    return any(all(hasattr(found, name) for name in _own_members(each)) for each in kinds)
 
 
 def _format_supported_by_hint(group: str, supports: Callable[[Any], object]) -> str:

@@ -8,7 +8,7 @@ from typing import Any
 
 from harness.db import Database
 from harness.environments.preload.disk_clock_faults import NO_CLOCK_FAULTS, Preloading
-from harness.environments.protocol import CanPause, CanSkewClocks, Environment
+from harness.environments.protocol import CanPause, CanSkewClocks, Environment, runs_models
 from harness.errors import EnvironmentFailed
 from harness.history.sentences import FaultSentence, format_duration_ms
 from harness.nemesis import victims
@@ -279,7 +279,7 @@ async def monotonic_clock(system: System[Environment, Database], node: str) -> s
 
     Returns "" if the server does not report the source, and None if the server does not reply.
     """
-    if system.env.simulated:
+    if runs_models(system.env):
         return ""
     if node in system.down | system.paused:
         return None

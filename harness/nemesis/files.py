@@ -20,6 +20,7 @@ from harness.environments.protocol import (
     CanKill,
     CanWipe,
     Environment,
+    runs_models,
 )
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.sentences import FaultSentence
@@ -99,7 +100,7 @@ class FileFault(Definition):
         return variant
 
     def available(self, target: Database, env: Environment) -> str | None:
-        if env.simulated and (reason := LOG.check(target, env)):
+        if runs_models(env) and (reason := LOG.check(target, env)):
             return f"{reason}, and simulated nodes have no real files"
         return Definition.available(self.variant(target), target, env)
 
@@ -239,7 +240,7 @@ class LostReplica:
         if file is None:
             raise Skipped(f"{self.process} has no data file to damage")
         self._logs, self.did["file"] = logs, file
-        self._may_be_unsynced = last and not env.simulated
+        self._may_be_unsynced = last and not runs_models(env)
 
     async def heal(self) -> Effect:
         """Restart the replica, and wait until it is a voting member again."""

@@ -22,7 +22,7 @@ from typing import Annotated, Any, NamedTuple
 from msgspec import Meta
 
 from harness.db import MovesSlots
-from harness.environments.protocol import Environment
+from harness.environments.protocol import Environment, runs_models
 from harness.errors import EnvironmentFailed
 from harness.nemesis.availability import target_has, target_is
 from harness.nemesis.definition import Definition, Parameter, integer, uniform
@@ -231,7 +231,7 @@ class RepeatingMigration:
         # When slots migrate one by one, the first slot changes its owner long before the last.
         begun = self._in_flight and shard is not None and shard.serves(self._next.first)
         measured = {"moves": self._moves, "taken_back": self._rolled_back}
-        # Simulated migrations finish within a second.
-        if self._in_flight and not self._system.env.simulated:
+        # A Python model's migrations finish within a second.
+        if self._in_flight and not runs_models(self._system.env):
             measured["goes_on"] = True
         return Effect(self._moves > 0 or begun, measured)

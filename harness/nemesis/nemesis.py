@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from harness.environments.application_faults import ProxiesApplications
+from harness.environments.protocol import runs_models
 from harness.errors import EnvironmentFailed, error_reason
 from harness.history import events
 from harness.history.events import FaultBegan, FaultEnded
@@ -107,10 +108,10 @@ class Nemesis:
         if isinstance(injected, InMemoryFault):
             self._in_memory[injected.resource] = injected
         # The wait can use up a fault's duration. A real partition that is healed immediately may
-        # still hold a heartbeat, which tests nothing. A simulated seed must keep its history.
+        # still hold a heartbeat, which tests nothing. A model's seed must keep its history.
         fault = self._faults[name]
         needs_time = isinstance(fault, Partition) or declared_facts(fault).has("paused")
-        if waited and needs_time and not self._system.env.simulated:
+        if waited and needs_time and not runs_models(self._system.env):
             self._too_short_until[number] = asyncio.get_running_loop().time() + MIN_DELAYED_FAULT_S
         return FaultBegan(fault=name, number=number, did=injected.did, waited=waited)
 

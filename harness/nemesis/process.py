@@ -28,7 +28,7 @@ from typing import Annotated, Any, ClassVar, Protocol, runtime_checkable
 from msgspec import Meta
 
 from harness.db import Database, Failover, HandsOver, Upgradable
-from harness.environments.protocol import CanCutPower, CanKill, CanPause, Environment
+from harness.environments.protocol import CanCutPower, CanKill, CanPause, Environment, runs_models
 from harness.errors import EnvironmentFailed
 from harness.history.faults import REPLIED
 from harness.history.sentences import (
@@ -233,10 +233,10 @@ class PauseProbe:
     def start(self, node: str) -> None:
         """Send a request to a node that has just been paused.
 
-        Simulated pauses are exact, and auxiliary processes may use other protocols, so neither is
+        A model's pauses are exact, and auxiliary processes may use other protocols, so neither is
         probed.
         """
-        if self._ping and not self._env.simulated and node in self._env.nodes:
+        if self._ping and not runs_models(self._env) and node in self._env.nodes:
             self._requests[node] = asyncio.create_task(self._ping_and_record_reply(node))
 
     def stop(self, node: str) -> None:

@@ -13,7 +13,7 @@ import msgspec
 import redis.exceptions as rx
 
 from harness.db import MovesSlots, ProbeContext, TargetOptions
-from harness.environments.protocol import CanStart, Environment
+from harness.environments.protocol import CanStart, Environment, runs_models
 from harness.errors import UsageError
 from harness.history.record import TargetInfo
 from harness.redis.client import ConnectFailed, RedisConnection
@@ -57,7 +57,7 @@ def validate_options(options: TargetOptions, env: Environment) -> None:
 
 def _may_send_any_command(env: Environment) -> bool:
     """Return whether commands may come from the server's own list, which `probe` then queries."""
-    return isinstance(env, CanStart) and not env.simulated
+    return isinstance(env, CanStart) and not runs_models(env)
 
 
 def _validate_exclusions(without: Sequence[str], listed: Collection[str] = ()) -> None:
@@ -152,7 +152,7 @@ class Compatibility:
 
     async def _detect(self, commands: Sequence[str], prefix: str) -> None:
         # A target's own imitation of a connection knows only the commands of its workloads.
-        if not self._run.env.simulated and isinstance(self._connect(), RedisConnection):
+        if not runs_models(self._run.env) and isinstance(self._connect(), RedisConnection):
             await self._database.detect_commands(
                 self._connect, " ".join(commands).split(), prefix, self._node()
             )

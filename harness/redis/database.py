@@ -24,7 +24,13 @@ from harness.db import (
     Probes,
     TargetOptions,
 )
-from harness.environments.protocol import CanRevive, CanStart, CanWatchFailpoints, Environment
+from harness.environments.protocol import (
+    CanRevive,
+    CanStart,
+    CanWatchFailpoints,
+    Environment,
+    runs_models,
+)
 from harness.errors import EnvironmentFailed
 from harness.history.deployment import ProcessState
 from harness.history.events import Digests, Doubt, Evicted, LogEntry, NodeRole, SlotsRepaired
@@ -356,8 +362,8 @@ class RedisProbes(Probes):
         run, env = self.run, self.run.env
         self._scope.commands = getattr(workload, "command_forms", None)
         self._scope.functions = getattr(workload, "loads_functions", False)
-        # In a simulation, the additional messages would change the history of every seed.
-        is_own = isinstance(env, CanStart) and not env.simulated
+        # With Python models, the additional messages would change the history of every seed.
+        is_own = isinstance(env, CanStart) and not runs_models(env)
         has_offsets = self._database.features.lag_unit == "bytes" and not self._lacks("INFO")
         if not (is_own and has_offsets and self._can_compare()):
             yield

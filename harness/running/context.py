@@ -11,6 +11,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from harness.environments.pods import ManagesPods
+from harness.environments.protocol import SimulatesBinaries
 from harness.generators import Generator, Nothing
 from harness.history.events import Digests, EventPayload, LogEntry
 from harness.history.observations import ACCESS, LOGIN, BlindSpot
@@ -172,9 +173,14 @@ class RunContext:
             for each in self.credentials.refusals.merged():
                 spot = BlindSpot(observation=ACCESS, what=each.problem or SLOW_RENEWAL, where=LOGIN)
                 self.note(replace(spot, since=each.since - origin, until=each.until - origin))
+        computations = []
+        if isinstance(self.env, SimulatesBinaries) and not self._has_noted_observations:
+            for period in self.env.long_computations:
+                since, until = self.since_begin(period.since), self.since_begin(period.until)
+                computations.append(replace(period, since=since, until=until))
         self._has_noted_observations = True
         spots = [replace(each, what=each.what[:MAX_BLIND_SPOT_CHARS]) for each in self._blind_spots]
-        events: list[EventPayload] = [*spots, *self.stalls.events()]
+        events: list[EventPayload] = [*spots, *computations, *self.stalls.events()]
         self._blind_spots.clear()
         for event in events:
             self.recorder.interrupt(self.now())

@@ -11,6 +11,8 @@ import msgspec
 from harness.native import _core
 from harness.native._core import NANOS, TraceText
 
+OPERATOR = "operator"  # the source of the harness's admin connections
+
 
 class Delays(msgspec.Struct, frozen=True, kw_only=True):
     """The latency and bandwidth of the simulated network's links.
@@ -42,7 +44,11 @@ class Link(_core.Link):
     """The simulated network link from `source` to `sink`.
 
     Each end is the name of a process, a client host, or `operator` for the harness's admin
-    connections. Each link has its own random number generator, from which it samples only integers.
+    connections. A named port may have links of its own, whose ends are named as in `n1/bus`. Each
+    link has its own random number generator, from which it samples only integers.
+
+    Attributes:
+        sender, receiver: The names of the ends, without that of a port.
     """
 
     def __init__(
@@ -50,6 +56,7 @@ class Link(_core.Link):
     ) -> None:
         super().__init__(source, sink, delays, rng, trace)
         self.rng = rng
+        self.sender, self.receiver = source.partition("/")[0], sink.partition("/")[0]
         # The segments that wait for a throttled link; the first is being transmitted.
         self.backlog: deque[tuple[Any, ...]] = deque()
         self._default_segment_bytes = _max_segment_bytes(delays.bytes_per_s)
@@ -58,7 +65,7 @@ class Link(_core.Link):
     @property
     def perfect(self) -> bool:
         """Whether partitions spare the link: loopback, or the harness's admin connections."""
-        return self.source == "operator" or self.sink == "operator" or self.source == self.sink
+        return self.sender == self.receiver or OPERATOR in (self.sender, self.receiver)
 
     def shape(self, delay_s: float, jitter_s: float, bytes_per_s: float) -> None:
         """Set an additional delay, jitter and the bandwidth. Pass 0 to restore a default."""

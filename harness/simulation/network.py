@@ -13,13 +13,13 @@ import errno
 import os
 import random
 import socket
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextvars import copy_context
 from dataclasses import dataclass
 from typing import Any, Protocol
 
 from harness.native._core import NANOS, RETRANSMIT_NS, Callback
-from harness.simulation.link import Delays, Link
+from harness.simulation.link import OPERATOR, Delays, Link
 from harness.simulation.loop import SimulatedLoop
 from harness.simulation.process import PROCESS, Listener, Process
 from harness.simulation.trace import Trace
@@ -43,6 +43,10 @@ class Hosts(Protocol):
         ...
 
     def listener(self, name: str, port: int) -> Listener | None: ...
+
+    def is_reserved(self, host: str, port: int) -> bool:
+        """Return whether an IP address and port are reserved for a process."""
+        ...
 
 
 class SimulatedServer(asyncio.AbstractServer):
@@ -88,6 +92,9 @@ class SimulatedNetwork:
     """The simulated TCP network: opens connections, delivers segments and applies link faults.
 
     It implements `Connector` for the event loop and `Wire` for the transports.
+
+    Attributes:
+        port_names: The ports that have links of their own, which can be partitioned separately.
     """
 
     def __init__(
@@ -104,6 +111,7 @@ class SimulatedNetwork:
         self._connections = 0
         self._ports: dict[str, int] = {}
         self._cuts: frozenset[tuple[str, str]] = frozenset()
+        self.port_names: dict[int, str] = {}
 
     def link(self, source: str, sink: str) -> Link:
         found = self._links.get((source, sink))
@@ -111,8 +119,22 @@ class SimulatedNetwork:
             rng = random.Random(f"{self._seed}/link/{source}>{sink}")
             text = self._trace.text
             found = self._links[source, sink] = Link(source, sink, self._delays, rng, text)
-            found.cut = (source, sink) in self._cuts and not found.perfect
+            found.cut = self._is_cut(found)
         return found
+
+    def link_for_port(self, source: str, sink: str, port: int) -> Link:
+        """Return the link that carries one direction of the connections to a port."""
+        name = self.port_names.get(port)
+        return self.link(f"{source}/{name}", f"{sink}/{name}") if name else self.link(source, sink)
+
+    def links_between(self, source: str, sink: str) -> list[Link]:
+        """Return the links from one process to another, for all ports."""
+        named = (self.link_for_port(source, sink, port) for port in self.port_names)
+        return [self.link(source, sink), *dict.fromkeys(named)]
+
+    def _is_cut(self, link: Link) -> bool:
+        names = {(link.source, link.sink), (link.sender, link.receiver)}
+        return not link.perfect and not names.isdisjoint(self._cuts)
 
     def links(self) -> list[Link]:
         return [self._links[pair] for pair in sorted(self._links)]
@@ -138,12 +160,15 @@ class SimulatedNetwork:
     async def connect(self, factory: Callable[[], Any], host: str, port: int) -> tuple[Any, Any]:
         """Connect to the process whose name or IP address is `host`.
 
-        The harness's clients are not on a machine, so they pass `name@source`.
+        The harness's clients are not on a machine, so they pass `name@source`. Its admin
+        connections may also use an address that is reserved for a process.
         """
         sink, _, source = host.partition("@")
         process = PROCESS.get()
         if process is not None:
             source, sink = process.name, self.hosts.process_at(host, port)
+        elif self.hosts.is_reserved(host, port):
+            source, sink = OPERATOR, self.hosts.process_at(host, port)
         elif not source:
             raise _bad_address(host)
         self.hosts.ip(sink)
@@ -235,7 +260,7 @@ class SimulatedNetwork:
         if end.gone:
             return
         link, back = end.link, end.peer.link
-        if link.cut or back.cut or not self.hosts.machine_powered(link.sink):
+        if link.cut or back.cut or not self.hosts.machine_powered(link.receiver):
             end.failed_probes += 1
             if end.failed_probes >= end.transport.get_extra_info("socket").keepalive()[2]:
                 self._fail_connection(end, timed_out())
@@ -267,7 +292,7 @@ class SimulatedNetwork:
         self._note("cut " + " ".join(f"{a}>{b}" for a, b in sorted(self._cuts)))
         healed = []
         for link in self.links():
-            was, link.cut = link.cut, (link.source, link.sink) in self._cuts and not link.perfect
+            was, link.cut = link.cut, self._is_cut(link)
             if was and not link.cut:
                 healed.append(link)
         for link in healed:
@@ -298,7 +323,7 @@ class SimulatedNetwork:
         self._note(f"silence {source}>{sink} {silent}")
         for end in self._live_ends():
             # The client's end of a connection has an even number.
-            if end.number % 2 == 0 and (end.link.source, end.link.sink) == (source, sink):
+            if end.number % 2 == 0 and (end.link.sender, end.link.receiver) == (source, sink):
                 for side in (end, end.peer):
                     if silent:
                         side.held.append(b"")
@@ -308,7 +333,7 @@ class SimulatedNetwork:
     def drop_held(self, source: str) -> None:
         """Drop a dead process's segments that a partition holds back, except for resets."""
         for end in self._live_ends():
-            if end.link.source == source and end.held:
+            if end.link.sender == source and end.held:
                 reset = [segment for segment in end.held if segment == "rst"]
                 end.link.dropped += self.forget_held(end)
                 end.held.extend(reset)
@@ -325,7 +350,7 @@ class SimulatedNetwork:
         """Reset the connections that `source` opened to `sink`; return their number."""
         count = 0
         for end in self._live_ends():
-            if end.number % 2 == 0 and (end.link.source, end.link.sink) == (source, sink):
+            if end.number % 2 == 0 and (end.link.sender, end.link.receiver) == (source, sink):
                 count += 1
                 for side in (end, end.peer):
                     error = ConnectionResetError(errno.ECONNRESET, "Connection reset by peer")
@@ -343,18 +368,29 @@ class SimulatedNetwork:
             end = process.connections[number]
             process.holds.append(end)
             end.gone = True
-            if silent:
-                self.forget_held(end)
-                continue
-            end.send("rst")
+            if not silent:
+                end.send("rst")
         process.connections.clear()
         process.listeners.clear()
+
+    def power_off(self, names: Collection[str]) -> None:
+        """Drop everything that the kernel of these processes had yet to send.
+
+        That includes the data of connections that were closed, and of processes that died earlier.
+        """
+        for end in self._live_ends():
+            if end.link.sender in names:
+                self.forget_held(end)
+        for link in self.links():
+            # The first segment of a backlog is already on the wire.
+            while link.sender in names and len(link.backlog) > 1:
+                link.backlog.pop()
 
     def boot(self, names: Iterable[str]) -> None:
         """After machines boot, reset the old connections whose peers are still retransmitting."""
         booted = frozenset(names)
         for end in self._live_ends():
-            if end.link.sink in booted and end.peer.gone and end.silent_since is not None:
+            if end.link.receiver in booted and end.peer.gone and end.silent_since is not None:
                 at = self._events.now + end.link.rng.randrange(RETRANSMIT_NS)
                 self._events.at(at, end.link.source, self._reset_stale, end)
 
@@ -416,8 +452,8 @@ class _ConnectAttempt:
         self._factory = factory
         self._connected_future = connected
         self._context = copy_context()
-        self._outbound = network.link(source, sink)
-        self._inbound = network.link(sink, source)
+        self._outbound = network.link_for_port(source, sink, port)
+        self._inbound = network.link_for_port(sink, source, port)
         # Whether the simulated kernels have established or failed the connection. A paused process
         # may not have noticed it yet.
         self._settled = False
@@ -433,14 +469,14 @@ class _ConnectAttempt:
         loop.events.at(
             loop.now_ns + (NANOS << tries), self._outbound.source, self.send_syn, tries + 1
         )
-        if not self._outbound.cut and hosts.machine_powered(self._outbound.sink):
+        if not self._outbound.cut and hosts.machine_powered(self._outbound.receiver):
             at = loop.now_ns + self._outbound.latency()
             loop.events.at(at, self._outbound.sink, self._receive_syn)
 
     def _receive_syn(self) -> None:
         """Receive the SYN in the server's kernel, and reply to it."""
         network, loop = self._network, self._network.loop
-        sink = self._outbound.sink
+        sink = self._outbound.receiver
         if self._settled or self._inbound.cut or not network.hosts.machine_powered(sink):
             return
         at = loop.now_ns + self._inbound.latency()
@@ -470,7 +506,7 @@ class _ConnectAttempt:
         if self._process is not None and self._process.state == "dead":
             return
         self._settled = True
-        source, sink = self._outbound.source, self._outbound.sink
+        source, sink = self._outbound.sender, self._outbound.receiver
         client_address = (network.hosts.ip(source), network.local_port(source))
         server_address = (server.machine.ip, self._port)
         client_end = Endpoint(

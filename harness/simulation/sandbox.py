@@ -121,6 +121,17 @@ def sandbox(loop: SimulatedLoop, seed: str) -> Iterator[None]:
             _running_loops.remove(loop)
 
 
+@contextlib.contextmanager
+def outside_sandbox() -> Iterator[None]:
+    """Permit files, sockets and processes, for the simulator's own management of real servers."""
+    loops = _running_loops.copy()
+    _running_loops.clear()
+    try:
+        yield
+    finally:
+        _running_loops.extend(loops)
+
+
 def _clock_patches(loop: SimulatedLoop) -> list[Patch]:
     """Return patches that make `time` read the caller's simulated clock, in UTC."""
 

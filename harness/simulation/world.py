@@ -26,6 +26,7 @@ from harness.errors import EnvironmentFailed
 from harness.host import Address
 from harness.native._core import START_NS, Clock
 from harness.simulation.disk import SimulatedDisk
+from harness.simulation.link import OPERATOR as OPERATOR
 from harness.simulation.link import Delays, Link
 from harness.simulation.loop import SimulatedLoop
 from harness.simulation.network import SimulatedNetwork
@@ -35,7 +36,6 @@ from harness.simulation.trace import Trace
 
 EPOCH_NS = 1_767_225_600 * 10**9 - START_NS  # simulations begin on 2026-01-01
 PORT = 6379
-OPERATOR = "operator"
 SERVICE_NS = 20_000
 # A flood of messages is detected if the simulation's trace grows by more than this many events per
 # second, for this many consecutive seconds. Each byte that clients sent allows one more event.
@@ -112,6 +112,7 @@ class World:
         self.on_log: Callable[[Process, str], None] = lambda process, text: None
         self.on_exit: Callable[[Process, int, bool], None] = lambda process, code, expected: None
         self._client_ips: dict[str, str] = {}  # the client hosts' IP addresses
+        self._reserved: dict[Address, str] = {}  # processes, by IP address and port
         self._disks: dict[str, SimulatedDisk] = {}
         self._start_counts: dict[str, int] = {}
         self._dead: list[Process] = []
@@ -150,19 +151,19 @@ class World:
         Such a run would otherwise take many minutes of real time to reach its timeouts.
         """
         passed = {link: link.passed for link in self.network.links()}
-        client_bytes = sum(size for link, size in passed.items() if link.source not in self.places)
+        client_bytes = sum(size for link, size in passed.items() if link.sender not in self.places)
         before, self._excess_events = self._excess_events, self.trace.text.count - client_bytes
         self._storm_s = (
             self._storm_s + 1 if self._excess_events - before > STORM_EVENTS_PER_S else 0
         )
         sent = {link: size - self._bytes_sent.get(link, 0) for link, size in passed.items()}
         self._bytes_sent = passed
-        server_links = [link for link in sent if link.source in self.places and sent[link]]
+        server_links = [link for link in sent if link.sender in self.places and sent[link]]
         if self._storm_s >= STORM_DURATION_S and server_links:
             busiest, self._storm_s = max(server_links, key=sent.__getitem__), 0
-            process = self.places[busiest.source].processes[busiest.source]
+            process = self.places[busiest.sender].processes[busiest.sender]
             self._on_system_exit(
-                process, SystemExit(f"keeps {busiest.sink} busy without end, and was ended")
+                process, SystemExit(f"keeps {busiest.receiver} busy without end, and was ended")
             )
 
     # --- machines
@@ -198,8 +199,18 @@ class World:
         process = None if machine is None else machine.processes.get(name)
         return None if process is None else process.listeners.get(port)
 
+    def reserve(self, name: str, machine: Machine, port: int) -> None:
+        """Route a port of a machine to a process, also while that process is not running."""
+        self.places[name] = machine
+        self._reserved[machine.ip, port] = name
+
+    def is_reserved(self, host: str, port: int) -> bool:
+        return (host, port) in self._reserved
+
     def process_at(self, host: str, port: int) -> str:
         """Return the name of the process at a port of a host, given by name or IP address."""
+        if (host, port) in self._reserved:
+            return self._reserved[host, port]
         if host in self.places:
             return host
         for name, machine in self.places.items():
@@ -271,9 +282,10 @@ class World:
             self._mark_dead(process, silent=True)
             self.on_exit(process, -signal.SIGKILL, True)
         machine.powered = False
-        for name, host_machine in self.places.items():
-            if host_machine is machine:
-                self.note(f"disk {name} lost {self.disk(name).power_cut() or 'nothing'}")
+        names = [name for name, each in self.places.items() if each is machine]
+        self.network.power_off(names)
+        for name in names:
+            self.note(f"disk {name} lost {self.disk(name).power_cut() or 'nothing'}")
 
     def pause(self, process: Process) -> None:
         """SIGSTOP a process: the kernel still accepts its connections and receives its bytes."""

@@ -12,7 +12,14 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 
 from harness.db import Disturbance, TargetOptions
-from harness.environments.protocol import CanRevive, CanStart, Environment, HasMonitors, ProcessSpec
+from harness.environments.protocol import (
+    CanRevive,
+    CanStart,
+    Environment,
+    HasMonitors,
+    ProcessSpec,
+    runs_models,
+)
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.events import NodeRole
 from harness.history.observations import MONITORS, BlindSpot
@@ -126,7 +133,7 @@ class ReplicatedDatabase(RedisDatabase):
         for node in self.env.nodes:
             await self.starter.start(self.spec(node))
         try:
-            if not self.env.simulated:
+            if not runs_models(self.env):
                 listens = partial(self.control.replies_to_get, or_error=True)
                 await self.control.wait(self.env.nodes[0], listens, "is not ready", START_TIMEOUT_S)
             await self._detect_basic_commands(required="ROLE")
@@ -143,7 +150,7 @@ class ReplicatedDatabase(RedisDatabase):
 
     async def _detect_basic_commands(self, required: str) -> None:
         """Probe the commands that observe nodes. Several nodes need the command `required`."""
-        if not self.env.simulated:
+        if not runs_models(self.env):
             connect = partial(self.control.connection_to, self.env.nodes[0])
             await self.detect_commands(connect, ("INFO", "ROLE", "CONFIG"), node=self.env.nodes[0])
         self.control.missing = self.missing_commands
@@ -191,7 +198,7 @@ class ReplicatedDatabase(RedisDatabase):
             await wait(
                 node, self._has_expected_role, "is not running in its expected replication role"
             )
-        if not self.env.simulated:  # further queries would change what a seed produces
+        if not runs_models(self.env):  # further queries would change what a seed produces
             await self._await_recovery(deadline)
         for shard in self._known.current.shards:
             if shard.primary and shard.replicas and "ROLE" not in self.missing_commands:
@@ -276,7 +283,7 @@ class ReplicatedDatabase(RedisDatabase):
         self.control.explain(primary, f"ROLE returned {role}")
         if len(acknowledged) < min_acks:
             return False
-        if acknowledged and str(role[1]) == "0" and not self.env.simulated:
+        if acknowledged and str(role[1]) == "0" and not runs_models(self.env):
             now = self.env.now()
             return now - self._empty_since.setdefault(primary, now) > FIRST_ACK_NS
         return all(acknowledged)

@@ -42,6 +42,11 @@ class NodeBinaries:
         """Return the version of a node's binary; "" if it is not on this machine."""
         return _local_binary_version(self.binary_for(node))
 
+    def versions(self) -> dict[PurePath, str]:
+        """Return the version of every binary that the run may start, including upgrades."""
+        binaries = [*filter(None, self._binary_by_node.values()), *self._upgrades]
+        return {binary: _local_binary_version(binary) for binary in binaries}
+
     @property
     def can_upgrade(self) -> bool:
         return bool(self._upgrades)

@@ -183,6 +183,8 @@ class Sentinel(Vanilla):
                 "--option failover=coordinated requires Valkey 9 or later, but found "
                 f"{self.version}"
             )
+        if balancer is not None and env.simulated:
+            raise UsageError("--option balancer: HAProxy cannot be simulated; use --env local")
         self._balancer = None if balancer is None else HAProxyBalancer(env, balancer)
 
     @classmethod
@@ -342,6 +344,7 @@ class Sentinel(Vanilla):
         ]  # fmt: skip
         announced = ("sentinel announce-ip", "sentinel announce-port")
         self.sentinel_config.list_forced(("bind", "port", "dir", "protected-mode", *announced))
+        lines += [f"{name} {value}" for name, (value,) in self._simulation_directives().items()]
         lines += self._login_directives()
         login = self.options.credentials
         for name, text in (("user", login.username), ("pass", login.password)):

@@ -24,7 +24,9 @@ from harness.environments.protocol import (
     KnowsVersions,
     ProcessSpec,
     Remote,
+    SimulatesBinaries,
     peer_address,
+    runs_models,
 )
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.events import Evicted
@@ -36,7 +38,7 @@ from harness.redis.info import parse_info_fields
 from harness.redis.requirements import missing_among
 from harness.redis.version import Version
 from targets.control import POLL_S, ControlPath, suppress_unless_refused
-from targets.replicated import guarantees, search_space
+from targets.replicated import guarantees, search_space, simulation
 from targets.replicated.attached import RECONNECT_S
 from targets.replicated.binaries import NodeBinaries, needs_enable_debug_command
 from targets.replicated.command import CustomCommandTarget
@@ -135,6 +137,7 @@ class Vanilla(ObservedDatabase):
     hunting = guarantees.HUNTING
     hunting_for = staticmethod(search_space.replication)
     creates_user = True
+    runs_binary = True
     config_flags: Sequence[str] = ("--config",)
     data_files = "*.aof|*.rdb|*.manifest"
     _has_redis_info = True
@@ -174,10 +177,10 @@ class Vanilla(ObservedDatabase):
 
     def __init__(self, env: Environment, options: TargetOptions) -> None:
         super().__init__(env, options)
-        if env.simulated:
+        if runs_models(env):
             raise UsageError(
-                f"target {self.name} runs a real server binary, which cannot be simulated; use "
-                "--target redis-model or --env local"
+                f"target {self.name} runs a real server binary, and this environment runs only "
+                "Python models; use --env simulated or --env local"
             )
         directives = dict(options.options)
         upgrade_paths = directives.pop("upgrade-to", "")
@@ -218,6 +221,10 @@ class Vanilla(ObservedDatabase):
                     f"target {self.name} requires Redis {minimum} or later, but found "
                     f"{self.version}"
                 )
+            if isinstance(env, SimulatesBinaries):
+                for binary, version in self._binaries.versions().items():
+                    simulation.require_supported_settings(self.config, version)
+                    env.admit_binary(Path(binary), version)
         elif options.options or options.binary:
             raise UsageError("--option and --binary apply only to servers that the harness starts")
         else:
@@ -257,7 +264,8 @@ class Vanilla(ObservedDatabase):
         user = given.username or (ACL_USER if acl == "yes" else None)
         # Other machines may reach remote servers.
         if user or self.config.has_password or isinstance(self.starter, Remote):
-            login = replace(given, username=user, password=given.password or secrets.token_hex(16))
+            generated = simulation.PASSWORD if self.env.simulated else secrets.token_hex(16)
+            login = replace(given, username=user, password=given.password or generated)
             self.options = replace(self.options, credentials=login)
             self.control = ControlPath(self.env, login)
 
@@ -287,7 +295,8 @@ class Vanilla(ObservedDatabase):
     def upgrade(self) -> str:
         assert self._binaries is not None
         binary = self._binaries.upgrade()
-        return version_of(Path(binary)) if not isinstance(self.starter, Remote) else str(binary)
+        is_local = not isinstance(self.starter, Remote)
+        return self._binaries.version(self.env.nodes[0]) if is_local else str(binary)
 
     def why_addresses_are_fixed(self) -> str | None:
         return None
@@ -306,6 +315,7 @@ class Vanilla(ObservedDatabase):
         settings: dict[str, list[str]] = {
             **self._enable_debug_directive(node),
             **self.config.arguments,
+            **self._simulation_directives(),
             "bind": [host],
             "port": [str(port)],
             "dir": [self.starter.data_dir(node)],
@@ -317,6 +327,9 @@ class Vanilla(ObservedDatabase):
             address = self.env.address(followed, seen_from=node)
             settings["replicaof"] = [str(part) for part in address]
         return settings
+
+    def _simulation_directives(self) -> Mapping[str, list[str]]:
+        return simulation.FORCED_SETTINGS if self.env.simulated else {}
 
     def _enable_debug_directive(self, node: str) -> dict[str, list[str]]:
         """Return the directive that enables DEBUG, which faults use, on Redis 7.0 and later.
@@ -331,7 +344,7 @@ class Vanilla(ObservedDatabase):
             version = self._binaries.version(node) if remote is None or remote.shared_files else ""
         if not needs_enable_debug_command(version):  # older versions reject the directive
             return {}
-        return {"enable-debug-command": ["local" if remote is None else "yes"]}
+        return {"enable-debug-command": ["yes" if remote or self.env.simulated else "local"]}
 
     def _announced_address(self, process: str) -> Address:
         """Return the address that a process announces to the others."""

@@ -29,7 +29,8 @@ from harness.campaigns.hunt.parameters import vary_parameters
 from harness.campaigns.hunt.space import DRY_RUN_FOLDER as DRY_RUN_FOLDER
 from harness.campaigns.hunt.space import SIMULATED as SIMULATED
 from harness.campaigns.hunt.space import Fields, SearchSpace, pins_thresholds, scenario_setup
-from harness.db import TARGETS
+from harness.db import TARGETS, features_of
+from harness.environments.protocol import runs_models
 from harness.errors import UsageError
 from harness.hunting import HuntScenario, interleaved
 from harness.inputs.fault_parameters import parse_nemesis
@@ -157,7 +158,7 @@ class SpecGenerator:
                 error = e if rejections[str(e)] >= rejections[str(error)] else error
             else:
                 # The time budgets of `harness selftest` rest on the default parameters.
-                if not parts.env.simulated:
+                if not runs_models(parts.env):
                     rng = stream(spec.seed, "parameters")
                     spec = vary_parameters(spec, parts, self._space.hunting, rng)
                 self._seed += 1
@@ -351,7 +352,7 @@ class SpecGenerator:
 
 
 def can_simulate(spec: Spec) -> bool:
-    """Return whether a hunt can run in the simulator.
+    """Return whether a hunt without --env runs in the simulator.
 
     Targets do not declare this, so the function tries it: a target that needs real processes
     rejects the simulated environment when it is constructed.
@@ -359,7 +360,9 @@ def can_simulate(spec: Spec) -> bool:
     # The user's programs need real servers.
     if spec.is_recorded or spec.fault_commands or spec.client_program:
         return False
-    if not hasattr(load(TARGETS, spec.target), "hunting"):
+    target = load(TARGETS, spec.target)
+    # Hunts of real servers find the most with `differential`, which needs real time.
+    if not hasattr(target, "hunting") or features_of(target).runs_binary:
         return False
     probe = Spec(
         target=spec.target, environment=SIMULATED, nodes=spec.nodes, binary=spec.binary,

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from harness.checkers.verdict import Checker
 from harness.db import Database
+from harness.environments.protocol import runs_models
 from harness.errors import UsageError, error_reason
 from harness.generators import AnyOf, Context, Generator, On, Step, invocation
 from harness.history.operations import Op, Pair
@@ -122,7 +123,7 @@ class Blocking(UsesCommands):
                 "--workload blocking sends FLUSHALL and CLIENT PAUSE, so it runs only on servers "
                 "that the harness starts; use --workload dialogues"
             )
-        if target.env.simulated or "log" in self.options.promises:
+        if runs_models(target.env) or "log" in self.options.promises:
             raise UsageError(
                 "--workload blocking requires real Redis or Valkey; use --workload dialogues"
             )

@@ -91,7 +91,7 @@ class LinearizableScenarios:
             Findings(recorded),
         )
         self._model.slack_ms = math.ceil(clocks.since(0) / 1e6)
-        is_simulated = recorded.record is not None and recorded.record.environment.simulated
+        is_simulated = recorded.record is not None and recorded.record.environment.runs_models
         run = _SharedRunContext(
             Flushes(recorded), syncs if self._logged else None, _fault_free_until(recorded, syncs),
             max(0, clocks.usual // 10**6 - SIMULATED_CLOCK_ERROR_MS) if is_simulated else 0,
@@ -218,7 +218,7 @@ def _delays_bounded_until(recorded: Recorded, syncs: SlowFsyncIntervals) -> int:
     fsync or migrate slots.
     """
     record = recorded.record
-    if record is None or not record.environment.simulated or record.spec.world is not None:
+    if record is None or not record.environment.runs_models or record.spec.world is not None:
         return 0
     faults = _other_faults(recorded, syncs).where(lambda each: not _only_migrates(each.facts))
     first_primary: dict[str, str | None] = {}

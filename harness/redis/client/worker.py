@@ -17,7 +17,7 @@ import redis.exceptions as rx
 
 from harness.client import Client, ConnectFailed, WrongReply
 from harness.db import ChangesMembers
-from harness.environments.protocol import CanStart, Environment
+from harness.environments.protocol import CanStart, Environment, runs_models
 from harness.history.operations import CONNECTION_PREFIX, Op
 from harness.redis.client.connection import RedisConnection, configured_for, state_created_by
 from harness.redis.client.discovery import ConnectingDiscovery, supports_discovery
@@ -101,7 +101,7 @@ class RedisWorker(Worker):
             self._framer = Framer(
                 options.framing,
                 needs_role=self._needs_role(env),
-                simulated=env is not None and env.simulated,
+                simulated=env is not None and runs_models(env),
             )
 
     def _needs_role(self, env: Environment | None) -> bool:

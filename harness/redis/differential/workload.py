@@ -14,7 +14,7 @@ from redis.exceptions import OutOfMemoryError
 
 from harness.checkers.verdict import Checker
 from harness.db import Database
-from harness.environments.protocol import CanStart
+from harness.environments.protocol import CanStart, runs_models
 from harness.errors import UsageError
 from harness.generators import Delay, Generator, On, Repeat
 from harness.history.differential_events import AVOID_OPTION, REPLIES, SWEEP_OPTION
@@ -85,6 +85,11 @@ class Differential(UsesCommands):
                 "--workload differential does not support a table [database], because it relies on "
                 "Redis' own replication and starts standalone servers; start the server with "
                 "--command, or use --workload commands"
+            )
+        if target.env.simulated and not runs_models(target.env):
+            raise UsageError(
+                "--workload differential starts further servers, which the simulator does not "
+                "support; use --env local"
             )
         # Only the targets that run a Redis or Valkey binary have a `kind` of binary.
         if target.env.simulated or not (options.program or hasattr(target, "kind")):

@@ -26,6 +26,7 @@ from harness.environments.protocol import (
     HasMonitors,
     node_at,
     peer_address,
+    runs_models,
 )
 from harness.errors import EnvironmentFailed
 from harness.history.faults import DIED_AFTER_MS
@@ -351,7 +352,7 @@ class _PausedWrites(InMemoryFault):
 
     async def _holds_a_write(self) -> bool:
         target = self.system.target
-        channel = "harness" if self.system.env.simulated else options_of(target).probe_prefix
+        channel = "harness" if runs_models(self.system.env) else options_of(target).probe_prefix
         try:  # PUBLISH is paused like a write, but changes no data
             await target.ask(
                 self.node, "PUBLISH", channel, "probe", timeout_s=PAUSE_PROBE_TIMEOUT_S
@@ -423,7 +424,7 @@ QUERY_MEMORY_BYTES = 40_000
 
 
 def _choose_setting(chance: DrawContext, system: System[Any, Any]) -> str:
-    started = isinstance(system.env, CanStart) and not system.env.simulated
+    started = isinstance(system.env, CanStart) and not runs_models(system.env)
     return chance.rng.choice(sorted([*SETTINGS, *(INTRUSIVE_SETTINGS if started else ())]))
 
 

@@ -22,7 +22,7 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from harness.environments.protocol import Environment
+from harness.environments.protocol import Environment, runs_models
 from harness.errors import EnvironmentFailed
 from harness.history.events import LINGERS_MS
 from harness.history.fault_timeline import ENDED_AFTER_MS, OBSERVED_MS
@@ -231,7 +231,8 @@ class _SaveDelay:
         us = self.ms * 1000 / max(1, self.keys)
         is_stable = self.keys > 0 and env.now() - self.counted_at >= STABLE_NS
         self.key_us = us if is_stable or self.keys >= FILLER_KEYS else min(us, MAX_KEY_DELAY_US)
-        least_us, most_us = (0, 0) if env.simulated else (SLEEP_OVERHEAD_US, MAX_SLEEP_OVERHEAD_US)
+        overheads_us = (SLEEP_OVERHEAD_US, MAX_SLEEP_OVERHEAD_US)
+        least_us, most_us = (0, 0) if runs_models(env) else overheads_us
         setting = _delay_setting(self.key_us, least_us)
         longest_us = setting + most_us if setting >= 0 else (1 + most_us) / -setting
         self.max_key_us = max(self.max_key_us, longest_us)

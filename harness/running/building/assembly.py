@@ -418,7 +418,7 @@ def _admit_applications(env: Environment, spec: Spec, folder: Path) -> None:
     if not isinstance(env, ServesApplications):
         raise UsageError(
             f"--env {env.name} cannot be used with external client programs, because they cannot "
-            "connect to its servers"
+            "connect to its servers; use --env local"
         )
     env.admit(folder / TRAFFIC, tls=spec.tls)
 

@@ -24,6 +24,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from harness.db import Disturbance
+from harness.environments.protocol import runs_models
 from harness.errors import HistoryError, UsageError
 from harness.history.files import read_history
 from harness.history.migrations import reject_newer_format, upgrade_run_record
@@ -56,7 +57,7 @@ MAX_KINDS_PER_CYCLE = 3  # with `--nemesis all`
 # With `--nemesis all` on real servers, the interval between faults is at most the time limit
 # divided by this.
 MIN_INTERVALS_PER_RUN = 40
-# Some faults only keep work in flight for longer (the trait `widens`). In a simulation with an
+# Some faults only keep work in flight for longer (the trait `widens`). With Python models and an
 # explicit --interval and without `--nemesis all`, the next fault follows such a fault after the
 # interval divided by this.
 WIDENING_DIVISOR = 4
@@ -137,7 +138,7 @@ def _generate_cycles(
         min_duration_ms = min(LEASES_PER_FAULT * features.lease_ms, limit_ms // 5)
     elif spec.interval_s is None:
         min_duration_ms = min(features.failover_ms, limit_ms // 3)
-    if is_all_faults and system.env.simulated:
+    if is_all_faults and runs_models(system.env):
         strength = rng.choice(STRENGTH_PERCENTS)
         if spec.interval_s is None:
             interval_ms = _random_interval_ms(rng, limit_ms)
@@ -156,9 +157,9 @@ def _generate_cycles(
         kinds = [f for f in kinds if f.name not in left_out]
     planned: list[PlannedFault] = []
     unused_kinds: list[Fault] = []
-    # Simulated restarts are fast, so a simulation with an explicit --interval runs several cycles
+    # Python models restart fast, so their run with an explicit --interval runs several cycles
     # even if it is short.
-    has_fast_cycles = system.env.simulated and spec.interval_s is not None
+    has_fast_cycles = runs_models(system.env) and spec.interval_s is not None
     began_ms, one_cycle = 0, spec.time_limit_s < ONE_CYCLE_S and not has_fast_cycles
     while began_ms < limit_ms:
         chosen: Sequence[Fault] = kinds

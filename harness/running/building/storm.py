@@ -21,6 +21,7 @@ import random
 from collections.abc import Sequence
 from typing import Any, Final
 
+from harness.environments.protocol import runs_models
 from harness.history.record import Plan, PlannedFault
 from harness.nemesis.protocol import Arguments, DrawContext, Fault, Layer, SlowToInject
 from harness.nemesis.system import System
@@ -30,7 +31,7 @@ from harness.spec import Spec
 # The possible waits before the next fault starts or ends, in thousandths of the fault interval.
 # Each wait is stretched by a random factor of up to 2. The mean is about 0.4 intervals.
 WAITS_PER_MILLE: Final = (8, 16, 32, 64, 125, 250, 500, 1000)
-# Choices for scaling the maximum of each fault argument; used only in simulations.
+# Choices for scaling the maximum of each fault argument; used only for Python models.
 STRENGTH_PERCENTS: Final = (50, 100, 100, 200, 400)
 
 
@@ -65,7 +66,7 @@ def generate_storm_plan(
             continue
         while conflicting := [each for each in active() if _faults_conflict(each, fault)]:
             end(conflicting[0], now)
-        strength = rng.choice(STRENGTH_PERCENTS) if system.env.simulated else 100
+        strength = rng.choice(STRENGTH_PERCENTS) if runs_models(system.env) else 100
         draw_context = DrawContext(rng=rng, strength_percent=strength, together=(fault,))
         arguments = plan_arguments(fault, spec, draw_context, system)
         active_by_name[fault.name] = fault, now, arguments

@@ -10,6 +10,7 @@ import asyncio
 import math
 from collections.abc import Callable, Sequence
 
+from harness.environments.protocol import runs_models
 from harness.history.operations import Op
 from harness.random_streams import stream
 from harness.running.building.assembly import RunParts
@@ -103,7 +104,7 @@ class WorkerFactory:
         options = WorkerOptions(
             # All connections of a simulated link share its random delays, so reads from a client
             # host would change the timing of that host's clients.
-            host=OPERATOR if parts.env.simulated else parts.env.client_hosts[0],
+            host=OPERATOR if runs_models(parts.env) else parts.env.client_hosts[0],
             timeout_s=max(MIN_EXAMINATION_TIMEOUT_S, parts.spec.timeout_s or 0),
             keys_of=parts.workload.keys_of,
             prefix=parts.prefix,

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from harness.checkers.deadlines import convergence_deadline
 from harness.checkers.durability.commits import DurableCommits
-from harness.environments.protocol import CanReplay
+from harness.environments.protocol import CanReplay, runs_models
 from harness.formats.run_history import read_run_history
 from harness.generators import (
     PENDING,
@@ -136,8 +136,8 @@ async def _drive_with_overtime(run: RunContext, faults: Generator) -> None:
 
 def _client_generator(run: RunContext) -> Generator:
     generator = run.workload.generator()
-    # A simulated seed must keep its history.
-    elects = run.parts.system.is_consensus_group and not run.env.simulated
+    # A model's seed must keep its history.
+    elects = run.parts.system.is_consensus_group and not runs_models(run.env)
     if elects and run.faults and run.spec.workload in read_first.WORKLOADS:
         generator = read_first.ReadFirst(generator)
     if _spreads_keys(run):
@@ -195,8 +195,8 @@ async def run_final_reads(run: RunContext) -> None:
         states = [await run.env.state(node) for node in run.env.nodes if node not in excluded]
         if "dead" in states:  # the node could not be restarted, so the run cannot be valid
             limit = seconds(DEGRADED_READS_TIMEOUT_S)
-    # A simulated seed must keep its history.
-    if not run.recorder.any_succeeded and not run.env.simulated:
+    # A model's seed must keep its history.
+    if not run.recorder.any_succeeded and not runs_models(run.env):
         final = _FirstSuccessDeadline(final)
     await _run_generators(run, TimeLimit(final, limit), "final/")
     claims = run.workload.claims() if getattr(run.workload, "weaker_models", ()) else {}

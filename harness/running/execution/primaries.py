@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Mapping
 import msgspec
 
 from harness.db import Database, Probes
-from harness.environments.protocol import Environment
+from harness.environments.protocol import Environment, runs_models
 from harness.history.events import EventPayload, LagSeen, NodeRole, RolesSeen
 from harness.history.events import Primaries as PrimariesSeen
 from harness.running.execution.failover_watch import FailoverWatch
@@ -31,7 +31,7 @@ class PrimaryTracker:
         changes: (time, shard, primary) for each change of the primary that clients are routed to.
         topology: The last topology seen. Reading it, unlike the target's, triggers no query.
         roles: Each change of the role that a node reports.
-        failovers: Runs while the roles are polled; None in a simulation.
+        failovers: Runs while the roles are polled; None for Python models.
     """
 
     def __init__(
@@ -77,8 +77,8 @@ class PrimaryTracker:
         # Polling would keep an otherwise idle simulation running forever.
         while not self._env.simulated or self._now() - self._updated_at < MAX_IDLE_NS:
             now = self._now()
-            # In a simulation, extra requests would change what a seed produces.
-            if not self._env.simulated:
+            # With Python models, extra requests would change what a seed produces.
+            if not runs_models(self._env):
                 self.update()  # elections also happen while nothing is written to the history
                 for role in await self._probes.roles():
                     if role != self._role_of.get(role.node):
@@ -93,7 +93,7 @@ class PrimaryTracker:
 
     def events(self) -> Iterator[EventPayload]:
         """Yield everything that was recorded, one event for each line of the history."""
-        if not self._env.simulated:
+        if not runs_models(self._env):
             self.update()
         if self.failovers is not None:
             yield from self.failovers.events()

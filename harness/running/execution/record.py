@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import time
 from datetime import UTC, datetime
 
 import msgspec
 
+from harness.environments.protocol import runs_models
 from harness.history.fault_table import SHADOWABLE
 from harness.history.record import DiscoveredServers, Promise, ResolvedSpec, RunRecord
 from harness.inputs.credentials import PASSWORD_VARIABLE
@@ -68,8 +70,10 @@ def start_history_clock(run: RunContext) -> None:
     """Set the history's time zero, and store its wall-clock time for comparison with the logs."""
     run.begin_time()
     now = datetime.now(UTC).astimezone()
-    if run.env.simulated:
+    if runs_models(run.env):
         now = datetime.fromtimestamp(run.env.now() / 1e9, UTC)
+    elif run.env.simulated:  # real servers log their wall clocks, which the sandbox also gives us
+        now = datetime.fromtimestamp(time.time(), UTC)  # noqa: TID251
     record = msgspec.structs.replace(run.folder.read_record(), clients_began=now.isoformat())
     run.folder.write_record(record)
 
@@ -115,10 +119,10 @@ def _resolved_spec(run: RunContext) -> ResolvedSpec:
 def watches_failovers(run: RunContext) -> bool:
     """Return whether the check `fails-over` applies.
 
-    Its polling would change a simulated trace, and a script records no primaries.
+    Its polling would change the trace of a Python model, and a script records no primaries.
     """
     target = run.target
-    if run.env.simulated or target.leaderless or isinstance(run.workload, Scripted):
+    if runs_models(run.env) or target.leaderless or isinstance(run.workload, Scripted):
         return False
     return any(target.failover_policy(s) for s in target.topology().shards if len(s.nodes) > 1)
 

@@ -15,6 +15,7 @@ from harness.environments.protocol import (
     CanStart,
     ForwardsPorts,
     Preloads,
+    runs_models,
 )
 from harness.environments.shielded import shielded
 from harness.errors import ChoiceRefused, EnvironmentFailed, HistoryError, Unreachable, UsageError
@@ -152,9 +153,9 @@ async def prepare(run: RunContext) -> None:
 async def connect(run: RunContext) -> None:
     """Connect the clients before the timed phase starts.
 
-    Simulations skip this step, so that connection setup is part of the test.
+    Runs of Python models skip this step, so that connection setup is part of the test.
     """
-    if not run.env.simulated and run.spec.client_processes is None:
+    if not runs_models(run.env) and run.spec.client_processes is None:
         run.begin("connect", f"connecting {run.spec.concurrency} clients")
         await run.clients.connect()
 

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from harness.db import ViolationAtStart
-from harness.environments.protocol import CanStart
+from harness.environments.protocol import CanStart, runs_models
 from harness.errors import UsageError
 from harness.host import run_real
 from harness.results import Run
@@ -40,7 +40,7 @@ def find_unsupported(
 ) -> Unsupported:
     """Start the servers of `spec`, or connect to them, and probe their commands.
 
-    Nothing is started in a simulation, where only --without counts, or if the protocol has no
+    Nothing is started for a Python model, where only --without counts, or if the protocol has no
     optional commands. Raises `UsageError` or `Unreachable`.
     """
     found = Unsupported({}, {})
@@ -128,7 +128,7 @@ async def _survey(
             found.workloads[name] = str(e)
             del workloads[name]
     async with run.undo:
-        if not run.env.simulated:
+        if not runs_models(run.env):
             await start_servers(run)
         await servers.probe([*workloads.values()], faults, run.parts.prefix, spec.answers_as or "")
         for name, workload in workloads.items():
@@ -137,7 +137,7 @@ async def _survey(
             if commands := servers.missing_for(workload):
                 why = describe_need(commands, spec.without, servers.denied_commands)
                 found.workloads[name] = f"--workload {name} {why}"
-            elif isinstance(workload, PreparesOnServer) and not run.env.simulated:
+            elif isinstance(workload, PreparesOnServer) and not runs_models(run.env):
                 try:
                     await run.probes.ask_primary(run.target.topology().shards[0], workload.prepare)
                 except UsageError as e:

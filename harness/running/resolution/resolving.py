@@ -20,7 +20,7 @@ import msgspec
 from harness.client import WriteConcern
 from harness.db import TARGETS, Database, TargetOptions, features_of
 from harness.environments.nodes import node_names
-from harness.environments.protocol import ENVIRONMENTS, EnvironmentClass
+from harness.environments.protocol import ENVIRONMENTS, EnvironmentClass, runs_models, variant_for
 from harness.errors import UsageError
 from harness.history.record import PlannedFault, ResolvedSpec, RunRecord, TargetInfo
 from harness.hunting import hunt_config_of
@@ -86,7 +86,13 @@ class Resolved:
 
 def resolved(spec: Spec) -> Spec:
     """Return the spec with the default node count and simulator configuration filled in."""
-    return _with_defaults(spec, load(TARGETS, spec.target), load(ENVIRONMENTS, spec.environment))
+    return _with_defaults(spec, load(TARGETS, spec.target), environment_class(spec))
+
+
+def environment_class(spec: Spec) -> EnvironmentClass:
+    """Return the class of a spec's environment, for its target. Raises `UsageError`."""
+    runs_binary = features_of(load(TARGETS, spec.target)).runs_binary
+    return variant_for(load(ENVIRONMENTS, spec.environment), runs_binary=runs_binary)
 
 
 def configured_hold_s(fields: Mapping[str, Any]) -> float:
@@ -129,7 +135,7 @@ def _with_defaults(spec: Spec, target: type[Database], environment: EnvironmentC
         and node_naming_option(spec.place) is None
     ):
         spec = msgspec.structs.replace(spec, nodes=default_nodes)
-    needs_random_world = environment.simulated and spec.nemesis == ALL and spec.world is None
+    needs_random_world = runs_models(environment) and spec.nemesis == ALL and spec.world is None
     return with_random_simulator_config(spec) if needs_random_world else spec
 
 
@@ -143,7 +149,7 @@ def resolve(
     Args:
         plan: Planned faults, which replace the faults that the spec names.
     """
-    target, environment = load(TARGETS, spec.target), load(ENVIRONMENTS, spec.environment)
+    target, environment = load(TARGETS, spec.target), environment_class(spec)
     if spec.driver is not None and not target.protocol:
         spec = msgspec.structs.replace(spec, driver=None, client_program=spec.driver)
     protocol = _choose_protocol(spec, target)

@@ -1,8 +1,8 @@
 """Generates the simulator configuration from the seed, before the target is created.
 
-With `--nemesis all` in a simulation, the seed determines the number of nodes, the network delays,
-the speed of the servers, the number of client hosts and the share of reads, so every seed is a
-different test. The faults are generated later, see `plan`.
+With `--nemesis all` on a simulated Python model, the seed determines the number of nodes, the
+network delays, the speed of the servers, the number of client hosts and the share of reads, so
+every seed is a different test. The faults are generated later, see `plan`.
 """
 
 from __future__ import annotations

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from harness.account.attempts import write_test
 from harness.checkers.health.recovery import last_fault_end, may_have_written
+from harness.environments.protocol import runs_models
 from harness.history.keyed_values import key_of
 from harness.history.operations import Op
 from harness.history.table import OperationTable
@@ -34,9 +35,9 @@ KEYS_TRIED_PER_NODE: Final = 16  # times the number of nodes, in the search for 
 async def examine_writes(run: RunContext) -> None:
     """Write to each shard, through every node that accepts the clients' writes."""
     # The target's own probe, such as a DEL, may succeed where the workload's writes do not. It
-    # suffices in a simulation, where further messages would change the trace of every seed.
+    # suffices for a Python model, where further messages would change the trace of every seed.
     has_probe = "await_writes" not in run.probes.unchecked()
-    if has_probe and (run.env.simulated or not run.workload.any_key):
+    if has_probe and (runs_models(run.env) or not run.workload.any_key):
         return
     if not await can_examine(run):
         return

@@ -1,0 +1,6 @@
+#pragma once
+
+#include "kernel.h"
+
+// Returns the monotonic clock in nanoseconds, and charges for reading it.
+int64_t read_monotonic_clock(void);
