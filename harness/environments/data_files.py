@@ -78,9 +78,14 @@ class DataDirectory:
 
     Args:
         ignored: Patterns for the files that hold no data, such as the configuration.
+        has_real_times: False in a simulation. Whether two files have the same modification time
+            then depends on the machine's speed, so files are listed by name instead.
     """
 
-    def __init__(self, shell: Shell, path: str, ignored: Sequence[str] = ()) -> None:
+    def __init__(
+        self, shell: Shell, path: str, ignored: Sequence[str] = (), *, has_real_times: bool = True
+    ) -> None:
+        self._has_real_times = has_real_times
         self._shell, self._path, self._ignored = shell, path, ignored
         self._copies = quote(f"../.copies-{posixpath.basename(path)}")
         self._old_versions: dict[str, str] = {}  # the quoted path of the copy, by file name
@@ -106,7 +111,8 @@ class DataDirectory:
         for device, created, modified, links, size, path in rows:
             is_foreign = device != run_device or float(created) < float(run_began)
             files.append(DataFile(path[2:], int(size), float(modified), int(links), is_foreign))
-        return sorted(files, key=lambda file: (-file.modified, file.name))
+        files.sort(key=lambda file: file.name)
+        return sorted(files, key=lambda file: -file.modified) if self._has_real_times else files
 
     async def data_files(self, pattern: str) -> list[DataFile]:
         """Return the files that a fault may change. `|` separates the pattern's alternatives."""

@@ -60,10 +60,16 @@ class LocalShell:
                 with contextlib.suppress(PermissionError):
                     process.kill()
                     await process.wait()
-        if process.returncode != 0:
-            lines = error.decode(errors="replace").strip().splitlines() or ["no error output"]
-            raise EnvironmentFailed(f"{argv[0]}: exit code {process.returncode}: {lines[0]}")
-        return out.decode(errors="replace")
+        assert process.returncode is not None
+        return output_of(argv[0], process.returncode, out, error)
+
+
+def output_of(program: str, code: int, out: bytes, error: bytes) -> str:
+    """Return the output of a script that has ended. Raises `EnvironmentFailed` if it failed."""
+    if code != 0:
+        lines = error.decode(errors="replace").strip().splitlines() or ["no error output"]
+        raise EnvironmentFailed(f"{program}: exit code {code}: {lines[0]}")
+    return out.decode(errors="replace")
 
 
 @functools.cache

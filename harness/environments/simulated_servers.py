@@ -16,7 +16,8 @@ from typing import Any, Final, NoReturn
 
 from harness.environments.nodes import CLIENT, port_number
 from harness.environments.processes import count_lines, tail
-from harness.environments.protocol import EnvironmentOptions, Exit, ProcessSpec
+from harness.environments.protocol import EnvironmentOptions, Exit, LostPower, ProcessSpec
+from harness.environments.simulated_disks import SimulatedDisks
 from harness.environments.simulated_machines import SimulatedLinks, SimulatedMachines
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.observations import LongComputation
@@ -77,7 +78,7 @@ class ServerLinks(SimulatedLinks):
             end.fail(ConnectionResetError())
 
 
-class SimulatedServers(SimulatedMachines):
+class SimulatedServers(SimulatedMachines, SimulatedDisks):
     """Runs unmodified server binaries in lock step with the simulation's virtual time.
 
     Attributes:
@@ -86,13 +87,16 @@ class SimulatedServers(SimulatedMachines):
     """
 
     runs_models = False
+    options = {**SimulatedMachines.options, **SimulatedDisks.options}
 
     def __init__(self, options: EnvironmentOptions) -> None:
         library_path()
         super().__init__(options)
+        self.given = options
+        self.first_specs = {}
+        self.preload()
         self.long_computations: list[LongComputation] = []
         self._network = self._links = ServerLinks(self.world)
-        self._only_listed = options.only_listed
         self._hashes: dict[str, str] = {}
         self._servers: dict[str, SimulatedServer] = {}  # those that are alive
         self._shutting_down: set[str] = set()  # the processes that were asked to exit
@@ -108,7 +112,7 @@ class SimulatedServers(SimulatedMachines):
         return SimulatorConfig(low_ns=latency_ns, high_ns=latency_ns + jitter_ns)
 
     def admit_binary(self, binary: Path, version: str) -> None:
-        if not self._only_listed:
+        if not self.given.only_listed:
             self._hashes[check_binary(binary)] = version
 
     def describe(self) -> EnvironmentInfo:
@@ -136,6 +140,7 @@ class SimulatedServers(SimulatedMachines):
 
     async def open(self) -> None:
         await super().open()
+        await self.install_library()
         for process, host in self.processes.items():
             for port in self._port_names:
                 _, number = self.control_address(process, port)
@@ -144,13 +149,6 @@ class SimulatedServers(SimulatedMachines):
                     self.world.network.port_names[number] = port
 
     # --- processes
-
-    def data_dir(self, process: str) -> str:
-        """Return a name of the working directory that is the same in every run."""
-        return "/proc/self/cwd"
-
-    def _real_data_dir(self, process: str) -> Path:
-        return self._run_dir.absolute() / "data" / process
 
     def run(self, main: Coroutine[Any, Any, None]) -> None:
         try:
@@ -165,19 +163,23 @@ class SimulatedServers(SimulatedMachines):
             raise EnvironmentFailed(f"{spec.name} is already running")
         if not spec.argv:
             raise UsageError(f"{spec.name} has no command line")
-        directory, log = self._real_data_dir(spec.name), self._log_path(spec.name, spec.node)
         try:
-            directory.mkdir(parents=True, exist_ok=True)
-            log.parent.mkdir(parents=True, exist_ok=True)
-            for name, contents in spec.files.items():
-                (directory / name).touch(mode=0o600)
-                (directory / name).write_bytes(contents)
-            real = LockstepProcess([*map(os.fspath, spec.argv)], directory, log, spec.env)
+            real = self._spawn(await self.intercepted(spec))
         except OSError as e:
             raise EnvironmentFailed(f"cannot start {spec.name}: {e}") from e
         server = SimulatedServer(spec.name, self.world.machines[spec.node], real, self.world, self)
         self._servers[spec.name], self._processes[spec.name] = server, server.process
         self._shutting_down.discard(spec.name)
+
+    def _spawn(self, spec: ProcessSpec) -> LockstepProcess:
+        directory = Path(self.data_dir_for_shell(spec.name))
+        directory.mkdir(parents=True, exist_ok=True)
+        for name, contents in spec.files.items():
+            (directory / name).touch(mode=0o600)
+            (directory / name).write_bytes(contents)
+        log = self._log_path(spec.name, spec.node)
+        log.parent.mkdir(parents=True, exist_ok=True)
+        return LockstepProcess([*map(os.fspath, spec.argv)], directory, log, spec.env)
 
     async def terminate(self, process: str) -> None:
         if server := self._servers.get(process):
@@ -191,8 +193,10 @@ class SimulatedServers(SimulatedMachines):
         else:
             self._shutting_down.discard(process)
 
-    async def wipe(self, process: str) -> None:
-        shutil.rmtree(self._real_data_dir(process), ignore_errors=True)
+    async def power_off(self, nodes: Sequence[str]) -> LostPower:
+        for node in nodes:
+            self.world.power_off(self.world.machines[node])
+        return await super().power_off(nodes)
 
     def _record_exit(self, process: Process, code: int, was_killed: bool) -> None:
         name = process.name

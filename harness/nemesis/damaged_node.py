@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from harness.db import Database, Failover, Reconfigurable
 from harness.environments.data_files import Change, DataDirectory, OwnsDataFiles
+from harness.environments.preload.disk_clock_faults import Preloading
 from harness.errors import EnvironmentFailed
 from harness.history.sentences import shorten
 from harness.nemesis.protocol import Skipped
@@ -36,12 +37,15 @@ class DamagedNode:
     def __init__(self, system: System[OwnsDataFiles, Database], node: str) -> None:
         self._system, self._env, self._target, self._node = system, system.env, system.target, node
         spec, path = self._env.first_specs[node], self._env.data_dir(node)
+        if isinstance(self._env, Preloading):
+            path = self._env.data_dir_for_shell(node)
         ignored = [
             each.removeprefix(f"{path}/").removeprefix("./")
             for each in self._env.ignored_files(node)
         ]
         self._has_other_dirs = bool(spec.data_dirs)
-        self.directory = DataDirectory(self._env.shell_of(node), path, ignored)
+        shell, has_real_times = self._env.shell_of(node), not self._env.simulated
+        self.directory = DataDirectory(shell, path, ignored, has_real_times=has_real_times)
         self.change: Change | None = None
         self.is_excluded = False
         self._since: int | None = None

@@ -70,6 +70,8 @@ _REFUSED_TO_PROCESSES = frozenset(
     }
 )
 Patch = tuple[Any, str, Any]  # (module or object, attribute name, replacement value)
+# What the module `subprocess` needs to wait with a timeout. It has its own reference to the clock.
+_REAL_WAITS: list[Patch] = [(time, "sleep", time.sleep)]
 _running_loops: list[SimulatedLoop] = []  # the loop of the running simulation, if any
 _hooked = False
 
@@ -123,11 +125,12 @@ def sandbox(loop: SimulatedLoop, seed: str) -> Iterator[None]:
 
 @contextlib.contextmanager
 def outside_sandbox() -> Iterator[None]:
-    """Permit files, sockets and processes, for the simulator's own management of real servers."""
+    """Permit files, sockets, processes and real waits, for the management of real servers."""
     loops = _running_loops.copy()
     _running_loops.clear()
     try:
-        yield
+        with _patched(_REAL_WAITS):
+            yield
     finally:
         _running_loops.extend(loops)
 

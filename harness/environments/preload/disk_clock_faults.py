@@ -67,6 +67,10 @@ class Preloading:
     def data_dir(self, process: str) -> str:
         raise NotImplementedError
 
+    def data_dir_for_shell(self, process: str) -> str:
+        """Return the path under which `shell_of` finds the data directory of a process."""
+        return self.data_dir(process)
+
     async def kill(self, process: str, *, drop_held: bool = False) -> None:
         raise NotImplementedError
 
@@ -79,7 +83,7 @@ class Preloading:
 
     def machine(self, process: str) -> DiskClockController:
         """Return the controller that injects disk and clock faults into a process."""
-        data = self.data_dir(process)
+        data = self.data_dir_for_shell(process)
         shared_dir = f"{os.path.dirname(data)}/{STATE_DIR}"
         clock = f"{shared_dir}/clocks-{self.processes[process]}"
         return DiskClockController(
@@ -186,12 +190,15 @@ class Preloading:
         loaded = f"{path} {spec.env.get('LD_PRELOAD', others)}".strip()
         return replace(spec, env={**spec.env, **machine.variables(), "LD_PRELOAD": loaded})
 
-    async def check_preloaded(self) -> None:
+    async def _sync_initial_files(self) -> None:
         if self._preloads and self.given.own.get(UNSYNCED_OPTION) == "lost":
             # A server that never syncs would otherwise lose its initial configuration too, and
             # could not restart to show which writes it has lost.
             for process in self.processes:
                 await self.machine(process).send_command("flush")
+
+    async def check_preloaded(self) -> None:
+        await self._sync_initial_files()
         for process in self.nodes if self._preloads else ():
             # The library and the supervisor count calls of `listen`, so the count is at least one
             # for a running server whose calls they intercept.

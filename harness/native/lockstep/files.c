@@ -1,7 +1,10 @@
 // Files are real. This file hides those that describe the real machine, and gives syncs a duration.
+// The library of preload/ is loaded after this one. It keeps the journal, and injects disk faults.
 #include <stdarg.h>
 #include <stdio.h>
 
+#include "../preload/simulator.h"
+#include "../preload/syncs.h"
 #include "machine.h"
 #include "scheduler.h"
 
@@ -73,14 +76,12 @@ INTERCEPT(char*, getcwd, char* destination, size_t size) {
   return NULL;
 }
 
-// Nothing reaches the real disk, whose speed must not matter.
-INTERCEPT(int, fsync, int fd) {
-  if (raw_syscall(SYS_fcntl, fd, F_GETFD) == -1) return -1;
+void harness_simulate_sync(int64_t delay_ns, const SharedInt* slow_ms) {
   enter_kernel();
+  int64_t until_ns = kernel->now_ns + delay_ns;
   sleep_for(random_between(MIN_SYNC_NS, MAX_SYNC_NS));
-  return 0;
+  while (*slow_ms && kernel->now_ns < until_ns) sleep_for(SLOW_SYNC_POLL_NS);
 }
-INTERCEPT_ALIAS(fdatasync, fsync);
 
 INTERCEPT(int, sync_file_range, int fd, off_t offset, off_t size, unsigned flags) {
   (void)fd, (void)offset, (void)size, (void)flags;

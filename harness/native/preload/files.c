@@ -10,6 +10,7 @@
 #include "journal.h"
 #include "operations.h"
 #include "paths.h"
+#include "simulator.h"
 
 static ssize_t (*real_write)(int, const void*, size_t);
 static ssize_t (*real_writev)(int, const struct iovec*, int);
@@ -24,10 +25,15 @@ void init_files(void) {
   real_mmap = find_original("mmap");
 }
 
-// Delays a sync, and returns whether it must fail.
-static bool should_fail_sync(const struct Sync* sync) {
+static void delay_sync(void) {
+  if (harness_simulate_sync) return harness_simulate_sync(sync_delay_ns(), &disk->slow_ms);
   int64_t until = true_monotonic_ns() + sync_delay_ns();
   while (disk->slow_ms && true_monotonic_ns() < until) sleep_ns(SLOW_SYNC_POLL_NS);
+}
+
+// Delays a sync, and returns whether it must fail.
+static bool should_fail_sync(const struct Sync* sync) {
+  delay_sync();
   if (!take_sync_failure(sync)) return false;
   record_failed_sync(sync);
   return true;
@@ -232,7 +238,9 @@ INTERCEPT_ALIAS(aio_fsync64, aio_fsync);
 // Makes a system call that syncs, with its faults. `sync` is NULL if the call concerns no data. A
 // sync counts as durable only once it has succeeded.
 static int perform_sync(const struct Sync* sync, long call, long a, long b, long c) {
-  if ((sync && should_fail_sync(sync)) || raw_syscall(call, a, b, c) != 0) return -1;
+  if (sync && should_fail_sync(sync)) return -1;
+  // A simulation does not wait for the real disk. Only the journal decides what is durable.
+  if (!harness_simulate_sync && raw_syscall(call, a, b, c) != 0) return -1;
   if (sync) record_sync(sync);
   return 0;
 }

@@ -58,7 +58,8 @@ class LockstepProcess:
     Args:
         directory: The working directory. The library is linked into its parent.
         log: The file to which the program's output is appended.
-        variables: Further environment variables. The program inherits none.
+        variables: Further environment variables. The program inherits none. Libraries in
+            LD_PRELOAD are loaded after the lockstep library.
 
     Attributes:
         has_replied: Whether the library in the process has sent anything.
@@ -70,6 +71,7 @@ class LockstepProcess:
         # Paths that differ between machines would change the size of the server's allocations and
         # replies, so the server sees only the names of the library and of its own binary.
         name, *arguments = argv
+        preloaded = f"../{LIBRARY} {variables.get('LD_PRELOAD', '')}".strip()
         self.has_replied = False
         with outside_sandbox():
             with contextlib.suppress(FileExistsError):
@@ -87,7 +89,7 @@ class LockstepProcess:
                     [os.path.basename(name), *arguments],
                     executable=name,
                     cwd=directory,
-                    env={**_VARIABLES, **variables, "LD_PRELOAD": f"../{LIBRARY}"},
+                    env={**_VARIABLES, **variables, "LD_PRELOAD": preloaded},
                     stdin=theirs.fileno(),
                     stdout=output,
                     stderr=output,
