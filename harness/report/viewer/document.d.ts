@@ -501,12 +501,29 @@ declare namespace data {
    * Attributes:
    *     addresses: The address of each node that is on a real network, by node name.
    *     caveats: What this environment leaves untested.
+   *     binaries: Set if the run simulated real servers, rather than Python models.
    */
   interface EnvironmentInfo {
     environment: string;
     simulated: boolean;
     addresses: Record<string, string>;
     caveats: Array<string>;
+    binaries: SimulatedBinaries | null;
+  }
+
+  /**
+   * The real servers that a simulation ran, and the network that it modelled for them.
+   *
+   * Attributes:
+   *     versions_by_sha256: The product and version of each binary. A run replays only with the
+   *         same binaries.
+   *     latency_ns: The minimum one-way delay of every link.
+   *     jitter_ns: The largest random delay that is usually added to it.
+   */
+  interface SimulatedBinaries {
+    versions_by_sha256: Record<string, string>;
+    latency_ns: number;
+    jitter_ns: number;
   }
 
   /**
