@@ -65,7 +65,8 @@ class Variant(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         options: Target options.
         settings: Values for `Spec` fields.
-        percent: The share of the randomized runs that use this variant.
+        percent: The share of the randomized runs that use this variant. In `Hunting.dimensions`,
+            its relative frequency.
     """
 
     options: Mapping[str, str] = {}
@@ -173,6 +174,9 @@ class Hunting(msgspec.Struct, frozen=True, kw_only=True):
         thresholds: Small values for the target options that select another code path, such as the
             size of a batch. Each simulated run gets a random subset, so any subset must be valid.
         unsimulated: The code that simulated hunts report as not tested.
+        dimensions: Sets of alternatives, such as timeouts. Every run gets one variant of each set,
+            unless its scenario or the user has set one of the variant's values.
+        simulated: The search space that replaces this one if real servers run in the simulator.
     """
 
     workloads: Sequence[str] = ()
@@ -195,6 +199,8 @@ class Hunting(msgspec.Struct, frozen=True, kw_only=True):
     workload_domains: Mapping[str, Sequence[str]] = {}
     thresholds: Mapping[str, Sequence[str]] = {}
     unsimulated: UnsimulatedCode | None = None
+    dimensions: Sequence[Sequence[Variant]] = ()
+    simulated: Hunting | None = None
 
     def needs_real_processes(self, bug: str | None) -> bool:
         """Return whether a deliberate bug is in code that simulations do not run."""

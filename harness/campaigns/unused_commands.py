@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Sequence
 from typing import Final, Protocol, runtime_checkable
 
-from harness.environments.protocol import CanStart, runs_models
+from harness.environments.protocol import CanStart
 from harness.running.context import RunContext
 from harness.running.execution.auditing import look_for_crashes
 from harness.running.execution.starting import prepare
@@ -39,7 +39,7 @@ class CommandWatch:
         self.phases: Sequence[Phase] = [self._run_phases]
 
     async def _run_phases(self, run: RunContext) -> None:
-        is_polled = isinstance(run.env, CanStart) and not runs_models(run.env)
+        is_polled = isinstance(run.env, CanStart) and not run.env.simulated
         probes = run.probes
         polling: asyncio.Task[None] | None = None
         try:

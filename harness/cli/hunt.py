@@ -56,7 +56,7 @@ ALLOWED_WITH_RESUME = frozenset(
 # Defaults to show in --help for the `harness run` options that `harness hunt` does not randomize.
 HELP_DEFAULTS = {
     "target": "redis",
-    "environment": "simulated if possible, otherwise as in `harness run`",
+    "environment": "simulated for a Python model, otherwise as in `harness run`",
 }
 
 
@@ -164,8 +164,6 @@ def command(
             )
         )  # fmt: skip
     state.asked = _with_exported_secrets(state.asked)
-    if state.asked.simulated and (code := hunt_config_of(state.asked.spec.target).unsimulated):
-        state.asked = msgspec.structs.replace(state.asked, unsimulated=code.name)
     state = _run_hunt(state, folder, at_once, scheduler)
     print_hunt(state, folder)
     return state.exit_code
@@ -203,6 +201,7 @@ def _hunt_with_workers(state: HuntState, folder: Path, executor: Executor) -> Hu
     generator = SpecGenerator(
         spec.target, spec.seed, state.asked.fixed_values, state.asked.unsupported
     )
+    state.asked = msgspec.structs.replace(state.asked, unsimulated=generator.unsimulated)
     for reason in state.asked.unsupported.values():
         echo(f"harness: not tested: {reason}", err=True)
     try:

@@ -81,8 +81,9 @@ class SimulatedMachines:
     name = "simulated"
     simulated = True
     options: Mapping[str, str] = {
-        "latency": "Minimum one-way delay of every link, such as 2ms. [default: 50us for a Python "
-        "model; for a real server, the seed chooses it]",
+        "latency": "Minimum one-way delay of every link, such as 2ms. With a range, such as "
+        "1ms..20ms, the seed chooses a delay for each direction of each link. [default: 50us for a "
+        "Python model; for a real server, the seed chooses it]",
         "jitter": "Largest random delay that is added to the latency. [default: 200us for a Python "
         "model; for a real server, the seed chooses it]",
     }
@@ -95,13 +96,17 @@ class SimulatedMachines:
                 "ports; remove the option"
             )
         config = options.world or self._default_config(options.seed)
-        latency_ns = _delay_option_ns(options, "latency", config.low_ns)
-        jitter_ns = _delay_option_ns(options, "jitter", config.high_ns - config.low_ns)
+        latency_ns, spread_ns, jitter_ns = config.low_ns, 0, config.high_ns - config.low_ns
+        if "latency" in options.own:
+            latency_ns, spread_ns = _parse_latency_ns(options.own["latency"])
+        if "jitter" in options.own:
+            jitter_ns = _parse_delay_ns("jitter", options.own["jitter"])
         self.delays = Delays(
             low_ns=latency_ns,
             high_ns=latency_ns + jitter_ns,
             slow_per_1024=config.slow_per_1024,
             bytes_per_s=config.bytes_per_s,
+            spread_ns=spread_ns,
         )
         self.nodes = node_names(options.nodes)
         self.processes: dict[str, str] = {node: node for node in self.nodes}
@@ -199,14 +204,23 @@ class SimulatedMachines:
         return self.world.trace.digest(), self.world.trace.text.count
 
 
-def _delay_option_ns(options: EnvironmentOptions, name: str, default_ns: int) -> int:
+def _parse_latency_ns(text: str) -> tuple[int, int]:
+    """Return the start and the width of a range of delays, or of one delay. Raises `UsageError`."""
+    first, is_range, last = text.partition("..")
+    low_ns = _parse_delay_ns("latency", first)
+    high_ns = _parse_delay_ns("latency", last) if is_range else low_ns
+    if high_ns < low_ns:
+        raise UsageError(
+            f"--env-option latency={text}: put the shorter delay first, as in 1ms..20ms"
+        )
+    return low_ns, high_ns - low_ns
+
+
+def _parse_delay_ns(name: str, text: str) -> int:
     """Return the value of an --env-option that is a delay. Raises `UsageError`."""
-    if name not in options.own:
-        return default_ns
-    seconds = parse_duration_s(options.own[name], f"--env-option {name}", bare="ms")
+    seconds = parse_duration_s(text, f"--env-option {name}", bare="ms")
     if seconds > MAX_DELAY_S:
         raise UsageError(
-            f"--env-option {name}={options.own[name]}: the limit is {MAX_DELAY_S} s; pass a "
-            "duration such as 2ms"
+            f"--env-option {name}={text}: the limit is {MAX_DELAY_S} s; pass a duration such as 2ms"
         )
     return round(seconds * NANOS)

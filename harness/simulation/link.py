@@ -22,16 +22,18 @@ class Delays(msgspec.Struct, frozen=True, kw_only=True):
         high_ns: The maximum latency of a normal segment. Latency is uniform in this range.
         slow_per_1024: How many segments in 1024 have their latency multiplied by 2 to 17.
         bytes_per_s: The bandwidth of each link.
+        spread_ns: The limit of a constant delay that each link chooses and adds to its latency.
     """
 
     low_ns: int = 50_000
     high_ns: int = 250_000
     slow_per_1024: int = 10
     bytes_per_s: int = 125_000_000
+    spread_ns: int = 0
 
     def __post_init__(self) -> None:
         valid = 0 <= self.low_ns <= self.high_ns and 0 <= self.slow_per_1024 <= 1024
-        if not valid or self.bytes_per_s <= 0:
+        if not valid or self.bytes_per_s <= 0 or self.spread_ns < 0:
             raise ValueError(f"invalid delays: {self}")
 
 
@@ -54,9 +56,11 @@ class Link(_core.Link):
     def __init__(
         self, source: str, sink: str, delays: Delays, rng: random.Random, trace: TraceText
     ) -> None:
+        self.sender, self.receiver = source.partition("/")[0], sink.partition("/")[0]
+        if delays.spread_ns and not self.perfect:
+            delays = _with_own_latency(delays, rng)
         super().__init__(source, sink, delays, rng, trace)
         self.rng = rng
-        self.sender, self.receiver = source.partition("/")[0], sink.partition("/")[0]
         # The segments that wait for a throttled link; the first is being transmitted.
         self.backlog: deque[tuple[Any, ...]] = deque()
         self._default_segment_bytes = _max_segment_bytes(delays.bytes_per_s)
@@ -79,6 +83,17 @@ class Link(_core.Link):
         """Return the link's counters. `lost` counts lost transmissions; the others count bytes."""
         names = ("passed", "held_total", "held_now", "delayed", "dropped", "lost")
         return {name: getattr(self, name) for name in names}
+
+
+def _with_own_latency(delays: Delays, rng: random.Random) -> Delays:
+    """Return the delays of one link.
+
+    The distribution is cubic, so a few links are much slower than a detour over two others.
+    """
+    extra_ns = delays.spread_ns * rng.randint(0, 1024) ** 3 // 1024**3
+    return msgspec.structs.replace(
+        delays, low_ns=delays.low_ns + extra_ns, high_ns=delays.high_ns + extra_ns
+    )
 
 
 def _max_segment_bytes(bytes_per_s: float) -> int:

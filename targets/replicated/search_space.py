@@ -6,7 +6,7 @@ in their options too, so that the opening runs cover the ways of replicating and
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from itertools import cycle
 from typing import Any, Final
 
@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from harness.hunting import Hunting, HuntScenario, Variant
 from harness.redis.version import Version
+from targets.replicated import simulated_search
 from targets.replicated.expected_failures import DURABLE_OPTIONS, SAFETY_SETTINGS, WEAKNESSES
 
 Options = Mapping[str, str]
@@ -170,6 +171,10 @@ def _common(server: _Server) -> Hunting:
     )
 
 
+def _with_simulation(real: Hunting, adapt: Callable[..., Hunting], server: _Server) -> Hunting:
+    return replace(real, simulated=adapt(real, has_io_threads=server.redis >= (8, 0)))
+
+
 def _insert_fault_free_runs(scenarios: list[HuntScenario]) -> None:
     """Add the runs that find the most bugs per CPU second. Each avoids the bugs found before."""
     differential = _exclusive("none", "differential differential", EVERYSEC)
@@ -247,7 +252,8 @@ def replication(version: str) -> Hunting:
         "chained": ("differential", "commands", "stream", "ttl", "set", "list-append", "register"),
         "replica-read-only": ("differential", "ttl"),
     }
-    return replace(common, trials=scenarios, variants=variants, only_with=only_with)
+    real = replace(common, trials=scenarios, variants=variants, only_with=only_with)
+    return _with_simulation(real, simulated_search.replication, server)
 
 
 def sentinel(version: str) -> Hunting:
@@ -271,7 +277,8 @@ def sentinel(version: str) -> Hunting:
     if server.valkey >= (9, 0):
         coordinated = _scenario("server-failover", "set blocking", {"failover": "coordinated"})
         scenarios.insert(2, coordinated)
-    return replace(_common(server), trials=scenarios)
+    real = replace(_common(server), trials=scenarios)
+    return _with_simulation(real, simulated_search.sentinel, server)
 
 
 def cluster(version: str) -> Hunting:
@@ -307,7 +314,7 @@ def cluster(version: str) -> Hunting:
         atomic = {"moves": "atomic"}
         scenarios.insert(2, _scenario("move-slots", "differential blocking set", atomic))
         variants.append(Variant(options=atomic, percent=40))
-    return replace(
+    real = replace(
         common,
         trials=scenarios,
         variants=variants,
@@ -318,6 +325,7 @@ def cluster(version: str) -> Hunting:
             "membership": SLOT_RANGE,
         },
     )
+    return _with_simulation(real, simulated_search.cluster, server)
 
 
 def compatible() -> Hunting:

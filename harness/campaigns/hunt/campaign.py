@@ -32,6 +32,7 @@ from harness.campaigns.hunt.sweep import SweepSchedule
 from harness.campaigns.journal import StateFile, append_entry, read_entries
 from harness.campaigns.load import cpu_time
 from harness.campaigns.outcome import Outcome, Signature, outcome_of, run_one
+from harness.campaigns.replay import replay
 from harness.campaigns.shrinking.real_trials import ReproductionRate, can_repeat
 from harness.campaigns.shrinking.shrink import REAL_BUDGET_S, shrink
 from harness.campaigns.workers import SCHEDULER_LOST, isolated, pack, unpack
@@ -108,7 +109,7 @@ class HuntState(msgspec.Struct, kw_only=True):
         undecided: The number of runs with a verdict in which a requested check, or the result of
             an application that must pass, is unknown.
         cpu_s: The CPU time of the runs with their local servers, plus `overhead_cpu_s`.
-        overhead_cpu_s: The CPU time of minimizations and of the hunt's own process.
+        overhead_cpu_s: The CPU time of minimizations, of replays and of the hunt's own process.
         shrinking_s: The wall-clock time that workers have spent on minimizations.
         jobs: The highest number of parallel jobs.
         unknown_reasons: The number of inconclusive runs by reason, the most frequent first.
@@ -122,6 +123,7 @@ class HuntState(msgspec.Struct, kw_only=True):
         refused: Like `HuntOptions.unsupported`, for the choices that a run found unsupported.
         by_design: The number of invalid runs whose violations the target has by design.
         sweep: The coverage of the sweep of `differential`; None if no run has begun the sweep.
+        simulated_server: The name and version of the real server, if it ran in the simulator.
     """
 
     format: int = FORMAT
@@ -149,6 +151,7 @@ class HuntState(msgspec.Struct, kw_only=True):
     unknown_examples: dict[str, str] = {}
     bug_fixes: dict[str, str] = {}
     sweep: SweepCoverage | None = None
+    simulated_server: str = ""
 
     @property
     def sweep_summary(self) -> str:
@@ -265,6 +268,13 @@ class Minimized(NamedTuple):
     wall_s: float = 0.0
 
 
+class Replayed(NamedTuple):
+    """The result of `replay_job`."""
+
+    is_identical: bool
+    cpu_s: float
+
+
 class HuntListener(Protocol):
     """Receives the progress of a hunt, for display."""
 
@@ -278,7 +288,8 @@ class HuntListener(Protocol):
 class Hunt:
     """A new or resumed fuzzing campaign.
 
-    A job's key is either the number of a run, or the signature of a failure group to minimize.
+    A job's key is the number of a run, the signature of a failure group to minimize, or the folder
+    of a group to replay.
     `generator` must be a new instance, because a resumed hunt generates all its specs again.
     """
 
@@ -300,6 +311,7 @@ class Hunt:
         self._own_cpu_s = 0.0  # the CPU time of this process that the state includes
         self._specs: dict[int, Spec] = {}  # specs of the runs in flight, by run number
         self._shrink_queue: list[Signature] = []
+        self._replay_queue: list[Group] = []
         self._shrinking: dict[Signature, float] = {}  # time budgets of minimizations in flight
         entries = read_entries(folder / LOG, RunEntry)
         for entry in entries:
@@ -309,7 +321,10 @@ class Hunt:
         for group in self._groups:
             if before := stored.get(group.folder):
                 group.shrunk, group.rate = group.shrunk or before.shrunk, before.rate
+                group.replays = before.replays
             self._queue_shrink(group)
+        # Only the groups that `hunt.json` lists retain their result.
+        self._queue_replays([first for first, *_ in self._groups.by_bug()])
         self._spent_before_resume_s, self._started = self._state.spent_s, time.monotonic()
 
     def run(self, executor: Executor) -> HuntState:
@@ -320,6 +335,8 @@ class Hunt:
             if isinstance(key, Signature):
                 del self._shrinking[key]
                 self._finish_shrink(self._groups[key], future)
+            elif isinstance(key, str):
+                self._finish_replay(key, future)
             elif outcome := self._finish_run(key, future):
                 executor.record_usage(outcome.cpu_s, outcome.wall_s)
             self._save()
@@ -344,12 +361,16 @@ class Hunt:
         self._state.cpu_s = round(self._state.cpu_s + cpu_s, 3)
         self._state.overhead_cpu_s = round(self._state.overhead_cpu_s + cpu_s, 3)
 
-    def _jobs(self) -> Iterator[Job[int | Signature] | None]:
-        """Yield the next job, minimizations first, or None if no job can start yet."""
+    def _jobs(self) -> Iterator[Job[int | Signature | str] | None]:
+        """Yield the next job, or None if no job can start yet. New runs come last."""
         number = last_started = 0
         while True:
             budgets = {each: self._shrink_budget_s(each) for each in self._shrink_candidates()}
-            if signature := next(filter(budgets.get, budgets), None):
+            if self._replay_queue:
+                group = self._replay_queue.pop(0)
+                files = pack(self._groups.first_run(group))
+                yield Job(group.folder, partial(isolated, replay_job, files, exported_secrets()))
+            elif signature := next(filter(budgets.get, budgets), None):
                 self._shrink_queue.remove(signature)
                 budget_s = self._shrinking[signature] = budgets[signature]
                 group = self._groups[signature]
@@ -406,6 +427,27 @@ class Hunt:
         if self._options.simulated:
             return self._state.spent_s
         return self._spent_before_resume_s + time.monotonic() - self._started
+
+    def _queue_replays(self, groups: Sequence[Group]) -> None:
+        """Verify determinism, which a real server could break unnoticed. A run is replayed once."""
+        if self._generator.simulates_binaries:
+            self._replay_queue += {g.number: g for g in groups if g.replays is None}.values()
+
+    def _finish_replay(self, folder: str, future: Future[Replayed]) -> None:
+        group = next(each for each in self._groups if each.folder == folder)
+        try:
+            result = future.result()
+        except CancelledError:  # --resume tries again
+            return
+        except Exception as e:
+            self._state.error = (
+                f"could not replay the failing run for {group.what}: {describe_exception(e)}"
+            )
+            return
+        self._add_overhead(result.cpu_s)
+        for each in self._groups:
+            if each.number == group.number:
+                each.replays = result.is_identical
 
     def _queue_shrink(self, group: Group) -> None:
         options = self._options
@@ -484,6 +526,7 @@ class Hunt:
                 self._listener.on_group(groups[0], self._groups.report(groups[0]))
         for group in new:
             self._queue_shrink(group)
+        self._queue_replays(new)
         return outcome
 
     def _record_run(self, entry: RunEntry, files: bytes = b"") -> list[Group]:
@@ -498,6 +541,8 @@ class Hunt:
         state.spent_s = entry.spent_s
         state.cpu_s += outcome.cpu_s
         self._record_known_bugs(outcome)
+        if self._generator.simulates_binaries:
+            state.simulated_server = self._server
         self._avoidance.record(outcome)
         self._sweep.record(outcome.sweep)
         state.sweep = self._sweep.coverage()
@@ -544,6 +589,14 @@ def run_job(
         is_unexplained = outcome.is_inconclusive and spec.environment != SIMULATED
         is_notable = outcome.violations or outcome.crashed or (is_unexplained and not outcome.error)
         return outcome, pack(Path(outcome.folder)) if is_notable else b""
+
+
+def replay_job(files: bytes, secrets: Mapping[str, str] = {}) -> Replayed:
+    """Replay an archived run."""
+    began_cpu = cpu_time()
+    with exporting(secrets), tempfile.TemporaryDirectory(prefix="harness-hunt-") as folder:
+        unpack(files, Path(folder) / "run")
+        return Replayed(replay(Run(Path(folder) / "run")).identical, cpu_time() - began_cpu)
 
 
 def shrink_job(

@@ -11,8 +11,8 @@ far, and most add a widening fault, which lengthens the windows in which other f
 Short runs stay below the sizes and times at which a server takes another code path. So simulated
 runs, from the first one, shrink a random subset of the target's `Hunting.thresholds`.
 
-In a simulation, half of the later runs mutate a run from the corpus (see `guidance`). Runs
-on real servers are not guided by coverage marks, so they depend only on the seed.
+With Python models, half of the later runs mutate a run from the corpus (see `guidance`). Real
+servers have no coverage marks, even in the simulator, so their runs depend only on the seed.
 """
 
 from __future__ import annotations
@@ -31,8 +31,8 @@ from harness.campaigns.hunt.space import SIMULATED as SIMULATED
 from harness.campaigns.hunt.space import Fields, SearchSpace, pins_thresholds, scenario_setup
 from harness.db import TARGETS, features_of
 from harness.environments.protocol import runs_models
-from harness.errors import UsageError
-from harness.hunting import HuntScenario, interleaved
+from harness.errors import HarnessError, UsageError
+from harness.hunting import HuntScenario, Variant, hunt_config_of, interleaved
 from harness.inputs.fault_parameters import parse_nemesis
 from harness.inputs.unknown_names import UnknownName
 from harness.nemesis.protocol import Fault
@@ -113,8 +113,19 @@ class SpecGenerator:
         self._opening = self._opening_runs()
         self._choice_counts: Counter[str] = Counter()  # how often each choice was made
         self._number = 0  # run number of the next spec
-        is_guided = self._space.fixed["environment"] == SIMULATED
+        is_guided = self._space.fixed["environment"] == SIMULATED and not self.simulates_binaries
         self._corpus = Corpus(self._space.workloads) if is_guided else None
+
+    @property
+    def simulates_binaries(self) -> bool:
+        """Whether real servers run in the simulator."""
+        return self._space.simulates_binaries
+
+    @property
+    def unsimulated(self) -> str:
+        """The name of what the hunt cannot test because it is simulated, or an empty string."""
+        code = self._space.hunting.unsimulated
+        return code.name if code and self._space.fixed["environment"] == SIMULATED else ""
 
     def record(self, number: int, spec: Spec, reached: Sequence[str]) -> None:
         """Record the instrumented code paths that a run has reached. Runs are numbered from 0."""
@@ -143,6 +154,7 @@ class SpecGenerator:
             try:
                 fields = self._next_fields(corpus)
                 self._vary_options(fields)
+                self._add_dimensions(fields)
                 spec = self._space.build_spec(fields, self._seed)
                 self._choice_counts.update(choices := self.choices_in(spec))
                 if not self._space.unsupported.isdisjoint(choices):
@@ -263,9 +275,8 @@ class SpecGenerator:
             fields["nemesis"] = ALL
         else:
             chosen: list[str] = []
-            fields["storm"] = storm = (
-                self._space.time_scale is not None and self._occurs_with_percent(STORM_PERCENT)
-            )
+            may_storm = self._space.time_scale is not None or self.simulates_binaries
+            fields["storm"] = storm = may_storm and self._occurs_with_percent(STORM_PERCENT)
             more = MAX_STORM_FAULTS - MAX_FAULTS if storm else 0
             for _ in range(self._rng.randint(1, MAX_FAULTS) + more):
                 chosen = self._add_fault(chosen, fields)
@@ -316,11 +327,15 @@ class SpecGenerator:
     def _add_variants(self, fields: Fields) -> None:
         """Add random groups of options, except those that would override an earlier choice."""
         for variant in self._space.hunting.variants:
-            options = fields.get("options", {})
-            chosen = {name for name, value in (fields | options).items() if value is not None}
-            is_free = chosen.isdisjoint([*variant.options, *variant.settings])
-            if self._occurs_with_percent(variant.percent) and is_free:
-                fields |= {**variant.settings, "options": {**options, **variant.options}}
+            if self._occurs_with_percent(variant.percent) and _is_free(variant, fields):
+                _apply(variant, fields)
+
+    def _add_dimensions(self, fields: Fields) -> None:
+        """Add one variant of each of the target's `Hunting.dimensions`."""
+        for variants in self._space.hunting.dimensions:
+            (variant,) = self._rng.choices(variants, [each.percent for each in variants])
+            if _is_free(variant, fields) and _is_free(variant, self._space.fixed):
+                _apply(variant, fields)
 
     def _vary_options(self, fields: Fields) -> None:
         """Randomize the options of a target that asks for this in every run."""
@@ -373,6 +388,27 @@ def can_simulate(spec: Spec) -> bool:
     except UsageError:
         return False
     return True
+
+
+def could_simulate_binaries(spec: Spec) -> bool:
+    """Return whether the simulator accepts the servers and options of a hunt in real time."""
+    if spec.environment != "local" or not hunt_config_of(spec.target, spec.program).simulated:
+        return False
+    try:
+        assemble(replace(spec.with_secrets(), environment=SIMULATED), DRY_RUN_FOLDER)
+    except HarnessError:
+        return False
+    return True
+
+
+def _is_free(variant: Variant, fields: Fields) -> bool:
+    """Return whether the fields set none of a variant's options and settings."""
+    values = fields | fields.get("options", {})
+    return all(values.get(name) is None for name in (*variant.options, *variant.settings))
+
+
+def _apply(variant: Variant, fields: Fields) -> None:
+    fields |= {**variant.settings, "options": {**fields.get("options", {}), **variant.options}}
 
 
 def _has_futile_fault(parts: RunParts) -> bool:

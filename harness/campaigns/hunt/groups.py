@@ -66,6 +66,8 @@ class Group(msgspec.Struct, kw_only=True):
         bug: The label of the documented bug that the failure matches, if any.
         difference: The summary of the comparison that `headline` describes, if any.
         harm: The worst class of harm, including that of the merged groups; a key of `HARMS`.
+        replays: Whether a replay of the first run was identical. None until it has been tried,
+            which is only with real servers in the simulator.
     """
 
     claim: str
@@ -87,9 +89,22 @@ class Group(msgspec.Struct, kw_only=True):
     bug: str = ""
     difference: Difference | None = None
     harm: str = ""
+    replays: bool | None = None
 
     def __post_init__(self) -> None:
         self.harm = self.harm or type_of(self.kind, self.id).rank
+
+    @property
+    def replay_note(self) -> str:
+        """The result of the replay, as a sentence without a full stop; empty without a replay."""
+        if self.replays is None:
+            return ""
+        if self.replays:
+            return "a replay of the first failing run was identical"
+        return (
+            "a replay of the first failing run was not identical, so its command may not reproduce "
+            "the failure; the verdict on the recorded history stands"
+        )
 
     @property
     def what(self) -> str:
@@ -143,6 +158,7 @@ class FailureGroups:
                 error=next((each.error for each in (first, *others) if each.error), ""),
                 bug=next((each.bug for each in (first, *others) if each.bug), ""),
                 harm=min((each.harm for each in (first, *others)), key=harm_order),
+                replays=all(each.replays is not False for each in others) and first.replays,
             )
             for first, *others in self.by_bug()
         ]

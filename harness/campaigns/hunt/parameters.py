@@ -1,12 +1,13 @@
-"""Varies the workload options and the disk faults' parameters in hunts of real servers."""
+"""Varies workload options, disk faults and the simulated network in hunts of real servers."""
 
 from __future__ import annotations
 
 import random
 from collections.abc import Mapping, Sequence
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
+from harness.campaigns.hunt.space import pins_thresholds
 from harness.environments.preload.disk_clock_faults import UNSYNCED_OPTION, Preloading
 from harness.hunting import Hunting
 from harness.nemesis.disk import SlowDisk
@@ -18,6 +19,10 @@ VARIED_PERCENT = 50  # the chance that a parameter gets an alternative value
 # A long sync widens the window between a premature acknowledgement and durability.
 SYNC_DELAYS = {"fsync_ms": ("50", "100")}
 POWER_LOSSES = {UNSYNCED_OPTION: ("lost",)}
+# From one rack to several regions. A range gives each directed link its own latency, so that news
+# can reach a node through a third node before it arrives directly.
+LATENCIES = ("25us..500us", "100us..5ms", "100us..30ms", "1ms..30ms", "5ms")
+JITTERS = ("50us", "500us", "5ms")
 
 
 def vary_parameters(spec: Spec, parts: RunParts, hunting: Hunting, rng: random.Random) -> Spec:
@@ -37,4 +42,7 @@ def vary_parameters(spec: Spec, parts: RunParts, hunting: Hunting, rng: random.R
         spec = replace(spec, fault_parameters=spec.fault_parameters | {SlowDisk.name: delay})
     if isinstance(parts.env, Preloading) and any(isinstance(f, PowerLoss) for f in parts.faults):
         spec = replace(spec, env_options=varied(POWER_LOSSES, spec.env_options))
+    if parts.env.simulated and not pins_thresholds(asdict(spec)):
+        delays = {"latency": rng.choice(LATENCIES), "jitter": rng.choice(JITTERS)}
+        spec = replace(spec, env_options=delays | spec.env_options)
     return spec

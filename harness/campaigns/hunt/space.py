@@ -13,6 +13,7 @@ from typing import Any
 
 from msgspec.structs import asdict, replace
 
+from harness.db import TARGETS, features_of
 from harness.environments.protocol import CanStart
 from harness.errors import UsageError
 from harness.hunting import Hunting, HuntScenario, TimeScale, hunt_config_of
@@ -56,7 +57,7 @@ ALTERNATIVE_SETTINGS: Mapping[str, Sequence[Any]] = {
     "value_size": (0, 300, 10_000),
     "keys": (0, 2000),
 }
-# Alternative waits between faults, for a simulation and for real servers, which start slowly.
+# Alternative waits between faults, for Python models and for real servers, which start slowly.
 SIMULATED_FAULT_WAITS: Mapping[str, Sequence[Any]] = {
     "interval_s": (0.2, 1.2),
     "rest_s": (0.0, 0.1),
@@ -87,14 +88,17 @@ class SearchSpace:
         thresholds: The small values of target options. Real servers get none, because a short time
             limit would expire whenever the machine is busy.
         time_scale: The target's settings for short simulated runs, if they apply.
+        simulates_binaries: Whether real servers run in the simulator.
     """
 
     def __init__(self, target: str, fixed: Mapping[str, Any], unsupported: Collection[str]) -> None:
         """Raises `UsageError` if the target cannot run with the fixed fields."""
-        self.hunting = hunt_config_of(
-            target, fixed.get("program"), description=fixed.get("database")
-        )
         self.fixed = {"target": target, "environment": SIMULATED, **fixed}
+        self.simulates_binaries = (
+            self.fixed["environment"] == SIMULATED
+            and features_of(load(TARGETS, target)).runs_binary
+        )
+        self.hunting = self._hunting_for("")
         # A hunt chooses among all faults anyway. Passing `all` to every run would replace the
         # scenarios, which find more bugs.
         if fixed.get("nemesis") == ALL and not fixed.get("plan"):
@@ -111,9 +115,8 @@ class SearchSpace:
         self._can_preload_keys = bool(protocols_of(target, ["register"]).get("register"))
         self.faults = {fault.name: fault for fault in catalogue.all_faults()}
         self.time_scale = _time_scale_for(self.hunting, self.fixed)
-        waits = (
-            SIMULATED_FAULT_WAITS if self.fixed["environment"] == SIMULATED else REAL_FAULT_WAITS
-        )
+        runs_models = self.fixed["environment"] == SIMULATED and not self.simulates_binaries
+        waits = SIMULATED_FAULT_WAITS if runs_models else REAL_FAULT_WAITS
         self.settings = {**ALTERNATIVE_SETTINGS, **waits, **self.hunting.settings}
         self._defaults = dict(DEFAULTS)
         if fixed.get("client_program"):  # each client is a process, so keep the usual number
@@ -122,6 +125,11 @@ class SearchSpace:
         self.thresholds = self._usable_thresholds()
         self.available_faults = self._find_faults()
         self.scenarios = self._usable_scenarios()
+
+    def _hunting_for(self, server: str) -> Hunting:
+        fixed = self.fixed
+        found = hunt_config_of(fixed["target"], fixed.get("program"), server, fixed.get("database"))
+        return (found.simulated or found) if self.simulates_binaries else found
 
     def choices(self) -> list[str]:
         """Return every workload, fault and alternative setting, as `name=value` strings."""
@@ -186,7 +194,8 @@ class SearchSpace:
             )
         if merged["workload"] == "register" and self._can_preload_keys:
             merged.setdefault("keys", PRELOADED_KEY_COUNT)
-        if not fixed.keys() & {"nemesis", "plan"}:
+        # The default size of a fault, such as thousands of slots, may take long to simulate.
+        if "plan" not in fixed and ("nemesis" not in fixed or self.simulates_binaries):
             usual = {name: dict(values) for name, values in self.hunting.fault_parameters.items()}
             merged["fault_parameters"] = usual | merged.get("fault_parameters", {})
         spec = Spec(**merged)
@@ -249,10 +258,7 @@ class SearchSpace:
                 if f.traits.administrative or f.traits.moves_primary
             }
         elif "=" not in (parts.spec.binary or ""):  # otherwise the nodes' versions differ
-            spec, version = parts.spec, parts.target.describe().version
-            self.hunting = hunt_config_of(
-                spec.target, spec.program, server=version, description=spec.database
-            )
+            self.hunting = self._hunting_for(parts.target.describe().version)
             self._assemble_dropping_options()
         if parts.spec.is_recorded:  # a variant may require the user's program to log in
             self.hunting = replace(self.hunting, variants=())
@@ -336,6 +342,10 @@ class SearchSpace:
             if not scenario.exclusive or set(scenario.workloads) & set(self.workloads)
             if not self._overrides_write_concern_options(scenario)
         ]
+        if self.simulates_binaries and "nemesis" in self.fixed:
+            # The nodes and waits that other faults need would only cost CPU time.
+            named = _fault_names(self.fixed["nemesis"])
+            scenarios = [s for s in scenarios if _fault_names(s.nemesis) <= named]
         if self.fixed.get("application") or self.fixed.get("driver"):
             # A user's program may not be able to log in, and is hunted for its handling of faults.
             scenarios = [s for s in scenarios if "acl" not in s.options and s.nemesis != NONE]
@@ -366,6 +376,10 @@ class SearchSpace:
 def pins_thresholds(fields: Fields) -> bool:
     """Return whether a run with these spec fields needs the target's default thresholds."""
     return any(fields.get(name) is not None for name in FIELDS_PINNING_THRESHOLDS)
+
+
+def _fault_names(nemesis: str) -> set[str]:
+    return set(parse_nemesis(nemesis)[0].split(","))
 
 
 def _time_scale_for(hunting: Hunting, fixed: Mapping[str, Any]) -> TimeScale | None:

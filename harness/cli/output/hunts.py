@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from harness.campaigns.hunt.campaign import LOG, HuntState, RunEntry, latest_unknown
+from harness.campaigns.hunt.generator import could_simulate_binaries
 from harness.campaigns.hunt.groups import CRASHED, PROGRESS, Group
 from harness.campaigns.hunt.page import PAGE
 from harness.campaigns.journal import read_entries
@@ -32,6 +33,10 @@ from harness.results import Run
 from harness.violations.harm import format_harm_counts, harm_label
 
 MAX_LISTED = 4  # names or reasons of each kind; the page lists all
+SIMULATION_HINT = (
+    "to search failovers under varied network delays, with failures that replay exactly, also hunt "
+    "with --env simulated"
+)
 
 
 class HuntProgress:
@@ -82,7 +87,10 @@ class HuntProgress:
 
 
 def _format_hunt_totals(state: HuntState) -> str:
-    return f"{format_count(state.runs, 'run')} in {state.spent_s:.0f} s: {_format_verdicts(state)}"
+    runs = format_count(state.runs, "run")
+    if state.simulated_server:
+        runs = f"{format_count(state.runs, 'simulated run')} of {state.simulated_server}"
+    return f"{runs} in {state.spent_s:.0f} s: {_format_verdicts(state)}"
 
 
 def _format_verdicts(state: HuntState) -> str:
@@ -157,6 +165,7 @@ def _print_group(group: Group, state: HuntState, position: int) -> None:
         _print_rows("failed", [heading])
     screen.show(value_lines(group.difference) or labelled_rows("", [group.headline]))
     _print_rows("matches", [state.describe_bug(group.bug)] if group.bug else [])
+    _print_rows("warning", [group.replay_note] if group.replays is False else [])
     if not is_detailed(position):
         return
     _print_rows("logged", [] if group.error in group.cause else [group.error])
@@ -164,6 +173,7 @@ def _print_group(group: Group, state: HuntState, position: int) -> None:
     others = [what for what in dict.fromkeys(group.merged.values()) if what != group.what]
     notes = [*(group.difference.notes if group.difference else ())]
     notes += [str(group.rate)] if group.rate else []
+    notes += [group.replay_note] if group.replays else []
     _print_rows("note", [*notes, *(f"also seen as {what}" for what in others)])
     if position and group.command == state.groups[position - 1].command:
         _print_rows("note", ["from the same run as the previous failure"])
@@ -198,6 +208,7 @@ def _print_cost_and_gaps(state: HuntState) -> None:
     _print_rows("sweep", [state.sweep_summary] if state.sweep else [])
     _print_rows("untried", unused)
     _print_rows("untested", [state.asked.simulation_gap] if state.asked.unsimulated else [])
+    _print_rows("hint", [SIMULATION_HINT] if could_simulate_binaries(state.asked.spec) else [])
     _print_rows("refused", list(state.refused.values()))
     _print_known_bugs(state)
     avoided = [f"{trigger} in {format_count(n, 'run')}" for trigger, n in state.avoided.items()]
