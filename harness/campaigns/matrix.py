@@ -39,6 +39,7 @@ from harness.spec import DEFAULT_WORKLOAD, Spec, default_server_port, directory_
 from harness.verdicts import CRASH, WITHOUT_VERDICT
 
 FORMAT: Final = 1
+IN_MATRIX_VARIABLE: Final = "_HARNESS_IN_MATRIX"  # tells `harness run` that it is one of many runs
 # The options that can hold a login password, with the environment variables that replace them.
 PASSWORD_VARIABLES: Final = {
     "--password": PASSWORD_VARIABLE,
@@ -349,7 +350,7 @@ def _run_cell(
 ) -> CellResult:
     """Execute one run of the matrix as a `harness run` process, and return how it ended."""
     # Keep the child from writing a GitHub Actions job summary: the matrix writes one for all runs.
-    env = {**os.environ, "GITHUB_STEP_SUMMARY": ""}
+    env = {**os.environ, "GITHUB_STEP_SUMMARY": "", IN_MATRIX_VARIABLE: "1"}
     code, stdout, stderr = run_process(cell.argv(folder), env, on_stderr)
     try:
         report = Path(json.loads(stdout)["report"])

@@ -26,8 +26,10 @@ from harness.inputs.search_path import python_command
 from harness.lifeline import Lifeline, interrupt_at_eof
 from harness.pipeline import execute
 from harness.results import Run, history_hash
+from harness.spec import Spec
 
 CONTEXT_LINES = 10
+SHOWN_HASH_DIGITS = 12
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -111,6 +113,18 @@ def replay(run: Run) -> Replay:
         )
 
 
+def verify(run: Run, spec: Spec, password: str | None) -> bool:
+    """Return whether a run that this process has just finished repeats exactly.
+
+    Unlike `replay`, this writes no trace and does not search for the first difference. `spec` and
+    `password` supply the secrets that the stored run lacks. Raises `HarnessError`.
+    """
+    with tempfile.TemporaryDirectory(prefix="harness-replay-") as folder:
+        replayed = Run(Path(folder) / "again")
+        execute(spec, replayed, plan=run.read_record().whole_plan, password=password)
+        return replayed.read_hashes() == run.read_hashes()
+
+
 def _execute_again(run: Run, into: Run) -> None:
     record = run.read_record_to_repeat()
     password = os.environ[PASSWORD_VARIABLE] if record.password_variables else None
@@ -152,12 +166,23 @@ def _read_lines(path: Path) -> Iterator[str]:
 def _changed_versions(record: RunRecord, replayed: Run) -> Iterator[str]:
     """Yield a note for each software version that differs between the original and the replay.
 
-    A seed reproduces a run only with the same code.
+    A seed reproduces a run only with the same code and the same server binaries.
     """
-    new = replayed.read_record().versions
+    again = replayed.read_record()
+    if (before := _name_binaries(record)) != (after := _name_binaries(again)):
+        yield f"the server binary was {before} in the original run, but is {after} in this replay"
+    new = again.versions
     for name, version in record.versions.items():
         if new.get(name) != version:
             yield f"{name} was {version} in the original run, but is {new.get(name)} in this replay"
+
+
+def _name_binaries(record: RunRecord) -> str:
+    binaries = record.environment.binaries
+    versions = {} if binaries is None else binaries.versions_by_sha256
+    return " and ".join(
+        f"{version} (SHA-256 {digest[:SHOWN_HASH_DIGITS]})" for digest, version in versions.items()
+    )
 
 
 def _replay_into_folder(run: str, into: str) -> None:

@@ -11,7 +11,7 @@ from harness.cli.output.text import LiveLine
 from harness.cli.parameters import Command
 from harness.errors import UsageError
 from harness.history.sentences import format_count, join_with_and
-from harness.report.overview import differences, new_test_problems
+from harness.report.overview import differences, new_test_problems, simulation_note
 from harness.report.pairing import pair_tests
 from harness.results.listing import Entry, entries
 
@@ -38,7 +38,8 @@ def command(before: Path, after: Path) -> int:
     """
     with LiveLine() as line:
         line("reading the results")
-        pairs = pair_tests(before, _load_runs(before), after, _load_runs(after))
+        old_runs, new_runs = _load_runs(before), _load_runs(after)
+        pairs = pair_tests(before, old_runs, after, new_runs)
     worse = []
     for name, old, new in pairs:
         if new is None:
@@ -50,6 +51,9 @@ def command(before: Path, after: Path) -> int:
             changed, is_worse = differences(old, new)
         screen.echo_prose(f"{name}: {'; '.join(changed) or 'same verdicts'}")
         worse += [name] * is_worse
+    for side, runs in (("before", old_runs), ("after", new_runs)):
+        if note := simulation_note(runs):
+            screen.echo_prose(f"note ({side}): {note}")
     if screen.is_terminal():
         subject = f"{format_count(len(pairs), 'test')} compared"
         if worse:

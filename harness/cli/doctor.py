@@ -52,6 +52,7 @@ def examine_machine() -> Iterator[Finding]:
     )
     yield _check_tool("C++ compiler", ("c++", "--version"))
     yield from check_environments()
+    yield _check_simulator()
     yield _check_netem()
     yield _check_chromium()
     yield Finding("manual (docs/)", manual_folder().is_dir(), str(manual_folder()))
@@ -117,6 +118,17 @@ def _total_memory() -> str:
     except (ValueError, OSError):
         return "memory unknown"
     return f"{size / 2**30:.0f} GiB"
+
+
+def _check_simulator() -> Finding:
+    from harness.simulation.lockstep.process import library_path
+
+    try:
+        library_path()
+    except UsageError:
+        detail = "runs memorydb and redis-model; real servers need x86-64 Linux with glibc"
+        return Finding("--env simulated", True, detail)
+    return Finding("--env simulated", True, "runs real Redis and Valkey, memorydb and redis-model")
 
 
 def check_environments() -> Iterator[Finding]:

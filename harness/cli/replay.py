@@ -12,6 +12,7 @@ from harness.cli.output.text import LiveLine
 from harness.cli.parameters import Command
 from harness.history.record import Hashes
 from harness.history.sentences import join_with_and
+from harness.history.simulation_wording import name_simulation, simulated_versions
 from harness.printing import Styled, echo
 from harness.results import find_run
 
@@ -33,9 +34,11 @@ def command(run: Path) -> int:
     RUN is the folder of a run made with --env simulated. If the two runs differ, the first
     difference is printed. The exit code is 0 if they are identical, otherwise 1.
     """
+    original = find_run(run)
     with LiveLine() as line:
         line("replaying the run")
-        done = replay(find_run(run))
+        done = replay(original)
+    servers = name_simulation(simulated_versions(original.read_record().environment))
     for note in done.notes:
         screen.echo_prose(f"note: {note}")
     verdict, colour = ("identical", "green") if done.identical else ("different", "red")
@@ -46,9 +49,11 @@ def command(run: Path) -> int:
             f"The replay differs from the original run in {join_with_and(where) or 'its hashes'}."
         )
         reason = f"The replay matches: {_format_hashes(done.first)}" if done.identical else reason
-        screen.show(screen.closing_block(verdict, str(run), reason, colour=colour))
+        subject = ", ".join(filter(None, [str(run), servers]))
+        screen.show(screen.closing_block(verdict, subject, reason, colour=colour))
     else:
-        echo(Styled(verdict, colour, bold=True), f"  {_format_hashes(done.first)}" * done.identical)
+        details = "; ".join(filter(None, [_format_hashes(done.first) * done.identical, servers]))
+        echo(Styled(verdict, colour, bold=True), details and f"  {details}")
         _print_differences(done)
     return int(not done.identical)
 

@@ -554,9 +554,16 @@ def command(
             raise
         failed = outputs.add(index, results, folder).code == FAILED
         is_unmet = has_unmet_request(spec, results)
-        if spec.expect == "valid":
-            return failed
-        return results.valid is False or (failed and results.application_exit_code == FAILED)
+        is_invalid = failed
+        if spec.expect != "valid":
+            has_application_failed = failed and results.application_exit_code == FAILED
+            is_invalid = results.valid is False or has_application_failed
+        is_only_failure = is_invalid if until_invalid else (test_count or 1) == 1
+        if is_only_failure and results.valid is False and not interrupted:
+            from harness.cli.verifying_replay import verify_by_replay
+
+            verify_by_replay(spec, folder, password, outputs)
+        return is_invalid
 
     for is_invalid in run_seeds(run_seed, first_seed, test_count or (None if until_invalid else 1)):
         if until_invalid and is_invalid:

@@ -284,6 +284,8 @@ class Results(msgspec.Struct, kw_only=True):
         deployment: Existing servers before and after a run with faults; otherwise None.
         requirements: What the run had to satisfy; None in earlier releases.
         error_code: The exit code for an exception in a checker; None if there was none.
+        simulation: The real servers that ran in the simulator, and the times that it modelled;
+            None for any other run.
     """
 
     valid: Valid
@@ -305,6 +307,7 @@ class Results(msgspec.Struct, kw_only=True):
     deployment: DeploymentComparison | None = None
     requirements: Requirements | None = None
     error_code: int | None = None
+    simulation: str | None = None
 
     @property
     def gate(self) -> tuple[str, ...]:

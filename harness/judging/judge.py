@@ -23,6 +23,7 @@ from harness.history.reasons import Reason
 from harness.history.record import Promise, Results, RunRecord
 from harness.history.recorded import Recorded
 from harness.history.requirements import Requirements
+from harness.history.simulation_wording import describe_model
 from harness.inputs.user_errors import describe_exception, exit_code_of, locate_user_error
 from harness.judging.application_result import with_application_result
 from harness.judging.basis import with_basis
@@ -32,7 +33,7 @@ from harness.judging.clock_exemptions import with_clock_exemptions
 from harness.judging.expected_loss import expected_loss_warnings
 from harness.judging.headline import with_headlines
 from harness.judging.long_computations import describe_long_computations, excuse_long_computations
-from harness.judging.principal import with_principal_results
+from harness.judging.principal import mark_modelled_figures, with_principal_results
 from harness.judging.requirements import apply_requests, resolve_requirements
 from harness.judging.restarts import restart_explains, settings_allow_loss
 from harness.judging.selection import checkers_of_workload, common_checkers
@@ -124,9 +125,12 @@ def judge(
         deployment=record.deployment,
         requirements=requirements,
         error_code=exit_code_of(errors[0]) if errors else None,
+        simulation=describe_model(record.environment),
     )
     results = with_headlines(results, recorded)
     results = with_principal_results(results, workload, own, recorded)
+    if record.environment.simulated:
+        results = mark_modelled_figures(results)
     results.guarantees = related_guarantees(_guarantees(record), results, recorded)
     results.warnings += expected_loss_warnings(results, record, fenced=recorded.fenced)
     # The application's result is separate, and its sentence joins the finished headline.

@@ -24,6 +24,7 @@ from harness.history.exemptions import exemption_clauses
 from harness.history.recorded import Recorded
 from harness.history.results import PrincipalResult, Results, Verdict
 from harness.history.sentences import format_ms
+from harness.history.simulation_wording import MODELLED_MARK
 from harness.verdicts import UNKNOWN, Valid, worst
 from harness.violations.titles import title
 from harness.workloads.base import Workload
@@ -32,7 +33,10 @@ from harness.workloads.register import READS_AND_WRITES
 DEFAULT_COUNT: Final = 3
 MAX_TEXT_CHARS: Final = 120
 LOSS_WINDOW: Final = "Loss window"
+READ_LATENCY: Final = "Read latency"
 WRITE_LATENCY: Final = "Write latency"
+IDLE_KEY_READS: Final = "Idle-key reads"
+BUSY_KEY_READS: Final = "Busy-key reads"
 # Beside the result of another check, these checks are mentioned only if they fail.
 _IMPLIED_BY: Final = {"node-values": "staleness"}
 
@@ -64,6 +68,19 @@ def with_principal_results(
             *_read_latencies_by_contention(checks),
         ],
     )
+
+
+def mark_modelled_figures(results: Results) -> Results:
+    """Label the latency and throughput of a simulated run, which nothing has measured."""
+    latencies = READ_LATENCY, WRITE_LATENCY, IDLE_KEY_READS, BUSY_KEY_READS
+    measurements = [
+        replace(row, text=row.text + MODELLED_MARK) if row.label in latencies else row
+        for row in results.measurements
+    ]
+    checks = dict(results.claims)
+    if (check := checks.get("performance")) is not None and check.evidence:
+        checks["performance"] = replace(check, why=check.why + MODELLED_MARK)
+    return replace(results, measurements=measurements, claims=checks)
 
 
 def under_gate(results: Results, gate: Sequence[str]) -> Results:
@@ -228,7 +245,7 @@ _PHRASES: Final[Mapping[str, Callable[[Verdict], str]]] = {
 def _latencies(recorded: Recorded, reads: Collection[str]) -> Iterator[PrincipalResult]:
     """Yield the latency of the primary's successful reads, and of its other operations."""
     by_is_read = recorded.primary_table.succeeded().groups(lambda p: p.invoke.f in reads)
-    for label, is_read in (("Read latency", True), (WRITE_LATENCY, False)):
+    for label, is_read in ((READ_LATENCY, True), (WRITE_LATENCY, False)):
         if is_read in by_is_read:
             yield _latency_row(label, latency_quantiles(by_is_read[is_read]))
 
@@ -237,8 +254,8 @@ def _read_latencies_by_contention(checks: Mapping[str, Verdict]) -> Iterator[Pri
     evidence = checks["performance"].evidence if "performance" in checks else {}
     found = evidence.get("primary_read_latency_ms", {})
     for name, label, state in (
-        ("no_write_in_flight", "Idle-key reads", "no write in flight"),
-        ("write_in_flight", "Busy-key reads", "a write in flight"),
+        ("no_write_in_flight", IDLE_KEY_READS, "no write in flight"),
+        ("write_in_flight", BUSY_KEY_READS, "a write in flight"),
     ):
         if name in found:
             row = _latency_row(label, found[name])

@@ -47,7 +47,8 @@ def advice(record: RunRecord, results: Results) -> list[Advice]:
     repeat = Advice(text="Repeat the run: the same seed injects the same faults.",
                     command=record.command)  # fmt: skip
     if simulated:
-        repeat.text = "Repeat the run: the same seed and code produce an identical history."
+        inputs = "seed and code" if record.environment.runs_models else "seed, code and binary"
+        repeat.text = f"Repeat the run: the same {inputs} produce an identical history."
     if record.spec.requested_failovers:
         repeat.text = f"Repeat the run. {QUOTA}"
     if results.valid is False:

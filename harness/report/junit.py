@@ -95,6 +95,7 @@ def _suite_element(suite: Suite, name: str, id: str) -> ET.Element:
     output += [
         f"tested: {line}" for line in (lines(results.tested, results) if results.tested else ())
     ]
+    output += [f"simulation: {results.simulation}"] if results.simulation else []
     output += [f"warning: {warning}" for warning in results.warnings]
     for claim, verdict in claims.items():
         case = ET.SubElement(element, "testcase", classname=name, name=claim, time="0.000")

@@ -9,6 +9,7 @@ from statistics import median
 from typing import NamedTuple
 from urllib.parse import quote
 
+from harness.history.simulation_wording import describe_modelled_figures
 from harness.judging.application_result import format_result_counts
 from harness.report.comparison import Comparison, subject_names
 from harness.report.run_labels import label_of, needs_reason, overrides_verdict, tone_of
@@ -363,6 +364,11 @@ def table(found: Sequence[Entry]) -> list[str]:
     ]
 
 
+def simulation_note(found: Sequence[Entry]) -> str:
+    """Return a sentence that names the simulated real servers among the runs; empty without any."""
+    return describe_modelled_figures(version for run in found for version in run.simulated_versions)
+
+
 def write_overview(
     path: Path, found: Sequence[Entry], *, title: str, compared: Sequence[Comparison] = ()
 ) -> None:
@@ -380,6 +386,7 @@ def write_overview(
         shown=grid(found, [column.name for each in compared for column in each.columns]),
         counted=format_outcome_counts(found),
         figures=FIGURES,
+        simulation=simulation_note(found),
         address=_report_url,
     )
     write_whole(path, page)

@@ -12,6 +12,7 @@ from harness.history.files import gc_disabled
 from harness.history.operations import Op
 from harness.history.record import Results, RunRecord
 from harness.history.recorded import Recorded
+from harness.history.simulation_wording import describe_model
 from harness.history.wording import label_faults
 from harness.report.data import Document, document
 from harness.report.drawings import charts
@@ -55,6 +56,7 @@ def render(
         shown=shown,
         spec=record.spec,
         world=record.spec.world,
+        simulation=describe_model(record.environment),
         kinds=list(
             dict.fromkeys(label_faults(fault.fault, shown.tested) for fault in shown.faults)
         ),
@@ -69,12 +71,14 @@ def render(
 def _setup_rows(record: RunRecord) -> dict[str, str]:
     """Return the known details of the target, the environment and the versions, by name."""
     target, environment = record.target, record.environment
+    hashes = environment.binaries.versions_by_sha256 if environment.binaries else {}
     rows = {
         "target": target.target,
         "version": target.version,
         "binary": target.binary,
         "options": ", ".join(f"{name}={value}" for name, value in target.options.items()),
         "environment": environment.environment,
+        "SHA-256": ", ".join(f"{digest} ({version})" for digest, version in hashes.items()),
         "addresses": ", ".join(f"{node} {at}" for node, at in environment.addresses.items()),
         **record.versions,
     }

@@ -30,6 +30,7 @@ class Row:
         findings: The details of the application's result.
         required: The run's requirements.
         gate: The result of --gate, if that option was passed.
+        simulation: The real servers that were simulated, and what was modelled.
     """
 
     name: str
@@ -43,6 +44,7 @@ class Row:
     findings: Sequence[str] = ()
     required: str = ""
     gate: str = ""
+    simulation: str = ""
 
 
 def append_summary(path: Path, row: Row, *, header: bool = True) -> None:
@@ -76,6 +78,8 @@ def _reason_cell(summary: Summary, row: Row) -> str:
     lines += [_format_cell(finding, 2) for finding in row.findings]
     if summary.untested:
         lines.append(f"Limits: {_format_cell('; '.join(summary.untested))}")
+    if row.simulation:
+        lines.append(f"Simulation: {_format_cell(row.simulation)}")
     if row.required:
         lines.append(f"Required: {_format_cell(row.required)}")
     if (step := summary.next) is not None:

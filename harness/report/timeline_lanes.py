@@ -20,6 +20,7 @@ from harness.account.primaries import Primaries
 from harness.checkers.health.outage_figures import format_bounds
 from harness.history import sentences
 from harness.history.events import LagSeen
+from harness.history.observations import LongComputation
 from harness.history.record import Results
 from harness.history.recorded import Recorded
 from harness.history.wording import format_grudge
@@ -109,12 +110,12 @@ def axis(recorded: Recorded, nodes: Sequence[str], results: Results) -> Axis:
     for claim in results.claims.values():
         lost.update(accumulate(claim.evidence.get("lost_writes", ())))
     losses = [_lost_writes_lane(recorded, lost)] if lost else []
-    faults = _fault_lanes(recorded)
+    faults, computations = _fault_lanes(recorded), _computation_lanes(recorded)
     ends = [recorded.table.completed().latest("ended", 0) // 1000]
     ends += [period.end for lane in faults for period in lane.periods]
     return Axis(
         end=max(ends, default=0),  # the harness's own events after this time are not shown
-        lanes=[*losses, *_outage_lanes(results), *faults, *roles.values()],
+        lanes=[*losses, *_outage_lanes(results), *faults, *computations, *roles.values()],
         lost=[b - a for a, b in pairwise([0, *sorted(lost)])],
     )
 
@@ -182,6 +183,18 @@ def _fault_lanes(recorded: Recorded) -> list[Lane]:
         period = _period_from_nanos(each.began, until, "fault", str(sentence), *labels)
         lanes.setdefault(each.fault, Lane(name=each.fault, periods=[])).periods.append(period)
     return list(lanes.values())
+
+
+def _computation_lanes(recorded: Recorded) -> list[Lane]:
+    """Return a row with the long computations that the simulator charged, if there were any."""
+    periods = []
+    for event in recorded.events.of(LongComputation):
+        process, since, until = event.what.process, max(0, event.what.since), event.what.until
+        sentence = f"the simulator charged {process} for a computation of an estimated length"
+        if until > since:
+            periods.append(_period_from_nanos(since, until, "fault", sentence, process))
+    periods.sort(key=lambda period: period.begin)
+    return [Lane(name="computation", periods=periods)] if periods else []
 
 
 def _short_label(did: Mapping[str, Any]) -> str:

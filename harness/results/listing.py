@@ -12,9 +12,10 @@ import msgspec
 
 from harness.errors import HarnessError
 from harness.history.conclusion import conclude
-from harness.history.record import FORMAT, ApplicationResult, Results, Scope
+from harness.history.record import FORMAT, ApplicationResult, EnvironmentInfo, Results, Scope
 from harness.history.requirements import AppliedRule
 from harness.history.sentences import rounded_share
+from harness.history.simulation_wording import name_simulation, simulated_versions
 from harness.history.wording import label_faults
 from harness.inputs.description import Description
 from harness.inputs.fault_parameters import format_nemesis
@@ -57,6 +58,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
         exit_code: The result under the pass rule; see `Results.exit_code`. None without results.
         failed_by_rule: The checks that fail the run under the pass rule.
         label, tone, outcome: See `Conclusion`. They are empty for a run without results.
+        simulated_versions: The real servers that ran in the simulator, if any.
     """
 
     path: str
@@ -91,6 +93,12 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
     label: str = ""
     tone: str = ""
     outcome: str = ""
+    simulated_versions: list[str] = []
+
+    @property
+    def simulation(self) -> str:
+        """A phrase such as `Redis 7.0.15 in the simulator`; empty unless real servers ran there."""
+        return name_simulation(self.simulated_versions)
 
     @property
     def shown_available(self) -> float | None:
@@ -134,6 +142,7 @@ class _RecordFields(msgspec.Struct):
     spec: _SpecFields
     started: str = ""
     target: _TargetFields = _TargetFields()
+    environment: msgspec.Raw = msgspec.Raw(b"null")
     applied: AppliedRule = AppliedRule()
 
 
@@ -251,6 +260,7 @@ def entry(path: Path, root: Path) -> Entry | None:
         version=record.target.version, workload=spec.workload,
         nemesis=nemesis if spec.plan is None else "plan", variant=spec.variant or "",
         seed=spec.seed, started=record.started, verdict="running", bug=spec.bug or "",
+        simulated_versions=_simulated_versions(record),
     )  # fmt: skip
     if results is None:
         return summary
@@ -261,6 +271,13 @@ def entry(path: Path, root: Path) -> Entry | None:
         return None if spec.gate else summary
     summary = _with_pass_rule(summary, complete, record.applied)
     return _with_gate(summary, complete) if spec.gate else summary
+
+
+def _simulated_versions(record: _RecordFields) -> list[str]:
+    try:
+        return simulated_versions(msgspec.json.decode(record.environment, type=EnvironmentInfo))
+    except msgspec.MsgspecError:  # the first release stored its environment in another form
+        return []
 
 
 def _with_pass_rule(summary: Entry, results: Results, applied: AppliedRule) -> Entry:

@@ -52,6 +52,7 @@ class Run:
         self.report = path / "report.html"
         self.hashes = path / "hashes.json"
         self.trace = path / "trace.log"
+        self.verification = path / "replay.json"
 
     def create(self) -> None:
         """Create the folder; raises `UsageError` if that fails."""

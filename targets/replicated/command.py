@@ -105,7 +105,12 @@ class CustomCommandTarget(ObservedDatabase):
     def __init__(self, env: Environment, options: TargetOptions) -> None:
         super().__init__(env, options)
         assert options.program is not None
-        if self.starter is None or env.simulated:
+        if env.simulated:
+            raise UsageError(
+                f"--command cannot be used with --env {env.name}, which starts only Redis and "
+                "Valkey binaries (--binary); use --env local"
+            )
+        if self.starter is None:
             raise UsageError(
                 f"--command cannot be used with --env {env.name}, which does not start real "
                 "server processes"

@@ -13,7 +13,7 @@ from harness.cli.output.verdict import links
 from harness.history.sentences import format_count
 from harness.printing import Styled, display_path, echo
 from harness.report.comparison import Comparison, comparisons
-from harness.report.overview import group_failures, table, write_overview
+from harness.report.overview import group_failures, simulation_note, table, write_overview
 from harness.report.summary import append_tables
 from harness.report.variant_table import VariantTables, shows_failure, variant_tables
 from harness.results import Run
@@ -38,11 +38,14 @@ def report_matrix(
     write_overview(page, found, title=runs, compared=compared)
     variants = variant_tables(compared)
     side_by_side = [each for each in compared if not each.has_many_variants]
+    notes = [note] if (note := simulation_note(found)) else []
     if outputs.summary is not None:
         for each in side_by_side:
             append_tables(outputs.summary, [(each.title, _side_by_side_rows(each))], each.remarks)
         if variants:
             append_tables(outputs.summary, _as_text(variants), variants.notes)
+        if notes:
+            append_tables(outputs.summary, [], notes)
     if outputs.form == "json":
         return
     if outputs.form == "line":
@@ -57,6 +60,7 @@ def report_matrix(
         _print_for_terminal(listed, unexplained, folder)
         _print_comparisons(side_by_side, folder)
         _print_variants(variants)
+        _print_notes(notes)
         screen.show([()], screen.copyable_line("all runs", display_path(page)))
         errors = sum(each.verdict == "error" for each in found)
         outputs.close(runs, errors=errors, cites_worst=not variants)
@@ -64,6 +68,7 @@ def report_matrix(
         _print_comparisons(side_by_side, folder)
         _print_plain(listed, unexplained, folder)
         _print_variants(variants)
+        _print_notes(notes)
         echo()
         echo(f"all runs  {display_path(page)}")
 
@@ -117,6 +122,12 @@ def _print_variants(variants: VariantTables | None) -> None:
     echo()
     for note in variants.notes:
         screen.echo_table_note(note)
+
+
+def _print_notes(notes: Sequence[str]) -> None:
+    for note in notes:
+        echo()
+        screen.echo_prose(note)
 
 
 def _print_comparisons(compared: Sequence[Comparison], folder: Path) -> None:

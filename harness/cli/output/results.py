@@ -29,6 +29,7 @@ from harness.cli.output.verdict import (
 from harness.errors import HarnessError, Interrupted, UsageError
 from harness.history.record import Results, RunRecord
 from harness.history.sentences import format_count, join_with_and
+from harness.history.simulation_wording import name_simulation, simulated_versions
 from harness.history.wording import label_faults
 from harness.inputs import user_errors as users_code
 from harness.inputs.files import create_folder_of
@@ -235,6 +236,8 @@ class Outputs:
         application = results.application
         if application is not None:
             properties["application"] = application.result
+        if results.simulation:
+            properties["simulation"] = results.simulation
         run.suite = Suite(
             name=run.name, results=results, properties=properties, began=run.started_at,
             seconds=run.seconds, forgiven=outcome.known, allow_unknown=self.gate.allow_unknown,
@@ -250,6 +253,7 @@ class Outputs:
             again="" if is_clean and outcome.code == PASSED else record.command,
             application=application,
             notes=[*_weakened_fault_notes(spec.faults, results), *outcome.notes],
+            simulation=results.simulation or "",
             findings=_application_findings(results),
             required=describe_requirements(results),
             gate=describe_gate(results, outcome.code),
@@ -341,8 +345,9 @@ class Outputs:
         """End piped output with the command's outcome, which a reader of a CI log sees first."""
         if self.form not in ("text", "brief") or screen.is_terminal():
             return
+        servers = self._simulation_suffix()
         if len(self._runs) == len(self._checked_runs) == 1:
-            print_closing_line(code, _describe_outcome(self._checked_runs[0]))
+            print_closing_line(code, _describe_outcome(self._checked_runs[0]) + servers)
             return
         passed = sum(run.summary.code == PASSED for run in self._checked_runs)
         text = f"{passed} of {format_count(len(self._runs), 'run')} passed"
@@ -351,7 +356,13 @@ class Outputs:
             text += f". {cited.name}: {_describe_outcome(cited)}"
         elif len(limits := {tuple(run.summary.untested[:1]) for run in self._checked_runs}) == 1:
             text += "".join(f"; {limit}" for limit in limits.pop())
-        print_closing_line(code, text)
+        print_closing_line(code, text + servers)
+
+    def _simulation_suffix(self) -> str:
+        """Return a text such as ` (Redis 7.0.15 in the simulator)`, if any run was of that kind."""
+        environments = (run.record.environment for run in self._checked_runs)
+        name = name_simulation(v for each in environments for v in simulated_versions(each))
+        return name and f" ({name})"
 
     def summarize(self) -> None:
         """Print the number of runs with each verdict."""
@@ -406,7 +417,7 @@ class Outputs:
             reasons.append(f"--gate passed {passed} of {format_count(len(self.finished), 'run')}.")
         if errors:
             label, tone = "error", "invalid"
-        totals = ": ".join(filter(None, (runs, self._verdict_counts())))
+        totals = ": ".join(filter(None, (runs, self._verdict_counts()))) + self._simulation_suffix()
         screen.show(closing_block(label, totals, *reasons, colour=COLOUR[tone]))
 
     def _worst_run(self) -> _CheckedRun | None:
@@ -509,6 +520,7 @@ def _json_summary(
         "deployment": msgspec.to_builtins(results.deployment),
         "guarantees": results.guarantees,
         "measurements": msgspec.to_builtins(results.measurements),
+        "simulation": results.simulation,
         "report": str(folder.report),
         "again": record.command,
     }

@@ -17,6 +17,7 @@ from harness.cli.output.screen import Line, copyable_line, paragraph
 from harness.history.conclusion import Conclusion
 from harness.history.record import SET_BY_HARNESS, Results, RunRecord, Verdict
 from harness.history.sentences import format_count
+from harness.history.simulation_wording import describe_servers
 from harness.history.wording import label_faults
 from harness.inputs.fault_parameters import format_nemesis
 from harness.judging.application_result import (
@@ -104,6 +105,7 @@ def print_verdict(
         ("required", _requirement_lines(results)),
         ("program", _application_lines(results, record)),
         ("replaced", _replacement_lines(record)),
+        ("model", _model_lines(results)),
         ("drawn", _random_choices(record)),
         ("tested", _coverage_lines(results)),
         ("lost", _lost_write_lines(results)),
@@ -158,6 +160,7 @@ def _print_for_terminal(
         *_labelled_paragraphs("required", _requirement_lines(results)),
         *_labelled_paragraphs("program", _application_lines(results, record)),
         *_labelled_paragraphs("replaced", _replacement_lines(record)),
+        *_labelled_paragraphs("model", _model_lines(results)),
         *_labelled_paragraphs(Styled("warning", "yellow"), warnings),
         *_labelled_paragraphs("known", known),
         *_labelled_paragraphs("note", _exit_code_notes(results)),
@@ -388,7 +391,7 @@ def _describe_run(results: Results, record: RunRecord, *, with_application: bool
     return (
         f"{spec.system} {spec.workload}{driver}, faults {faults}, seed {spec.seed}"
         + (f", variant {spec.variant}" if spec.variant else "")
-        + (f", {record.target.version}" if record.target.version else "")
+        + (f", {servers}" if (servers := describe_servers(record)) else "")
         + (" (expected to be invalid)" if spec.expect == "invalid" else "")
         + (f"; {application.description}" if application else "")
     )
@@ -421,6 +424,10 @@ def _replacement_lines(record: RunRecord) -> list[str]:
     in_files = (each.name for each in record.target.replaced if each.origin != SET_BY_HARNESS)
     names = ", ".join(dict.fromkeys(in_files))
     return [f"{names} (the report has the lines and reasons)"] if names else []
+
+
+def _model_lines(results: Results) -> list[str]:
+    return [results.simulation] if results.simulation else []
 
 
 def _random_choices(record: RunRecord) -> list[str]:

@@ -42,7 +42,7 @@ def check_clients(spec: Spec, environment: EnvironmentClass) -> None:
     if not spec.client_program:
         return
     if environment.simulated:
-        raise UsageError("--driver cannot connect to simulated servers: remove --env simulated")
+        raise UsageError("--driver cannot connect to simulated servers: use --env local")
     if spec.client_processes is not None:
         raise UsageError("--driver already has a process per client: remove --client-processes")
 

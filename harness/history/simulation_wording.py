@@ -1,0 +1,47 @@
+"""The words with which every output says that real servers were simulated, and what is modelled."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from harness.history.record import EnvironmentInfo, RunRecord
+from harness.history.sentences import join_with_and
+
+MODELLED_MARK: Final = " (modelled)"
+SYNC_TIME: Final = "0.1 to 2 ms"  # as harness/native/lockstep/files.c charges it
+FORCED_SETTING: Final = "jemalloc-bg-thread no"
+
+
+def simulated_versions(environment: EnvironmentInfo) -> list[str]:
+    """Return the products and versions of the real servers that a run simulated, if any."""
+    binaries = environment.binaries
+    return [] if binaries is None else list(dict.fromkeys(binaries.versions_by_sha256.values()))
+
+
+def name_simulation(versions: Iterable[str]) -> str:
+    """Return a phrase such as `Redis 7.0.15 in the simulator`; empty without versions."""
+    names = list(dict.fromkeys(versions))
+    return f"{join_with_and(names)} in the simulator" if names else ""
+
+
+def describe_servers(record: RunRecord) -> str:
+    """Return the version of a run's servers, and that they were simulated if they were real."""
+    return name_simulation(simulated_versions(record.environment)) or record.target.version
+
+
+def describe_model(environment: EnvironmentInfo) -> str | None:
+    """Return what the simulator modelled for real servers; None for any other run."""
+    if (binaries := environment.binaries) is None:
+        return None
+    return (
+        f"{name_simulation(simulated_versions(environment))}, with {FORCED_SETTING}; times are "
+        f"modelled, not measured: {binaries.latency_ns / 1e6:g} ms of network latency, up to "
+        f"{binaries.jitter_ns / 1e6:g} ms of jitter, {SYNC_TIME} for each sync"
+    )
+
+
+def describe_modelled_figures(versions: Iterable[str]) -> str:
+    """Return the note under a table that has runs of these simulated servers; empty without any."""
+    name = name_simulation(versions)
+    return name and f"The latency and throughput of {name} are modelled, not measured."
