@@ -120,6 +120,7 @@ class SimulatedServers(SimulatedMachines, SimulatedDisks):
             versions_by_sha256=dict(self._hashes),
             latency_ns=self.delays.low_ns,
             jitter_ns=self.delays.high_ns - self.delays.low_ns,
+            spread_ns=self.delays.spread_ns,
         )
         return EnvironmentInfo(environment=self.name, simulated=True, binaries=binaries)
 

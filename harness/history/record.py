@@ -167,11 +167,13 @@ class SimulatedBinaries(msgspec.Struct, frozen=True, kw_only=True):
             same binaries.
         latency_ns: The minimum one-way delay of every link.
         jitter_ns: The largest random delay that is usually added to it.
+        spread_ns: The most by which the latency of a link exceeds `latency_ns`.
     """
 
     versions_by_sha256: dict[str, str]
     latency_ns: int
     jitter_ns: int
+    spread_ns: int = 0
 
 
 class EnvironmentInfo(msgspec.Struct, frozen=True, kw_only=True):

@@ -36,6 +36,7 @@ class SeedOnlyGenerator:
     """Generates run specifications that differ only in their seeds."""
 
     seed = 0
+    simulates_binaries = False
 
     def choices(self) -> list[str]:
         return ["workload=register", "workload=set", "fault=kill", "fault=pause", "a=1", "a=2"]
