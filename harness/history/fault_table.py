@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from harness.history.faults import FactsOf, FaultFacts
+from harness.history.faults import DIED_AFTER_MS, ENDED_AFTER_MS, FactsOf, FaultFacts
 
 if TYPE_CHECKING:
     from harness.history.record import RunRecord
@@ -22,6 +22,7 @@ class Row(NamedTuple):
     tags: str
     harms: tuple[str, ...] = ()
     moves_primary: bool = False
+    end_key: str = ""
 
 
 _MEMORY: Final = ("memory",)
@@ -33,13 +34,13 @@ _SHAPES: Final = (
 BUILT_IN: Final[Mapping[str, Row]] = {
     "ambush": Row("deferred lasting"),
     "chase": Row("kills lasting", _MEMORY),
-    "client-pause": Row("holds-writes lasting"),
+    "client-pause": Row("holds-writes lasting", end_key=DIED_AFTER_MS),
     "clock-drift": Row("clock lasting"),
     "clock-freeze": Row("clock lasting"),
     "clock-jump": Row("clock"),
     "command": Row("forges-replies lasting"),
     "compact": Row("momentary"),
-    "config-set": Row("reconfigures"),
+    "config-set": Row("reconfigures", end_key=DIED_AFTER_MS),
     "cut-and-kill": Row("kills kills-when-healed stops-or-blocks", _MEMORY),
     "cut-and-remove": Row("lasting reconfigures"),
     "cut-replication": Row("lasting"),
@@ -74,8 +75,8 @@ BUILT_IN: Final[Mapping[str, Row]] = {
     "power-all": Row("cuts-power down kills restarts", _FILES),
     "reset": Row("momentary reconnects-at-once"),
     "restart": Row("kills momentary reconnects-at-once restarts", _MEMORY),
-    "resync": Row("momentary"),
-    "rewrite": Row("momentary"),
+    "resync": Row("momentary", end_key=ENDED_AFTER_MS),
+    "rewrite": Row("momentary", end_key=ENDED_AFTER_MS),
     "rolling-restart": Row("gradual hands-over kills momentary", _MEMORY),
     "server-failover": Row("hands-over momentary reconnects-at-once", moves_primary=True),
     "shutdown": Row("down hands-over kills restarts", _MEMORY),
@@ -113,6 +114,7 @@ def facts_of(
         keeps_memory="memory" not in row.harms,
         moves_primary=row.moves_primary,
         built_in=fault,
+        end_key=row.end_key,
     )
 
 

@@ -3,21 +3,17 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
 
 import msgspec
+from msgspec.structs import replace
 
-from harness.history.faults import DIED_AFTER_MS, FactsOf, FaultFacts
+from harness.history.faults import DIED_AFTER_MS, ENDED_AFTER_MS, FactsOf, FaultFacts
 from harness.history.sentences import FaultSentence, describe_fault_action
 
 if TYPE_CHECKING:
     from harness.history.events import Events
-
-# Keys in the effect of a fault that ends by itself. Both are times since its injection: when the
-# fault was last seen to be active, and when it was first seen to be over, if it was.
-OBSERVED_MS: Final = "observed_ms"
-ENDED_AFTER_MS: Final = "ended_after_ms"
 
 
 class FaultSpan(msgspec.Struct, frozen=True, kw_only=True):
@@ -37,7 +33,8 @@ class FaultSpan(msgspec.Struct, frozen=True, kw_only=True):
         skipped: Why the fault was skipped, if it was.
         error, healing_error: Why the injection, or the last failed attempt to heal, failed.
         interrupted: Whether the history ends during the injection.
-        lingers: How long after its injection the fault may act, even if it is healed sooner.
+        lingers: How long after its injection the fault may act, even if it is healed sooner. It
+            includes the time for which other faults may have suspended the fault's node.
     """
 
     fault: str
@@ -66,14 +63,24 @@ class FaultSpan(msgspec.Struct, frozen=True, kw_only=True):
         return self.skipped is None and self.error is None
 
     @property
+    def reported_end(self) -> int | None:
+        """When the fault was first seen to be over, if its definition declares such a measure."""
+        after = _duration_ns(self.effect.get(self.facts.end_key)) if self.facts.end_key else None
+        return None if after is None else self.injected + after
+
+    @property
+    def ends_by_itself(self) -> bool:
+        """Whether the fault runs in the background from the end of its injection, and is timed."""
+        return self.facts.end_key == ENDED_AFTER_MS
+
+    @property
     def ended(self) -> int | None:
         """The end of the fault as reports show it; None if it lasted beyond the history."""
-        if ENDED_AFTER_MS in self.effect:
-            return self.injected + int(self.effect[ENDED_AFTER_MS]) * 10**6
+        if (reported := self.reported_end) is not None:
+            is_over_when_healed = self.healed is not None and not self.facts.has("momentary")
+            return min(reported, self.healed or 0) if is_over_when_healed else reported
         if not self.happened or (self.facts.has("momentary") and not self.interrupted):
             return self.injected + self.lingers
-        if self.healed is not None and DIED_AFTER_MS in self.effect:
-            return min(self.healed, self.injected + int(self.effect[DIED_AFTER_MS]) * 10**6)
         return self.healed
 
     @property
@@ -93,7 +100,9 @@ class FaultSpan(msgspec.Struct, frozen=True, kw_only=True):
         """The interval in which the fault was provably active, if there is one."""
         if self.healing is None or not (self.effective and self.confirmed):
             return None
-        if DIED_AFTER_MS in self.effect:  # a death is noticed after an unknown delay
+        # An end is noticed after an unknown delay. `InMemoryFault` also reports a death for a
+        # user's fault that does not declare it.
+        if self.reported_end is not None or DIED_AFTER_MS in self.effect:
             return None
         lasts = self.facts.has("lasting", "down")
         return (self.injected, self.healing) if lasts and self.injected <= self.healing else None
@@ -142,6 +151,44 @@ def planned_faults(events: Events, facts_of: FactsOf) -> Iterator[FaultSpan]:
     """Yield a run's faults, including those that failed or were skipped."""
     if not events:  # `harness check` starts faster without the event types
         return
+    spans = list(_joined(events, facts_of))
+    suspending = [each for each in spans if _may_suspend(each)]
+    last_event = max((each.healed or each.injected for each in spans), default=0)
+    for each in spans:
+        may_outlast = each.lingers and each.reported_end is None
+        yield _prolonged(each, suspending, last_event) if may_outlast else each
+
+
+def _may_suspend(fault: FaultSpan) -> bool:
+    """Return whether a fault may stop or slow down the work of a process without ending it."""
+    facts = fault.facts
+    changes_clock_rate = facts.has("clock") and facts.has("lasting")
+    suspends = facts.has("paused", "stops-or-blocks", "delays-disk") or changes_clock_rate
+    return fault.skipped is None and (suspends or facts.is_opaque)
+
+
+def _prolonged(fault: FaultSpan, suspending: Sequence[FaultSpan], last_event: int) -> FaultSpan:
+    """Extend a lingering fault by the time for which its node may have made no progress."""
+    counted_until, end = fault.injected, fault.injected + fault.lingers
+    for other in suspending:
+        if other.began > end:
+            break
+        spares_node = other.victims and fault.victims and other.victims.isdisjoint(fault.victims)
+        until = last_event if other.healed is None else other.healed
+        if other is not fault and not spares_node and until > counted_until:
+            end += until - max(other.began, counted_until)
+            counted_until = until
+    return replace(fault, lingers=end - fault.injected)
+
+
+def _duration_ns(ms: object) -> int | None:
+    """Convert a measured duration; None if a user's fault stored something else under its key."""
+    if isinstance(ms, bool) or not isinstance(ms, int | float) or not 0 <= ms < math.inf:
+        return None
+    return round(ms * 10**6)
+
+
+def _joined(events: Events, facts_of: FactsOf) -> Iterator[FaultSpan]:
     from harness.history.events import LINGERS_MS, FaultEnded
 
     errors = {(e.what.fault, e.what.number): e.error for e in events.of(FaultEnded) if e.error}
@@ -168,5 +215,5 @@ def planned_faults(events: Events, facts_of: FactsOf) -> Iterator[FaultSpan]:
             error=start.error,
             healing_error=errors.get((fault, start.what.number)),
             interrupted=start.ended is None,
-            lingers=effect.get(LINGERS_MS, 0) * 10**6,
+            lingers=_duration_ns(effect.get(LINGERS_MS)) or 0,
         )

@@ -69,6 +69,8 @@ class FaultFacts(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         moves_primary: The fault requests a failover; see `Traits.moves_primary`.
         built_in: The built-in fault that this fault is or extends; empty if there is none.
         has_own_sentence: The sentence of `built_in` does not describe this fault.
+        end_key: The one of `END_KEYS` that the definition lists in `measures`; empty if none.
+        tag_error: Why the definition's tags were ignored; empty if they are valid.
     """
 
     tags: tuple[str, ...] = ()
@@ -76,6 +78,8 @@ class FaultFacts(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     moves_primary: bool = False
     built_in: str = ""
     has_own_sentence: bool = False
+    end_key: str = ""
+    tag_error: str = ""
 
     def has(self, *tags: Tag) -> bool:
         """Return whether the fault has any of the tags."""
@@ -84,7 +88,7 @@ class FaultFacts(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def is_opaque(self) -> bool:
         """Whether the fault may do anything to any node, as a user's command may."""
-        return not self.tags and not self.built_in
+        return not self.tags and (not self.built_in or bool(self.tag_error))
 
 
 FactsOf = Callable[["FaultBegan"], FaultFacts]
@@ -95,6 +99,11 @@ REPLIED: Final = "replied"
 HEALED_IMMEDIATELY: Final = "healed_immediately"
 # Key in `FaultEnded.effect`: how long a fault had lasted when the death of its server ended it.
 DIED_AFTER_MS: Final = "died_after_ms"
+# Keys in the effect of a fault that ends by itself. Both are times since its injection: when the
+# fault was last seen to be active, and when it was first seen to be over, if it was.
+OBSERVED_MS: Final = "observed_ms"
+ENDED_AFTER_MS: Final = "ended_after_ms"
+END_KEYS: Final = (ENDED_AFTER_MS, DIED_AFTER_MS)
 
 
 def refute_pauses(

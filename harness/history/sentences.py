@@ -60,16 +60,15 @@ def describe_fault_action(
 
 def describe_fault_effect(details: Mapping[str, Any]) -> str:
     """Describe the measured effect of a fault, such as `it blocked 283 kB of traffic`."""
-    known = [
-        _EFFECT_FORMATTERS[name](value)
-        for name, value in details.items()
-        if name in _EFFECT_FORMATTERS
-    ]
-    others = {
-        name: value
-        for name, value in details.items()
-        if name not in (*_EFFECT_FORMATTERS, *_ALREADY_DESCRIBED)
-    }
+    known, others = [], {}
+    for name, value in details.items():
+        if name in _EFFECT_FORMATTERS:
+            try:
+                known.append(_EFFECT_FORMATTERS[name](value))
+            except (TypeError, ValueError):  # a user's fault may store any type under the name
+                others[name] = value
+        elif name not in _ALREADY_DESCRIBED:
+            others[name] = value
     return ", ".join(each for each in (*known, format_details(others)) if each)
 
 
@@ -273,6 +272,10 @@ _EFFECT_FORMATTERS: Final[Mapping[str, Callable[[Any], str]]] = {
     "lingers_ms": lambda _: "",
     "too_few_keys": lambda count: (
         f"a save of {format_count(count, 'key')} could not be made to last as planned"
+    ),
+    "ended_early": lambda _: "the save ended before half of the planned time; see the server's log",
+    "only_scheduled": lambda _: (
+        "the server was already saving, and only scheduled the rewrite; choose another `victim`"
     ),
     "full_syncs": lambda count: f"{format_count(count, 'full synchronization')} began",
     "readmitted_ms": lambda ms: f"the process rejoined the quorum after {format_duration_ms(ms)}",

@@ -179,6 +179,9 @@ def run_caveats(recorded: Recorded, record: RunRecord, bug_hits: int | None) -> 
                 f"{describe_fault_effect({REPLIED: replied})}"
             )
     yield from missed_overlaps(recorded, record)
+    for name, facts in record.asked.facts.items() if record.asked else ():
+        if facts.tag_error:
+            yield f"the tags of the fault {name} were ignored: {facts.tag_error}"
     if omitted := sum(omitted_operations(recorded).values()):
         yield (
             f"{omitted:,} operations were checked but not stored, so the report's timeline and "

@@ -18,9 +18,9 @@ from __future__ import annotations
 
 import contextlib
 import string
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Annotated, Any, ClassVar, NotRequired, TypedDict, cast
+from typing import Annotated, Any, ClassVar, NotRequired, TypedDict, cast, get_args
 
 from msgspec import Meta
 from msgspec.structs import replace
@@ -28,7 +28,7 @@ from msgspec.structs import replace
 from harness.db import Database
 from harness.environments.protocol import Environment
 from harness.history.fault_table import BUILT_IN, assumed_facts
-from harness.history.faults import FaultFacts, Tag
+from harness.history.faults import END_KEYS, FaultFacts, Tag
 from harness.history.sentences import (
     FaultSentence,
     format_duration_ms,
@@ -39,6 +39,7 @@ from harness.nemesis import victims
 from harness.nemesis.availability import Requirement
 from harness.nemesis.protocol import Arguments, DrawContext, Effect, Fault, Injected, Traits
 from harness.nemesis.system import System
+from harness.registry import did_you_mean
 
 Draw = Callable[[DrawContext, System[Any, Any]], Any]
 Heal = Callable[[], Coroutine[Any, Any, Effect]]
@@ -122,7 +123,8 @@ class Definition:
         waits: The parameters that hold times, in ms, for which `inject` sleeps. A plan starts no
             other fault meanwhile.
         records: The fields of `did`, the details of an injection that the history stores.
-        measures: The fields of the measured effect.
+        measures: The fields of the measured effect. Only a fault that lists `ended_after_ms` here
+            can report when it ended.
         effective_if: The condition under which an injection counts as effective.
         sentence: A template that describes an injection; see `fill_template`.
         group_sentence: The template for an injection whose victim is one of `victims.GROUPS`.
@@ -219,7 +221,11 @@ def variant_of(fault: Fault, target: Database) -> Fault:
 
 def declared_facts(fault: Fault) -> FaultFacts:
     """Return the facts that a run stores about a fault, from its tags, traits and base classes."""
-    traits, tags = fault.traits, tuple(sorted(getattr(fault, "tags", ())))
+    traits, declared = fault.traits, getattr(fault, "tags", None) or ()
+    # Release 0.6 ignored the tags of a user's fault, so invalid tags must not stop a run.
+    tag_error = _tag_error(declared)
+    tags = () if tag_error else tuple(sorted(declared))
+    end_key = next((key for key in END_KEYS if key in (getattr(fault, "measures", ()) or ())), "")
     built_in, has_own_sentence = "", False
     for cls in type(fault).__mro__:
         if _is_built_in(cls):
@@ -227,14 +233,31 @@ def declared_facts(fault: Fault) -> FaultFacts:
             break
         has_own_sentence |= not vars(cls).keys().isdisjoint(_SENTENCE_FIELDS)
     if not tags and not built_in:  # traits alone were written for the planner, and prove nothing
-        return replace(assumed_facts(fault.name), moves_primary=traits.moves_primary)
+        assumed = assumed_facts(fault.name)
+        return replace(
+            assumed, moves_primary=traits.moves_primary, end_key=end_key, tag_error=tag_error
+        )
     return FaultFacts(
         tags=tags,
-        keeps_memory=not traits.ends_processes and "kills" not in tags,
+        keeps_memory=not (traits.ends_processes or "kills" in tags or tag_error),
         moves_primary=traits.moves_primary,
         built_in=built_in,
         has_own_sentence=bool(built_in) and has_own_sentence,
+        end_key=end_key,
+        tag_error=tag_error,
     )
+
+
+def _tag_error(tags: object) -> str:
+    """Return what is wrong with a definition's tags, or "" if they are valid."""
+    known = get_args(Tag)
+    if isinstance(tags, str):
+        hint = "" if tags in known else did_you_mean(tags, known)
+        return f'`tags` is a string{hint}; write a set, such as frozenset({{"{tags}"}})'
+    if not isinstance(tags, Collection):
+        return '`tags` is not a set; write one such as frozenset({"kills"})'
+    unknown = sorted(str(tag) for tag in tags if tag not in known)
+    return ", ".join(f"{tag!r} is not a tag{did_you_mean(tag, known)}" for tag in unknown)
 
 
 def _is_built_in(cls: type) -> bool:

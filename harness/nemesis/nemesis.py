@@ -97,9 +97,11 @@ class Nemesis:
 
     async def _start_fault(self, name: str, number: int, arguments: dict[str, Any]) -> FaultBegan:
         await self._follow_in_memory_faults()  # a supervisor may have restarted a server
+        self._system.injections += 1
         try:
             injected, waited = await self._inject_after_election(name, arguments)
         except Skipped as e:
+            self._system.injections -= 1
             sometimes("a fault did not fit the state of the system")
             return FaultBegan(fault=name, number=number, skipped=str(e))
         if self._injected:

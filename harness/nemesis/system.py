@@ -55,6 +55,7 @@ class System(Generic[E_co, T_co]):
         concurrency: The number of clients, if it is known.
         filler_prefix: The prefix of the keys that a fault may add temporarily; None if the run's
             clients or checks would notice such keys.
+        injections: The number of injections that have begun, except those that were skipped.
     """
 
     env: E_co
@@ -75,6 +76,7 @@ class System(Generic[E_co, T_co]):
     damaged: dict[str, DamageState] = field(default_factory=dict)
     concurrency: int | None = None
     filler_prefix: str | None = None
+    injections: int = 0
 
     @property
     def helpers(self) -> list[str]:

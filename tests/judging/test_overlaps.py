@@ -29,6 +29,8 @@ def cycle(began: int, **effect: int) -> list[ScriptedFault]:
         (cycle(10, ended_after_ms=100) + cycle(500, ended_after_ms=250), False),
         ([ScriptedFault("pause", 10, 100), ScriptedFault("kill", 200, 300)], False),
         ([ScriptedFault("reset", 10, 300), ScriptedFault("kill", 200, 310)], False),
+        ([ScriptedFault("restart", 10, 300), ScriptedFault("pause", 13, 310)], False),
+        ([cycle(10, ended_after_ms=0)[0]._replace(effective=False), cycle(10)[1]], False),
         ([ScriptedFault("pause", 10, 300, skipped="no"), ScriptedFault("kill", 200, 310)], False),
     ],
 )
@@ -37,3 +39,4 @@ def test_the_observed_end_decides(faults: list[ScriptedFault], is_missed: bool) 
     warnings = list(missed_overlaps(with_faults(*faults), Mock(plan=plan)))
     assert len(warnings) == is_missed
     assert all("rewrite was over before power began" in each for each in warnings)
+    assert all("make rewrite last longer, or start power sooner" in each for each in warnings)

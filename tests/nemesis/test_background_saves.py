@@ -11,7 +11,7 @@ from unittest.mock import Mock
 import pytest
 
 from harness.history.events import LINGERS_MS
-from harness.history.fault_timeline import ENDED_AFTER_MS, OBSERVED_MS
+from harness.history.faults import ENDED_AFTER_MS, OBSERVED_MS
 from harness.nemesis.protocol import Effect
 from harness.nemesis.system import System
 from harness.redis.faults.background_saves import Resync, Rewrite
@@ -104,6 +104,11 @@ def test_without_any_keys_the_fault_has_no_effect(fault: Any) -> None:
 def test_an_early_end_is_observed_but_keeps_the_upper_bound(fault: Any) -> None:
     measured = effect_of(fault, Server(100, polls=1), None, hold_s=0.1).measured
     assert measured[OBSERVED_MS] <= measured[ENDED_AFTER_MS] < measured[LINGERS_MS] == 2000
+
+
+def test_a_save_that_ends_early_by_itself_has_no_effect(fault: Any) -> None:
+    effect = effect_of(fault, Server(100, polls=1), None, hold_s=0.1)
+    assert (effect.effective, effect.measured["ended_early"]) == (False, True)
 
 
 @pytest.mark.parametrize(

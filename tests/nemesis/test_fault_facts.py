@@ -73,6 +73,23 @@ def test_the_tags_of_a_users_fault_count() -> None:
     assert not declared_facts(Crash()).keeps_memory
 
 
+@pytest.mark.parametrize("base", [Untagged, Pause])
+@pytest.mark.parametrize(
+    ("tags", "advice"),
+    [
+        (frozenset({"kill"}), "'kill' is not a tag (did you mean 'kills'?)"),
+        (["lasting", "kill"], "did you mean 'kills'?"),
+        ("kills", 'frozenset({"kills"})'),
+        (7, "not a set"),
+        ({7, "down"}, "'7' is not a tag"),
+    ],
+)
+def test_invalid_tags_keep_the_cautious_default(base: type, tags: object, advice: str) -> None:
+    facts = declared_facts(type("Typo", (base,), {"tags": tags})())
+    assert (facts.tags, facts.keeps_memory, facts.is_opaque) == ((), False, True)
+    assert advice in facts.tag_error
+
+
 def test_a_subclass_with_its_own_sentence_is_not_described_as_its_base() -> None:
     class Same(Kill):
         name = "same"

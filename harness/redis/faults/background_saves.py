@@ -25,7 +25,7 @@ from typing import Any, NamedTuple
 from harness.environments.protocol import Environment, runs_models
 from harness.errors import EnvironmentFailed
 from harness.history.events import LINGERS_MS
-from harness.history.fault_timeline import ENDED_AFTER_MS, OBSERVED_MS
+from harness.history.faults import ENDED_AFTER_MS, OBSERVED_MS
 from harness.nemesis import victims
 from harness.nemesis.availability import STARTS
 from harness.nemesis.definition import (
@@ -61,7 +61,8 @@ DURATION_PARAMETER = Parameter(
     "the approximate duration of the background save or rewrite (random: 0.5 to 3 s)",
     uniform(500, 3000),
 )
-SAVE_MEASURES = (OBSERVED_MS, ENDED_AFTER_MS, LINGERS_MS, "too_few_keys")
+LASTS_LONG_ENOUGH = "lasted at least half of `ms` or until the next fault or its healing"
+SAVE_MEASURES = (OBSERVED_MS, ENDED_AFTER_MS, LINGERS_MS, "too_few_keys", "ended_early")
 
 
 class Rewrite(Definition):
@@ -73,18 +74,25 @@ class Rewrite(Definition):
     requires = (STARTS, ADMIN_COMMANDS)
     parameters = {"victim": ANY_NODE, "ms": DURATION_PARAMETER}
     records = ("node", "ms")
-    measures = ("node", *SAVE_MEASURES)
-    effective_if = "a rewrite was observed, with enough keys to last at least half of `ms`"
+    measures = ("node", "only_scheduled", *SAVE_MEASURES)
+    effective_if = f"a rewrite was observed, and {LASTS_LONG_ENOUGH}"
     sentence = "{node} rewrote its append-only file"
 
     async def inject(self, system: SystemWithCommands, arguments: Arguments) -> _SlowSave:
         node = victims.resolve(arguments["victim"], system)
+        # Redis runs one child at a time. It would only schedule the rewrite, and run it unobserved.
+        status = await _query_status(system, node)
+        if status.save or status.rewrite:
+            raise Skipped(
+                f"{node} was already saving, and a server runs one save at a time; choose another "
+                "`victim`, or increase --interval"
+            )
         async with _slow_background_saves(system, node, arguments["ms"]) as delay:
-            child = None
-            if "started" in str(await send_admin_command(system, node, "BGREWRITEAOF")):
+            child, reply = None, str(await send_admin_command(system, node, "BGREWRITEAOF"))
+            if "started" in reply:
                 with contextlib.suppress(EnvironmentFailed, Skipped):  # the rewrite has begun
                     child = (await delay.refresh()).rewrite
-        return _SlowSave(delay, child, {})
+        return _SlowSave(delay, child, {"only_scheduled": True} if "scheduled" in reply else {})
 
 
 class Resync(Definition):
@@ -98,10 +106,7 @@ class Resync(Definition):
     parameters = {"victim": PRIMARY, "ms": DURATION_PARAMETER}
     records = ("node", "ms")
     measures = ("node", "full_syncs", *SAVE_MEASURES)
-    effective_if = (
-        "the save for a full synchronization was observed, with enough keys to last at least half "
-        "of `ms`"
-    )
+    effective_if = f"the save for a full synchronization was observed, and {LASTS_LONG_ENOUGH}"
     sentence = "the replicas of {node} were forced to resynchronize"
 
     async def inject(self, system: SystemWithCommands, arguments: Arguments) -> _SlowSave:
@@ -286,6 +291,7 @@ class _SlowSave:
         self._delay, self._child, self._measured = delay, child, measured
         self._began, self._observed_ms = delay.system.env.now(), 0
         self._ended_ms: int | None = None
+        self._injections, self._is_interrupted = delay.system.injections, False
         self._observer = asyncio.create_task(self._observe())
 
     async def _observe(self) -> None:
@@ -293,6 +299,19 @@ class _SlowSave:
         while await self._may_be_running():  # noqa: ASYNC110 - the server sends no notification
             await asyncio.sleep(OBSERVE_INTERVAL_S)
         self._ended_ms = system.ms_since(self._began)
+        self._is_interrupted = (
+            system.injections > self._injections or self._delay.node in system.down
+        )
+
+    @property
+    def _ended_early(self) -> bool:
+        """Whether the child exited before half of the planned time, and before any other fault.
+
+        A save that another fault cuts short has served its purpose.
+        """
+        if self._child is None or self._ended_ms is None or self._is_interrupted:
+            return False
+        return 2 * self._ended_ms < self._delay.ms
 
     async def _may_be_running(self) -> bool:
         system, node = self._delay.system, self._delay.node
@@ -320,4 +339,7 @@ class _SlowSave:
         measured[LINGERS_MS] = max(delay.total_ms, self._ended_ms or self._observed_ms)
         if not delay.is_sufficient:
             measured["too_few_keys"] = delay.saved_keys
-        return Effect(self._child is not None and delay.is_sufficient, measured)
+        elif self._ended_early:
+            measured["ended_early"] = True
+        lasted = delay.is_sufficient and not self._ended_early
+        return Effect(self._child is not None and lasted, measured)
