@@ -34,9 +34,12 @@ def describe_model(environment: EnvironmentInfo) -> str | None:
     """Return what the simulator modelled for real servers; None for any other run."""
     if (binaries := environment.binaries) is None:
         return None
+    latency = f"{binaries.latency_ns / 1e6:g}"
+    if binaries.spread_ns:
+        latency += f" to {(binaries.latency_ns + binaries.spread_ns) / 1e6:g}"
     return (
         f"{name_simulation(simulated_versions(environment))}, with {FORCED_SETTING}; times are "
-        f"modelled, not measured: {binaries.latency_ns / 1e6:g} ms of network latency, up to "
+        f"modelled, not measured: {latency} ms of network latency, usually up to "
         f"{binaries.jitter_ns / 1e6:g} ms of jitter, {SYNC_TIME} for each sync"
     )
 

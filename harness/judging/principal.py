@@ -73,14 +73,16 @@ def with_principal_results(
 def mark_modelled_figures(results: Results) -> Results:
     """Label the latency and throughput of a simulated run, which nothing has measured."""
     latencies = READ_LATENCY, WRITE_LATENCY, IDLE_KEY_READS, BUSY_KEY_READS
-    measurements = [
-        replace(row, text=row.text + MODELLED_MARK) if row.label in latencies else row
-        for row in results.measurements
-    ]
+    measurements = [_marked(row) if row.label in latencies else row for row in results.measurements]
     checks = dict(results.claims)
     if (check := checks.get("performance")) is not None and check.evidence:
         checks["performance"] = replace(check, why=check.why + MODELLED_MARK)
     return replace(results, measurements=measurements, claims=checks)
+
+
+def _marked(row: PrincipalResult) -> PrincipalResult:
+    latency, separator, count = row.text.partition("; ")
+    return replace(row, text=f"{latency}{MODELLED_MARK}{separator}{count}")
 
 
 def under_gate(results: Results, gate: Sequence[str]) -> Results:

@@ -31,7 +31,7 @@ from harness.campaigns.hunt.space import SIMULATED as SIMULATED
 from harness.campaigns.hunt.space import Fields, SearchSpace, pins_thresholds, scenario_setup
 from harness.db import TARGETS, features_of
 from harness.environments.protocol import runs_models
-from harness.errors import HarnessError, UsageError
+from harness.errors import UsageError
 from harness.hunting import HuntScenario, Variant, hunt_config_of, interleaved
 from harness.inputs.fault_parameters import parse_nemesis
 from harness.inputs.unknown_names import UnknownName
@@ -40,6 +40,7 @@ from harness.random_streams import stream
 from harness.registry import load
 from harness.running.building.assembly import RunParts, assemble
 from harness.running.building.plan import incompatible
+from harness.simulation.lockstep.process import library_path
 from harness.spec import ALL, NONE, Spec
 
 # The possible numbers of fault cycles in a short run. Most bugs appear in the first suitable cycle;
@@ -391,14 +392,15 @@ def can_simulate(spec: Spec) -> bool:
 
 
 def could_simulate_binaries(spec: Spec) -> bool:
-    """Return whether the simulator accepts the servers and options of a hunt in real time."""
-    if spec.environment != "local" or not hunt_config_of(spec.target, spec.program).simulated:
+    """Return whether a hunt in real time could also run its servers in the simulator."""
+    if spec.environment != "local" or spec.is_recorded or spec.client_program or spec.tls:
         return False
     try:
-        assemble(replace(spec.with_secrets(), environment=SIMULATED), DRY_RUN_FOLDER)
-    except HarnessError:
+        library_path()
+        simulated = hunt_config_of(spec.target, spec.program).simulated
+    except UsageError:
         return False
-    return True
+    return simulated is not None and spec.workload not in simulated.lacks
 
 
 def _is_free(variant: Variant, fields: Fields) -> bool:

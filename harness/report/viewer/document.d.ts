@@ -519,11 +519,13 @@ declare namespace data {
    *         same binaries.
    *     latency_ns: The minimum one-way delay of every link.
    *     jitter_ns: The largest random delay that is usually added to it.
+   *     spread_ns: The most by which the latency of a link exceeds `latency_ns`.
    */
   interface SimulatedBinaries {
     versions_by_sha256: Record<string, string>;
     latency_ns: number;
     jitter_ns: number;
+    spread_ns: number;
   }
 
   /**
@@ -572,6 +574,8 @@ declare namespace data {
    *     moves_primary: The fault requests a failover; see `Traits.moves_primary`.
    *     built_in: The built-in fault that this fault is or extends; empty if there is none.
    *     has_own_sentence: The sentence of `built_in` does not describe this fault.
+   *     end_key: The one of `END_KEYS` that the definition lists in `measures`; empty if none.
+   *     tag_error: Why the definition's tags were ignored; empty if they are valid.
    */
   interface FaultFacts {
     tags: Array<string>;
@@ -579,6 +583,8 @@ declare namespace data {
     moves_primary: boolean;
     built_in: string;
     has_own_sentence: boolean;
+    end_key: string;
+    tag_error: string;
   }
 
   /**
