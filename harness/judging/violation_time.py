@@ -179,7 +179,7 @@ def loss_window_of(
     if not violation.type.missing or (first is exposing and violation.first is None):
         return None
     if violation.id in _COUNTER_TYPES:
-        presence = sum_presence(violation.value)
+        presence = _until_invoked(exposing, sum_presence(violation.value))
     elif first.invoke.f == "push" and violation.witness is None:
         presence = element_presence(violation.value, first)
     else:
@@ -187,6 +187,16 @@ def loss_window_of(
     if _is_final_read_elsewhere(first, exposing, recorded):
         first = write_of(violation.value, first, recorded) or first
     return loss_window(presence, first, None if first == exposing else exposing, recorded)
+
+
+def _until_invoked(exposing: Pair, presence: Presence) -> Presence:
+    """Disregard the value in replies after `exposing` began, because a counter can grow back."""
+
+    def earlier_presence(pair: Pair) -> bool | None:
+        present = presence(pair)
+        return None if present and pair.outcome.index > exposing.invoke.index else present
+
+    return earlier_presence
 
 
 def _is_final_read_elsewhere(pair: Pair, exposing: Pair, recorded: Recorded) -> bool:
