@@ -1,11 +1,18 @@
 """Measure the simulation's speed relative to real time, and the cost of redis-py in it.
 
     python benchmarks/simulation.py [--rounds 5] [--seconds 30]
+    python benchmarks/simulation.py --sentinel [--binary PATH] [--rounds 5] [--seconds 30]
     python benchmarks/simulation.py --against OTHER/bin/python [--rounds 5]
 
 Runs the `register` workload without faults on three redis-model nodes with 20 clients; checking is
 not timed. Rounds alternate between redis-py's connection, as the harness uses it, and a minimal
 client on asyncio streams, and the medians are compared.
+
+`--sentinel` instead times whole `harness run` commands on real Sentinels by the clock, from the
+start of the interpreter to the written report. Rounds alternate between `--env local` and
+`--env simulated`, with the same seed and `SENTINEL_RUN`, at the default rate and at 100 operations
+a second. The command replays an invalid simulated run to verify it, so simulated runs are timed
+both without and with that replay. The ratio of the medians excludes it.
 
 `--against` instead compares the CPU time per client operation with that of another installation,
 for executing and checking the `memorydb` runs in `CASES`. Each installation has one worker process,
@@ -18,6 +25,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import json
+import os
 import statistics
 import subprocess
 import sys
@@ -33,6 +41,7 @@ import redis.exceptions as rx
 from harness.pipeline import execute
 from harness.results import Run
 from harness.spec import Spec
+from harness.verdicts import CODES
 from targets.replicated.redis_model.target import RedisModel
 
 CLIENTS = 20
@@ -54,6 +63,7 @@ CASES: dict[str, list[dict[str, Any]]] = {
         {**HUNT_SETTINGS, "workload": "counter", "nemesis": "slow-disk,failover"},
     ],
 }
+SENTINEL_RUN = ("--target", "sentinel", "--workload", "set", "--nemesis", "partition-primary")
 # Reads one spec per line, and prints its CPU seconds and client operations. It imports only names
 # that earlier releases also have.
 WORKER = """
@@ -157,6 +167,41 @@ def measure_simulation_speed(target: str, rate: float, time_limit_s: float) -> t
     return time_limit_s / took, done / took
 
 
+def time_command(environment: str, options: Sequence[str]) -> tuple[float, float]:
+    """Return the seconds until a run's report is written, and until the command has ended."""
+    with tempfile.TemporaryDirectory() as folder:
+        argv = [sys.executable, "-m", "harness", "run", "--env", environment, *options]
+        began = time.time()  # noqa: TID251 - the clock of the report's modification time
+        ended = subprocess.run(argv, cwd=folder, capture_output=True, text=True, check=False)
+        took = time.time() - began  # noqa: TID251
+        if ended.returncode not in CODES.values():
+            sys.exit(f"{' '.join(argv)} has no verdict: {ended.stderr}")
+        report = Run(Path(folder) / "results" / "latest").report
+        return report.stat().st_mtime - began, took
+
+
+def compare_sentinel_runs(binary: str | None, seconds: float, rounds: int) -> None:
+    """Print how long a Sentinel run takes in real time and in the simulator, and the ratio."""
+    common = [
+        *SENTINEL_RUN,
+        "--time-limit",
+        str(seconds),
+        *(["--binary", binary] if binary else []),
+    ]
+    for label, rate in (("the default rate", []), ("100 ops/s", ["--rate", "100"])):
+        local, simulated = [], []
+        for seed in range(1, rounds + 1):
+            options = [*common, *rate, "--seed", str(seed)]
+            local.append(time_command("local", options)[0])
+            simulated.append(time_command("simulated", options))
+        local_s = statistics.median(local)
+        simulated_s, verified_s = map(statistics.median, zip(*simulated, strict=True))
+        print(
+            f"Sentinel at {label}: {local_s:.1f} s in real time, {simulated_s:.1f} s simulated "
+            f"({verified_s:.1f} s with the verifying replay); ratio {local_s / simulated_s:.1f}"
+        )
+
+
 def measure_run(worker: subprocess.Popen[str], fields: dict[str, Any]) -> tuple[float, int]:
     """Return the CPU seconds and the number of client operations of one run on a worker."""
     assert worker.stdin is not None
@@ -208,7 +253,12 @@ def main() -> None:
     parser.add_argument(
         "--against", action="append", metavar="PYTHON", help="another installation's interpreter"
     )
+    parser.add_argument("--sentinel", action="store_true", help="time runs on real Sentinels")
+    parser.add_argument("--binary", type=os.path.abspath, help="the server for --sentinel")
     args = parser.parse_args()
+    if args.sentinel:
+        compare_sentinel_runs(args.binary, args.seconds, args.rounds)
+        return
     if args.against:
         compare_installations(args.against, args.rounds)
         return
