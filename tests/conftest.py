@@ -6,6 +6,7 @@ import contextlib
 import fcntl
 import gc
 import os
+import platform
 import shutil
 import subprocess
 import sys
@@ -129,6 +130,10 @@ GENERATED_INPUT_NAMES = {
     "SEED",
     "given",
 }
+NEEDS_LOCKSTEP_LIBRARY = pytest.mark.skipif(
+    platform.machine() != "x86_64" or platform.libc_ver()[0] != "glibc",
+    reason="simulating real servers needs x86-64 Linux with glibc",
+)
 
 
 @pytest.hookimpl(tryfirst=True)  # before -m selects tests, and before xdist reads the groups
@@ -137,6 +142,9 @@ def pytest_collection_modifyitems(items: Sequence[pytest.Item]) -> None:
         for fixture in XDIST_GROUP_BY_FIXTURE.keys() & set(getattr(item, "fixturenames", ())):
             item.add_marker(pytest.mark.xdist_group(XDIST_GROUP_BY_FIXTURE[fixture]))
             item.add_marker("build" if fixture == "built" else "real")
+        if item.get_closest_marker("simulated_servers"):
+            item.add_marker("system")
+            item.add_marker(NEEDS_LOCKSTEP_LIBRARY)
         if GENERATED_INPUT_NAMES & vars(getattr(item, "module", item)).keys():
             item.add_marker("seeded")
 

@@ -78,7 +78,7 @@ class FlushesUnderMemoryPressure(Redis):
         return await super().ask(node, *command, timeout_s=timeout_s)
 
 
-@pytest.mark.real
+@pytest.mark.simulated_servers
 @pytest.mark.parametrize(
     ("target", "valid"), [("redis", True), (f"{__name__}:FlushesUnderMemoryPressure", False)]
 )
@@ -91,7 +91,7 @@ def test_example_fault_exposes_data_loss_under_memory_pressure(
     results = run_example(
         tmp_path,
         f"--target {target} --workload set --plan {plan_file(tmp_path, fault)} "
-        "--time-limit 4 --rate 200",
+        "--env simulated --time-limit 4 --rate 200",
     )
     assert (results.valid, results.claims["set"].valid) == (valid, valid), results.why
     events = pipeline.judge(Run(tmp_path / "latest")).recorded.events
@@ -323,7 +323,7 @@ def test_planned_faults_use_shard_qualified_roles(tmp_path: Path) -> None:
     assert not victims & {"primary", "replica 1"}
 
 
-@pytest.mark.real
+@pytest.mark.simulated_servers
 def test_two_redis_servers_with_half_of_the_slots_each(tmp_path: Path) -> None:
     """No write is lost while replicas are paused; each server answers for its own slots only."""
     require_server_binary("redis-7.0")
@@ -331,7 +331,7 @@ def test_two_redis_servers_with_half_of_the_slots_each(tmp_path: Path) -> None:
     code = run_command(
         ["run", "--target", "tests.extensions.two_shards:TwoServers", "--nodes", "4",
          "--workload", "set", "--plan", plan_file(tmp_path, pause), "--time-limit", "8",
-         "--rate", "200", "--results", str(tmp_path)]
+         "--env", "simulated", "--seed", "1", "--rate", "200", "--results", str(tmp_path)]
     )  # fmt: skip
     assert code == 0
     assert nodes_by_shard(Run(tmp_path / "latest")) == {"s1": {"n1"}, "s2": {"n3"}}

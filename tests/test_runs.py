@@ -34,14 +34,10 @@ from harness.results import plan_run
 from harness.spec import Spec
 from targets.replicated.vanilla import Redis
 from tests.conftest import require_server_binary
-from tests.support.exploration import soak
 from tests.support.external_servers import certificate
 from tests.support.fault_plans import LOSSY_FAILOVER
-from tests.support.runs.real import DURABLE, run_and_check
+from tests.support.runs.real import DURABLE, in_environment, run_and_check
 from tests.support.scripted_runs import fault
-
-pytestmark = pytest.mark.real
-
 
 SERVERS = ("redis-7.0", "valkey-9.1", "redis-6.2")
 # The server on which `make test-all` runs each workload. The other pairs run nightly.
@@ -50,28 +46,34 @@ SAMPLE = {"register": "redis-7.0", "wait": "valkey-9.1", "replica-reads": "valke
 
 
 @pytest.mark.parametrize(
-    ("workload", "any_server"),
-    [(w, s) if SAMPLE[w] == s else soak(w, s) for w in SAMPLE for s in SERVERS],
+    ("environment", "workload", "any_server"),
+    [
+        in_environment("local" if w == "register" else "simulated", w, s, soak=SAMPLE[w] != s)
+        for w in SAMPLE
+        for s in SERVERS
+    ],
     indirect=["any_server"],
 )
 def test_without_faults_every_workload_is_valid(
-    nothing_left: Path, any_server: Path, workload: str
+    nothing_left: Path, environment: str, any_server: Path, workload: str
 ) -> None:
     results, folder = run_and_check(
-        nothing_left, workload=workload, time_limit_s=2, overtime_s=60, binary=str(any_server)
-    )
+        nothing_left, environment=environment, workload=workload, time_limit_s=2, overtime_s=60,
+        binary=str(any_server),
+    )  # fmt: skip
     assert results.valid is True, results.why
     assert results.claims["coverage"].evidence["unclassified_errors"] == 0
     assert all(len(line) < 4096 for line in folder.history.read_bytes().splitlines())
 
 
+@pytest.mark.simulated_servers
 def test_wait_with_partition_and_failover_finds_the_anomaly(
     nothing_left: Path, any_server: Path
 ) -> None:
     # The workload retires a key at 2 s. After a later failover, no write can hide that key's loss.
     plan = Plan(faults=(fault("partition-primary", 0.5, 3), fault("failover", 2.2, 3)))
     results, _ = run_and_check(nothing_left, workload="wait", plan=plan, time_limit_s=4,
-                     binary=str(any_server))  # fmt: skip
+                               environment="simulated", binary=str(any_server))  # fmt: skip
     assert results.valid is False, results.why
     assert results.exit_code == 1
     assert results.claims["coverage"].valid is True, results.claims["coverage"].why
@@ -80,8 +82,11 @@ def test_wait_with_partition_and_failover_finds_the_anomaly(
     assert len({o["node"] for o in reads}) > 1, "the counterexample must read from both primaries"
 
 
+@pytest.mark.simulated_servers
 def test_lost_writes_of_a_failover_are_counted(nothing_left: Path, redis_server: Path) -> None:
-    results, _ = run_and_check(nothing_left, workload="set", plan=LOSSY_FAILOVER, time_limit_s=3)
+    results, _ = run_and_check(
+        nothing_left, environment="simulated", workload="set", plan=LOSSY_FAILOVER, time_limit_s=3
+    )
     evidence = results.claims["set"].evidence
     assert results.valid is False
     assert 0 < evidence["lost"] < evidence["acknowledged"]
@@ -92,12 +97,17 @@ def test_lost_writes_of_a_failover_are_counted(nothing_left: Path, redis_server:
     )
 
 
+@pytest.mark.simulated_servers
 def test_stale_replica_reads_are_measured_without_violating_linearizability(
     nothing_left: Path, redis_server: Path
 ) -> None:
     partition = Plan(faults=LOSSY_FAILOVER.faults[:1])
     results, _ = run_and_check(
-        nothing_left, workload="replica-reads", plan=partition, time_limit_s=3
+        nothing_left,
+        environment="simulated",
+        workload="replica-reads",
+        plan=partition,
+        time_limit_s=3,
     )
     assert results.valid is True, results.why
     assert results.claims["linearizable"].valid is True
@@ -107,6 +117,7 @@ def test_stale_replica_reads_are_measured_without_violating_linearizability(
     assert max(node["ms"]["max"] for node in staleness.evidence.values()) > 500
 
 
+@pytest.mark.simulated_servers
 def test_values_read_and_then_lost_are_reported(nothing_left: Path, redis_server: Path) -> None:
     # n2 keeps following the primary, so it serves values that n3 lacks when it is promoted.
     isolate = {"kind": "one", "grudge": {"n3": ["n1", "n2"], "n1": ["n3"], "n2": ["n3"]}}
@@ -114,7 +125,9 @@ def test_values_read_and_then_lost_are_reported(nothing_left: Path, redis_server
         PlannedFault(at_s=0.5, fault="partition", arguments=isolate, until_s=2.5),
         PlannedFault(at_s=1.5, fault="failover", arguments={"to": "n3"}, until_s=2.5),
     ))  # fmt: skip
-    results, _ = run_and_check(nothing_left, workload="replica-reads", plan=plan, time_limit_s=4)
+    results, _ = run_and_check(
+        nothing_left, environment="simulated", workload="replica-reads", plan=plan, time_limit_s=4
+    )
     gone = results.claims["seen-then-gone"]
     assert gone.evidence["gone"] > 0
     assert gone.evidence["first_seen_on_a_replica"] > 0
@@ -125,6 +138,7 @@ VICTIM = {"victim": "primary"}
 CLIENT_PARTITION = {"kind": "client", "grudge": {"c1": ["primary"], "primary": ["c1"]}}
 
 
+@pytest.mark.real
 @pytest.mark.parametrize(
     ("fault", "arguments"),
     [
@@ -159,6 +173,7 @@ def test_every_fault_has_an_effect(
     assert history[-1].f == "end"
 
 
+@pytest.mark.real
 def test_all_faults_heal_in_the_end(nothing_left: Path, redis_server: Path) -> None:
     _results, folder = run_and_check(
         nothing_left, workload="set", nemesis="all", time_limit_s=18, interval_s=0.8
@@ -176,6 +191,7 @@ def test_all_faults_heal_in_the_end(nothing_left: Path, redis_server: Path) -> N
     assert {"partition", "failover", "cut-and-kill"} <= set(started)
 
 
+@pytest.mark.real
 def test_server_options_are_passed_through_and_recorded(
     nothing_left: Path, redis_server: Path
 ) -> None:
@@ -192,6 +208,7 @@ def test_server_options_are_passed_through_and_recorded(
     assert "NOREPLICAS" in str(refused[0].error)
 
 
+@pytest.mark.real
 def test_tls_connection_closes_immediately_even_if_the_server_hangs(nothing_left: Path) -> None:
     cert, key = certificate(nothing_left)
     port = PortReservations().take()
@@ -229,6 +246,7 @@ def test_tls_connection_closes_immediately_even_if_the_server_hangs(nothing_left
             process.kill()
 
 
+@pytest.mark.real
 def test_external_servers_are_tested_with_a_password_and_left_clean(
     nothing_left: Path, redis_server: Path
 ) -> None:
@@ -257,6 +275,7 @@ def test_external_servers_are_tested_with_a_password_and_left_clean(
     asyncio.run(main())
 
 
+@pytest.mark.real
 def test_external_servers_are_reached_over_tls(nothing_left: Path) -> None:
     cert, key = certificate(nothing_left)
     port = PortReservations().take()

@@ -213,9 +213,7 @@ def test_node_that_crashes_makes_the_run_unknown(tmp_path: Path) -> None:
     assert "n3 logged 'Traceback" in results.why
 
 
-def test_external_programs_cannot_run_in_the_simulator(tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match="use --target redis-model or --env local"):
-        execute(Spec(environment="simulated"), Run(tmp_path / "run"))
+def test_external_programs_cannot_run_among_simulated_models(tmp_path: Path) -> None:
     env = SimulatedEnvironment(EnvironmentOptions(nodes=1, run_dir=tmp_path))
     target = RedisModel(env, TargetOptions())
     program = type(target.spec("n1"))(name="n1", node="n1", argv=["true"])

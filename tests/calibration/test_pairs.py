@@ -11,7 +11,7 @@ from harness.history.reasons import Reason
 from harness.history.record import Results
 from harness.verdicts import CODES, UNKNOWN
 from harness.violations.checks import CHECKS
-from tests.calibration.pairs import real, simulated
+from tests.calibration.pairs import real, simulated, simulated_servers
 from tests.calibration.pairs.variant import Pair, Variant
 from tests.support.skip_summary import OVERLOADED
 
@@ -24,11 +24,12 @@ def pairs_in(module: ModuleType) -> dict[str, Pair]:
     return {name: each for name, each in vars(module).items() if isinstance(each, Pair)}
 
 
-SIMULATED, REAL = pairs_in(simulated), pairs_in(real)
+SIMULATED, SIMULATED_SERVERS, REAL = map(pairs_in, (simulated, simulated_servers, real))
 
 
 def test_every_check_that_can_fail_has_a_pair() -> None:
-    paired = {check for pair in (*SIMULATED.values(), *REAL.values()) for check in pair.checks}
+    pairs = SIMULATED | SIMULATED_SERVERS | REAL
+    paired = {check for pair in pairs.values() for check in pair.checks}
     can_fail = {name for name, check in CHECKS.items() if check.can_fail}
     assert paired == can_fail, "add a broken system and its twin to tests/calibration/pairs/"
 
@@ -67,6 +68,13 @@ def verify(pair: Pair, folder: Path) -> Results:
 @pytest.mark.parametrize("name", SIMULATED)
 def test_simulated_pair(tmp_path: Path, name: str) -> None:
     twin = verify(SIMULATED[name], tmp_path)
+    assert twin.valid is True, twin.why
+
+
+@pytest.mark.simulated_servers
+@pytest.mark.parametrize("name", SIMULATED_SERVERS)
+def test_pair_on_simulated_servers(nothing_left: Path, name: str) -> None:
+    twin = verify(SIMULATED_SERVERS[name], nothing_left)
     assert twin.valid is True, twin.why
 
 

@@ -122,7 +122,7 @@ REMEDIES = {
 }
 
 
-@pytest.mark.real
+@pytest.mark.simulated_servers
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize(
     ("faults", "variants"),
@@ -134,7 +134,7 @@ def test_the_table_shows_which_remedy_prevents_which_loss(faults, variants):
     columns = [each["nemesis"] for each in init()["matrix"]["nemesis"]]
     options = [f"--nemesis={each}" for each in columns if each.partition(":")[0] in faults]
     options += [f"--variant={name}" for name in variants]
-    assert run_command(["matrix", "test.toml", "--seed", "1", *options]) == 1
+    assert run_command(["matrix", "test.toml", "--env", "simulated", "--seed", "1", *options]) == 1
     durable = {}
     for run in map(Run, {path.parent.resolve() for path in Path("results").rglob("results.json")}):
         spec = run.read_record().spec

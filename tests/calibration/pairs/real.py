@@ -1,4 +1,4 @@
-"""Pairs for the checks that need real servers or a user's program."""
+"""Pairs for the checks that need real servers in real time, or a user's program."""
 
 from __future__ import annotations
 
@@ -6,8 +6,6 @@ import shlex
 import sys
 from pathlib import Path
 
-from harness.redis.blocking.wakeup import WakeupExecutor
-from harness.redis.blocking.workload import Blocking
 from harness.redis.checkers.client_cache import STALE_CACHE_VALUE
 from harness.redis.differential import scratch_rounds, triage
 from harness.redis.differential.actions import Action, action
@@ -131,35 +129,6 @@ def library_never_reconnects(variant):
 
 
 # --- Servers
-
-
-@fails("wakeups")
-def waiting_clients_miss_changes(variant):
-    """Clients that wait in an unused database behave like those of a server that wakes nobody."""
-
-    async def arrive_elsewhere(arrive, executor):
-        for client in executor._clients:
-            await client.connection.calls(("SELECT", 5), ("CLIENT", "ID"))
-        await arrive(executor)
-
-    variant.break_method(WakeupExecutor, "_arrive", arrive_elsewhere)
-    variant.patch.setattr(Blocking, "minimum", {"wakeup": 40})
-    results = variant.run(workload="blocking", concurrency=2, time_limit_s=1, overtime_s=LONG_S)
-    if variant.broken:
-        found = results.claims["wakeups"].evidence["violations_by_id"]
-        assert {"client-left-blocked", "change-not-noticed"} <= {*found}
-    return results
-
-
-@fails("redirections")
-def server_ignores_asking(variant):
-    binary = variant.break_command("ASKING", executes="LASTSAVE", server="valkey-9.1")
-    variant.patch.setattr(Blocking, "minimum", {"migration": 2, "linger": 30})
-    results = variant.run(
-        workload="blocking", target="cluster", binary=binary, time_limit_s=1, overtime_s=LONG_S
-    )
-    assert variant.broken or results.claims["redirections"].evidence["state_changes"] > 0
-    return results
 
 
 @fails("replication", "persistence", "execution", "semantics")

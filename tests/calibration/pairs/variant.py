@@ -37,10 +37,10 @@ class Variant:
             original = getattr(owner, name)
             self.patch.setattr(owner, name, lambda *arguments: faulty(original, *arguments))
 
-    def break_command(self, name: str, executes: str, server: str = "redis-7.0") -> str:
+    def break_command(self, name: str, executes: str) -> str:
         """Return a server's binary. If broken, it executes another command in place of `name`."""
         renamed = f"--rename-command {name} UNUSED --rename-command {executes} {name}"
-        script, binary = self.folder / "server", require_server_binary(server)
+        script, binary = self.folder / "server", require_server_binary("redis-7.0")
         script.write_text(f'#!/bin/sh\nexec {binary} "$@" {renamed * self.broken}\n')
         script.chmod(0o755)
         return str(script)

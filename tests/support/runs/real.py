@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from harness import pipeline
 from harness.history.record import Plan, Results
 from harness.pipeline import execute
@@ -11,6 +13,12 @@ from harness.results import Run, plan_run
 from harness.spec import Spec
 
 DURABLE = {"appendonly": "yes", "appendfsync": "always"}
+
+
+def in_environment(environment: str, *values: object, soak: bool = False):
+    """Return the parameters of a test whose servers are `local` or `simulated`, with its marks."""
+    kind = pytest.mark.simulated_servers if environment == "simulated" else pytest.mark.real
+    return pytest.param(environment, *values, marks=[kind, *[pytest.mark.soak] * soak])
 
 
 def run_and_check(folder: Path, *, plan: Plan | None = None, **spec_fields) -> tuple[Results, Run]:

@@ -8,24 +8,22 @@ from pathlib import Path
 import pytest
 
 from harness.db import TargetOptions
-from harness.environments.local import LocalEnvironment
 from harness.environments.protocol import EnvironmentOptions
+from harness.environments.simulated_servers import SimulatedServers
 from harness.topology import slot_of
 from targets.replicated.cluster import Cluster
 from tests.conftest import require_server_binary
 
-pytestmark = pytest.mark.real
+pytestmark = pytest.mark.simulated_servers
 
 
 def test_slots_without_an_owner_go_to_the_node_that_has_their_keys(nothing_left: Path) -> None:
     slot, empty = slot_of("{b}"), slot_of("{b}") + 1
+    env = SimulatedServers(EnvironmentOptions(nodes=2, run_dir=nothing_left / "run", seed=1))
+    options = TargetOptions(binary=str(require_server_binary("redis-7.0")), options={"shards": "2"})
+    target = Cluster(env, options)
 
     async def main() -> None:
-        env = LocalEnvironment(EnvironmentOptions(nodes=2, run_dir=nothing_left / "run"))
-        options = TargetOptions(
-            binary=str(require_server_binary("redis-7.0")), options={"shards": "2"}
-        )
-        target = Cluster(env, options)
         try:
             await env.open()
             await target.start()
@@ -72,4 +70,4 @@ def test_slots_without_an_owner_go_to_the_node_that_has_their_keys(nothing_left:
             await target.close()
             await env.close()
 
-    asyncio.run(main())
+    env.run(main())

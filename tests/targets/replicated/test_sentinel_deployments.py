@@ -46,13 +46,15 @@ def test_run_is_valid_only_if_every_sentinel_accepts_the_login(
     assert not any(b"own-word" in f.read_bytes() for f in run.path.rglob("*") if f.is_file())
 
 
-@pytest.mark.real
+@pytest.mark.simulated_servers
 @pytest.mark.parametrize("priority", ["0", pytest.param("100", marks=pytest.mark.soak)])
 def test_sentinels_without_an_eligible_replica_fail(nothing_left: Path, priority: str) -> None:
     pause = PlannedFault(at_s=1, fault="pause", arguments={"victim": "primary"}, until_s=7)
     options = {"replica-priority": priority}
     plan = Plan(faults=(pause,))
-    results, _ = run_and_check(nothing_left, plan=plan, time_limit_s=7.5, options=options, **RUN)
+    results, _ = run_and_check(
+        nothing_left, environment="simulated", plan=plan, time_limit_s=7.5, options=options, **RUN
+    )
     check = results.claims["fails-over"]
     assert check.valid is (priority != "0"), check.why
     assert check.valid or "slave-priority 0" in check.why

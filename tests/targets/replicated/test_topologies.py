@@ -24,11 +24,10 @@ from tests.conftest import require_server_binary, skip_unless_available
 from tests.support import external_servers
 from tests.support.exploration import soak
 from tests.support.external_servers import addresses, send_command
-from tests.support.runs.real import DURABLE, run_and_check
+from tests.support.runs.real import DURABLE, in_environment, run_and_check
 from tests.support.runs.sentinel import DOWN_AFTER, LONG_TIMEOUT
 from tests.support.runs.sentinel import one_failover as one_failover
 
-pytestmark = pytest.mark.real
 STALE_READS = {"element-stale-read", "observed-element-stale-read"}
 
 
@@ -50,10 +49,11 @@ def primary_sequence(recorded: Recorded, shard: str = "s1") -> list[str | None]:
     return [node for _, name, node in changes if name == shard]
 
 
-def test_sentinels_replace_a_killed_primary(nothing_left: Path, one_failover: dict) -> None:
+@pytest.mark.simulated_servers
+def test_sentinels_replace_a_killed_primary(nothing_left: Path) -> None:
     results, recorded = run_with_fault(
-        nothing_left, "kill", {"victim": "primary"}, 4, target="sentinel", time_limit_s=4,
-        binary=str(require_server_binary("valkey-9.1")), options=DURABLE | one_failover,
+        nothing_left, "kill", {"victim": "primary"}, 6, target="sentinel", time_limit_s=7,
+        environment="simulated", binary=str(require_server_binary("valkey-9.1")), options=DURABLE,
     )  # fmt: skip
     assert len(set(primary_sequence(recorded))) == 2
     assert results.claims["copies"].valid is True, results.claims["copies"].why
@@ -62,9 +62,8 @@ def test_sentinels_replace_a_killed_primary(nothing_left: Path, one_failover: di
     assert found["lost"] < found["acknowledged"] / 4, "only unreplicated writes may be lost"
 
 
-def test_sentinel_clients_keep_using_a_partitioned_primary(
-    nothing_left: Path, one_failover: dict
-) -> None:
+@pytest.mark.simulated_servers
+def test_sentinel_clients_keep_using_a_partitioned_primary(nothing_left: Path) -> None:
     """The old primary keeps acknowledging writes, which are lost when a Sentinel demotes it."""
     results, recorded = run_with_fault(
         nothing_left,
@@ -77,11 +76,11 @@ def test_sentinel_clients_keep_using_a_partitioned_primary(
                 "replica 2": ["primary"],
             },
         },
-        3,
+        6,
         target="sentinel",
-        time_limit_s=4,
+        environment="simulated",
+        time_limit_s=7,
         binary=str(require_server_binary("redis-7.0")),
-        options=one_failover,
     )
     assert primary_sequence(recorded)[0] == "n1"
     assert len(set(primary_sequence(recorded))) == 2
@@ -90,29 +89,30 @@ def test_sentinel_clients_keep_using_a_partitioned_primary(
     assert len(nodes) == 2
 
 
+@pytest.mark.simulated_servers
 def test_sentinel_fails_over_on_request(nothing_left: Path) -> None:
     results, recorded = run_with_fault(
         nothing_left, "failover", {"to": "replica 1"}, 3, target="sentinel", time_limit_s=4,
-        binary=str(require_server_binary("redis-7.0")), options=LONG_TIMEOUT,
+        environment="simulated", binary=str(require_server_binary("redis-7.0")),
     )  # fmt: skip
     assert len(set(primary_sequence(recorded))) == 2
     assert results.claims["coverage"].evidence["faults"]["failover"]["effective"] == 1
 
 
 @pytest.mark.parametrize(
-    ("binary", "fault", "arguments"),
+    ("environment", "binary", "fault", "arguments"),
     [
-        ("valkey-9.1", "kill", {"victim": "primary of s3"}),
-        ("redis-7.0", "failover", {"to": "replica 1 of s3"}),
-        ("redis-7.0", "takeover", {"to": "replica 1 of s3"}),
+        in_environment("simulated", "valkey-9.1", "kill", {"victim": "primary of s3"}),
+        in_environment("simulated", "redis-7.0", "failover", {"to": "replica 1 of s3"}),
+        in_environment("local", "redis-7.0", "takeover", {"to": "replica 1 of s3"}),
     ],
 )
 def test_cluster_shard_fails_over(
-    nothing_left: Path, binary: str, fault: str, arguments: dict
+    nothing_left: Path, environment: str, binary: str, fault: str, arguments: dict
 ) -> None:
     results, recorded = run_with_fault(
         nothing_left, fault, arguments, 5, target="cluster", time_limit_s=5.5,
-        binary=str(require_server_binary(binary)), options=DURABLE,
+        environment=environment, binary=str(require_server_binary(binary)), options=DURABLE,
     )  # fmt: skip
     assert primary_sequence(recorded, "s3") == ["n3", "n6"]  # the shard of the first key
     assert primary_sequence(recorded, "s2") == ["n2"]
@@ -124,16 +124,20 @@ def test_cluster_shard_fails_over(
 
 # Tests that move slots back to their shard avoid Redis 7.0, in which a delayed gossip message can
 # leave such a slot without an owner (redis 12564; see docs/plans/returning-slots.json).
-@pytest.mark.parametrize(("binary", "moves"), [("valkey-9.1", "classic"), ("valkey-9.1", "atomic")])
+@pytest.mark.parametrize(
+    ("environment", "moves"),
+    [in_environment("local", "classic"), in_environment("simulated", "atomic")],
+)
 def test_clients_follow_redirects_during_slot_migration(
-    nothing_left: Path, binary: str, moves: str
+    nothing_left: Path, environment: str, moves: str
 ) -> None:
     # At this rate the clients use one key throughout. The slots around that key migrate back and
     # forth.
     moved = {"slot": slot_of("h:s0"), "count": 100, "to": 0}
     results, recorded = run_with_fault(
         nothing_left, "move-slots", moved, 5, target="cluster", time_limit_s=5.5, rate=60,
-        binary=str(require_server_binary(binary)), options={"moves": moves},
+        environment=environment, binary=str(require_server_binary("valkey-9.1")),
+        options={"moves": moves},
     )  # fmt: skip
     failed = {name for name, claim in results.claims.items() if claim.valid is not True}
     if moves == "atomic" and failed:
@@ -149,12 +153,14 @@ def test_clients_follow_redirects_during_slot_migration(
     assert followed & {"ASK", "MOVED"}  # the kind of redirect depends on the timing of the requests
 
 
+@pytest.mark.simulated_servers
 def test_node_creates_a_new_shard_and_rejoins_its_old_one(nothing_left: Path) -> None:
     """The node rejoins with a new id, and the temporary shard that it leaves keeps no slots."""
     results, recorded = run_with_fault(
         nothing_left, "membership",
         {"slot": 0, "count": 500, "to": 0, "replica": "replica 1 of s1", "founds": True},
-        5, target="cluster", time_limit_s=5.5, binary=str(require_server_binary("valkey-9.1")),
+        5, target="cluster", time_limit_s=5.5, environment="simulated",
+        binary=str(require_server_binary("valkey-9.1")),
     )  # fmt: skip
     assert results.valid is True, results.why
     assert results.claims["slots"].valid is True, results.claims["slots"].why
@@ -163,6 +169,7 @@ def test_node_creates_a_new_shard_and_rejoins_its_old_one(nothing_left: Path) ->
     assert ended.what.effect == {"node": "n4", "joined": "s1"}
 
 
+@pytest.mark.real
 def test_primary_partitioned_on_the_cluster_bus_is_replaced_without_data_loss(
     nothing_left: Path,
 ) -> None:
@@ -183,6 +190,7 @@ def test_primary_partitioned_on_the_cluster_bus_is_replaced_without_data_loss(
     assert set(ended.what.effect["by_link"]) >= {"n1/bus>n4/bus", "n4/bus>n1/bus"}
 
 
+@pytest.mark.real
 def test_cluster_target_requires_redis_7(nothing_left: Path) -> None:
     with pytest.raises(UsageError, match=r"requires Redis 7\.0 or later"):
         run_and_check(
@@ -193,6 +201,7 @@ def test_cluster_target_requires_redis_7(nothing_left: Path) -> None:
         )
 
 
+@pytest.mark.real
 @pytest.mark.parametrize(
     ("target", "options", "message"),
     [
@@ -212,6 +221,7 @@ def test_wrong_options_are_refused(
 # --- External deployments
 
 
+@pytest.mark.real
 def test_failover_of_external_sentinels_is_followed(nothing_left: Path) -> None:
     with external_servers.sentinels(nothing_left, require_server_binary("redis-7.0")) as ports:
         for port in ports:
@@ -225,6 +235,7 @@ def test_failover_of_external_sentinels_is_followed(nothing_left: Path) -> None:
         assert results.claims[claim].valid is True, results.claims[claim].why
 
 
+@pytest.mark.real
 def test_failover_of_an_external_cluster_is_followed(nothing_left: Path) -> None:
     """One node address is enough, and the run leaves no data in the cluster."""
     # The clients use their first key until after the failover, and are redirected only if that key
@@ -256,6 +267,7 @@ def wait_until(condition: Callable[[], object], failure: str) -> None:
         time.sleep(0.02)
 
 
+@pytest.mark.real
 def test_replica_of_an_external_cluster_may_change_its_shard(nothing_left: Path) -> None:
     """Redis moves replicas to primaries that have none. Here the moved replica is then promoted."""
     with external_servers.cluster(nothing_left, require_server_binary("redis-7.0")) as ports:
@@ -290,6 +302,7 @@ def test_replica_of_an_external_cluster_may_change_its_shard(nothing_left: Path)
         assert results.claims[claim].valid is True, results.claims[claim].why
 
 
+@pytest.mark.real
 def test_unsupported_topology_error_names_a_suitable_target(nothing_left: Path) -> None:
     spec_fields = {"environment": "external", "time_limit_s": 1}
     with external_servers.cluster(nothing_left, require_server_binary("redis-7.0")) as ports:
@@ -303,6 +316,7 @@ def test_unsupported_topology_error_names_a_suitable_target(nothing_left: Path) 
 # --- Servers whose failovers the harness performs
 
 
+@pytest.mark.simulated_servers
 @pytest.mark.parametrize(
     "binary",
     ["redis-7.0", *(pytest.param(s, marks=pytest.mark.soak) for s in ("redis-6.2", "valkey-9.1"))],
@@ -310,7 +324,7 @@ def test_unsupported_topology_error_names_a_suitable_target(nothing_left: Path) 
 def test_planned_failover_loses_no_writes(nothing_left: Path, binary: str) -> None:
     results, recorded = run_with_fault(
         nothing_left, "server-failover", {"to": "replica 2"}, 3, time_limit_s=4,
-        binary=str(require_server_binary(binary)),
+        environment="simulated", binary=str(require_server_binary(binary)),
     )  # fmt: skip
     assert results.valid is True, results.why
     assert primary_sequence(recorded) == ["n1", "n3"]
@@ -318,16 +332,18 @@ def test_planned_failover_loses_no_writes(nothing_left: Path, binary: str) -> No
     assert len(began.what.did["continues"]) == 40, "expected the previous replication id"
 
 
+@pytest.mark.simulated_servers
 def test_servers_that_the_harness_starts_accept_debug(nothing_left: Path) -> None:
     """Redis 7.0 and later need an option to enable DEBUG, which older versions lack."""
     results, _ = run_with_fault(
         nothing_left, "debug-sleep", {"victim": "n2", "ms": 600}, 2.5, time_limit_s=3,
-        overtime_s=60,
+        environment="simulated",
         binary=f"n1={require_server_binary('redis-6.2')},n2={require_server_binary('redis-7.0')},n3={require_server_binary('redis-7.0')}",
     )  # fmt: skip
     assert results.claims["coverage"].valid is True, results.claims["coverage"].why
 
 
+@pytest.mark.real
 def test_servers_are_upgraded_one_by_one(nothing_left: Path) -> None:
     old, new = str(require_server_binary("redis-6.2")), str(require_server_binary("redis-7.0"))
     results, recorded = run_with_fault(
@@ -342,22 +358,25 @@ def test_servers_are_upgraded_one_by_one(nothing_left: Path) -> None:
     )
 
 
+@pytest.mark.real
 @pytest.mark.parametrize("given", ["n9=/x", "n1=", "n1=/x,/y"])
 def test_binaries_of_unknown_nodes_are_refused(nothing_left: Path, given: str) -> None:
     with pytest.raises(UsageError, match=r"--binary .*: expected a path, .* n1=PATH,n2=PATH"):
         run_and_check(nothing_left, binary=given, time_limit_s=1)
 
 
+@pytest.mark.simulated_servers
 def test_a_coordinated_failover_loses_nothing(nothing_left: Path) -> None:
-    options = {"failover": "coordinated", **LONG_TIMEOUT}
     results, recorded = run_with_fault(
         nothing_left, "failover", {}, 4, target="sentinel", time_limit_s=6,
-        binary=str(require_server_binary("valkey-9.1")), options=options,
+        environment="simulated", binary=str(require_server_binary("valkey-9.1")),
+        options={"failover": "coordinated"},
     )  # fmt: skip
     assert len(set(primary_sequence(recorded))) == 2
     assert results.claims["set"].valid is True, results.why
 
 
+@pytest.mark.real
 @pytest.mark.parametrize("balancer", [soak("role"), "sentinels"])
 def test_clients_follow_a_failover_through_haproxy(
     nothing_left: Path, balancer: str, one_failover: dict
@@ -374,6 +393,7 @@ def test_clients_follow_a_failover_through_haproxy(
     assert old != new
 
 
+@pytest.mark.real
 def test_clients_cannot_bypass_haproxy(nothing_left: Path) -> None:
     skip_unless_available(shutil.which("haproxy") is not None, "haproxy is missing")
     _, recorded = run_with_fault(
