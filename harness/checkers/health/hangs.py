@@ -60,13 +60,16 @@ class Responsive:
     def applies_to(recorded: Recorded) -> bool:
         """Return whether the run can exclude other causes of a silence.
 
-        It must have measured its own stalls. An application can block its server with its own
-        commands, and users of existing servers may inject faults that the history lacks.
+        It must have measured its own stalls, unless it simulated real servers, where nothing
+        stalls. An application can block its server with its own commands, and users of existing
+        servers may inject faults that the history lacks.
         """
         record = recorded.record
-        if record is None or record.spec.is_recorded or not recorded.events.of(StallsSeen):
+        if record is None or record.spec.is_recorded:
             return False
-        return record.environment.environment != "external"
+        if record.environment.binaries is not None:
+            return True
+        return bool(recorded.events.of(StallsSeen)) and record.environment.environment != "external"
 
     def check(self, recorded: Recorded, /) -> Verdict:
         exited = {event.what.process for event in recorded.events.of(ProcessEnded)}

@@ -14,7 +14,7 @@ import pytest
 from harness.errors import EnvironmentFailed, UsageError
 from harness.results import Run
 from harness.simulation.lockstep import process
-from harness.verdicts import UNREACHABLE
+from harness.verdicts import CRASH
 from tests.conftest import processes_using_folder
 from tests.simulation.real_servers.bench import Bench
 from tests.simulation.real_servers.binaries import REDIS_7, binary_named, compile_c
@@ -116,7 +116,7 @@ def test_a_kill_from_outside_is_not_a_crash(folder: Path) -> None:
 def test_a_run_with_an_escape_has_no_verdict(program: Path, folder: Path) -> None:
     options = ("--target", "redis", "--env", "simulated", "--binary", str(program))
     code, out, err = run_in_subprocess(folder, "run", *options)
-    assert code == UNREACHABLE, out + err
+    assert code == CRASH, out + err
     assert "made the system call 121" in err
     assert not list(folder.rglob(Run(folder).results.name))
 

@@ -30,7 +30,7 @@ from tests.simulation.real_servers.runs import TOPOLOGIES, fault, spec_for
 ENVIRONMENTS = ("local", "simulated")
 # The items that only one environment may have, by that environment.
 RUN_DIFFERENCES = {
-    "local": {},
+    "local": {"event StallsSeen": "virtual time has no scheduling delay to measure"},
     "simulated": {},
 }
 FAULT_DIFFERENCES = {
@@ -38,7 +38,10 @@ FAULT_DIFFERENCES = {
     "simulated": {"lossy": "the local proxy forwards streams, so it cannot drop a packet"},
 }
 WORKLOAD_DIFFERENCES = {
-    "local": {"differential": "it starts further servers, outside the environment"},
+    "local": {
+        "application": "the user's program runs outside the simulation",
+        "differential": "it starts further servers, outside the environment",
+    },
     "simulated": {},
 }
 # The packages that decide what a run on Redis or Valkey does and checks.
@@ -128,7 +131,6 @@ def test_the_same_faults_are_available(target: str) -> None:
 @pytest.mark.real
 @pytest.mark.parametrize("target", TOPOLOGIES)
 def test_the_same_workloads_are_available(target: str, tmp_path: Path) -> None:
-    """`application` is refused in both, because it needs a program."""
     binary = binary_named(REDIS_7)
 
     def is_accepted(workload: str, environment: str) -> bool:
