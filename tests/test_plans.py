@@ -235,6 +235,15 @@ def test_omitted_fault_arguments_are_generated(tmp_path: Path) -> None:
     assert slow.arguments["delay_ms"] > 0
 
 
+def test_a_fault_of_one_millisecond_is_accepted_at_any_time(tmp_path: Path) -> None:
+    """A storm plans such faults, and a replay validates the plan again."""
+    plan = [PlannedFault(at_s=ms / 1000, fault="reset", arguments={}, until_s=(ms + 1) / 1000)
+            for ms in range(8990, 9000)]  # fmt: skip
+    (file := tmp_path / "plan.json").write_bytes(msgspec.json.encode(plan))
+    spec = Spec(target="memorydb", environment="simulated", plan=str(file))
+    assert len(assemble(spec, tmp_path).plan.faults) == len(plan)
+
+
 @pytest.mark.parametrize(
     ("plan", "reason"),
     [

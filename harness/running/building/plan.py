@@ -449,7 +449,8 @@ def complete_plan(
         reason = found.available(system.target, system.env)
         if reason is not None:
             raise UsageError(f"{at}: this fault is not available: {reason}")
-        if not 0 <= each.at_s < each.until_s <= MAX_END_S or each.until_s - each.at_s < MIN_FAULT_S:
+        lasts_s = round(each.until_s - each.at_s, 9)  # in floating point, 9 - 8.999 < 0.001
+        if not 0 <= each.at_s < each.until_s <= MAX_END_S or lasts_s < MIN_FAULT_S:
             raise UsageError(
                 f"{at}: at_s must be at least 0, and until_s must be at least {MIN_FAULT_S:g} s "
                 f"after at_s and at most {MAX_END_S:g}"
