@@ -7,12 +7,15 @@ Fault-free scenarios are omitted, because the simulator adds nothing to them.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from itertools import cycle
 from typing import Any, Final
 
 from msgspec.structs import replace
 
 from harness.hunting import Hunting, HuntScenario, UnsimulatedCode, Variant, interleaved
+
+Options = Mapping[str, str]
 
 DIFFERENTIAL: Final = "differential"
 # These workloads are cheap to run and to check, and detect a single lost or reordered write.
@@ -24,14 +27,29 @@ LOADS: Final = (
     Variant(settings={"rate": 60.0, "concurrency": 6}),
     Variant(settings={"rate": 100.0, "concurrency": 10}),
 )
+# Roles and topology are checked after the last fault, and a later failover can repair what an
+# earlier failover broke. Many runs therefore have a single fault cycle.
+LENGTHS: Final = (
+    Variant(settings={"time_limit_s": 3.0}, percent=60),
+    Variant(settings={"time_limit_s": 9.0}, percent=30),
+    Variant(settings={"time_limit_s": 18.0}, percent=10),
+)
 SETTINGS: Final = {"concurrency": (20,), "rate": (400.0,), "value_size": (0, 300, 10_000)}
-# The time between the steps of a scenario whose faults outlast an election, and of one whose faults
-# interrupt the recovery from earlier faults.
-OUTLASTING: Final = {"interval_s": 3.0, "rest_s": 1.0, "time_limit_s": 20.0}
-INTERRUPTING: Final = {"interval_s": 0.6, "time_limit_s": 15.0}
+# Every run gets a few of these and of the real-time options, so that scenarios differ by seed.
+DOMAINS: Final = {"aof-use-rdb-preamble": ("no",), "repl-diskless-sync-delay": ("2",)}
+OPTION_PERCENT: Final = 15
+# The timing of faults that outlast an election, that interrupt the recovery from the previous
+# fault, and that need many attempts to hit a short window.
+OUTLASTING: Final = {"interval_s": 2.5, "rest_s": 1.0, "time_limit_s": 10.0}
+INTERRUPTING: Final = {"interval_s": 0.6}
+REPEATED: Final = {"interval_s": 0.3, "time_limit_s": 12.0}
 # A user's file, application or bound on recovery presumes the servers' usual timeouts.
 FIELDS_PINNING_TIMEOUTS: Final = (
     "config", "application", "driver", "max_unavailable_s", "max_recovery_s", "max_p99_s",
+)  # fmt: skip
+# A short run could end before the user's faults or required operations.
+FIELDS_PINNING_LENGTH: Final = (
+    *FIELDS_PINNING_TIMEOUTS, "plan", "interval_s", "rest_s", "require_ok", "require_faults",
 )  # fmt: skip
 ONE_SHARD: Final = {"shards": "1"}
 THREE_SHARDS: Final = 6  # nodes
@@ -44,37 +62,82 @@ def _one_of(option: str, *values: int) -> list[Variant]:
     return [Variant(options={option: str(value)}) for value in values]
 
 
-def _cycles(nemesis: str, workload: str, timing: dict[str, float], **more: Any) -> HuntScenario:
-    return HuntScenario(nemesis=nemesis, workloads=(workload,), settings=timing, **more)
+def _cycles(
+    nemesis: str, workload: str, timing: Mapping[str, float], *options: Options, **settings: Any
+) -> HuntScenario:
+    return HuntScenario(
+        nemesis=nemesis,
+        workloads=(workload,),
+        options={name: value for each in options for name, value in each.items()},
+        settings={**timing, **settings},
+    )
 
 
-def _storm(nemesis: str, workload: str, **more: Any) -> HuntScenario:
-    timing = {"interval_s": 2.5, "time_limit_s": 20.0}
-    return _cycles(nemesis, workload, timing, storm=True, **more)
+def _storm(nemesis: str, workload: str, *options: Options, **settings: Any) -> HuntScenario:
+    timing = {"interval_s": 1.5, "time_limit_s": 14.0}
+    return replace(_cycles(nemesis, workload, timing, *options, **settings), storm=True)
 
 
 PLANNED_FAILOVERS: Final = (
     _cycles("server-failover", "set", INTERRUPTING),
     _cycles("slow,server-failover", "list-append", INTERRUPTING),
+    _cycles("partition,server-failover", "set", INTERRUPTING),
     _storm("server-failover,restart,reset", "set"),
+    _cycles("pause:victim=replica 2,server-failover", "ttl", INTERRUPTING),
+    _cycles("resync,server-failover", "stream", INTERRUPTING),
     _storm("server-failover,partition-one,pause", "wait"),
 )
-RECOVERIES: Final = (
+# Restarts from files that a fault has left half written, or that an earlier restart has repaired.
+RESTARTS: Final = (
+    _cycles("slow-disk,power", "list-append", REPEATED, value_size=2000),
     _storm("rewrite,power,resync", "list-append"),
+    _cycles("failover,power-all", "set", INTERRUPTING),
+    _cycles("rewrite,restart", "commands", REPEATED, {"auto-aof-rewrite-min-size": "16kb"}),
+    _storm("config-set:setting=appendonly,resync,restart", "bank"),
+    _cycles("throttle,shutdown", "ttl", INTERRUPTING, {"appendonly": "no", "save": "1 1"}),
+    _storm("full-disk,rewrite,kill", "queue"),
+)
+# Full and partial resynchronizations that meet a change of roles, a restart or a limit.
+SYNCHRONIZATIONS: Final = (
     _storm("failover,cut-replication,restart", "commands"),
+    _storm("resync,failover,reset", "list-append", {"repl-diskless-load": "swapdb"}),
+    _cycles("throttle,resync,kill", "set", INTERRUPTING, value_size=2000),
+    _storm("config-set:setting=client-output-buffer-limit,pause,resync", "set", value_size=2000),
+    _storm("half-open,failover", "wait", {"repl-backlog-size": "16kb"}),
+    _cycles(
+        "config-set:setting=maxmemory,failover",
+        "list-append",
+        INTERRUPTING,
+        {"maxmemory-policy": "noeviction"},
+    ),
+    _cycles("clock-jump,failover", "ttl", INTERRUPTING),
 )
 ELECTIONS: Final = (
     _cycles("kill:victim=primary", "set", OUTLASTING),
     _cycles("partition-primary", "wait", OUTLASTING),
     _storm("partition,kill", "list-append"),
+    _cycles("pause-and-kill", "set", OUTLASTING),
     _cycles("pause:victim=primary", "register", OUTLASTING),
     _storm("power,pause,slow", "set"),
+    _cycles("resync,kill:victim=primary", "list-append", OUTLASTING),
     _cycles("lossy,shutdown:victim=primary", "commands", OUTLASTING),
+)
+# Changes of a cluster's slots and members that some nodes miss, or that meet a failover.
+RESHARDINGS: Final = (
+    _storm("move-slots,server-failover", "set"),
+    _cycles("move-replica,kill:victim=primary", "register", OUTLASTING, interval_s=1.0),
+    _storm("move-slots,pause,restart", "list-append"),
+    _cycles("partition-one,membership", "set", INTERRUPTING),
+    _storm("move-replica,server-failover,partition", "set"),
+    _cycles("partition-bus,move-slots", "ttl", OUTLASTING),
 )
 
 
-def _cheap_workloads(names: Sequence[str]) -> list[str]:
-    return list(dict.fromkeys(SUBSTITUTES.get(name, name) for name in names))
+def _cheaper(scenario: HuntScenario) -> HuntScenario:
+    """Adapt a scenario of real-time hunts. Its long faults would not fit into a short run."""
+    workloads = dict.fromkeys(SUBSTITUTES.get(name, name) for name in scenario.workloads)
+    timing = OUTLASTING if scenario.settings.get("interval_s", 0) > OUTLASTING["interval_s"] else {}
+    return replace(scenario, workloads=list(workloads), settings={**scenario.settings, **timing})
 
 
 def _adapted(
@@ -86,7 +149,7 @@ def _adapted(
 ) -> Hunting:
     """Return a real-time search space with further scenarios, less what cannot be simulated."""
     inherited = [
-        replace(each, workloads=_cheap_workloads(each.workloads))
+        _cheaper(each)
         for each in real.trials
         # Only `differential` tolerates the settings of its exclusive scenarios, such as eviction.
         if each.nemesis != "none" and not (each.exclusive and DIFFERENTIAL in each.workloads)
@@ -94,16 +157,21 @@ def _adapted(
     timeouts = [*timeouts, _one_of("repl-timeout", 3, 10, 60)]
     names = {name for variants in timeouts for each in variants for name in each.options}
     pinned = {field: {*real.pinned_by.get(field, ()), *names} for field in FIELDS_PINNING_TIMEOUTS}
+    for field in FIELDS_PINNING_LENGTH:
+        pinned[field] = {*pinned.get(field, real.pinned_by.get(field, ())), "time_limit_s"}
     untested = f"the workload {DIFFERENTIAL}{'' if has_io_threads else ' and io-threads'}"
     return replace(
         real,
         workloads=tuple(WEIGHTS),
-        trials=interleaved(scenarios, inherited[: len(scenarios)]) + inherited[len(scenarios) :],
+        trials=interleaved(scenarios, inherited),
         lacks=real.lacks | {DIFFERENTIAL},
         weights={"dialogues": 1, **WEIGHTS},
         settings={**SETTINGS, **real.settings},
         variants=[v for v in real.variants if has_io_threads or "io-threads" not in v.options],
-        dimensions=(LOADS, *timeouts),
+        domains={**real.domains, **DOMAINS},
+        option_percent=OPTION_PERCENT,
+        partners={},  # a failover that cannot complete costs little, and must be safe too
+        dimensions=(LOADS, LENGTHS, *timeouts),
         pinned_by={**real.pinned_by, **pinned},
         unsimulated=UnsimulatedCode(name=untested),
     )
@@ -111,7 +179,7 @@ def _adapted(
 
 def replication(real: Hunting, *, has_io_threads: bool) -> Hunting:
     """Return the search space for a primary with replicas."""
-    scenarios = interleaved(PLANNED_FAILOVERS, RECOVERIES)
+    scenarios = interleaved(PLANNED_FAILOVERS, RESTARTS, SYNCHRONIZATIONS)
     return _adapted(real, scenarios, (), has_io_threads=has_io_threads)
 
 
@@ -121,8 +189,16 @@ def sentinel(real: Hunting, *, has_io_threads: bool) -> Hunting:
         _one_of("down-after-milliseconds", 500, 1300),
         _one_of("failover-timeout", 2000, 3000, 6000),
     )
-    scenarios = interleaved(ELECTIONS, PLANNED_FAILOVERS, RECOVERIES)
+    scenarios = interleaved(ELECTIONS, PLANNED_FAILOVERS, RESTARTS, SYNCHRONIZATIONS)
     return _adapted(real, scenarios, timeouts, has_io_threads=has_io_threads)
+
+
+def _for_cluster(scenario: HuntScenario) -> HuntScenario:
+    if FAULTS_BETWEEN_SHARDS.intersection(scenario.nemesis.split(",")):
+        scenario = replace(scenario, nodes=THREE_SHARDS)
+    # At a low rate `set` fills a single key, so most faults would hit a shard without data.
+    names = ["list-append" if name == "set" else name for name in scenario.workloads]
+    return replace(scenario, workloads=list(dict.fromkeys(names)))
 
 
 def cluster(real: Hunting, *, has_io_threads: bool) -> Hunting:
@@ -131,8 +207,10 @@ def cluster(real: Hunting, *, has_io_threads: bool) -> Hunting:
     One shard is the cheapest topology, and its second replica has to follow each failover. An
     election needs the primaries of three shards.
     """
-    elections = [replace(each, nodes=THREE_SHARDS) for each in ELECTIONS]
-    scenarios = interleaved(PLANNED_FAILOVERS, elections, RECOVERIES)
+    # With nine nodes, two replicas compete in an election, and the loser has to follow the winner.
+    sizes = cycle((THREE_SHARDS, 9))
+    elections = [replace(each, nodes=next(sizes)) for each in ELECTIONS]
+    scenarios = interleaved(PLANNED_FAILOVERS, elections, RESHARDINGS, RESTARTS, SYNCHRONIZATIONS)
     timeouts = (_one_of("cluster-node-timeout", 500, 700, 1500),)
     found = _adapted(real, scenarios, timeouts, has_io_threads=has_io_threads)
     topologies = (
@@ -144,12 +222,11 @@ def cluster(real: Hunting, *, has_io_threads: bool) -> Hunting:
     return replace(
         found,
         trials=[
-            replace(each, nodes=THREE_SHARDS)
-            if FAULTS_BETWEEN_SHARDS.intersection(each.nemesis.split(","))
-            else each
+            _for_cluster(each)
             for each in found.trials
             if "move-slots" not in each.settings.get("fault_parameters", ())
         ],
+        weights={**found.weights, "set": 2},
         dimensions=(topologies, *found.dimensions),
         settings={**found.settings, "nodes": (9,)},
         fault_parameters={

@@ -21,8 +21,8 @@ SYNC_DELAYS = {"fsync_ms": ("50", "100")}
 POWER_LOSSES = {UNSYNCED_OPTION: ("lost",)}
 # From one rack to several regions. A range gives each directed link its own latency, so that news
 # can reach a node through a third node before it arrives directly.
-LATENCIES = ("25us..500us", "100us..5ms", "100us..30ms", "1ms..30ms", "5ms")
-JITTERS = ("50us", "500us", "5ms")
+LATENCIES = ("25us..500us", "100us..5ms", "100us..30ms", "1ms..30ms", "2ms")
+JITTERS = ("50us", "2ms", "10ms")
 
 
 def vary_parameters(spec: Spec, parts: RunParts, hunting: Hunting, rng: random.Random) -> Spec:

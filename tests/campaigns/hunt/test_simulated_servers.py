@@ -15,11 +15,13 @@ from harness.campaigns.engine import Executor
 from harness.campaigns.hunt import campaign, page
 from harness.campaigns.hunt.campaign import STATE, Hunt, HuntOptions, HuntState, Replayed, run_job
 from harness.campaigns.hunt.generator import SpecGenerator, can_simulate, could_simulate_binaries
+from harness.campaigns.hunt.space import DEFAULT_TIME_LIMIT_S
 from harness.cli import run_command
 from harness.cli.output.hunts import print_hunt
 from harness.environments.simulated_servers import SimulatedServers
 from harness.hunting import hunt_config_of
 from harness.running.building.assembly import assemble
+from harness.running.building.plan import ONE_CYCLE_S
 from harness.spec import Spec
 from tests.simulation.real_servers.binaries import VALKEY, binary_named
 from tests.support.runs.hunts import (
@@ -73,6 +75,11 @@ def test_runs_vary_the_network_the_timeouts_and_the_topology() -> None:
     assert len({spec.env_options["jitter"] for spec in specs}) > 1
     assert len({spec.options["cluster-node-timeout"] for spec in specs}) > 1
     assert {spec.options.get("shards", "3") for spec in specs} == {"1", "3"}
+    assert (
+        min(spec.time_limit_s for spec in specs)
+        < ONE_CYCLE_S
+        < max(spec.time_limit_s for spec in specs)
+    )
 
 
 @pytest.mark.real
@@ -84,6 +91,7 @@ def test_the_users_choices_are_not_varied() -> None:
     for spec in generate("cluster", 4, max_recovery_s=20.0):
         assert "latency" not in spec.env_options
         assert "cluster-node-timeout" not in spec.options
+        assert spec.time_limit_s >= DEFAULT_TIME_LIMIT_S
 
 
 @pytest.mark.real
