@@ -97,8 +97,8 @@ def replay(run: Run) -> Replay:
         notes += changed
         if first != second and changed:
             notes.append(
-                "software versions have changed since the original run, and a seed gives the "
-                "same run only where these are the same"
+                "a seed gives the same run only with the same software versions, binaries and "
+                "configuration files"
             )
         if first != second and not any(found):
             notes.append(
@@ -171,6 +171,8 @@ def _changed_versions(record: RunRecord, replayed: Run) -> Iterator[str]:
     again = replayed.read_record()
     if (before := _name_binaries(record)) != (after := _name_binaries(again)):
         yield f"the server binary was {before} in the original run, but is {after} in this replay"
+    if record.target.config_sha256 != again.target.config_sha256:
+        yield "the configuration files have changed since the original run"
     new = again.versions
     for name, version in record.versions.items():
         if new.get(name) != version:

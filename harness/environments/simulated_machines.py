@@ -25,7 +25,9 @@ from harness.simulation.world import World as SimulatedWorld
 from harness.spec import SimulatorConfig
 
 _MAX_LOSS_RATE = 0.9
-MAX_DELAY_S: Final = 10  # for the options `latency` and `jitter`
+# For the options `latency` and `jitter` together. The harness's own connections have these delays
+# too, and from about 70 ms they exceed the timeouts with which it starts and observes Sentinels.
+MAX_DELAY_MS: Final = 50
 
 
 class SimulatedLinks:
@@ -101,6 +103,8 @@ class SimulatedMachines:
             latency_ns, spread_ns = _parse_latency_ns(options.own["latency"])
         if "jitter" in options.own:
             jitter_ns = _parse_delay_ns("jitter", options.own["jitter"])
+        if options.own.keys() & {"latency", "jitter"}:
+            _require_tolerable(latency_ns + spread_ns + jitter_ns)
         self.delays = Delays(
             low_ns=latency_ns,
             high_ns=latency_ns + jitter_ns,
@@ -218,9 +222,12 @@ def _parse_latency_ns(text: str) -> tuple[int, int]:
 
 def _parse_delay_ns(name: str, text: str) -> int:
     """Return the value of an --env-option that is a delay. Raises `UsageError`."""
-    seconds = parse_duration_s(text, f"--env-option {name}", bare="ms")
-    if seconds > MAX_DELAY_S:
+    return round(parse_duration_s(text, f"--env-option {name}", bare="ms") * NANOS)
+
+
+def _require_tolerable(delay_ns: int) -> None:
+    if delay_ns > MAX_DELAY_MS * 10**6:
         raise UsageError(
-            f"--env-option {name}={text}: the limit is {MAX_DELAY_S} s; pass a duration such as 2ms"
+            f"--env-option latency and --env-option jitter add up to {delay_ns / 1e6:g} ms, but "
+            f"the limit is {MAX_DELAY_MS} ms; for longer delays, use --nemesis slow"
         )
-    return round(seconds * NANOS)

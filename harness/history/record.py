@@ -134,6 +134,8 @@ class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
         answers_as: The product and version whose replies are expected; empty for `version`.
         stand_in: A notice that another product ran because the requested one is not installed.
         settings: The settings that affect safety. A name repeats if the nodes' values differ.
+        config_sha256: A hash of the directives that the servers received from the user's files,
+            which contain no secret; empty without such files.
         replaced: The directives of the user's configuration files that did not apply.
         warnings: Warnings about the configuration.
     """
@@ -150,6 +152,7 @@ class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
     denied: dict[str, str] = {}
     stand_in: str = ""
     settings: list[Setting] = []
+    config_sha256: str = ""
     replaced: list[Replacement] = []
     warnings: list[str] = []
 

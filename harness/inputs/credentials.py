@@ -18,6 +18,9 @@ if TYPE_CHECKING:
 # The variables also carry the passwords to the processes of hunts and of `harness up`.
 PASSWORD_VARIABLE = "HARNESS_PASSWORD"
 SENTINEL_PASSWORD_VARIABLE = "HARNESS_SENTINEL_PASSWORD"
+# Nothing can reach a simulated server. A random password would make every run different, and the
+# checksums in a trace would let its reader test guesses of the user's own.
+SIMULATED_PASSWORD = "simulated-server-password"
 SENTINEL_LOGIN_ADVICE = (
     f"set the Sentinels' own login with {SENTINEL_PASSWORD_VARIABLE} and --sentinel-user"
 )

@@ -7,15 +7,19 @@ script, it answers nobody. Clients and peers then time out, and may even replace
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Final
 
 from msgspec import structs
 
+from harness.account.primaries import Primaries
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.observations import LongComputation
 from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.results import StrictResult
 from harness.history.sentences import format_duration_ms
+
+_INDEPENDENT_OF_TIME: Final = frozenset({"crashes", "damage", "replies"})
 
 
 def describe_long_computations(recorded: Recorded) -> list[str]:
@@ -35,12 +39,20 @@ def describe_long_computations(recorded: Recorded) -> list[str]:
 def excuse_long_computations(
     verdicts: Mapping[str, Verdict], recorded: Recorded
 ) -> dict[str, Verdict]:
-    """Make failures unknown if the run had a long computation. A crash needs no timeout."""
+    """Make the failures unknown that a long computation's timeouts could have caused.
+
+    A timeout can miss a deadline. It can break a proven property of the data only through a
+    failover, because the checks allow any outcome of an operation that timed out.
+    """
     excused = dict(verdicts)
     for remark in describe_long_computations(recorded):
         reasons = (Reason.MODELLED_TIME,)
+        first = min(event.what.since for event in recorded.events.of(LongComputation))
+        has_later_failover = any(each.time >= first for each in Primaries.of(recorded).failovers)
         for name, verdict in verdicts.items():
-            if name == "crashes":
+            if name in _INDEPENDENT_OF_TIME or (
+                verdict.basis == "proof" and not has_later_failover
+            ):
                 continue
             if verdict.strict is not None and verdict.strict.valid is False:
                 why = f"{remark}: {verdict.strict.why}"

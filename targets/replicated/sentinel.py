@@ -50,10 +50,11 @@ from harness.redis.info import parse_info_fields
 from harness.redis.version import Version
 from harness.topology import Shard, Topology
 from targets.control import PolledValue, suppress_unless_refused
-from targets.replicated import search_space
+from targets.replicated import search_space, simulation
 from targets.replicated.attached import AttachedServers
 from targets.replicated.balancer import PROCESS, HAProxyBalancer, LoadBalancerDiscovery
 from targets.replicated.client_discovery import QueryCoalescer, SentinelDiscovery, ServerRotation
+from targets.replicated.config.base import hash_of_files
 from targets.replicated.config.sentinel import PRIMARY_NAME, SentinelConfig
 from targets.replicated.config.syntax import quote_argument
 from targets.replicated.discovery import (
@@ -183,6 +184,8 @@ class Sentinel(Vanilla):
                 "--option failover=coordinated requires Valkey 9 or later, but found "
                 f"{self.version}"
             )
+        if env.simulated:
+            simulation.require_supported_settings(self.sentinel_config, self.version)
         if balancer is not None and env.simulated:
             raise UsageError("--option balancer: HAProxy cannot be simulated; use --env local")
         self._balancer = None if balancer is None else HAProxyBalancer(env, balancer)
@@ -207,6 +210,7 @@ class Sentinel(Vanilla):
         info, config = super().describe(), self.sentinel_config
         return structs.replace(
             info,
+            config_sha256=hash_of_files(self.config, config),
             replaced=info.replaced + config.replacements,
             warnings=info.warnings + config.warnings,
         )

@@ -32,7 +32,7 @@ from harness.errors import EnvironmentFailed, UsageError
 from harness.history.events import Evicted
 from harness.history.record import SET_BY_OPTION, Setting, TargetInfo
 from harness.host import Address
-from harness.inputs.credentials import Credentials
+from harness.inputs.credentials import SIMULATED_PASSWORD, Credentials
 from harness.redis.binaries import find_server, stand_in_notice, version_of
 from harness.redis.info import parse_info_fields
 from harness.redis.requirements import missing_among
@@ -42,6 +42,7 @@ from targets.replicated import guarantees, search_space, simulation
 from targets.replicated.attached import RECONNECT_S
 from targets.replicated.binaries import NodeBinaries, needs_enable_debug_command
 from targets.replicated.command import CustomCommandTarget
+from targets.replicated.config.base import hash_of_files
 from targets.replicated.config.server import REQUIRED_SETTINGS, ServerConfig
 from targets.replicated.config.syntax import quote_argument
 from targets.replicated.discovery import discover_replicas
@@ -264,7 +265,7 @@ class Vanilla(ObservedDatabase):
         user = given.username or (ACL_USER if acl == "yes" else None)
         # Other machines may reach remote servers.
         if user or self.config.has_password or isinstance(self.starter, Remote):
-            generated = simulation.PASSWORD if self.env.simulated else secrets.token_hex(16)
+            generated = SIMULATED_PASSWORD if self.env.simulated else secrets.token_hex(16)
             login = replace(given, username=user, password=given.password or generated)
             self.options = replace(self.options, credentials=login)
             self.control = ControlPath(self.env, login)
@@ -459,6 +460,7 @@ class Vanilla(ObservedDatabase):
             binary=self._binary_for(self.env.nodes[0]).name if self._binaries else None,
             options=dict(self.options.options),
             settings=self.settings_in_force(),
+            config_sha256=hash_of_files(self.config),
             replaced=[*self.config.replacements],
             warnings=[*self.config.warnings, *self._reported.warnings()],
             clock_error_ms=self.clock_error_ms

@@ -65,7 +65,7 @@ def test_the_wording_has_the_values_that_the_simulator_uses():
     assert f"{int(found[1]) / 1000:g} to {found[2]} ms" == SYNC_TIME
 
 
-@pytest.mark.real
+@pytest.mark.simulated_servers
 class TestOutputs:
     def test_every_output_of_a_run_names_the_simulation(self, command, tmp_path):
         network = "--env-option latency=2ms --env-option jitter=0.5ms"
@@ -102,7 +102,7 @@ class TestOutputs:
         assert re.search(note, " ".join(out.split()))
 
 
-@pytest.mark.real
+@pytest.mark.simulated_servers
 class TestVerifyingReplay:
     def test_an_invalid_run_with_a_password_is_replayed(self, command, tmp_path):
         code, out, err = command(f"{INVALID} --user alice --password given-secret")
@@ -110,6 +110,21 @@ class TestVerifyingReplay:
         assert out.splitlines()[-1] == "checked a replay of this run was identical"
         assert err.splitlines()[-1].startswith("failed (exit code 1): invalid")
         assert stored_outcome(tmp_path) is True
+
+    def test_the_trace_does_not_depend_on_the_password(self, command, tmp_path):
+        hashes = []
+        for password in "first-secret", "a-longer-secret":
+            command(f"{VALID} --password {password}")
+            hashes.append(latest(tmp_path).read_hashes())
+        assert hashes[0] == hashes[1]
+
+    def test_a_replay_notes_a_changed_configuration(self, command, tmp_path):
+        (tmp_path / "my.conf").write_text("repl-diskless-sync-delay 0\n")
+        command(f"{VALID} --config my.conf")
+        (tmp_path / "my.conf").write_text("repl-diskless-sync-delay 0\nhz 50\n")
+        code, out, _ = command("replay results/latest")
+        assert code == 1
+        assert "the configuration files have changed" in out
 
     @pytest.fixture
     def other_seed(self, monkeypatch):
@@ -172,7 +187,7 @@ class TestVerifyingReplay:
         assert not list(tmp_path.rglob("replay.json"))
 
 
-@pytest.mark.real
+@pytest.mark.simulated_servers
 class TestCommands:
     def test_replay_notes_another_binary(self, command, tmp_path):
         original = require_server_binary("valkey-9.1")

@@ -33,6 +33,6 @@ def test_only_a_range_between_hosts_consumes_randomness(source, delays, chooses)
 def test_the_option_is_a_delay_or_a_range() -> None:
     assert _parse_latency_ns("2ms") == (2_000_000, 0)
     assert _parse_latency_ns("100us..2ms") == (100_000, 1_900_000)
-    for text in "2ms..1ms", "1ms..", "..", "1ms..11s", "1ms..2ms..3ms":
+    for text in "2ms..1ms", "1ms..", "..", "1ms..2ms..3ms":
         with pytest.raises(UsageError, match="latency"):
             _parse_latency_ns(text)

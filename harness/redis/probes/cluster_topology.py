@@ -215,6 +215,9 @@ def _topology_problems(reports: Mapping[str, _NodeReport], *, all_replied: bool)
             for problem in _view_problems(view, by_id, primaries, owner, all_replied=all_replied):
                 yield f"{command} on {node} {problem}"
         node_at = {address: by_id.get(id) for id, address in report.addresses}
+        # Nodes that hide their hosts and share a port have the same address.
+        if len(node_at) < len(set(report.addresses)):
+            node_at = {}
         if node_at:  # Without node addresses, the target of a redirection cannot be identified.
             yield from _redirection_problems(node, report, node_at, owner)
         yield from _read_problems(node, report, by_id, owner)

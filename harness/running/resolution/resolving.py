@@ -26,6 +26,7 @@ from harness.history.record import PlannedFault, ResolvedSpec, RunRecord, Target
 from harness.hunting import hunt_config_of
 from harness.inputs.credentials import (
     SENTINEL_PASSWORD_VARIABLE,
+    SIMULATED_PASSWORD,
     Credentials,
 )
 from harness.inputs.deployment_options import node_naming_option
@@ -165,6 +166,7 @@ def resolve(
         kinds = dict.fromkeys(each.fault for each in plan)
         faults = [catalogue.fault(kind, spec.fault_commands) for kind in kinds]
     rules.check_clients(spec, environment)
+    rules.check_latency_limit(spec, environment)
     check_fail_on(spec)
     if spec.is_recorded:
         load("harness.workloads", APPLICATION).check_program(spec)
@@ -212,6 +214,8 @@ def check_fail_on(spec: Spec) -> None:
 def _credentials(spec: Spec, password: str | None) -> Credentials:
     """Return the login credentials. Raises `UsageError` for unusable TLS files."""
     rules.check_tls_files(spec)
+    if password and spec.environment == "simulated":
+        password = SIMULATED_PASSWORD
     return Credentials(
         username=spec.username, password=password, tls=spec.tls, tls_ca=spec.tls_ca,
         tls_cert=spec.tls_cert, tls_key=spec.tls_key, sentinel_username=spec.sentinel_user,

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from harness.client import WriteConcern
 from harness.db import Database, features_of
-from harness.environments.protocol import CanStart, Environment, EnvironmentClass
+from harness.environments.protocol import CanStart, Environment, EnvironmentClass, runs_models
 from harness.errors import UsageError
 from harness.history.sentences import format_count
 from harness.inputs.credentials import Credentials
@@ -34,10 +34,19 @@ def check_environment_class(spec: Spec, environment: EnvironmentClass) -> None:
         )
 
 
+def check_latency_limit(spec: Spec, environment: EnvironmentClass) -> None:
+    if spec.max_p99_s is not None and environment.simulated and not runs_models(environment):
+        raise UsageError(
+            "--max-p99 cannot be checked, because the latencies of simulated servers are modelled; "
+            "use --env local"
+        )
+
+
 def check_clients(spec: Spec, environment: EnvironmentClass) -> None:
     if spec.client_processes is not None and environment.simulated:
         raise UsageError(
-            "--client-processes cannot be used in a simulation, which runs in a single process"
+            "--client-processes cannot be used in a simulation, which runs in a single process; "
+            "use --env local"
         )
     if not spec.client_program:
         return
@@ -174,7 +183,7 @@ def _reject_login_options(spec: Spec, *, creates_user: bool) -> None:
     if spec.tls and not spec.is_recorded:
         raise UsageError(
             "--tls requires either running servers (--nodes host:port,…) or your own client "
-            "program for Redis (--application or --driver)"
+            "program for Redis (--application or --driver, with --env local)"
         )
 
 

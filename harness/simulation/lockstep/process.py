@@ -26,15 +26,11 @@ LIBRARY: Final = "libharness-lockstep.so"
 TURN_TIMEOUT_S = 30
 _SLOW_TURN_US: Final = 1000  # after each such time, the library checks whether a thread spins
 _READ_BYTES: Final = 64 << 10
-# jemalloc would return memory to the kernel after a number of allocations, and would shift large
-# allocations, at random. It seeds both with an address that address randomization changes, and INFO
-# shows the result. Redis' own copy of jemalloc has the prefix JE_, and shifts nothing.
+# jemalloc would return memory to the kernel after a random number of allocations. It seeds that
+# with an address that address randomization changes, and INFO shows the result. Redis' own copy of
+# jemalloc has the prefix JE_.
 _NO_DECAY: Final = "dirty_decay_ms:-1,muzzy_decay_ms:-1"
-_VARIABLES: Final = {
-    "TZ": "UTC0",
-    "JE_MALLOC_CONF": _NO_DECAY,
-    "MALLOC_CONF": f"{_NO_DECAY},cache_oblivious:false",
-}
+_VARIABLES: Final = {"TZ": "UTC0", "JE_MALLOC_CONF": _NO_DECAY, "MALLOC_CONF": _NO_DECAY}
 
 
 class Escaped(Exception):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import hashlib
 from collections.abc import Iterable, Iterator
 
 from harness.errors import EnvironmentFailed, UsageError
@@ -84,3 +85,9 @@ class Config:
             if directive.name == "save" and value and (earlier := self.value("save")):
                 value = f"{earlier} {value}"
             self._set(directive.name, value, directive.origin)
+
+
+def hash_of_files(*configs: Config) -> str:
+    """Return a hash of the directives that the processes receive; empty if there are none."""
+    text = "".join(f"{each.line}\n" for config in configs for each in config.kept)
+    return hashlib.sha256(text.encode()).hexdigest() if text else ""

@@ -24,6 +24,8 @@ pytestmark = pytest.mark.simulated_servers
         (REDIS_7, {"options": {"syslog-enabled": "yes"}}, "system log"),
         (REDIS_7, {"options": {"jemalloc-bg-thread": "yes"}}, "outside the simulation"),
         (REDIS_7, {"target": "sentinel", "options": {"balancer": "haproxy"}}, "HAProxy"),
+        (REDIS_7, {"options": {"cluster-preferred-endpoint-type": "hostname"}}, "IP addresses"),
+        (REDIS_7, {"max_p99_s": 0.005}, "modelled"),
         (REDIS_7, {"workload": "differential"}, "starts further servers"),
         (REDIS_7, {"nemesis": "new-address"}, "new-address"),
     ],
@@ -34,11 +36,13 @@ def test_an_option_is_refused(server: str, fields: dict, reason: str, tmp_path: 
     assert not list(tmp_path.iterdir())
 
 
-def test_a_setting_in_a_configuration_file_is_refused(tmp_path: Path) -> None:
+@pytest.mark.parametrize("field", ["config", "sentinel_config"])
+def test_a_setting_in_a_configuration_file_is_refused(field: str, tmp_path: Path) -> None:
     config = tmp_path / "redis.conf"
     config.write_text("io-threads 4\n")
+    spec = spec_for(binary_named(REDIS_7), target="sentinel", **{field: str(config)})
     with pytest.raises(UsageError, match=r"io-threads 4.*redis\.conf.*use --env local"):
-        assemble(spec_for(binary_named(REDIS_7), config=str(config)), tmp_path / "run")
+        assemble(spec, tmp_path / "run")
 
 
 @pytest.mark.parametrize(("server", "threads"), [(REDIS_7, "1"), (VALKEY, "1"), (REDIS_8, "4")])
@@ -48,7 +52,7 @@ def test_io_threads_that_do_not_poll_are_accepted(server: str, threads: str, tmp
 
 
 @pytest.mark.parametrize("name", ["latency", "jitter"])
-@pytest.mark.parametrize("value", ["", "fast", "-1ms", "nan", "inf", "11s", "1ms,2ms"])
+@pytest.mark.parametrize("value", ["", "fast", "-1ms", "nan", "inf", "51ms", "1ms,2ms"])
 def test_a_bad_delay_is_refused(name: str, value: str, tmp_path: Path) -> None:
     with pytest.raises(UsageError, match=f"--env-option {name}"):
         assemble(spec_for(binary_named(REDIS_7), env_options={name: value}), tmp_path)

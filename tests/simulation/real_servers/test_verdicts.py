@@ -17,7 +17,7 @@ from harness.running.context import RunContext
 from harness.running.execution.starting import connect
 from harness.running.phases import after
 from tests.simulation.real_servers.binaries import REDIS_7, binary_named
-from tests.simulation.real_servers.runs import spec_for
+from tests.simulation.real_servers.runs import fault, spec_for
 from tests.support.fault_plans import LOSSY_FAILOVER
 
 pytestmark = pytest.mark.simulated_servers
@@ -76,6 +76,13 @@ def test_the_same_lost_writes_are_unknown_after_a_long_script(tmp_path: Path) ->
     assert "the simulator charged n1" in check.why
     assert "lost" in check.why
     assert len(remarks_on_computation(results)) == 1
+
+
+def test_a_long_script_does_not_excuse_a_loss_without_a_failover(tmp_path: Path) -> None:
+    plan = Plan(faults=(fault("kill", 1, 1.5, victim="primary"),))
+    results = results_after(binary_named(REDIS_7), tmp_path, [LONG_SCRIPT], "n1", plan)
+    assert remarks_on_computation(results)
+    assert results.valid is results.claims["set"].valid is False
 
 
 def test_a_long_script_leaves_a_run_without_failures_valid(tmp_path: Path) -> None:
