@@ -195,7 +195,7 @@ def find_crashes(
 
 
 def failed_start_reason(log: Sequence[str], code: int) -> str | None:
-    """Return the last message of a process that exited with an error, given its log and exit code.
+    """Return the reason that a process logged before it exited with an error.
 
     Returns None if a signal, the machine or a missing program may explain the exit.
     """
@@ -204,7 +204,9 @@ def failed_start_reason(log: Sequence[str], code: int) -> str | None:
         _ENVIRONMENT_FAILURE.search(line) or _RESOURCE_SHORTAGE.search(line) for line in lines
     ):
         return None
-    return _quote(lines[-1]) if lines else f"exit code {code}"
+    # Redis ends every failure to load a snapshot with the same message, and logs the reason before.
+    reasons = [*filter(_REDIS_LOAD_FAILURE.search, lines[-LOG_TAIL_LINES:]), *lines[-1:]]
+    return _quote(reasons[0]) if reasons else f"exit code {code}"
 
 
 def _quote(line: str) -> str:

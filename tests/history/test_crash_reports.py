@@ -9,7 +9,7 @@ import random
 
 import pytest
 
-from harness.history.crash_reports import find_crashes
+from harness.history.crash_reports import failed_start_reason, find_crashes
 from tests.support.exploration import seeds
 
 # Log templates. `{p}` is the line prefix of a Redis server, and `{c}` that of its forked child. All
@@ -130,6 +130,13 @@ def test_the_cause_does_not_depend_on_pids_times_addresses_or_folders(
 
 def test_load_failure_on_first_start_is_not_a_crash() -> None:
     assert not find_crashes("n1", [TRUNCATED], code=1, exited=True)
+
+
+def test_a_failed_start_is_explained_by_the_reason_for_rejecting_a_snapshot() -> None:
+    reason = "Internal error in RDB reading offset 0, function at rdb.c:3347 -> bad entry count"
+    last = "Terminating server after rdb file reading failure."
+    assert failed_start_reason([READY, reason, last], 1) == reason
+    assert failed_start_reason([reason, *[READY] * 3, "no peers"], 1) == "no peers"
 
 
 def test_a_fatal_signal_counts_even_if_the_exit_was_expected() -> None:
