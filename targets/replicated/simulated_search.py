@@ -53,6 +53,8 @@ FIELDS_PINNING_LENGTH: Final = (
 )  # fmt: skip
 ONE_SHARD: Final = {"shards": "1"}
 THREE_SHARDS: Final = 6  # nodes
+# Most workloads give five clients one key or group of keys. Four groups reach all three shards.
+CLUSTER_CLIENTS: Final = 20
 FAULTS_BETWEEN_SHARDS: Final = frozenset({"move-slots", "move-replica", "membership"})
 # A classic migration costs several round trips for each slot, even if the slot is empty.
 FEW_SLOTS: Final = {"count": "10", "aimed": "true"}
@@ -219,6 +221,7 @@ def cluster(real: Hunting, *, has_io_threads: bool) -> Hunting:
         Variant(settings={"nodes": THREE_SHARDS}, options={"shards": "3"}, percent=35),
         Variant(settings={"nodes": 9}, options={"shards": "3"}, percent=10),
     )
+    loads = [replace(v, settings={**v.settings, "concurrency": CLUSTER_CLIENTS}) for v in LOADS]
     return replace(
         found,
         trials=[
@@ -227,7 +230,7 @@ def cluster(real: Hunting, *, has_io_threads: bool) -> Hunting:
             if "move-slots" not in each.settings.get("fault_parameters", ())
         ],
         weights={**found.weights, "set": 2},
-        dimensions=(topologies, *found.dimensions),
+        dimensions=(topologies, *(loads if each is LOADS else each for each in found.dimensions)),
         settings={**found.settings, "nodes": (9,)},
         fault_parameters={
             **real.fault_parameters,

@@ -10,16 +10,20 @@ from concurrent.futures import Future
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from harness.campaigns.engine import Executor
 from harness.campaigns.hunt import campaign, page
 from harness.campaigns.hunt.campaign import STATE, Hunt, HuntOptions, HuntState, Replayed, run_job
 from harness.campaigns.hunt.generator import SpecGenerator, can_simulate, could_simulate_binaries
 from harness.campaigns.hunt.space import DEFAULT_TIME_LIMIT_S
+from harness.campaigns.outcome import run_one
 from harness.cli import run_command
 from harness.cli.output.hunts import print_hunt
 from harness.environments.simulated_servers import SimulatedServers
 from harness.hunting import hunt_config_of
+from harness.pipeline import load_checked_run
+from harness.results import Run
 from harness.running.building.assembly import assemble
 from harness.running.building.plan import ONE_CYCLE_S
 from harness.spec import Spec
@@ -80,6 +84,15 @@ def test_runs_vary_the_network_the_timeouts_and_the_topology() -> None:
         < ONE_CYCLE_S
         < max(spec.time_limit_s for spec in specs)
     )
+
+
+@pytest.mark.real
+def test_transactions_reach_every_shard_at_each_load(tmp_path: Path) -> None:
+    """With fewer clients, many faults hit only empty shards, and their runs are unknown."""
+    for spec in generate("cluster", 2, workload="list-append", nemesis="none", nodes=6):
+        outcome = run_one(replace(spec, time_limit_s=1.0), tmp_path / str(spec.seed))
+        operations = load_checked_run(Run(Path(outcome.folder))).recorded.table.examples()
+        assert len({pair.outcome.node for pair in operations if pair.type == "ok"}) == 3
 
 
 @pytest.mark.real
