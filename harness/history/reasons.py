@@ -23,6 +23,7 @@ class Reason(StrEnum):
     BLIND_SPOT = "blind-spot"
     OVERLOAD = "overload"
     MODELLED_TIME = "modelled-time"
+    REPAIRED_CONFIGURATION = "repaired-configuration"
     EVICTION = "eviction"
     UNRECORDED_WRITES = "unrecorded-writes"
     NO_GUARANTEE = "no-guarantee"

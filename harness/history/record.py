@@ -10,6 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
+from harness.history.config_findings import ConfigFinding
 from harness.history.deployment import DeploymentComparison
 from harness.history.faults import FaultFacts
 from harness.history.requirements import AppliedRule, Requirements
@@ -137,7 +138,8 @@ class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
         config_sha256: A hash of the directives that the servers received from the user's files,
             which contain no secret; empty without such files.
         replaced: The directives of the user's configuration files that did not apply.
-        warnings: Warnings about the configuration.
+        findings: What the harness noticed, supplied or repaired in the configuration.
+        warnings: The sentences of `findings`, and warnings about the servers' replies.
     """
 
     target: str
@@ -154,6 +156,7 @@ class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
     settings: list[Setting] = []
     config_sha256: str = ""
     replaced: list[Replacement] = []
+    findings: list[ConfigFinding] = []
     warnings: list[str] = []
 
     @property

@@ -34,6 +34,7 @@ from harness.judging.expected_loss import expected_loss_warnings
 from harness.judging.headline import with_headlines
 from harness.judging.long_computations import describe_long_computations, excuse_long_computations
 from harness.judging.principal import mark_modelled_figures, with_principal_results
+from harness.judging.repairs import discount_repaired_failover
 from harness.judging.requirements import apply_requests, resolve_requirements
 from harness.judging.restarts import restart_explains, settings_allow_loss
 from harness.judging.selection import checkers_of_workload, common_checkers
@@ -102,6 +103,7 @@ def judge(
     checked = _run_checkers(checkers, recorded, say, errors)
     observed, unobserved = apply_blind_spots(with_clock_exemptions(checked), checkers.all, recorded)
     observed = excuse_long_computations(observed, recorded)
+    observed = discount_repaired_failover(observed, record.target.findings)
     claims = _apply_excuses_and_requests(observed, checkers, requirements, recorded, record)
     decision = _decide(claims, checkers, recorded, record)
 

@@ -150,6 +150,9 @@ def _missing_evidence_advice(record: RunRecord, results: Results) -> Iterator[Ad
     if Reason.REQUEST_FAILED in reasons:
         yield Advice(text="The request was not retried. Resolve its error before the next run.")
         return
+    if Reason.REPAIRED_CONFIGURATION in reasons:
+        text = "Correct the lines that prevent a failover, and repeat the run."
+        yield Advice(text=text, command=record.command)
     if spec.application is None and Reason.OVERLOAD in reasons:
         text = "The machine was overloaded. Stop other programs, or lower the rate."
         yield from _suggest(record, text, rate=spec.rate / 2 or Spec().rate)

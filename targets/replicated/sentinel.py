@@ -39,7 +39,7 @@ from harness.history.elections import (
     FailoverTiming,
 )
 from harness.history.events import NodeRole
-from harness.history.record import Setting, TargetInfo
+from harness.history.record import Setting
 from harness.host import Address
 from harness.inputs.credentials import SENTINEL_LOGIN_ADVICE
 from harness.inputs.quantities import parse_duration_s
@@ -54,7 +54,6 @@ from targets.replicated import search_space, simulation
 from targets.replicated.attached import AttachedServers
 from targets.replicated.balancer import PROCESS, HAProxyBalancer, LoadBalancerDiscovery
 from targets.replicated.client_discovery import QueryCoalescer, SentinelDiscovery, ServerRotation
-from targets.replicated.config.base import hash_of_files
 from targets.replicated.config.sentinel import PRIMARY_NAME, SentinelConfig
 from targets.replicated.config.syntax import quote_argument
 from targets.replicated.discovery import (
@@ -136,7 +135,7 @@ class Sentinel(Vanilla):
             for name, text in options.options.items()
             if name not in SENTINEL_TARGET_OPTIONS
         }
-        self.sentinel_config = _read_sentinel_config(options)
+        self.sentinel_config: SentinelConfig = _read_sentinel_config(options)
         self._sentinel_options = self.sentinel_config.options
         failover_mode, balancer = (
             remaining_options.pop("failover", "forced"),
@@ -168,7 +167,6 @@ class Sentinel(Vanilla):
             raise UsageError(f"target {self.name}: --env {env.name} cannot start Sentinels")
         self.sentinels = [f"sentinel{i + 1}" for i in range(self._sentinel_options["sentinels"])]
         self.sentinel_config.require_reachable_quorum()
-        self.sentinel_config.warn_about_renamed_commands(self.config)
         if options.sentinel_config is not None:
             retry_ms = 2 * self._sentinel_options["failover-timeout"]  # after a failed election
             self.relinks_ms = max(self.relinks_ms, retry_ms + self.failover_ms)
@@ -195,6 +193,10 @@ class Sentinel(Vanilla):
         return discover_sentinel_nodes(given, credentials)
 
     @classmethod
+    def read_sentinel_config(cls, options: TargetOptions) -> SentinelConfig:
+        return _read_sentinel_config(options)
+
+    @classmethod
     def _configured_failover_ms(cls, options: TargetOptions) -> int:
         return _read_sentinel_config(options).options["down-after-milliseconds"] + ELECTION_MS
 
@@ -205,15 +207,6 @@ class Sentinel(Vanilla):
             if each.name in SENTINEL_SETTINGS
         )
         return [*super().configured_settings(), *own] if self.starter is not None else ()
-
-    def describe(self) -> TargetInfo:
-        info, config = super().describe(), self.sentinel_config
-        return structs.replace(
-            info,
-            config_sha256=hash_of_files(self.config, config),
-            replaced=info.replaced + config.replacements,
-            warnings=info.warnings + config.warnings,
-        )
 
     def _attach_to_sentinels(self, options: TargetOptions) -> None:
         """Attach to running Sentinels."""

@@ -29,6 +29,7 @@ from harness.environments.protocol import (
     runs_models,
 )
 from harness.errors import EnvironmentFailed, UsageError
+from harness.history.config_findings import ConfigFinding, Effect
 from harness.history.events import Evicted
 from harness.history.record import SET_BY_OPTION, Setting, TargetInfo
 from harness.host import Address
@@ -42,7 +43,9 @@ from targets.replicated import guarantees, search_space, simulation
 from targets.replicated.attached import RECONNECT_S
 from targets.replicated.binaries import NodeBinaries, needs_enable_debug_command
 from targets.replicated.command import CustomCommandTarget
+from targets.replicated.config import review
 from targets.replicated.config.base import hash_of_files
+from targets.replicated.config.sentinel import SentinelConfig
 from targets.replicated.config.server import REQUIRED_SETTINGS, ServerConfig
 from targets.replicated.config.syntax import quote_argument
 from targets.replicated.discovery import discover_replicas
@@ -141,6 +144,7 @@ class Vanilla(ObservedDatabase):
     runs_binary = True
     config_flags: Sequence[str] = ("--config",)
     data_files = "*.aof|*.rdb|*.manifest"
+    sentinel_config: SentinelConfig | None = None
     _has_redis_info = True
     _never_promoted: Mapping[str, str] = {}  # settings that exclude a replica from elections
     promise_under = staticmethod(guarantees.promise_under)
@@ -198,8 +202,6 @@ class Vanilla(ObservedDatabase):
             self._sync_delay_s = self.config.sync_delay_s * (len(env.nodes) - 1)  # as in a chain
             relinks_s = self.config.number("repl-timeout", 60) + RECONNECT_S + self._sync_delay_s
             self.relinks_ms = 1000 * relinks_s
-            if len(env.nodes) > 1:
-                self.config.warn_about_replicas(self._never_promoted)
         self._binaries: NodeBinaries | None = None
         if isinstance(self.starter, Remote):
             if not self.starter.shared_files and (upgrade_paths or "=" in (options.binary or "")):
@@ -222,8 +224,9 @@ class Vanilla(ObservedDatabase):
                     f"target {self.name} requires Redis {minimum} or later, but found "
                     f"{self.version}"
                 )
-            if isinstance(env, SimulatesBinaries):
-                for binary, version in self._binaries.versions().items():
+            for binary, version in self._binaries.versions().items():
+                self.config.omit_unsupported(Path(binary), version)
+                if isinstance(env, SimulatesBinaries):
                     simulation.require_supported_settings(self.config, version)
                     env.admit_binary(Path(binary), version)
         elif options.options or options.binary:
@@ -243,6 +246,36 @@ class Vanilla(ObservedDatabase):
                 "run`, or remove this line from a copy"
             )
         return config
+
+    @classmethod
+    def read_sentinel_config(cls, options: TargetOptions) -> SentinelConfig | None:
+        """Return the Sentinels' settings, if the target has Sentinels. Raises `UsageError`."""
+        return None
+
+    @classmethod
+    def review_config(cls, options: TargetOptions, nodes: int) -> review.Review:
+        """Review a user's files and try them on a server, without a run. Raises `UsageError`."""
+        servers, sentinels = cls.read_config(options), cls.read_sentinel_config(options)
+        binary = "valkey-server" if servers.is_for_valkey else None
+        problems = review.try_server(servers, cls.kind, binary)
+        findings = cls._findings(servers, sentinels, nodes, [*servers.settings.values()])
+        return review.Review(servers=servers, binary=binary, findings=findings, problems=problems)
+
+    @classmethod
+    def _findings(
+        cls,
+        servers: ServerConfig,
+        sentinels: SentinelConfig | None,
+        nodes: int,
+        settings: Sequence[Setting],
+    ) -> list[ConfigFinding]:
+        findings = [*servers.findings, *(sentinels.findings if sentinels else ())]
+        if nodes > 1:
+            findings += review.review_replication(servers, sentinels, cls._never_promoted)
+        else:
+            findings += review.review_single_server(servers)
+        findings += review.review_eviction(settings)
+        return sorted(dict.fromkeys(findings), key=lambda each: each.effect == Effect.REMARK)
 
     @classmethod
     def configured_hold_s(cls, options: TargetOptions) -> float:
@@ -453,16 +486,20 @@ class Vanilla(ObservedDatabase):
 
     def describe(self) -> TargetInfo:
         notice = stand_in_notice(self.kind, self.options.binary, self.version)
+        settings, sentinels = self.settings_in_force(), self.sentinel_config
+        configs = [self.config] if sentinels is None else [self.config, sentinels]
+        findings = self._findings(self.config, sentinels, len(self.env.nodes), settings)
         return TargetInfo(
             target=self.name,
             version=self.version,
             stand_in=notice if self._binaries else "",
             binary=self._binary_for(self.env.nodes[0]).name if self._binaries else None,
             options=dict(self.options.options),
-            settings=self.settings_in_force(),
-            config_sha256=hash_of_files(self.config),
-            replaced=[*self.config.replacements],
-            warnings=[*self.config.warnings, *self._reported.warnings()],
+            settings=settings,
+            config_sha256=hash_of_files(*configs),
+            replaced=[each for config in configs for each in config.replacements],
+            findings=findings,
+            warnings=[*map(str, findings), *self._reported.warnings()],
             clock_error_ms=self.clock_error_ms
             if self.starter is not None
             else ATTACHED_CLOCK_ERROR_MS,

@@ -65,16 +65,18 @@ def _check_node(*_, **__):
     forbid_in_unit_tests("start a node", "real")
 
 
-def _check_process(popen, args, *_, **__):
+def _check_process(popen, args, *_, executable=None, **__):
     arguments = os.fsdecode(args).split() if isinstance(args, str | bytes | Path) else args
     program, *rest = map(os.fsdecode, arguments)
+    program = executable or program
     name = Path(program).name
     module = rest[rest.index("-m") + 1] if "-m" in rest[:-1] else ""
     calls_command = "-c" in rest and any("run_command(" in each for each in rest)
     if name == "harness" or calls_command or OWN_MODULE.fullmatch(module):
         forbid_in_unit_tests(f"start {module or 'harness'} as a process", "system")
     # A test may write a script that imitates a server's --version.
-    if INSTALLED_PROGRAM.fullmatch(name) and (program == name or rest != ["--version"]):
+    is_imitation = Path(program).parent == STUBS or (program != name and rest == ["--version"])
+    if INSTALLED_PROGRAM.fullmatch(name) and not is_imitation:
         forbid_in_unit_tests(f"start {name}", "real")
 
 

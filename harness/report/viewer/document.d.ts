@@ -439,8 +439,11 @@ declare namespace data {
    *     answers_as: The product and version whose replies are expected; empty for `version`.
    *     stand_in: A notice that another product ran because the requested one is not installed.
    *     settings: The settings that affect safety. A name repeats if the nodes' values differ.
+   *     config_sha256: A hash of the directives that the servers received from the user's files,
+   *         which contain no secret; empty without such files.
    *     replaced: The directives of the user's configuration files that did not apply.
-   *     warnings: Warnings about the configuration.
+   *     findings: What the harness noticed, supplied or repaired in the configuration.
+   *     warnings: The sentences of `findings`, and warnings about the servers' replies.
    */
   interface TargetInfo {
     target: string;
@@ -455,7 +458,9 @@ declare namespace data {
     denied: Record<string, string>;
     stand_in: string;
     settings: Array<Setting>;
+    config_sha256: string;
     replaced: Array<Replacement>;
+    findings: Array<ConfigFinding>;
     warnings: Array<string>;
   }
 
@@ -493,6 +498,19 @@ declare namespace data {
     name: string;
     origin: string;
     reason: string;
+  }
+
+  /**
+   * One finding. It never contains a password or a command's secret name.
+   *
+   * Attributes:
+   *     origin: The cause, as in `Setting.origin`, or a file if the cause is an omitted line.
+   */
+  interface ConfigFinding {
+    kind: any;
+    origin: string;
+    text: string;
+    effect: any;
   }
 
   /**

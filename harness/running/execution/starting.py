@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import re
 import shutil
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 
 from harness.db import ViolationAtStart
 from harness.environments.protocol import (
@@ -71,9 +71,7 @@ async def start_servers(run: RunContext) -> None:
         await run.env.open()
         record = build_run_record(run)
         run.folder.write_record(record)
-        for warning in record.target.warnings:  # it may also explain why the start fails
-            run.tell(warning)
-        await _start_database(run)
+        await _start_database(run, record.target.warnings)
         if isinstance(run.env, Preloads):
             await run.env.check_preloaded()
     except ViolationAtStart:
@@ -82,11 +80,13 @@ async def start_servers(run: RunContext) -> None:
         raise Unreachable(str(e)) from e
 
 
-async def _start_database(run: RunContext) -> None:
+async def _start_database(run: RunContext, warnings: Sequence[str]) -> None:
     """Start the database. If that fails, add the error from the log of the process concerned."""
     try:
         await run.target.start()
     except (EnvironmentFailed, UsageError) as e:
+        for warning in warnings:  # no verdict will show it, and it may explain the failure
+            run.tell(warning)
         if isinstance(run.env, CanStart):
             with contextlib.suppress(EnvironmentFailed):
                 e.args = (f"{e}{quote_logged_error(str(e), await run.env.logs())}",)

@@ -5,15 +5,19 @@ from __future__ import annotations
 import contextlib
 import hashlib
 from collections.abc import Iterable, Iterator
+from pathlib import Path
 
 from harness.errors import EnvironmentFailed, UsageError
+from harness.history.config_findings import ConfigFinding, Kind
 from harness.history.record import SET_BY_HARNESS, SET_BY_OPTION, Replacement, Setting
 from targets.replicated.config.directives import (
     canonical_name,
+    is_optional,
     replacement_reason,
     require_harmless,
 )
 from targets.replicated.config.syntax import Directive
+from targets.replicated.config.trial import refused_directives
 
 
 class Config:
@@ -23,15 +27,17 @@ class Config:
         path: The user's file, if there is one.
         kept: The directives of that file that the processes receive.
         settings: The value and origin of each configured setting, by canonical name.
-        renamed_commands: The origin of each ignored `rename-command`, by the command's name.
+        directives: The file's last directive of each canonical name, even if it was replaced.
+        renamed_commands: Each ignored `rename-command`, by the command's name.
     """
 
     def __init__(self, path: str | None) -> None:
         self.path = path
         self.kept: list[Directive] = []
         self.replacements: list[Replacement] = []
-        self.warnings: list[str] = []
-        self.renamed_commands: dict[str, str] = {}
+        self.findings: list[ConfigFinding] = []
+        self.directives: dict[str, Directive] = {}
+        self.renamed_commands: dict[str, Directive] = {}
         self.settings: dict[str, Setting] = {}
 
     def value(self, name: str) -> str | None:
@@ -67,6 +73,23 @@ class Config:
                         "pass the server version that the file is for with --binary"
                     ) from e
             raise
+
+    def omit_unsupported(self, binary: Path, version: str) -> None:
+        """Replace the directives that a build refuses, if they do not affect safety."""
+        optional = [each for each in self.kept if is_optional(each.name)]
+        for directive, reason in refused_directives(binary, optional):
+            self.kept.remove(directive)
+            self.settings.pop(canonical_name(directive.name), None)
+            self._replace(directive, f"the server refuses it: {reason}")
+            self._report(
+                Kind.UNSUPPORTED_SETTING,
+                directive.origin,
+                f"this build of {version} refuses {directive.name}, which does not affect safety, "
+                "so the harness omits it",
+            )
+
+    def _report(self, kind: Kind, origin: str, text: str) -> None:
+        self.findings.append(ConfigFinding(kind=kind, origin=origin, text=text))
 
     def _set(self, name: str, value: str, origin: str) -> None:
         name = canonical_name(name)

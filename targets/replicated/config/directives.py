@@ -36,6 +36,19 @@ _TEXT_SETTINGS = re.compile(
     "|oom-score-adj|oom-score-adj-values|proc-title-template|propagation-error-behavior"
     "|rdb-version-check|repl-diskless-load|sanitize-dump-payload|save|shutdown-on-sig(int|term)"
 )
+# Settings that only some builds have, and that affect only speed, memory use or diagnostics.
+_OPTIONAL = re.compile(
+    "activedefrag|active-defrag-.*|jemalloc-bg-thread|disable-thp|oom-score-adj.*|lazyfree-.*"
+    "|(hash|list|set|zset|stream|hll)-(max|node|sparse|compress)-.*|prefetch-batch-max-size"
+    "|max-new-(tls-)?connections-per-cycle|locale-collate|latency-.*|(slow|command)log-.*"
+    "|log-(timestamp-)?format|hide-user-data-from-log|crash-(log|memcheck)-enabled|ignore-warnings"
+    "|set-proc-title|proc-title-template|availability-zone|extended-redis-compatibility"
+    "|enable-(module-command|protected-configs)|(search|bf|cf|ts)-.*"
+)
+_VALKEY_NAME = re.compile(
+    ".*primary.*|dual-channel-replication-enabled|extended-redis-compatibility|commandlog-.*"
+    "|availability-zone|log-(timestamp-)?format|rdb-version-check"
+)
 _PLAIN_VALUE = re.compile(r"yes|no|-?\d+([kmg]?b?|%)|", re.IGNORECASE | re.ASCII)
 # With such a name, even a number may be a port, or the name of a login.
 _PLACE_NAME = re.compile(r"^require|(^|[-_.])(port|host|ip|addr|bind)$|(dir|file|name|path)$")
@@ -58,12 +71,33 @@ def replacement_reason(name: str) -> str | None:
     return next((why for names, why in _REPLACED.items() if re.fullmatch(names, name)), None)
 
 
+def is_optional(name: str) -> bool:
+    """Return whether a run may omit a setting without changing what can be lost."""
+    return _OPTIONAL.fullmatch(name) is not None
+
+
+def is_for_valkey(directive: Directive) -> bool:
+    """Return whether a directive exists only in Valkey, or names one of Valkey's usual paths."""
+    is_path = replacement_reason(directive.name) == PATH
+    has_path = is_path and any("valkey" in each for each in directive.arguments)
+    return has_path or _VALKEY_NAME.fullmatch(directive.name) is not None
+
+
 def require_well_formed(directive: Directive) -> None:
     """Raise `UsageError` for a line that is no directive, such as a password on its own line."""
     has_arguments = directive.arguments or directive.name in ("save", "bind")
     if not (has_arguments and re.fullmatch(r"[a-z][a-z0-9_.-]*", directive.name)):
         raise directive.error(
             "expected a directive and its arguments; if the file is a template, render it first"
+        )
+
+
+def require_substituted(directive: Directive) -> None:
+    """Raise `UsageError` for a setting that the run needs, if its value is still a variable."""
+    has_variable = any(each.startswith(("$", "{{")) for each in directive.arguments)
+    if has_variable and not replacement_reason(directive.name) and not is_optional(directive.name):
+        raise directive.error(
+            f"the value of {directive.name} is a variable; substitute it in a copy of the file"
         )
 
 

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from harness.errors import UsageError
+from harness.history.config_findings import Kind
 from harness.history.record import SET_BY_HARNESS, SET_BY_OPTION
 from targets.replicated.config.base import Config
 from targets.replicated.config.directives import (
@@ -29,8 +30,6 @@ _REPLACED = {
     "(notification|client-reconfig)-script|deny-scripts-reconfig": "the run executes no scripts",
     "rename-command": COMMAND_NAME,
 }
-# The commands that a Sentinel sends in a failover, and that files often disable.
-_FAILOVER_COMMANDS = ("CLIENT", "CONFIG", "INFO", "SLAVEOF")
 
 
 class SentinelConfig(Config):
@@ -67,17 +66,8 @@ class SentinelConfig(Config):
                 "number with --option sentinels=N"
             )
 
-    def warn_about_renamed_commands(self, servers: Config) -> None:
-        """Warn if a failover works only because the harness restores a command's name."""
-        for command, origin in servers.renamed_commands.items():
-            if command in _FAILOVER_COMMANDS and command not in self.renamed_commands:
-                self.warnings.append(
-                    f"{origin} renames or disables {command}, and this run restores it; your "
-                    "Sentinels need that command, or `sentinel rename-command`, for a failover"
-                )
-
     def _read(self, path: str) -> None:
-        directives = list(ConfigReader(self.warnings).read(path, "--sentinel-config"))
+        directives = list(ConfigReader(self.findings).read(path, "--sentinel-config"))
         for directive in directives:
             require_well_formed(directive)
         own = [each for each in directives if each.name == "sentinel"]
@@ -89,6 +79,7 @@ class SentinelConfig(Config):
         naming = monitors or [each for each in own if canonical_name(each.arguments[0]) in _KEPT]
         primaries = [name for each in naming for name in each.arguments[1:2]]
         for directive in directives:
+            self.directives[directive.name] = directive
             if directive.name == "sentinel":
                 self._add(directive, primaries)
             elif directive.name in ("user", "aclfile"):
@@ -98,14 +89,17 @@ class SentinelConfig(Config):
             else:
                 self._keep_or_replace(directive)
         if not monitors:
-            self.warnings.append(f"{path} has no `sentinel monitor` line, so it sets no quorum")
+            text = "the file has no `sentinel monitor` line, so it sets no quorum"
+            self._report(Kind.ASSUMPTION, path, text)
 
     def _add(self, directive: Directive, primaries: list[str]) -> None:
         written, *arguments = directive.arguments
         name = canonical_name(written)
         listed = replace(directive, name=f"sentinel {written.lower()}")
-        if name == "rename-command" and len(arguments) == 3 and arguments[0] in primaries[:1]:
-            self.renamed_commands[arguments[1].upper()] = directive.origin
+        if arguments[:1] == primaries[:1] or not primaries:
+            self.directives[listed.name] = directive
+            if name == "rename-command" and len(arguments) == 3:
+                self.renamed_commands[arguments[1].upper()] = directive
         for names, reason in _REPLACED.items():
             if re.fullmatch(names, name):
                 self._replace(listed, reason)

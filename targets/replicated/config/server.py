@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import shlex
 from collections.abc import Mapping
 
 from harness.db import TargetOptions
 from harness.errors import UsageError
+from harness.history.config_findings import Kind
 from harness.history.record import SET_BY_HARNESS, SET_BY_OPTION
 from targets.replicated.config.base import Config
 from targets.replicated.config.directives import (
@@ -16,7 +18,9 @@ from targets.replicated.config.directives import (
     PATH,
     PEER,
     canonical_name,
+    is_for_valkey,
     replacement_reason,
+    require_substituted,
     require_well_formed,
     without_passwords,
 )
@@ -39,7 +43,10 @@ class ServerConfig(Config):
     Attributes:
         arguments: The settings for the command line, which override those in `kept`.
         login_rules: The file's ACL rules for the user that --user names, if it has that user.
-        has_password: Whether the file restricts who can log in.
+        users: The file's `user` lines, by the user's name.
+        disabled_commands: The `rename-command` lines that stay in force, by the command's name.
+        is_for_container: Whether the file is a Compose file.
+        is_for_valkey: Whether the name or the content of the file points to Valkey.
     """
 
     DEFAULT_MAX_LAG_S = 10  # the servers' default of min-replicas-max-lag
@@ -52,10 +59,12 @@ class ServerConfig(Config):
     ) -> None:
         super().__init__(options.config)
         self.login_rules: list[str] | None = None
-        self.has_password = False
+        self.users: dict[str, Directive] = {}
+        self.disabled_commands: dict[str, Directive] = {}
+        self.is_for_container = False
+        self.is_for_valkey = False
         self._username, self._required = options.credentials.username, required
         self._secret_names: set[str] = set()
-        self._has_replication_password = False
         given = {name: _split_option(name, value) for name, value in options.options.items()}
         self._overridden = {canonical_name(name) for name in given}.difference(_CUMULATIVE)
         if self.path is not None:
@@ -80,30 +89,41 @@ class ServerConfig(Config):
         needs_replicas = self.number("min-replicas-to-write", 0) > 0
         return self.number("min-replicas-max-lag", self.DEFAULT_MAX_LAG_S) if needs_replicas else 0
 
-    def warn_about_replicas(self, never_promoted: Mapping[str, str]) -> None:
-        """Warn about a file that does not suit every node of a replicated deployment.
+    @property
+    def login(self) -> Directive | None:
+        """The directive that restricts who can log in. `user default` overrides `requirepass`."""
+        if (user := self.users.get("default")) is not None:
+            return None if {"on", "nopass"} <= set(user.arguments) else user
+        password = self.directives.get("requirepass")
+        return password if password is not None and any(password.arguments) else None
 
-        Args:
-            never_promoted: The settings that exclude a replica from automatic failovers.
-        """
-        if self.has_password and not self._has_replication_password:
-            self.warnings.append(
-                f"{self.path} requires a login but has no masterauth, and this run adds it; "
-                "without it, your replicas and a demoted primary cannot replicate"
-            )
-        for name, value in never_promoted.items():
-            setting = self.settings.get(name)
-            if setting and setting.value.lower() == value and setting.origin != SET_BY_OPTION:
-                self.warnings.append(
-                    f"{setting.origin}: every node receives `{name} {value}`, which prevents "
-                    "automatic failovers; pass the file of a node that may become the primary"
-                )
+    @property
+    def has_password(self) -> bool:
+        return self.login is not None
+
+    @property
+    def lacks_users(self) -> bool:
+        """Whether the file names an ACL file, but the harness has seen none of its users."""
+        return "aclfile" in self.directives and not self.users
+
+    def name_of_command(self, command: str) -> str:
+        """Return the name under which the user's servers accept a command; empty if disabled."""
+        renaming = (self.renamed_commands | self.disabled_commands).get(command)
+        return command if renaming is None else renaming.arguments[1].upper()
 
     def _read(self, path: str) -> None:
-        reader = ConfigReader(self.warnings)
-        directives = list(reader.read(path, "--config"))
+        reader = ConfigReader(self.findings)
+        self.is_for_container = path.lower().endswith((".yml", ".yaml"))
+        read = reader.read_compose if self.is_for_container else reader.read
+        directives = list(read(path, "--config"))
+        self.is_for_valkey = (
+            (reader.service is not None and reader.service.is_valkey)
+            or "valkey" in os.path.basename(path).lower()
+            or any(map(is_for_valkey, directives))
+        )
         if not directives:
-            self.warnings.append(f"{path} has no directives, so the server's defaults apply")
+            text = "the file has no directives, so the server's defaults apply"
+            self._report(Kind.ASSUMPTION, path, text)
         acl_files = [each for each in directives if each.name == "aclfile"]
         if acl_files and "aclfile" not in self._overridden:
             directives += reader.read_users(acl_files[-1])
@@ -113,9 +133,7 @@ class ServerConfig(Config):
 
     def _add(self, directive: Directive) -> None:
         name = canonical_name(directive.name)
-        self.has_password |= name == "requirepass" and any(directive.arguments)
-        if name == "masterauth":
-            self._has_replication_password = any(directive.arguments)
+        self.directives[name] = directive
         if name == "sentinel":
             raise directive.error("this is a Sentinel's file; pass it with --sentinel-config")
         if name == "save" and directive.follows_include:
@@ -130,23 +148,38 @@ class ServerConfig(Config):
             self._add_user(directive)
         elif name == "rename-command":
             self._add_renaming(directive)
+        elif name == "loadmodule" and not os.path.exists(directive.arguments[0]):
+            self._replace(directive, "the module does not exist on this machine")
+            text = "the module is missing, so the results do not cover its data types"
+            self._report(Kind.MISSING_FILE, directive.origin, text)
         else:
+            require_substituted(directive)
             self._keep_or_replace(directive)
 
     def _add_user(self, directive: Directive) -> None:
         user = without_passwords(directive)
         name, *rules = user.arguments
+        self.users[name] = directive
+        is_restricted = [r for r in rules if r.startswith(("+", "-"))][-1:] not in ([], ["+@all"])
         if name == "default":
-            self.has_password |= not {"on", "nopass"} <= set(directive.arguments)
             self._replace(directive, f"{LOGIN}, and the default user has all permissions")
+            if is_restricted and "on" in rules:
+                self._report(
+                    Kind.RESTRICTED_USER,
+                    directive.origin,
+                    "the harness lifts the default user's restrictions; replicas and Sentinels "
+                    "that log in as that user need administrative commands",
+                )
             return
         self._replace(directive, "the user is copied without its passwords")
         if name == self._username:
             self.login_rules = rules
-            if [r for r in rules if r.startswith(("+", "-"))][-1:] not in ([], ["+@all"]):
-                self.warnings.append(
-                    f"{directive.origin}: replicas and the harness also log in as this restricted "
-                    "user; if the servers do not start, remove --user"
+            if is_restricted:
+                self._report(
+                    Kind.RESTRICTED_USER,
+                    directive.origin,
+                    "replicas and the harness also log in as this restricted user; if the servers "
+                    "do not start, remove --user",
                 )
         else:
             self.kept.append(user)
@@ -158,9 +191,10 @@ class ServerConfig(Config):
         command, new_name = map(str.upper, directive.arguments)
         if new_name or command in ADMIN_COMMANDS or command in self._secret_names:
             self._secret_names.add(new_name)
-            self.renamed_commands[command] = directive.origin
+            self.renamed_commands[command] = directive
             self._replace(directive, COMMAND_NAME)
         else:
+            self.disabled_commands[command] = directive
             self.kept.append(directive)
 
     def _warn_about_places(self, path: str) -> None:
@@ -172,9 +206,11 @@ class ServerConfig(Config):
                 if reason in (PEER, PATH) or each.name in ("aclfile", "unixsocket"):
                     places += [f"{each.name} ({each.origin})"] if any(each.arguments) else []
         if places:
-            self.warnings.append(
+            self._report(
+                Kind.UNFILTERED_INCLUDE,
+                "",
                 f"--option include passes {', '.join(places)} to the servers, which may contact "
-                "that host or write there; use --config, which replaces such directives"
+                "that host or write there; use --config, which replaces such directives",
             )
 
 

@@ -9,9 +9,14 @@ import glob
 import os
 import re
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING
 
 from harness.errors import UsageError
+from harness.history.config_findings import ConfigFinding, Effect, Kind
+
+if TYPE_CHECKING:
+    from targets.replicated.config.compose import Service
 
 MAX_BYTES = 8 * 2**20  # of a file with all its includes
 MAX_FILES = 1000
@@ -86,11 +91,15 @@ class ConfigReader:
     """Reads one configuration file and the files that it names. Methods raise `UsageError`.
 
     Args:
-        warnings: The list to which the reader appends its warnings.
+        findings: The list to which the reader appends its findings.
+
+    Attributes:
+        service: The service of a Compose file, whose volumes provide the files that it names.
     """
 
-    def __init__(self, warnings: list[str] | None = None) -> None:
-        self._warnings = [] if warnings is None else warnings
+    def __init__(self, findings: list[ConfigFinding] | None = None) -> None:
+        self._findings = [] if findings is None else findings
+        self.service: Service | None = None
         self._directory = ""  # the server's working directory, which `dir` changes at once
         self._bytes = self._files = 0
         self._follows_include = False
@@ -114,6 +123,40 @@ class ConfigReader:
             if directive.name == "dir":
                 self._directory = os.path.join(self._directory, directive.only_argument())
             yield directive
+
+    def read_compose(self, path: str, named_by: str) -> Iterator[Directive]:
+        """Yield the directives of a Compose file's server: those of its file, then its flags."""
+        from targets.replicated.config.compose import read_service  # YAML is slow to import
+
+        self.service = service = read_service(path, self._content(path, named_by))
+        self._findings += _findings_about(service)
+        words = list(service.arguments)
+        if words and not words[0].text.startswith("--"):
+            inside = words.pop(0)
+            mounted = service.host_path(inside.text)
+            if mounted is None or not os.path.isfile(mounted):
+                raise UsageError(
+                    f"{inside.origin}: the server reads a file that no volume provides on this "
+                    "machine; pass a copy of that file with --config, with the command's flags as "
+                    "further lines"
+                )
+            yield from self.read(mounted, inside.origin)
+        flags: list[Directive] = []
+        for word in words:
+            # As in the server, the first value of a flag other than --save may begin with dashes.
+            lacks_value = flags and not flags[-1].arguments and flags[-1].name != "save"
+            if word.text.startswith("--") and not lacks_value:
+                name, *values = word.text.removeprefix("--").split() or [""]
+                flags.append(Directive(word.origin, name.lower(), tuple(values)))
+            elif flags:
+                flags[-1] = replace(flags[-1], arguments=(*flags[-1].arguments, word.text))
+            else:
+                raise UsageError(f"{word.origin}: expected a flag, such as --appendonly")
+        for flag in flags:
+            if flag.name == "include":
+                yield from self.include(flag)
+            else:  # the server gives a flag without a value the empty string
+                yield replace(flag, arguments=flag.arguments or ("",))
 
     def include(self, directive: Directive, parents: Sequence[str] = ()) -> Iterator[Directive]:
         """Yield the directives of the files that an `include` names."""
@@ -139,20 +182,31 @@ class ConfigReader:
         """
         name = directive.only_argument()
         is_pattern = directive.name == "include" and glob.escape(name) != name
-        pattern = name.replace("[^", "[!") if is_pattern else glob.escape(name)
-        for directory in (self._directory, os.path.dirname(directive.origin)):
+        path = os.path.join(self._directory, name)
+        places = [(self._directory, name), (os.path.dirname(directive.origin), name)]
+        if self.service is not None:  # this machine's file of that name is not the container's
+            mounted = self.service.host_path(path)
+            places = [] if mounted is None else [("", mounted)]
+        for directory, each in places:
+            pattern = each.replace("[^", "[!") if is_pattern else glob.escape(each)
             if found := glob.glob(os.path.join(glob.escape(directory), pattern)):
                 return sorted(found)
-        if not is_pattern:
-            return [os.path.join(self._directory, name)]
-        self._warnings.append(
-            f"{directive.origin}: no file matches {name}; if your servers have such files, "
-            "include copies of them"
+        # An absolute path may exist only in a container. A relative one is probably a mistake.
+        if not is_pattern and not os.path.isabs(path) and self.service is None:
+            return [path]
+        is_setting = directive.name == "include"
+        self._findings.append(
+            ConfigFinding(
+                kind=Kind.MISSING_FILE,
+                origin=directive.origin,
+                text=f"no file matches {name}, so the run lacks its "
+                f"{'settings' if is_setting else 'users'}; if your servers have it, name a copy",
+                effect=Effect.REPAIR if is_setting and not is_pattern else Effect.REMARK,
+            )
         )
         return []
 
-    def _lines(self, path: str, named_by: str) -> Iterator[tuple[str, bytes]]:
-        """Yield the origin and text of each line, except comments and empty lines."""
+    def _content(self, path: str, named_by: str) -> bytes:
         # A pipe could block, and would be empty when a later run reads it again.
         if os.path.exists(path) and not os.path.isfile(path) and path != os.devnull:
             raise UsageError(f"{named_by}: {path} is not a regular file")
@@ -170,7 +224,11 @@ class ConfigReader:
                 f"{named_by}: with {path}, the configuration exceeds {MAX_BYTES >> 20} MiB or "
                 f"{MAX_FILES} files"
             )
-        for number, raw_line in enumerate(content.split(b"\n"), 1):
+        return content
+
+    def _lines(self, path: str, named_by: str) -> Iterator[tuple[str, bytes]]:
+        """Yield the origin and text of each line, except comments and empty lines."""
+        for number, raw_line in enumerate(self._content(path, named_by).split(b"\n"), 1):
             line = raw_line.strip(b" \t\r")
             if b"\0" in line or line.startswith(b"\xef\xbb\xbf"):
                 raise UsageError(
@@ -183,3 +241,21 @@ class ConfigReader:
                 )
             if line and not line.startswith(b"#"):
                 yield f"{path}:{number}", line
+
+
+def _findings_about(service: Service) -> Iterator[ConfigFinding]:
+    text = f"the harness tests the service {service.name}, with the defaults of its variables"
+    if service.others:
+        text += f", but not {', '.join(service.others)}"
+    yield ConfigFinding(kind=Kind.ASSUMPTION, origin=service.origin, text=text)
+    for variable in service.ignored_variables:
+        text = f"this image does not read {variable}, so those flags do not apply; use `command`"
+        yield ConfigFinding(kind=Kind.ASSUMPTION, origin=service.origin, text=text)
+    if service.has_memory_disk:
+        yield ConfigFinding(
+            kind=Kind.MEMORY_DISK,
+            origin=service.origin,
+            text="the data directory is a tmpfs, and the harness uses a disk; your container loses "
+            "all data whenever it stops, whatever its settings",
+            effect=Effect.REPAIR,
+        )

@@ -79,26 +79,14 @@ def test_includes_apply_in_place_and_in_sorted_order() -> None:
     assert config.value("save") == "1 1 2 2"
     assert config.settings["min-replicas-max-lag"].origin == "d/b.conf:2"
     assert config.value("hz") is None
-    (warning,) = config.warnings
-    assert warning.startswith("r.conf:4: no file matches absent*;")
+    (finding,) = config.findings
+    assert str(finding).startswith("r.conf:4: no file matches absent*,")
 
 
-@pytest.mark.parametrize(
-    ("text", "warning"),
-    [
-        ("requirepass a", "has no masterauth"),
-        ("requirepass a\nprimaryauth a", None),
-        ("slave-priority 0", "r.conf:1: every node receives `replica-priority 0`"),
-        ("slave-priority 0\nreplica-priority 1", None),
-        ("user app +@all -@dangerous", "restricted user"),
-        ("user app +@all ~*", None),
-    ],
-)
-def test_a_file_that_does_not_suit_replicas_is_reported(text: str, warning: str | None) -> None:
-    config = server(text, credentials=Credentials(username="app"))
-    config.warn_about_replicas({"replica-priority": "0"})
-    assert len(config.warnings) == bool(warning)
-    assert all(warning in each for each in config.warnings)
+@pytest.mark.parametrize(("rules", "count"), [("+@all -@dangerous", 1), ("+@all ~*", 0)])
+def test_a_restricted_login_is_reported(rules: str, count: int) -> None:
+    config = server(f"user app {rules}", credentials=Credentials(username="app"))
+    assert sum("restricted user" in each.text for each in config.findings) == count
 
 
 def test_an_option_replaces_the_lines_of_its_setting() -> None:
@@ -144,7 +132,8 @@ def test_users_and_commands_lose_their_secrets() -> None:
         ("backup-to s3cret", "backup-to is unknown"),
         ("admin-port 1", "admin-port is unknown"),
         ("appendonly yes # why", "no comment"),
-        ("loadmodule a.so s3cret", "--option loadmodule"),
+        ("loadmodule r.conf s3cret", "--option loadmodule"),
+        ("maxmemory ${s3cret}", "is a variable"),
         ("include r.conf", "includes itself"),
         ("include .", "not a regular file"),
         ("aclfile absent", "cannot read absent"),
@@ -162,8 +151,8 @@ def test_a_refusal_names_the_line_but_no_secret(line: str, reason: str) -> None:
 
 def test_an_included_option_warns_about_places() -> None:
     options = {"include": write("i.conf", 'hz 5\nlogfile ""\nslaveof 127.0.0.1 1\ndir d')}
-    (warning,) = ServerConfig(TargetOptions(options=options)).warnings
-    assert "passes slaveof (i.conf:3), dir (i.conf:4) to" in warning
+    (finding,) = ServerConfig(TargetOptions(options=options)).findings
+    assert "passes slaveof (i.conf:3), dir (i.conf:4) to" in finding.text
 
 
 def test_sentinels_follow_the_first_primary() -> None:
@@ -182,13 +171,6 @@ def test_sentinels_follow_the_first_primary() -> None:
 def test_bad_sentinel_lines_are_refused(line: str) -> None:
     with pytest.raises(UsageError, match=r"^s\.conf:2: "):
         sentinel(f"{MONITOR}sentinel {line}")
-
-
-@pytest.mark.parametrize(("line", "count"), [("", 1), ("sentinel rename-command main config x", 0)])
-def test_a_restored_command_that_sentinels_lack_is_reported(line: str, count: int) -> None:
-    config = sentinel(MONITOR + line)
-    config.warn_about_renamed_commands(server("rename-command CONFIG x"))
-    assert len(config.warnings) == count
 
 
 @pytest.mark.parametrize(
