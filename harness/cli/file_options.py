@@ -131,6 +131,11 @@ class Variant(NamedTuple):
     settings: Settings
     unset: tuple[str, ...] = ()
 
+    @property
+    def name(self) -> str:
+        """The name of the variant; empty if the file has none."""
+        return str(self.settings["--variant"].value) if "--variant" in self.settings else ""
+
     def apply(self, shared: Settings) -> Settings:
         """Return the settings of this variant's runs."""
         inherited, options = dict(shared), options_of("run")
@@ -238,10 +243,16 @@ class Translator:
         return self.variants.get(name, Variant({}))
 
     def _read_variant(self, name: str, table: Mapping[str, Any]) -> Variant:
-        path, options = (VARIANTS, name), options_of("run")
+        path = (VARIANTS, name)
         if not name.strip() or not name.isprintable():
             raise self.file.error(path, "a variant's name must be one line of printable text")
-        settings = self.read_run_options(path, {k: v for k, v in table.items() if k != "unset"})
+        settings, unset = self.read_overrides(path, table)
+        return Variant(settings | {"--variant": Setting(path, "--variant", name)}, unset)
+
+    def read_overrides(self, path: KeyPath, table: Mapping[str, Any]) -> Variant:
+        """Return the keys that a variant or a scenario sets and unsets."""
+        options = options_of("run")
+        settings = self._read_run_options(path, {k: v for k, v in table.items() if k != "unset"})
         unset = []
         for key in self._texts((*path, "unset"), table.get("unset", [])):
             head, dot, entry = key.partition(".")
@@ -252,9 +263,9 @@ class Translator:
             unset.append(flag.removeprefix("--") + dot + entry)
         unset += [flag.removeprefix("--") for flag, each in settings.items() if each.value is False]
         settings = {flag: each for flag, each in settings.items() if each.value is not False}
-        return Variant(settings | {"--variant": Setting(path, "--variant", name)}, tuple(unset))
+        return Variant(settings, tuple(unset))
 
-    def read_run_options(self, path: KeyPath, table: Mapping[str, Any]) -> Settings:
+    def _read_run_options(self, path: KeyPath, table: Mapping[str, Any]) -> Settings:
         """Return the keys of a table that applies to only some runs of a matrix."""
         settings = self._read_table(path, table, ("run", "matrix"))
         for flag, setting in settings.items():

@@ -3,32 +3,21 @@
 from __future__ import annotations
 
 import json
-import math
-import os
 import re
 import shlex
 import sys
 from pathlib import Path
-from string import Template
-from typing import Any, Final
+from typing import Final
 
 import click
 
 from harness.cli.file_options import DEFAULT_FILE
+from harness.cli.output import screen
 from harness.cli.parameters import Command
 from harness.errors import UsageError
 from harness.printing import echo
-from harness.registry import load
 
 WORKFLOW_PATH: Final = Path(".github/workflows/consistency.yml")
-CONFIGURATION_TEST: Final = Path(__file__).with_name("configuration_test.toml")
-# With the harness's timeouts, Sentinels that split their votes elect a leader 12 s later. A shorter
-# fault would then end without a failover, and hide the loss.
-MIN_HOLD_S: Final = 18
-# Up to 5.6 s pass before the fault. After it, an isolated primary accepts writes for about 10 s,
-# until the Sentinels demote it. A shorter run would understate the loss.
-FAULT_FREE_S: Final = 18
-REPLICAS: Final = 2  # the scenarios and the WAIT variants assume this number
 STARTER: Final = """\
 # A consistency test. Run it with `harness run`, fuzz it with `harness hunt`, or compare
 # alternatives with `harness matrix`, each followed by the name of this file.
@@ -118,8 +107,8 @@ jobs:
     "--config",
     type=click.Path(readable=False),
     metavar="FILE",
-    help="Write a test that compares this redis.conf with the usual remedies for data loss, and "
-    "with MemoryDB. See docs/guides/my-configuration.md.",
+    help="Write a test that compares this redis.conf or Compose file with the usual remedies for "
+    "data loss, and with MemoryDB. See docs/guides/my-configuration.md.",
 )
 @click.option(
     "--sentinel-config",
@@ -127,8 +116,17 @@ jobs:
     metavar="FILE",
     help="Use this sentinel.conf in the test of --config.",
 )
+@click.option(
+    "--nodes",
+    type=click.Choice(["1", "3"]),
+    help="With 1, the test of --config has only the scenarios of a single server.  [default: 3]",
+)
 def command(
-    file: Path, ci: bool, config: str | None = None, sentinel_config: str | None = None
+    file: Path,
+    ci: bool,
+    config: str | None = None,
+    sentinel_config: str | None = None,
+    nodes: str | None = None,
 ) -> int:
     """Write a commented test file to start from.
 
@@ -137,14 +135,21 @@ def command(
     """
     if config is None and sentinel_config is not None:
         raise UsageError("--sentinel-config also needs the servers' file: pass --config redis.conf")
+    if config is None and nodes is not None:
+        raise UsageError("--nodes selects the scenarios for a configuration: pass --config too")
+    if nodes == "1" and sentinel_config is not None:
+        raise UsageError("a single server has no Sentinels: remove --sentinel-config or --nodes")
     if config is not None and ci:
         raise UsageError(
             "--config compares variants that lose writes by design, so its workflow would always "
             "fail: remove --ci, and see docs/guides/my-configuration.md to test one variant in CI"
         )
-    name, test = "run", STARTER
+    name, test, comparison = "run", STARTER, None
     if config is not None:
-        name, test = "matrix", _configuration_test(file.parent, config, sentinel_config)
+        from harness.cli.configuration_test import configuration_test
+
+        comparison = configuration_test(file.parent, config, sentinel_config, int(nodes or 3))
+        name, test = "matrix", comparison.text
     run = shlex.join(["harness", name, f"./{file}" if str(file).startswith("-") else str(file)])
     files = {} if ci and file.is_file() else {file: test}
     if ci:
@@ -167,47 +172,9 @@ def command(
         except OSError as e:
             raise UsageError(f"cannot write {path}: {e.strerror}") from e
         echo(f"wrote {path}")
+    for warning in comparison.warnings if comparison else ():
+        screen.echo_table_note(f"warning: {warning}")
     echo(f"next  {run}")
+    if comparison is not None and comparison.can_simulate:
+        echo(f"or    {run} --env simulated  # faster, with modelled times")
     return 0
-
-
-def _configuration_test(folder: Path, config: str, sentinel_config: str | None) -> str:
-    """Return the text of a comparison that will be saved in `folder`. Raises `UsageError`."""
-    from harness.db import TARGETS, TargetOptions
-
-    target: Any = load(TARGETS, "sentinel")
-    settings = target.read_config(TargetOptions(config=config))
-    replicas = max(1, settings.number("min-replicas-to-write", 0))  # never weaken the user's file
-    if replicas > REPLICAS:
-        raise UsageError(
-            f"{settings.settings['min-replicas-to-write'].origin}: the comparison has {REPLICAS} "
-            f"replicas, but writes need {replicas}; lower the value in a copy, or test this file "
-            f"with `harness run --target sentinel --nodes {replicas + 1} --config FILE`"
-        )
-    remedy = {"min-replicas-to-write": str(replicas)}
-    if settings.number("min-replicas-max-lag", settings.DEFAULT_MAX_LAG_S) == 0:  # 0 disables it
-        remedy["min-replicas-max-lag"] = str(settings.DEFAULT_MAX_LAG_S)
-    options = TargetOptions(config=config, sentinel_config=sentinel_config, options=remedy)
-    hold_s = max(MIN_HOLD_S, math.ceil(target.configured_hold_s(options)))
-    files = [f"config = {_toml_path(config, folder)}"]
-    if sentinel_config is not None:
-        files.append(f"sentinel-config = {_toml_path(sentinel_config, folder)}")
-    return Template(CONFIGURATION_TEST.read_text(encoding="utf-8")).substitute(
-        files="\n".join(files),
-        hold_s=hold_s,
-        time_limit_s=hold_s + FAULT_FREE_S,
-        replicas=replicas,
-        min_replicas="\n".join(f"option.{name} = {value}" for name, value in remedy.items()),
-    )
-
-
-def _toml_path(path: str, folder: Path) -> str:
-    """Return a path as a TOML string that is absolute, or relative to `folder`."""
-    if not os.path.isfile(path):
-        raise UsageError(f"{path!r} is not a regular file: save it, because every run reads it")
-    if not os.path.isabs(path):
-        # `..` leaves the target of a linked directory, not the directory that holds the link.
-        path = os.path.relpath(Path(path).parent.resolve() / Path(path).name, folder.resolve())
-    if not path.isprintable():
-        raise UsageError(f"{path!r}: a test file cannot name this file; choose another name")
-    return json.dumps(path, ensure_ascii=False)

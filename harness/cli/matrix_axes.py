@@ -28,7 +28,6 @@ from harness.cli.file_options import (
     VARIANTS,
     CommandWithTestFile,
     Setting,
-    Settings,
     Translator,
     Variant,
     applies_to_each_run,
@@ -57,8 +56,11 @@ class _Line(NamedTuple):
 
 
 class _Scenario(NamedTuple):
-    settings: Settings
+    """An entry of the axis `nemesis`. `skip` has the names of the variants that it omits."""
+
+    overrides: Variant
     name: str = ""
+    skip: tuple[str, ...] = ()
 
 
 class MatrixCommand(CommandWithTestFile):
@@ -129,21 +131,26 @@ class MatrixCommand(CommandWithTestFile):
         if scenarios:
             own = [each for each in own if each.flag != "--nemesis"]
         axes = [axis for each in translator.settings.values() for axis in _axes(file, each)]
-        scenarios = scenarios or [_Scenario({})]
+        scenarios = scenarios or [_Scenario(Variant({}))]
         _refuse_too_many([variants, scenarios, choices, *axes])
+        if all(variant.name in each.skip for variant in variants for each in scenarios):
+            advice = "every selected scenario skips the selected variants; select others"
+            raise file.error(("matrix", "nemesis"), advice)
         for variant in variants:
             keys = {e.key for e in itertools.chain(own, *choices) if _is_overridden(e, variant)}
             for key in sorted(keys - {"variant"}):
-                name = variant.settings["--variant"].value
+                name = variant.name
                 where = file.locate((VARIANTS, name))
                 echo(f"harness: {where}: the variant {name!r} overrides your {key}", err=True)
             for scenario, choice, values in itertools.product(
                 scenarios, choices, itertools.product(*axes)
             ):
+                if variant.name in scenario.skip:
+                    continue
                 settings = translator.settings
                 for value in values:
                     settings = override(settings, {value.flag: value})
-                settings = variant.apply(Variant(scenario.settings).apply(settings))
+                settings = variant.apply(scenario.overrides.apply(settings))
                 words = _words(
                     *([e for e in part if not _is_overridden(e, variant)] for part in (own, choice))
                 )
@@ -207,5 +214,8 @@ def _scenarios(translator: Translator, typed: list[str]) -> list[_Scenario]:
         if "nemesis" not in table or not isinstance(name, str) or not name.isprintable():
             example = '{name = "crash", nemesis = "kill", hold = "5s"}'
             raise translator.file.error(path, f"expected faults, or a table such as {example}")
-        scenarios.append(_Scenario(translator.read_run_options(path, table), name))
+        skip = table.pop("skip", [])
+        if not isinstance(skip, list) or not all(isinstance(each, str) for each in skip):
+            raise translator.file.error(path, 'skip takes names of variants, as in skip = ["a"]')
+        scenarios.append(_Scenario(translator.read_overrides(path, table), name, tuple(skip)))
     return scenarios

@@ -44,6 +44,17 @@ def describe_model(environment: EnvironmentInfo) -> str | None:
     )
 
 
+def describe_assumed_times(record: RunRecord) -> str | None:
+    """Return the times behind the latencies of simulated real servers; None for any other run."""
+    if (binaries := record.environment.binaries) is None:
+        return None
+    longest_ns = binaries.latency_ns + binaries.spread_ns + binaries.jitter_ns
+    return (
+        f"The simulator assumed a round trip of {2 * binaries.latency_ns / 1e6:g} to "
+        f"{2 * longest_ns / 1e6:g} ms, and {SYNC_TIME} for an fsync."
+    )
+
+
 def describe_modelled_figures(versions: Iterable[str]) -> str:
     """Return the note under a table that has runs of these simulated servers; empty without any."""
     name = name_simulation(versions)

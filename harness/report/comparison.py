@@ -10,9 +10,11 @@ from typing import Final, NamedTuple
 
 from harness.errors import HarnessError
 from harness.history.fault_table import facts_of
+from harness.history.reasons import Reason
 from harness.history.record import Results, RunRecord
 from harness.history.results import PrincipalResult, Verdict
 from harness.history.sentences import join_with_and
+from harness.history.simulation_wording import describe_assumed_times
 from harness.judging.principal import LOSS_WINDOW, loss_window
 from harness.report.run_labels import label_of, label_with_verdict, tone_of
 from harness.results import Run
@@ -22,6 +24,7 @@ from harness.violations import type_of
 
 MAX_VARIANTS_SIDE_BY_SIDE: Final = 3  # more do not fit into 100 columns
 NOT_MEASURED: Final = "not measured"
+REPAIRED_MARK: Final = " (repaired)"
 CONFIRMED_MARK: Final = "*"
 CONFIRMED_REMARK: Final = (
     f"{CONFIRMED_MARK} Counts only the writes that WAIT or WAITAOF confirmed. An unconfirmed write "
@@ -53,13 +56,29 @@ class Column(NamedTuple):
         return self.record is not None and self.record.spec.write_concern != "none"
 
     @property
+    def lost_writes(self) -> int:
+        """The number of acknowledged writes that are missing, including evicted ones."""
+        check = self.checks.get("loss")
+        return self.run.lost or (check.evidence.get("lost", 0) if check and self.was_evicted else 0)
+
+    @property
+    def is_lossless(self) -> bool:
+        check = self.checks.get("loss")
+        return check is not None and check.valid is True and not self.lost_writes
+
+    @property
+    def was_evicted(self) -> bool:
+        return "loss" in self.checks and Reason.EVICTION in self.checks["loss"].reasons
+
+    @property
     def quoted_name(self) -> str:
         return f'"{self.name}"' if " " in self.name else self.name
 
     @property
     def verdict(self) -> str:
         seeds = f" in {self.frequency} runs; seed {self.run.seed} is shown"
-        return label_with_verdict(self.run) + (seeds if self.frequency else "")
+        label = label_with_verdict(self.run) + REPAIRED_MARK * self.run.is_repaired
+        return label + (seeds if self.frequency else "")
 
     def text(self, label: str) -> str:
         if (found := self.results.get(label)) is None:
@@ -74,11 +93,18 @@ class Column(NamedTuple):
 
 
 class Comparison(NamedTuple):
-    """The targets or variants under one scenario. `remarks` say where their conditions differ."""
+    """The targets or variants under one scenario.
+
+    Attributes:
+        remarks: Where the columns' conditions differ.
+        tests_configuration: The scenario has a name, and its variants change a user's file, as in
+            the test of `harness init --config`. Such a table is shown even with a single variant.
+    """
 
     title: str
     columns: Sequence[Column]
     remarks: Sequence[str]
+    tests_configuration: bool = False
 
     @property
     def labels(self) -> list[str]:
@@ -93,16 +119,18 @@ class Comparison(NamedTuple):
         return labels
 
     @property
-    def has_many_variants(self) -> bool:
+    def has_variant_rows(self) -> bool:
         """Whether each variant gets a row instead of a column; see `variant_tables`."""
         has_variants = any(column.run.variant for column in self.columns)
-        return has_variants and len(self.columns) > MAX_VARIANTS_SIDE_BY_SIDE
+        has_many = len(self.columns) > MAX_VARIANTS_SIDE_BY_SIDE
+        return has_variants and (has_many or self.tests_configuration)
 
 
 def subject_names(found: Sequence[Entry]) -> dict[tuple[str, str], str]:
-    """Name each (target, variant) that occurs: by the variant alone, if that is unambiguous."""
+    """Name each (target, variant): by the variant alone, if no scenario repeats that name."""
     short = {(run.target, run.variant): run.variant or run.target for run in found}
-    if len(set(short.values())) == len(short):
+    cells = {(run.workload, run.nemesis, run.target, run.variant) for run in found}
+    if len({(*cell[:2], short[cell[2:]]) for cell in cells}) == len(cells):
         return short
     return {subject: " ".join(subject).strip() for subject in short}
 
@@ -116,22 +144,34 @@ def comparisons(
         order: Names of tests, which order the tables and their columns.
         titles: The user's names of scenarios, by nemesis.
     """
-    order, names = [*order, *sorted(run.test for run in found)], subject_names(found)
-    groups: dict[tuple[str, str], dict[str, list[Entry]]] = {}
+    order, groups = (
+        [*order, *sorted(run.test for run in found)],
+        dict[tuple[str, str], list[Entry]](),
+    )
     for run in sorted(found, key=lambda run: (order.index(run.test), run.seed)):
-        by_name = groups.setdefault((run.workload, run.nemesis), {})
-        by_name.setdefault(names[run.target, run.variant], []).append(run)
+        groups.setdefault((run.workload, run.nemesis), []).append(run)
 
     def title(workload: str, nemesis: str) -> str:
         if name := titles.get(nemesis):
             return name if all(run.workload == workload for run in found) else f"{workload}: {name}"
         return f"{workload} without faults" if nemesis == "none" else f"{workload} under {nemesis}"
 
-    tables = (_compare(title(*key), runs, folder) for key, runs in groups.items() if len(runs) > 1)
-    return [table for table in tables if table.labels]
+    tables = []
+    for (workload, nemesis), runs in groups.items():
+        is_named = nemesis in titles and all(run.variant for run in runs)
+        if is_named or len(subject_names(runs)) > 1:
+            table = _compare(title(workload, nemesis), runs, folder)
+            has_file = any(each.record and each.record.spec.config for each in table.columns)
+            tables.append(table._replace(tests_configuration=is_named and has_file))
+    return [
+        each for each in tables if each.labels and (each.columns[1:] or each.tests_configuration)
+    ]
 
 
-def _compare(title: str, by_name: Mapping[str, Sequence[Entry]], folder: Path) -> Comparison:
+def _compare(title: str, found: Sequence[Entry], folder: Path) -> Comparison:
+    names, by_name = subject_names(found), dict[str, list[Entry]]()
+    for run in found:
+        by_name.setdefault(names[run.target, run.variant], []).append(run)
     columns: list[Column] = []
     all_runs: list[Column] = []
     for name, runs in by_name.items():
@@ -145,6 +185,7 @@ def _compare(title: str, by_name: Mapping[str, Sequence[Entry]], folder: Path) -
     records = {each.quoted_name: each.record for each in columns if each.record}
     remarks = [CONFIRMED_REMARK] if any(each.has_write_concern for each in columns) else []
     remarks += [*_failover_timeouts(records), *dict.fromkeys(fairness_remarks(records))]
+    remarks += dict.fromkeys(filter(None, map(describe_assumed_times, records.values())))
     if any(each.run.variant for each in columns):  # only variants are meant to share a schedule
         remarks += _unequal_schedules(all_runs)
     return Comparison(title, columns, remarks)
@@ -241,7 +282,9 @@ def fairness_remarks(records: Mapping[str, RunRecord]) -> Iterator[str]:
             "failovers, run targets that fail over automatically under partition-primary,kill."
         )
     automatic = [name for name, asked in declared.items() if asked.fails_over]
-    if automatic and (others := [name for name in declared if name not in automatic]):
+    # A simulated Python model may fail over too, although no check requires it.
+    real = [name for name in declared if not records[name].environment.runs_models]
+    if automatic and (others := [name for name in real if name not in automatic]):
         yield (
             f"Automatic failover is promised by {join_with_and(automatic)}, but not by "
             f"{join_with_and(others)}."

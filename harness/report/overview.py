@@ -9,6 +9,7 @@ from statistics import median
 from typing import NamedTuple
 from urllib.parse import quote
 
+from harness.history.config_findings import Effect
 from harness.history.simulation_wording import describe_modelled_figures
 from harness.judging.application_result import format_result_counts
 from harness.report.comparison import Comparison, subject_names
@@ -369,6 +370,13 @@ def simulation_note(found: Sequence[Entry]) -> str:
     return describe_modelled_figures(version for run in found for version in run.simulated_versions)
 
 
+def configuration_notes(found: Sequence[Entry]) -> list[str]:
+    """Return each finding about the runs' configurations once, the repairs first."""
+    findings = dict.fromkeys(finding for run in found for finding in run.findings)
+    repairs = [f"Repaired: {each}." for each in findings if each.effect != Effect.REMARK]
+    return repairs + [f"{each}." for each in findings if each.effect == Effect.REMARK]
+
+
 def write_overview(
     path: Path, found: Sequence[Entry], *, title: str, compared: Sequence[Comparison] = ()
 ) -> None:
@@ -376,7 +384,7 @@ def write_overview(
     page = rendered(
         TEMPLATES / "overview.html.j2",
         title=title,
-        compared=[each for each in compared if not each.has_many_variants],
+        compared=[each for each in compared if not each.has_variant_rows],
         variants=variant_tables(compared),
         worst=_worst_tone(found),
         has_overrides=any(map(overrides_verdict, found)),
@@ -387,6 +395,7 @@ def write_overview(
         counted=format_outcome_counts(found),
         figures=FIGURES,
         simulation=simulation_note(found),
+        findings=configuration_notes(found),
         address=_report_url,
     )
     write_whole(path, page)

@@ -6,13 +6,25 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from harness.checkers.health.available_time import may_include_lost_writes
+from harness.history.reasons import Reason
 from harness.history.sentences import format_share
 from harness.judging.principal import LOSS_WINDOW, WRITE_LATENCY
-from harness.report.comparison import CONFIRMED_MARK, NOT_MEASURED, Column, Comparison
+from harness.report.comparison import (
+    CONFIRMED_MARK,
+    NOT_MEASURED,
+    REPAIRED_MARK,
+    Column,
+    Comparison,
+)
 from harness.report.run_labels import label_with_verdict, overrides_verdict, tone_of
+from harness.report.variant_conclusion import conclude_variants
 from harness.results.listing import Entry
 from harness.verdicts import UNKNOWN
 
+LATENCY: Final = "Write p50, p99"
+MODELLED_LATENCY: Final = "Modelled p50/p99"
+# The notes under the table state these reasons for an unknown verdict.
+NOTED_REASONS: Final = frozenset({Reason.EVICTION, Reason.REPAIRED_CONFIGURATION})
 LEGEND: Final = {
     "Window": "Window: the longest period in which writes could be lost.",
     "Writable": "Writable: the share of time in which writes succeeded, {} lost writes.",
@@ -45,11 +57,12 @@ class VariantTables(NamedTuple):
     headings: Sequence[str]
     tables: Sequence[tuple[str, Sequence[VariantRow]]]
     notes: Sequence[str]
+    conclusion: Sequence[str]
 
 
 def variant_tables(compared: Sequence[Comparison]) -> VariantTables | None:
     """Lay out the comparisons that have many variants; None if there are none."""
-    compared = [each for each in compared if each.has_many_variants]
+    compared = [each for each in compared if each.has_variant_rows]
     columns = [column for each in compared for column in each.columns]
     if not columns:
         return None
@@ -82,7 +95,10 @@ def variant_tables(compared: Sequence[Comparison]) -> VariantTables | None:
     if any(column.frequency for column in columns):
         notes.insert(0, "Each row shows the variant's worst run.")
     tables = [(each.title, [*map(row, each.columns)]) for each in compared]
-    return VariantTables(headings, tables, notes)
+    if any(column.record and column.record.environment.simulated for column in columns):
+        headings = [MODELLED_LATENCY if each == LATENCY else each for each in headings]
+    conclusion = conclude_variants([each for each in compared if each.tests_configuration])
+    return VariantTables(headings, tables, notes, conclusion)
 
 
 def shows_failure(run: Entry) -> bool:
@@ -90,21 +106,30 @@ def shows_failure(run: Entry) -> bool:
     return run.verdict == "invalid" and (bool(run.lost) or "linearizable" in run.failed)
 
 
+def is_noted_as_unknown(column: Column) -> bool:
+    """Return whether the findings about the configuration explain a run's unknown verdict."""
+    unknown = [each for each in column.checks.values() if each.judged and each.valid == UNKNOWN]
+    is_noted = all(NOTED_REASONS.intersection(each.reasons) for each in unknown)
+    return column.run.verdict == UNKNOWN and bool(column.run.findings) and is_noted
+
+
 def _figures_imply_verdict(column: Column) -> bool:
-    if column.frequency or overrides_verdict(column.run):
+    if column.frequency or overrides_verdict(column.run) or column.run.is_repaired:
         return False
     return column.run.verdict == "valid" or shows_failure(column.run)
 
 
 def _verdict(column: Column) -> Cell:
-    return Cell(f"{column.frequency} {label_with_verdict(column.run)}".strip(), tone_of(column.run))
+    label = label_with_verdict(column.run) + REPAIRED_MARK * column.run.is_repaired
+    return Cell(f"{column.frequency} {label}".strip(), tone_of(column.run))
 
 
 def _lost_writes(column: Column) -> Cell:
-    lost, mark = column.run.lost, CONFIRMED_MARK * column.has_write_concern
+    lost, mark = column.lost_writes, CONFIRMED_MARK * column.has_write_concern
     check = column.checks.get("loss") or column.checks.get("kept-writes")
     if lost:
-        return Cell(f"{lost:,} lost{mark}", "invalid", column.anchor_of("loss"))
+        how = "evicted" if column.was_evicted else "lost"
+        return Cell(f"{lost:,} {how}{mark}", "invalid", column.anchor_of("loss"))
     if check is None:
         return Cell(NOT_MEASURED)
     return Cell(f"no loss found{mark}") if check.valid is True else Cell(UNKNOWN, UNKNOWN)
@@ -143,5 +168,5 @@ _CELLS: Final = {
     "Window": _window,
     "Primary reads": _primary_reads,
     "Writable": _writable,
-    "Write p50, p99": _latency,
+    LATENCY: _latency,
 }

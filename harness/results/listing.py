@@ -12,6 +12,7 @@ import msgspec
 
 from harness.errors import HarnessError
 from harness.history.conclusion import conclude
+from harness.history.config_findings import ConfigFinding, Effect
 from harness.history.record import FORMAT, ApplicationResult, EnvironmentInfo, Results, Scope
 from harness.history.requirements import AppliedRule
 from harness.history.sentences import rounded_share
@@ -59,6 +60,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
         failed_by_rule: The checks that fail the run under the pass rule.
         label, tone, outcome: See `Conclusion`. They are empty for a run without results.
         simulated_versions: The real servers that ran in the simulator, if any.
+        findings: What the harness noticed, supplied or repaired in the configuration.
     """
 
     path: str
@@ -94,6 +96,12 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
     tone: str = ""
     outcome: str = ""
     simulated_versions: list[str] = []
+    findings: list[ConfigFinding] = []
+
+    @property
+    def is_repaired(self) -> bool:
+        """Whether the results depend on a repair of the user's configuration."""
+        return any(each.effect != Effect.REMARK for each in self.findings)
 
     @property
     def simulation(self) -> str:
@@ -134,6 +142,7 @@ class _SpecFields(msgspec.Struct):
 
 class _TargetFields(msgspec.Struct, frozen=True):
     version: str = ""
+    findings: list[ConfigFinding] = []
 
 
 class _RecordFields(msgspec.Struct):
@@ -260,7 +269,7 @@ def entry(path: Path, root: Path) -> Entry | None:
         version=record.target.version, workload=spec.workload,
         nemesis=nemesis if spec.plan is None else "plan", variant=spec.variant or "",
         seed=spec.seed, started=record.started, verdict="running", bug=spec.bug or "",
-        simulated_versions=_simulated_versions(record),
+        simulated_versions=_simulated_versions(record), findings=record.target.findings,
     )  # fmt: skip
     if results is None:
         return summary

@@ -16,6 +16,10 @@ from tests.support.runs.real import DURABLE
 FSYNC, MIN_REPLICAS = "appendfsync always", "min-replicas-to-write 1"
 VARIANTS = ("as it is", FSYNC, MIN_REPLICAS, "WAIT 1", "WAIT 2", "all remedies", "MemoryDB")
 FAULTS = ("partition-primary", "partition", "kill", "power-all")
+SINGLE_VARIANTS, SINGLE_FAULTS = (
+    ("as it is", "appendonly yes", FSYNC),
+    ("kill", "terminate", "power"),
+)
 
 
 @pytest.fixture(autouse=True)
@@ -35,12 +39,95 @@ def test_each_variant_meets_each_fault_on_the_same_schedule(capsys):
     init()
     assert "next  harness matrix test.toml" in capsys.readouterr().out
     specs = resolve_command_line(["matrix", "test.toml", "--seed", "1"])["specs"]
+    single = [(each["variant"], each["nemesis"]) for each in specs if each.get("nodes") == 1]
+    assert sorted(single) == sorted(itertools.product(SINGLE_VARIANTS, SINGLE_FAULTS))
+    specs = [each for each in specs if each.get("nodes") != 1]
     cells = [(each["variant"], each["nemesis"]) for each in specs]
     assert sorted(cells) == sorted(itertools.product(VARIANTS, FAULTS))
     assert {(each["hold_s"], each["rest_s"], each["seed"]) for each in specs} == {(18, 4, 1)}
     assert {each["variant"] for each in specs if not each.get("config")} == {"MemoryDB"}
     synced = {e["variant"] for e in specs if e.get("options", {}).items() >= DURABLE.items()}
     assert synced == {FSYNC, "all remedies"}
+
+
+@pytest.mark.slow
+def test_a_single_server_has_only_its_own_scenarios_and_remedies():
+    Path("redis.conf").write_text("appendonly yes\nmaxmemory 1gb\nmaxmemory-policy allkeys-lru")
+    init("--nodes", "1")
+    specs = resolve_command_line(["matrix", "test.toml"])["specs"]
+    assert {each["nodes"] for each in specs} == {1}
+    assert {(each["variant"], each["nemesis"]) for each in specs} == {
+        *itertools.product(("as it is", FSYNC), SINGLE_FAULTS),
+        *itertools.product(("as it is", "noeviction"), ["config-set"]),
+    }
+
+
+@pytest.mark.slow
+def test_single_servers_omit_what_needs_replicas(capsys):
+    Path("redis.conf").write_text("min-replicas-to-write 1")
+    Path("sentinel.conf").write_text("sentinel monitor m 127.0.0.1 1 2")
+    init("--sentinel-config", "sentinel.conf")
+    assert "redis.conf:1: a single server with min-replicas-to-write" in capsys.readouterr().out
+    for spec in resolve_command_line(["matrix", "test.toml", "--variant", "as it is"])["specs"]:
+        is_single = spec.get("nodes") == 1
+        assert bool(spec.get("sentinel_config")) != is_single
+        assert spec.get("options", {}) == ({"min-replicas-to-write": "0"} if is_single else {})
+
+
+def test_a_selection_that_every_scenario_skips_is_refused(capsys):
+    init()
+    assert run_command(["matrix", "test.toml", "--variant", "WAIT 1", "--nemesis", "power"]) == 254
+    assert "skips the selected variants" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("name", "line", "binary"),
+    [
+        ("Valkey.conf", "hz 5", "valkey-server"),
+        ("redis.conf", "primaryuser copy", "valkey-server"),
+        ("redis.conf", "dir /var/lib/valkey", "valkey-server"),
+        ("redis.conf", "hz 5", None),
+    ],
+)
+def test_a_valkey_file_gets_valkey(name, line, binary):
+    Path(name).write_text(line)
+    assert run_command(["init", "--config", name]) == 0
+    assert tomllib.loads(Path("test.toml").read_text()).get("binary") == binary
+
+
+@pytest.mark.simulated_servers
+@pytest.mark.parametrize(("line", "is_offered"), [("hz 5", True), ("io-threads 4", False)])
+def test_the_simulated_table_is_offered_only_if_it_can_run(line, is_offered, capsys):
+    require_server_binary("redis-7.0")
+    Path("redis.conf").write_text(line)
+    assert "env" not in init()
+    assert ("harness matrix test.toml --env simulated" in capsys.readouterr().out) == is_offered
+
+
+@pytest.mark.simulated_servers
+def test_the_table_states_each_finding_once_and_ends_with_a_conclusion(capsys):
+    lines = ["maxmemory 1gb", "maxmemory-policy allkeys-lru", 'rename-command SLAVEOF ""']
+    Path("redis.conf").write_text("\n".join([*lines, "protected-mode no"]))
+    init()
+    assert capsys.readouterr().out.count("redis.conf:3") == 1
+    selection = ["--variant=as it is", "--variant=noeviction", "--nemesis=full memory"]
+    selection += [
+        "--nemesis=crash of the primary",
+        "--env=simulated",
+        "--time-limit=12",
+        "--hold=5",
+    ]
+    assert run_command(["matrix", "test.toml", *selection]) == 2
+    table, _, conclusion = capsys.readouterr().out.partition("Conclusion")
+    assert " evicted " in table
+    assert table.count("(repaired)") == 1
+    assert "assumed a round trip" in table
+    (page,) = Path("results").glob("matrix/2*/index.html")
+    for text in table, page.read_text():
+        assert text.count("disables SLAVEOF") == text.count("allkeys-lru evicts") == 1
+    conclusion = " ".join(conclusion.split())
+    assert 'lost none is "noeviction"' in conclusion
+    assert "no failover is possible with these files because of redis.conf:3" in conclusion
 
 
 @pytest.mark.parametrize(
@@ -88,6 +175,8 @@ def test_the_configuration_is_found_from_the_test_file(name, parent):
         ("--config redis.conf --sentinel-config bad.conf", "bad.conf:2"),
         ("--config large.conf", "large.conf:1: the comparison has 2 replicas"),
         ("--sentinel-config redis.conf", "pass --config"),
+        ("--nodes 1", "pass --config"),
+        ("--config redis.conf --nodes 1 --sentinel-config redis.conf", "has no Sentinels"),
         ("--config redis.conf --ci", "remove --ci"),
     ],
 )
@@ -131,7 +220,7 @@ REMEDIES = {
 )
 def test_the_table_shows_which_remedy_prevents_which_loss(faults, variants):
     require_server_binary("redis-7.0")
-    columns = [each["nemesis"] for each in init()["matrix"]["nemesis"]]
+    columns = [each["nemesis"] for each in init()["matrix"]["nemesis"] if "nodes" not in each]
     options = [f"--nemesis={each}" for each in columns if each.partition(":")[0] in faults]
     options += [f"--variant={name}" for name in variants]
     assert run_command(["matrix", "test.toml", "--env", "simulated", "--seed", "1", *options]) == 1

@@ -83,7 +83,9 @@ def test_each_variant_has_a_row_in_every_output(tmp_path, capsys, monkeypatch) -
     assert overview.grid(entries(tmp_path)).targets == sorted(NAMES)
     monkeypatch.setattr(screen, "is_terminal", lambda stream=None: True)
     monkeypatch.setenv("COLUMNS", "80")
-    assert printed(tmp_path, capsys, 80).count("Variant") == 1
+    narrow = printed(tmp_path, capsys, 80)
+    assert narrow.count("Variant") == 1
+    assert all(name in narrow for name in NAMES)
 
 
 @pytest.mark.parametrize(

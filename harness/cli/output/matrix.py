@@ -13,9 +13,20 @@ from harness.cli.output.verdict import links
 from harness.history.sentences import format_count
 from harness.printing import Styled, display_path, echo
 from harness.report.comparison import Comparison, comparisons
-from harness.report.overview import group_failures, simulation_note, table, write_overview
+from harness.report.overview import (
+    configuration_notes,
+    group_failures,
+    simulation_note,
+    table,
+    write_overview,
+)
 from harness.report.summary import append_tables
-from harness.report.variant_table import VariantTables, shows_failure, variant_tables
+from harness.report.variant_table import (
+    VariantTables,
+    is_noted_as_unknown,
+    shows_failure,
+    variant_tables,
+)
 from harness.results import Run
 from harness.results.listing import Entry
 
@@ -37,30 +48,34 @@ def report_matrix(
     runs, page = format_count(len(found), "run"), folder / "index.html"
     write_overview(page, found, title=runs, compared=compared)
     variants = variant_tables(compared)
-    side_by_side = [each for each in compared if not each.has_many_variants]
-    notes = [note] if (note := simulation_note(found)) else []
+    side_by_side = [each for each in compared if not each.has_variant_rows]
+    notes = [*filter(None, [simulation_note(found)]), *configuration_notes(found)]
+    conclusion = variants.conclusion if variants else ()
     if outputs.summary is not None:
         for each in side_by_side:
             append_tables(outputs.summary, [(each.title, _side_by_side_rows(each))], each.remarks)
         if variants:
             append_tables(outputs.summary, _as_text(variants), variants.notes)
-        if notes:
-            append_tables(outputs.summary, [], notes)
+        if notes or conclusion:
+            append_tables(outputs.summary, [], [*notes, *conclusion])
     if outputs.form == "json":
         return
     if outputs.form == "line":
-        compared, side_by_side, variants = [], [], None
+        compared, side_by_side, variants, conclusion = [], [], None, ()
     # A variant's row replaces the other accounts of its runs, unless it omits why they failed.
-    rows = {c.run.test for each in compared if each.has_many_variants for c in each.columns}
+    columns = [column for each in compared if each.has_variant_rows for column in each.columns]
+    rows = {column.run.test for column in columns}
+    noted = {c.run.test for c in columns if is_noted_as_unknown(c) and not c.frequency}
     listed = [run for run in found if run.test not in rows or run.application]
     unexplained = [
-        run for run in found if run.test not in rows or not shows_failure(run) or run.application
+        run for run in found if run in listed or not (shows_failure(run) or run.test in noted)
     ]
     if uses_terminal_layout(outputs):
         _print_for_terminal(listed, unexplained, folder)
         _print_comparisons(side_by_side, folder)
         _print_variants(variants)
         _print_notes(notes)
+        _print_conclusion(conclusion)
         screen.show([()], screen.copyable_line("all runs", display_path(page)))
         errors = sum(each.verdict == "error" for each in found)
         outputs.close(runs, errors=errors, cites_worst=not variants)
@@ -69,6 +84,7 @@ def report_matrix(
         _print_plain(listed, unexplained, folder)
         _print_variants(variants)
         _print_notes(notes)
+        _print_conclusion(conclusion)
         echo()
         echo(f"all runs  {display_path(page)}")
 
@@ -117,7 +133,9 @@ def _print_variants(variants: VariantTables | None) -> None:
         echo()
         echo(Styled(title, bold=True))
         padded = [[*map(str.ljust, head, widths)], *rows]
-        for line in screen.table_lines(padded, screen.PIPED_WIDTH, min_width=MIN_CELL_WIDTH):
+        for line in screen.table_lines(
+            padded, screen.PIPED_WIDTH, MIN_CELL_WIDTH, wraps_names=False
+        ):
             echo(line)
     echo()
     for note in variants.notes:
@@ -125,9 +143,18 @@ def _print_variants(variants: VariantTables | None) -> None:
 
 
 def _print_notes(notes: Sequence[str]) -> None:
-    for note in notes:
+    if notes:
         echo()
-        screen.echo_prose(note)
+    for note in notes:
+        screen.echo_table_note(note)
+
+
+def _print_conclusion(paragraphs: Sequence[str]) -> None:
+    if paragraphs:
+        echo()
+        echo(Styled("Conclusion", bold=True))
+    for paragraph in paragraphs:
+        screen.echo_table_note(paragraph)
 
 
 def _print_comparisons(compared: Sequence[Comparison], folder: Path) -> None:

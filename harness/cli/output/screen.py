@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import os
+import re
 import sys
 import textwrap
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from itertools import zip_longest
 from typing import Any, Final, TextIO
 
@@ -123,12 +125,17 @@ def _padded_label(label: str | Styled) -> Line:
 
 
 def table_lines(
-    rows: Sequence[Sequence[str]], piped_width: int | None = None, min_width: int = MIN_TEXT_WIDTH
+    rows: Sequence[Sequence[str]],
+    piped_width: int | None = None,
+    min_width: int = MIN_TEXT_WIDTH,
+    *,
+    wraps_names: bool = True,
 ) -> list[str]:
     """Lay out a table whose first column names the rows.
 
     On a terminal, cells are wrapped to fit, and columns that still do not fit form another table.
     Other output is fitted to `piped_width`, if that is set. Columns shrink to `min_width` first.
+    Without `wraps_names`, a row's name stays whole, and gets its own line if it is too wide.
     """
     rows = [[escape_unprintable(cell) for cell in row] for row in rows]
     widths = [max(1, *map(len, column)) for column in zip(*rows, strict=True)]
@@ -136,23 +143,33 @@ def table_lines(
     while limit is not None and sum(widths) + 2 * (len(widths) - 1) > limit:
         if max(widths) <= min_width and len(widths) > 2:
             half = len(widths) // 2 + 1
-            rest = table_lines([[row[0], *row[half:]] for row in rows], piped_width)
-            return [*table_lines([row[:half] for row in rows], piped_width), "", *rest]
+            left, right = [row[:half] for row in rows], [[row[0], *row[half:]] for row in rows]
+            lay_out = partial(table_lines, piped_width=piped_width, wraps_names=wraps_names)
+            return [*lay_out(left), "", *lay_out(right)]
         if max(widths) == 1:
             break
-        widths[widths.index(max(widths))] -= 1
-    return [
-        "  ".join(map(str.ljust, line, widths)).rstrip()
-        for row in rows
-        for line in zip_longest(*map(textwrap.wrap, row, widths), fillvalue="")
-    ]
+        shrinks_names = not wraps_names and widths[0] > min_width
+        widths[0 if shrinks_names else widths.index(max(widths))] -= 1
+    lines = []
+    for name, *cells in rows:
+        has_own_line = not wraps_names and len(name.rstrip()) > widths[0]
+        lines += [name.rstrip()] if has_own_line else []
+        wrapped = map(textwrap.wrap, ["" if has_own_line else name, *cells], widths)
+        for line in zip_longest(*wrapped, fillvalue=""):
+            lines.append("  ".join(map(str.ljust, line, widths)).rstrip())
+    return lines
 
 
 def echo_table_note(text: str) -> None:
-    """Print prose that accompanies a table, wrapped to the terminal or to `PIPED_WIDTH`."""
-    piped = textwrap.wrap(text, PIPED_WIDTH, break_on_hyphens=False)
-    for line in wrap_text(text) if is_terminal() else piped:
-        echo(line)
+    """Print prose that accompanies a table, wrapped to the terminal or to `PIPED_WIDTH`.
+
+    A name in double quotes stays on one line.
+    """
+    width = min(MAX_WIDTH, terminal_size().columns) if is_terminal() else PIPED_WIDTH
+    # Escaping has removed any other null character.
+    joined = re.sub('"[^"]*"', lambda name: name[0].replace(" ", "\0"), escape_unprintable(text))
+    for line in textwrap.wrap(joined, width, break_on_hyphens=False, break_long_words=False):
+        echo(line.replace("\0", " "))
 
 
 def closing_block(

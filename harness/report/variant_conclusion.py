@@ -1,0 +1,159 @@
+"""Concludes from a table's rows when a configuration loses data, and which change prevents it.
+
+Only lost writes and availability count. Latencies vary with the machine's load, or are modelled.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Final
+
+from harness.history.config_findings import EVICTIONS, Effect, Kind
+from harness.history.record import SET_BY_HARNESS, RunRecord
+from harness.history.sentences import format_share, join_with_and
+from harness.report.comparison import Column, Comparison
+
+NOTABLE_AVAILABILITY: Final = 0.75  # a remedy's cost is stated below this share of the original's
+Rows = Mapping[str, Sequence[Column]]  # by scenario; the first row has the original settings
+
+
+def conclude_variants(compared: Sequence[Comparison]) -> list[str]:
+    """Return a paragraph for each number of nodes; none unless the runs had one user's file."""
+    by_nodes: dict[int, dict[str, list[Column]]] = {}
+    for table in compared:
+        if rows := [each for each in table.columns if each.record and each.record.spec.config]:
+            by_nodes.setdefault(_record(rows[0]).spec.node_count, {})[table.title] = rows
+    columns = [each for group in by_nodes.values() for rows in group.values() for each in rows]
+    if len({_record(each).spec.config for each in columns}) != 1:
+        return []
+    if not any("loss" in each.checks for each in columns):
+        return []
+    return [" ".join(_sentences(nodes, rows)) for nodes, rows in by_nodes.items()] + [
+        *_unobserved_eviction(columns),
+        *_unexercised_risks(columns),
+    ]
+
+
+def _record(column: Column) -> RunRecord:
+    assert column.record is not None
+    return column.record
+
+
+def _quoted(names: Sequence[str]) -> str:
+    return join_with_and([f'"{name}"' for name in names])
+
+
+def _sentences(nodes: int, scenarios: Rows) -> Iterator[str]:
+    originals = {title: rows[0] for title, rows in scenarios.items()}
+    losing = [title for title, each in originals.items() if each.lost_writes]
+    safe = [title for title, each in originals.items() if each.is_lossless]
+    where = "On a single server" if nodes == 1 else f"On {nodes} nodes"
+    subject = _name_original(next(iter(originals.values())))
+    yield from _repairs(where, [*originals.values()])
+    if any(each.run.is_repaired for each in originals.values()):
+        where = "With the harness's repair"
+    if losing:
+        others = f", but none in {_quoted(safe)}" if safe else ""
+        yield f"{where}, {subject} lost acknowledged writes in {_quoted(losing)}{others}."
+    elif safe:
+        yield f"{where}, {subject} lost no acknowledged write in {_quoted(safe)}."
+    if undecided := [title for title in originals if title not in (*losing, *safe)]:
+        yield f"It is unknown whether {subject} loses writes in {_quoted(undecided)}."
+    yield from _remedies(losing, scenarios)
+
+
+def _name_original(column: Column) -> str:
+    spec = _record(column).spec
+    # A single server must turn min-replicas-to-write off to accept any write.
+    changes = spec.options.items() - {("min-replicas-to-write", "0")}
+    is_unchanged = not changes and not column.has_write_concern
+    return f"{spec.config}" if is_unchanged else f'{spec.config} with "{column.name}"'
+
+
+def _repairs(where: str, originals: Sequence[Column]) -> Iterator[str]:
+    findings = [finding for each in originals for finding in each.run.findings]
+    for effect, problem in (
+        (Effect.NO_FAILOVER, "no failover is possible with these files"),
+        (Effect.REPAIR, "your deployment may behave differently"),
+    ):
+        if origins := [*dict.fromkeys(each.origin for each in findings if each.effect == effect)]:
+            yield f"{where}, {problem} because of {join_with_and(origins)}."
+            return
+
+
+def _remedies(losing: Sequence[str], scenarios: Rows) -> Iterator[str]:
+    """Yield the smallest changes that together lost nothing in the `losing` scenarios."""
+    by_variant: dict[str, dict[str, Column]] = {}
+    for title, (_original, *others) in scenarios.items():
+        for each in others:
+            by_variant.setdefault(each.name, {})[title] = each
+    lossless = [rows for rows in by_variant.values() if all(c.is_lossless for c in rows.values())]
+    remaining = list(losing)
+
+    def covered(rows: Mapping[str, Column]) -> list[str]:
+        return [title for title in remaining if title in rows]
+
+    def changes(rows: Mapping[str, Column]) -> list[str]:
+        title, column = next(iter(rows.items()))
+        return _changes(_record(scenarios[title][0]), _record(column))
+
+    while candidates := [rows for rows in lossless if covered(rows)]:
+        best = min(candidates, key=lambda rows: (-len(covered(rows)), len(changes(rows))))
+        name, titles = next(iter(best.values())).name, covered(best)
+        scope = "" if titles == losing else f" in {_quoted(titles)}"
+        details = "" if changes(best) in ([], [name]) else f" ({'; '.join(changes(best))})"
+        yield f'The smallest change that lost none{scope} is "{name}"{details}.'
+        yield from _availability_cost(best, scenarios)
+        remaining = [title for title in remaining if title not in titles]
+    if remaining and by_variant:
+        scope = "" if remaining == losing else f" in {_quoted(remaining)}"
+        path = _record(scenarios[remaining[0]][0]).spec.config
+        yield f"No other variant of {path} avoided every loss{scope}."
+
+
+def _changes(original: RunRecord, changed: RunRecord) -> list[str]:
+    """Return the settings that a variant changes. An option may repeat the value in force."""
+    in_force = original.target.common_settings | original.spec.options
+    options = changed.spec.options.items()
+    changes = [f"{name} {value}" for name, value in options if in_force.get(name) != value]
+    if (concern := changed.spec.write_concern) != original.spec.write_concern:
+        command = concern.upper().replace("=", " ").replace(",", " ")
+        changes.append(f"clients send {command} after each write")
+    return changes
+
+
+def _availability_cost(rows: Mapping[str, Column], scenarios: Rows) -> Iterator[str]:
+    costs = []
+    for title, column in rows.items():
+        before, after = scenarios[title][0].run.write_available, column.run.write_available
+        if before and after is not None and after < NOTABLE_AVAILABILITY * before:
+            costs.append((before - after, title, before, after))
+    if costs:
+        _, title, before, after = max(costs)
+        yield (
+            f'In "{title}", that change lowers the share of writable time from '
+            f"{format_share(before)} to {format_share(after)}."
+        )
+
+
+def _unobserved_eviction(columns: Sequence[Column]) -> Iterator[str]:
+    """Yield the loss that the settings prove, if no row shows it."""
+    findings = [
+        each for column in columns for each in column.run.findings if each.kind in EVICTIONS
+    ]
+    if findings and not any(column.was_evicted for column in columns):
+        keys = "any key" if findings[0].kind == Kind.EVICTS_ANY_KEY else "keys with a TTL"
+        yield (
+            f"When memory is full, {findings[0].origin} also evicts {keys}, although no row shows "
+            "it. maxmemory-policy noeviction prevents that."
+        )
+
+
+def _unexercised_risks(columns: Sequence[Column]) -> Iterable[str]:
+    """Return the warnings about the user's settings, which the rows may not show."""
+    settings = (each for column in columns for each in _record(column).target.settings)
+    return dict.fromkeys(
+        f"Also note {each.origin}: {each.warning}."
+        for each in settings
+        if each.warning and each.origin != SET_BY_HARNESS
+    )

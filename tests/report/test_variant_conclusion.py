@@ -1,0 +1,114 @@
+"""The conclusion under a configuration's table follows from its rows."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+from harness.history.config_findings import ConfigFinding, Effect, Kind
+from harness.history.reasons import Reason
+from harness.history.record import TargetInfo
+from harness.history.results import Verdict
+from harness.report.comparison import Column, Comparison
+from harness.report.variant_conclusion import conclude_variants
+from harness.results.listing import Entry
+from harness.spec import Spec
+
+CHANGES = {
+    "as it is": {},
+    "always": {"options": {"appendonly": "yes", "appendfsync": "always"}},
+    "appendonly yes": {"options": {"appendonly": "yes"}},
+    "noeviction": {"options": {"maxmemory-policy": "noeviction"}},
+    "WAIT 2": {"write_concern": "wait=2"},
+    "MemoryDB": {"target": "memorydb", "config": None},
+}
+EVICTED = "evicted"
+
+
+def row(name, lost, nodes, findings=(), available=0.9) -> Column:
+    """`lost` is a number, EVICTED, or None if the run cannot tell."""
+    spec = Spec(**{"config": "r.conf", "nodes": nodes, **CHANGES[name]})
+    loss = Verdict(valid="unknown" if lost is None else not lost, why="")
+    if lost == EVICTED:
+        loss = Verdict(valid="unknown", why="", reasons=(Reason.EVICTION,), evidence={"lost": 9})
+    names = dict.fromkeys(
+        ("path", "test", "target", "version", "workload", "nemesis", "started"), ""
+    )
+    run = Entry(
+        **names,
+        seed=1,
+        verdict="valid",
+        lost=None if lost == EVICTED else lost,
+        write_available=available,
+        findings=list(findings),
+    )
+    record = SimpleNamespace(spec=spec, target=TargetInfo(target="redis", version=""))
+    return Column(name, run, checks={"loss": loss}, record=record)
+
+
+def conclude(nodes=1, findings=(), **scenarios) -> str:
+    tables = [
+        Comparison(title, [row(name, lost, nodes, findings) for name, lost in rows.items()], [])
+        for title, rows in scenarios.items()
+    ]
+    return "\n".join(conclude_variants(tables))
+
+
+def test_the_smallest_change_is_chosen_whatever_its_position() -> None:
+    text = conclude(crash={"as it is": 5, "always": 0, "appendonly yes": 0}, stop={"as it is": 0})
+    assert text == (
+        'On a single server, r.conf lost acknowledged writes in "crash", but none in "stop". '
+        'The smallest change that lost none is "appendonly yes".'
+    )
+
+
+def test_a_change_must_lose_nothing_in_any_of_its_scenarios() -> None:
+    text = conclude(
+        crash={"as it is": 5, "appendonly yes": 0, "always": 0},
+        power={"as it is": 0, "appendonly yes": 1, "always": 0},
+    )
+    assert text.endswith('lost none is "always" (appendonly yes; appendfsync always).')
+
+
+def test_an_unknown_row_is_neither_safe_nor_a_remedy() -> None:
+    text = conclude(crash={"as it is": 5, "always": None}, power={"as it is": None})
+    assert 'It is unknown whether r.conf loses writes in "power".' in text
+    assert "smallest" not in text
+
+
+def test_another_database_is_no_change_of_the_file() -> None:
+    text = conclude(nodes=3, split={"as it is": 5, "always": 5, "MemoryDB": 0})
+    assert text.endswith("No other variant of r.conf avoided every loss.")
+
+
+def test_eviction_has_its_own_remedy() -> None:
+    text = conclude(
+        crash={"as it is": 5, "always": 0}, memory={"as it is": EVICTED, "noeviction": 0}
+    )
+    assert 'lost none in "crash" is "always"' in text
+    assert 'lost none in "memory" is "noeviction" (maxmemory-policy noeviction).' in text
+
+
+def test_an_eviction_that_no_row_shows_is_stated() -> None:
+    finding = ConfigFinding(kind=Kind.EVICTS_EXPIRING_KEYS, origin="r.conf:2", text="")
+    assert "evicts keys with a TTL" in conclude(findings=[finding], memory={"as it is": 0})
+
+
+def test_a_repaired_deployment_is_not_reassured() -> None:
+    finding = ConfigFinding(
+        kind=Kind.RENAMED_COMMAND, origin="r.conf:3", text="", effect=Effect.NO_FAILOVER
+    )
+    assert conclude(nodes=3, findings=[finding], crash={"as it is": 0}) == (
+        "On 3 nodes, no failover is possible with these files because of r.conf:3. "
+        'With the harness\'s repair, r.conf lost no acknowledged write in "crash".'
+    )
+
+
+def test_a_selected_variant_is_not_taken_for_the_file() -> None:
+    assert 'r.conf with "always" lost no acknowledged write' in conclude(crash={"always": 0})
+
+
+def test_the_cost_in_availability_is_stated() -> None:
+    rows = [row("as it is", 5, 3), row("WAIT 2", 0, 3, available=0.1)]
+    (text,) = conclude_variants([Comparison("split", rows, [])])
+    assert "(clients send WAIT 2 after each write)" in text
+    assert text.endswith("from 90% to 10%.")
