@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from harness.account.faults import Faults
 from harness.checkers.linearizability.checker import check_columns, unknown_unless_write_observed
+from harness.checkers.linearizability.outcome import Budget
 from harness.checkers.verdict import Checker, Verdict
 from harness.history.columns import columns_of
 from harness.history.events import ClocksSeen
@@ -187,6 +188,7 @@ def check_expiring(
     pairs: Sequence[Pair] | None = None,
     optional: bool = False,
     shown_by: ObservedBy = _never_observed,
+    budget: Budget | None = None,
 ) -> Verdict:
     """Check that each key's operations are linearizable together with their expiries.
 
@@ -198,6 +200,7 @@ def check_expiring(
         pairs: The operations to check; by default, all operations on the primary.
         optional: Whether an expiry may be left out, because the model itself removes overdue keys.
         shown_by: Returns the first operation to complete that observed an indeterminate write.
+        budget: The limits of the search, or None for the default.
     """
     indexer = _ExpiryIndexer(recorded)
     clocks = ClockErrors(recorded)
@@ -216,7 +219,7 @@ def check_expiring(
             with_expiries.append(expiry)
     with_expiries.sort(key=lambda p: p.invoke.index)
     columns = columns_of(with_expiries, independent=True)
-    verdict = check_columns(columns, model, lambda: shown, recorded=recorded)
+    verdict = check_columns(columns, model, lambda: shown, budget, recorded=recorded)
     return unknown_unless_write_observed(verdict, columns, model, besides=EXPIRE)
 
 

@@ -8,6 +8,7 @@ search calls back into the model's `step`, once per (state, distinct operation).
 
 from __future__ import annotations
 
+import math
 import sys
 from array import array
 from collections.abc import Hashable, Sequence
@@ -67,6 +68,7 @@ class EncodedModel:
         self._bytes_left = budget.bytes
         self._model_bytes = 0  # memory that the model holds outside its states
         self._meter = budget.meter
+        self._steps_left = math.inf if budget.steps is None else budget.steps
         self._intern_state(model.init())
         self.requires, self.installs = array("i"), array("i")
         for op in range(len(distinct_ops)):
@@ -85,8 +87,15 @@ class EncodedModel:
     def states(self) -> int:
         return len(self._state_by_id)
 
+    @property
+    def is_out_of_steps(self) -> bool:
+        return self._steps_left < 0
+
     def step(self, state: int, op: int) -> int:
-        """Return the next state: -1 if the operation is illegal, -2 if memory is exhausted."""
+        """Return the next state: -1 if the operation is illegal, -2 if the budget is exhausted."""
+        self._steps_left -= 1
+        if self._steps_left < 0:
+            return -2
         after = self._model.step(self._state_by_id[state], *self._distinct_ops[op])
         try:
             return -1 if after is INCONSISTENT else self._intern_state(after)

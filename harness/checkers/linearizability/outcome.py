@@ -15,23 +15,26 @@ from harness.history.columns import OPEN, Columns
 class Budget(Struct, frozen=True):
     """The resource limits of one linearizability check.
 
-    `configurations` and `bytes` are deterministic, so verdicts that depend on them are
+    `configurations`, `bytes` and `steps` are deterministic, so verdicts that depend on them are
     reproducible.
 
     Attributes:
         configurations: The maximum number of configurations (search states) that the search visits.
         bytes: The maximum memory for stored configurations and model states.
         meter: Limits the actual time and memory of the process, which are not reproducible.
+        steps: The maximum number of calls of a slow model's `step`, or None for no limit. One
+            configuration may need a call for each operation of unknown outcome.
     """
 
     configurations: int = 5_000_000
     bytes: int = 1 << 30
     meter: Meter | None = None
+    steps: int | None = None
 
 
-def default_budget(operations: int) -> Budget:
+def default_budget(operations: int, steps: int | None = None) -> Budget:
     """Return the default budget for a history with the given number of operations."""
-    return Budget(configurations=max(5_000_000, 32 * operations))
+    return Budget(configurations=max(5_000_000, 32 * operations), steps=steps)
 
 
 class Outcome(Struct):

@@ -49,7 +49,7 @@ def search(problem: Problem) -> list[Outcome]:
     if implements_protocol(model, MonotonicModel) and implements_protocol(model, Projectable):
         keys = OperationsByKey(_merge_unobserved(entries, model) for entries in keys.entries)
     call, ret = keys.times()
-    op_numbers = step = reaches = texts = None
+    op_numbers = step = reaches = texts = encoded = None
     states = None
     # The native encoding of registers assumes that the initial value is None.
     if implements_protocol(model, Registers) and model.init() is None:
@@ -86,6 +86,8 @@ def search(problem: Problem) -> list[Outcome]:
         os.cpu_count() or 1,
     )
     outcomes = [outcome_from_native(*result) for result in decided]
+    if encoded is not None and encoded.is_out_of_steps:  # the native code reports this as memory
+        outcomes = [replace(o, how="configurations") if o.how == "memory" else o for o in outcomes]
     while len(outcomes) < len(keys):  # the native code omits trailing keys without rows
         outcomes.append(Outcome(True, "nothing to check"))
     return keys.with_key_local_indices(outcomes)

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from functools import partial
 from typing import Any, Protocol
 
 from harness.checkers.datatypes.expiry import ClockErrors, check_expiring
 from harness.checkers.findings import Findings
+from harness.checkers.linearizability.outcome import default_budget
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import freeze
 from harness.history.exemptions import REPLY, Excuse, exempt, with_exemptions
@@ -28,6 +30,10 @@ SILENT_COMMAND = "LTRIM"  # replies OK whether or not it changed anything
 MAX_COUNTED_CHANGES = 10  # stop replaying once this many effective LTRIMs are found
 WATCHED = "watched"  # the kind of operation that is a transaction on a watched key
 UNEXPLAINED = TYPES["unexplained-reply"]
+
+# Each step of the search executes a command in Python, in about 0.3 ms. Without a limit on steps,
+# 30 indeterminate writes to one key group kept the check of a 9 s run busy for over 7 minutes.
+MIN_STEPS, STEPS_PER_OPERATION = 100_000, 64
 
 
 class ServerModel(Model, Protocol):
@@ -167,7 +173,9 @@ class LinearizableCommands:
                 yield [key, times[0] + ttl_ms - model.slack_ms], ttl_ms
 
         checked = [p for p in recorded.primary_pairs if not self._left_out(key_of(p.invoke))]
-        verdict = check_expiring(recorded, model, expiries, pairs=checked, optional=True)
+        budget = default_budget(len(checked), max(MIN_STEPS, STEPS_PER_OPERATION * len(checked)))
+        check = partial(check_expiring, recorded, model, expiries, optional=True, budget=budget)
+        verdict = check(pairs=checked)
         if verdict.valid is not False or model.is_engine:
             return verdict
         self.unexplained = unexplained_replies(checked, model)
@@ -175,12 +183,12 @@ class LinearizableCommands:
         # A pair without its completion is indeterminate, so its reply constrains nothing.
         pairs = [Pair(p.invoke) if p.invoke.index in unexplained else p for p in checked]
         if unexplained:
-            verdict = check_expiring(recorded, model, expiries, pairs=pairs, optional=True)
+            verdict = check(pairs=pairs)
         sources = self._unexplained_writes(checked) if verdict.valid is False else []
         if not sources:
             return verdict
         rest = without_tainted(pairs, sources, self._keys_of, lambda p: p.invoke.f != "read")
-        verdict = check_expiring(recorded, model, expiries, pairs=rest, optional=True)
+        verdict = check(pairs=rest)
         self.unchecked = sum(p.type == "ok" for p in pairs) - sum(p.type == "ok" for p in rest)
         if verdict.valid is not False:
             verdict.why += f"; {describe_unchecked_count(self.unchecked, 'operation')}"

@@ -11,6 +11,7 @@ import pytest
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history import History
 from harness.history.operations import wrong_reply
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.redis.checkers.commands import LinearizableCommands, UnexplainedReplies
 from harness.redis.checkers.multi_connection_scenarios import (
@@ -188,3 +189,15 @@ def test_other_violations_in_a_scenario_are_still_found(text: str, expected: str
     assert explained.valid is False
     assert violation_ids(explained) == {"dialogue-contradiction"}
     assert expected in explained.why
+
+
+def test_many_indeterminate_writes_exhaust_the_budget_of_steps(monkeypatch) -> None:
+    """Refuting the read takes every order of the writes, far more than any budget allows."""
+    monkeypatch.setattr("harness.redis.checkers.commands.MIN_STEPS", 2000)
+    writes = [(f"APPEND a {number}", NO_REPLY) for number in range(20)]
+    verdict, _ = check_commands(in_sequence(*writes, ("GET a", "x")))
+    assert (verdict.valid, verdict.reasons) == (UNKNOWN, (Reason.BUDGET,))
+    assert "configurations budget" in verdict.why
+    assert verdict.evidence["configurations"] < 2000
+    verdict, _ = check_commands(in_sequence(*writes[:3], ("GET a", "x")))
+    assert verdict.valid is False
