@@ -22,7 +22,7 @@ from harness.results.listing import Entry
 from harness.verdicts import UNKNOWN
 
 LATENCY: Final = "Write p50, p99"
-MODELLED_LATENCY: Final = "Modelled p50/p99"
+MODELLED_LATENCY: Final = "Modelled p50, p99"
 # The notes under the table state these reasons for an unknown verdict.
 NOTED_REASONS: Final = frozenset({Reason.EVICTION, Reason.REPAIRED_CONFIGURATION})
 LEGEND: Final = {

@@ -54,7 +54,7 @@ def store(root: Path, name: str, *, lost=0, valid=None, seed=1, loss=None, **evi
     return run
 
 
-def printed(root: Path, capsys, width: int = 100) -> str:
+def printed(root: Path, capsys, width: int = screen.MAX_WIDTH) -> str:
     order, outputs = [f"test-{9 - n}" for n in range(4)], Outputs(summary=root / "summary.md")
     report_matrix(entries(root), root, outputs, order, {"kill": "crash"})
     text = capsys.readouterr().out.partition("all runs")[0]

@@ -133,9 +133,7 @@ def _print_variants(variants: VariantTables | None) -> None:
         echo()
         echo(Styled(title, bold=True))
         padded = [[*map(str.ljust, head, widths)], *rows]
-        for line in screen.table_lines(
-            padded, screen.PIPED_WIDTH, MIN_CELL_WIDTH, wraps_names=False
-        ):
+        for line in screen.table_lines(padded, screen.MAX_WIDTH, MIN_CELL_WIDTH, wraps_names=False):
             echo(line)
     echo()
     for note in variants.notes:

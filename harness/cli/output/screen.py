@@ -22,7 +22,7 @@ Line = Sequence[str | Styled]  # one output line, as the arguments of `echo`
 INDENT: Final = 10  # the column in which the text after a label begins
 PIPED_INDENT: Final = 12
 MAX_WIDTH: Final = 120  # columns; longer rows of prose are hard to read
-PIPED_WIDTH: Final = 100  # columns of tables and their notes in a pipe or a CI log
+PIPED_WIDTH: Final = 100  # columns of most tables and of notes in a pipe or a CI log
 MIN_TEXT_WIDTH: Final = 20
 # Rows per sentence in the final verdict block, so that the block fits on a screen.
 MAX_REASON_ROWS: Final = 4
