@@ -10,18 +10,20 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from functools import wraps
+from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
 
 from harness.account.faults import Faults
 from harness.checkers.linearizability.checker import check_columns, unknown_unless_write_observed
 from harness.checkers.linearizability.outcome import Budget
-from harness.checkers.verdict import Checker, Verdict
+from harness.checkers.verdict import UNKNOWN, Checker, Verdict
 from harness.history.columns import columns_of
 from harness.history.events import ClocksSeen
 from harness.history.keyed_values import key_of
 from harness.history.operations import NEMESIS, History, Op, Pair
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.models.base import Model
 
@@ -37,6 +39,11 @@ EXPIRE: Final = "expire"
 CLOCK_FAULT_FIELDS: Final = ("ppm", "clock_ms")
 UNBOUNDED_ERROR_NS: Final = 1 << 60
 END_OF_TIME: Final = 1 << 62
+MIGRATED_TTL_NOTE: Final = (
+    "MIGRATE sends a relative TTL, so each slot migration postpones a key's expiry by the time in "
+    "transit, which the history does not record"
+)
+C = TypeVar("C")
 
 
 class ClockErrors:
@@ -64,6 +71,8 @@ class ClockErrors:
             else:
                 error = round(abs(each.effect["ahead_ms"]) * 1e6)
                 self._faults.append((each.began, each.healed, error))
+        is_lenient = isinstance(recorded, _WithPostponedExpiries)
+        self._postponed_since = _first_relative_migration(recorded) if is_lenient else None
 
     def since(self, begin: int) -> int:
         """Return the error bound in ns for clock readings from `begin` on.
@@ -74,9 +83,49 @@ class ClockErrors:
 
     def bound_between(self, begin: int, end: int) -> int:
         """Return the error bound in ns for clock readings between two times of the history."""
+        is_postponed = self._postponed_since is not None and self._postponed_since <= end
+        return self.early_bound_between(begin, end) + is_postponed * UNBOUNDED_ERROR_NS
+
+    def early_bound_between(self, begin: int, end: int) -> int:
+        """Like `bound_between`, but only for the errors that can make a key expire early."""
         return self.usual + 2 * sum(
             error for began, until, error in self._faults if until >= begin and began <= end
         )
+
+
+class _WithPostponedExpiries(Recorded):
+    """A history in which keys may expire arbitrarily late once slots have begun to migrate."""
+
+
+def _first_relative_migration(recorded: Recorded) -> int | None:
+    """Return when Redis Cluster may first have moved a key with MIGRATE, or None."""
+    spec = recorded.record and recorded.record.spec
+    if not spec or spec.target != "cluster" or spec.options.get("moves") == "atomic":
+        return None
+    return min((each.began for each in Faults.of(recorded).tagged("reshards")), default=None)
+
+
+def unknown_if_migrations_explain(
+    check: Callable[[C, Recorded], Verdict],
+) -> Callable[[C, Recorded], Verdict]:
+    """Decorate a checker's `check`, so that an expiry postponed by MIGRATE is no violation.
+
+    The delay has no known bound. Allowing it from the start would leave every migration untested,
+    so only a failed check is repeated with that allowance.
+    """
+
+    @wraps(check)
+    def checked(self: C, recorded: Recorded, /) -> Verdict:
+        verdict = check(self, recorded)
+        if verdict.valid is not False or _first_relative_migration(recorded) is None:
+            return verdict
+        lenient = _WithPostponedExpiries(recorded.history, recorded.record, fenced=recorded.fenced)
+        if (remaining := check(self, lenient)).valid is False:
+            return remaining
+        why = f"{MIGRATED_TTL_NOTE}: {verdict.why}"
+        return Verdict(valid=UNKNOWN, why=why, reasons=(Reason.BLIND_SPOT,))
+
+    return checked
 
 
 class WithoutClockTolerance:
@@ -160,7 +209,7 @@ def deadline_of(
     # A reply that arrives before the TTL ends was computed from clock readings before `end`, so
     # later clock faults cannot affect the lower bound.
     begin, end = written.invoke.time, written.invoke.time + ttl
-    earliest = end - clocks.bound_between(begin, end)
+    earliest = end - clocks.early_bound_between(begin, end)
     done = written.done if written.type == "ok" else None
     if done is None and shown is not None:
         done = shown.done

@@ -8,7 +8,12 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from harness.checkers.datatypes.expiry import ClockErrors, check_expiring, deadline_of
+from harness.checkers.datatypes.expiry import (
+    ClockErrors,
+    check_expiring,
+    deadline_of,
+    unknown_if_migrations_explain,
+)
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.keyed_values import acquisition_of, key_of, number_of
@@ -234,6 +239,7 @@ class LinearizableLeases:
         self._may_end_late = may_end_late
         self._lease_ms = lease_ms
 
+    @unknown_if_migrations_explain
     def check(self, recorded: Recorded, /) -> Verdict:
         def lease_ttls(p: Pair) -> Iterator[tuple[Any, int]]:
             if p.invoke.f == "acquire":

@@ -7,7 +7,11 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, Protocol
 
-from harness.checkers.datatypes.expiry import ClockErrors, check_expiring
+from harness.checkers.datatypes.expiry import (
+    ClockErrors,
+    check_expiring,
+    unknown_if_migrations_explain,
+)
 from harness.checkers.findings import Findings
 from harness.checkers.linearizability.outcome import default_budget
 from harness.checkers.verdict import UNKNOWN, Verdict
@@ -111,6 +115,7 @@ class LinearizableCommands:
         # know may have influenced them.
         self.unchecked = 0
 
+    @unknown_if_migrations_explain
     def check(self, recorded: Recorded, /) -> Verdict:
         verdict = self._check_included(recorded)
         if verdict.valid is not False:

@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple
 
 from harness.account.faults import Faults
 from harness.account.promotions import terms_of_primaries
-from harness.checkers.datatypes.expiry import ClockErrors
+from harness.checkers.datatypes.expiry import ClockErrors, unknown_if_migrations_explain
 from harness.checkers.findings import Findings, Row
 from harness.checkers.verdict import UNKNOWN as UNDECIDED
 from harness.checkers.verdict import Verdict
@@ -84,6 +84,7 @@ class LinearizableScenarios:
         # the model never returns.
         self.unchecked = 0
 
+    @unknown_if_migrations_explain
     def check(self, recorded: Recorded, /) -> Verdict:
         clocks, syncs, findings = (
             ClockErrors(recorded),

@@ -23,6 +23,7 @@ from harness.checkers.datatypes.expiry import (
     Deadline,
     check_expiring,
     deadline_of,
+    unknown_if_migrations_explain,
 )
 from harness.checkers.findings import (
     Findings,
@@ -67,6 +68,7 @@ class ExpiryTimes:
     between the earliest and the latest expiry time.
     """
 
+    @unknown_if_migrations_explain
     def check(self, recorded: Recorded, /) -> Verdict:
         findings = Findings(recorded)
         clocks = ClockErrors(recorded)
@@ -300,6 +302,7 @@ def _report_expiry_violation(
 class LinearizableExpiry:
     """Checks that the sets, reads and expiries of each key are linearizable."""
 
+    @unknown_if_migrations_explain
     def check(self, recorded: Recorded, /) -> Verdict:
         first: dict[Hashable, Pair] = {}  # the first read to complete that saw the value
         for p in recorded.primary_pairs:

@@ -7,11 +7,12 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from harness.history import History
 from harness.history.events import ClocksSeen, FaultBegan, FaultEnded, operations
 from harness.history.recorded import Recorded
 from harness.redis.checkers import ttl as claim
 from harness.redis.checkers.ttl import MIN_EXPIRED_KEYS, ExpiryTimes, LinearizableExpiry
-from tests.support.history_builders import MS, Row, overlapping
+from tests.support.history_builders import MS, Row, make_run_record, overlapping
 from tests.support.verdicts import violation_ids
 
 TTL_MS = 100
@@ -218,3 +219,25 @@ def test_all_remaining_ttls_imply_one_expiry_time(later: int, valid: bool) -> No
              Row("left", "ok", [0, None], [0, later], 100, 101)]  # fmt: skip
     verdict = ExpiryTimes().check(overlapping(rows, clock_error_ms=2))
     assert (claim.TTL_CHANGED not in verdict.evidence.get("violations", {})) is valid
+
+
+@pytest.mark.parametrize(
+    ("rows", "spec", "valid"),
+    [
+        ([read(True, 150)], {}, "unknown"),
+        ([remaining_ttl(90, 60)], {}, "unknown"),
+        ([read(True, 20), read(False, 150)], {}, True),
+        ([read(False, 60)], {}, False),  # a migration never shortens a TTL
+        ([read(True, 150)], {"options": {"moves": "atomic"}}, False),
+        ([read(True, 150)], {"target": "memorydb"}, False),
+    ],
+)
+def test_an_expiry_that_migrate_may_have_postponed_is_unknown(rows, spec, valid) -> None:
+    ops = [*history(set_with_ttl(), *rows).history]
+    ops += operations(FaultBegan(fault="move-slots", did={"source": "s1"}), None, 0, 15 * MS)
+    ordered = [replace(op, index=i) for i, op in enumerate(sorted(ops, key=lambda op: op.time))]
+    recorded = Recorded(History(ordered), make_run_record(**{"target": "cluster", **spec}))
+    verdict = ExpiryTimes().check(recorded)
+    assert verdict.valid == valid, verdict.why
+    assert ("MIGRATE" in verdict.why) == (valid == "unknown")
+    assert (LinearizableExpiry().check(recorded).valid is False) == (valid is False)
