@@ -22,7 +22,7 @@ WORKLOADS = sorted(set(names("harness.workloads")) - {"application", "differenti
 # Replicas lag, so these workloads find stale reads on a correct server.
 READING_REPLICAS = ("replica-reads", "sessions")
 # No fault of these restarts a server, and none lasts long enough for a failover.
-HARMLESS_FAULTS = ("none", "slow", "reset", "cut-replication", "clock-drift")
+HARMLESS_FAULTS = ("none", "slow", "reset", "cut-replication", "slow,clock-drift")
 
 
 @pytest.mark.parametrize("workload", WORKLOADS)
