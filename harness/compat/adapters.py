@@ -42,9 +42,10 @@ Kind = Literal["data", "fin", "rst"]  # the kinds of simulated TCP segments
 
 
 class _MeterByKeyword(linearizability.Budget, frozen=True, kw_only=True):
-    """Makes `meter` keyword-only, so that `seconds` is the third positional argument."""
+    """Makes later fields keyword-only, so that `seconds` is the third positional argument."""
 
     meter: Meter | None = None
+    steps: int | None = None
 
 
 class Budget(_MeterByKeyword, frozen=True):
