@@ -318,15 +318,21 @@ class _SlowSave:
         if self._child is None or node in system.down:
             return False
         sent_ms = system.ms_since(self._began)
-        try:
-            # Cancelling the query on healing would leave its connection open.
-            status = await asyncio.shield(_query_status(system, node))
-        except (EnvironmentFailed, Skipped):  # the child of a paused or busy server is still there
+        # Cancelling the query on healing would leave its connection open.
+        status = await asyncio.shield(self._status_if_available())
+        if status is None:  # the child of a paused or busy server is still there
             return True
         if self._child not in (status.rewrite, status.save):
             return False
         self._observed_ms = sent_ms
         return True
+
+    async def _status_if_available(self) -> _Status | None:
+        """Query the node. This must not raise, because healing may leave it without a caller."""
+        try:
+            return await _query_status(self._delay.system, self._delay.node)
+        except (EnvironmentFailed, Skipped):
+            return None
 
     async def heal(self) -> Effect:
         # Waiting for the child would delay the healing of the other faults.
