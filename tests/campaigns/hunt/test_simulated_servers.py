@@ -18,6 +18,7 @@ from harness.campaigns.hunt.campaign import STATE, Hunt, HuntOptions, HuntState,
 from harness.campaigns.hunt.generator import SpecGenerator, can_simulate, could_simulate_binaries
 from harness.campaigns.hunt.space import DEFAULT_TIME_LIMIT_S
 from harness.campaigns.outcome import run_one
+from harness.checkers.deadlines import DEFAULT_RECOVERY_S
 from harness.cli import run_command
 from harness.cli.output.hunts import print_hunt
 from harness.environments.simulated_servers import SimulatedServers
@@ -27,6 +28,7 @@ from harness.results import Run
 from harness.running.building.assembly import assemble
 from harness.running.building.plan import ONE_CYCLE_S
 from harness.spec import Spec
+from targets.replicated.attached import RECONNECT_S
 from tests.simulation.real_servers.binaries import VALKEY, binary_named
 from tests.support.runs.hunts import (
     RecordingListener,
@@ -56,6 +58,13 @@ def test_what_the_simulator_refuses_is_omitted_and_named(target, server, has_thr
     assert "differential" in hunting.lacks
     assert "differential" in hunting.unsimulated.name
     assert not any("differential" in scenario.workloads for scenario in hunting.trials)
+
+
+@pytest.mark.parametrize("target", TARGETS)
+def test_a_replica_can_replace_a_dead_link_before_the_deadline_for_recovery(target: str) -> None:
+    dimensions = hunt_config_of(target, server="Valkey 9.1.0").simulated.dimensions
+    timeouts = [int(v.options.get("repl-timeout", 0)) for each in dimensions for v in each]
+    assert 0 < max(timeouts) < DEFAULT_RECOVERY_S - RECONNECT_S
 
 
 @pytest.mark.real
