@@ -118,7 +118,7 @@ def _changes(original: RunRecord, changed: RunRecord) -> list[str]:
     changes = [f"{name} {value}" for name, value in options if in_force.get(name) != value]
     if (concern := changed.spec.write_concern) != original.spec.write_concern:
         command = concern.upper().replace("=", " ").replace(",", " ")
-        changes.append(f"clients send {command} after each write")
+        changes.append(f'clients send "{command}" after each write')
     return changes
 
 

@@ -110,5 +110,5 @@ def test_a_selected_variant_is_not_taken_for_the_file() -> None:
 def test_the_cost_in_availability_is_stated() -> None:
     rows = [row("as it is", 5, 3), row("WAIT 2", 0, 3, available=0.1)]
     (text,) = conclude_variants([Comparison("split", rows, [])])
-    assert "(clients send WAIT 2 after each write)" in text
+    assert '(clients send "WAIT 2" after each write)' in text
     assert text.endswith("from 90% to 10%.")
