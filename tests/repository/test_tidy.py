@@ -59,7 +59,7 @@ def rule_violations(name: str, text: str) -> Iterator[str]:
     suspects = [*BANNED, *(f"from {module} " for module in NO_FROM_IMPORT)]
     for node in ast.walk(tree) if any(each in text for each in suspects) else ():
         if isinstance(node, ast.Call) and (call := ast.unparse(node.func)) in BANNED:
-            if call != "datetime.now" or name not in MAY_READ_WALL_CLOCK:
+            if call not in ("datetime.now", "time.time") or name not in MAY_READ_WALL_CLOCK:
                 yield f"{name}: {call}: use {BANNED[call]}"
         elif (
             isinstance(node, ast.ImportFrom)
