@@ -160,15 +160,13 @@ def comparisons(
     for (workload, nemesis), runs in groups.items():
         is_named = nemesis in titles and all(run.variant for run in runs)
         if is_named or len(subject_names(runs)) > 1:
-            table = _compare(title(workload, nemesis), runs, folder)
-            has_file = any(each.record and each.record.spec.config for each in table.columns)
-            tables.append(table._replace(tests_configuration=is_named and has_file))
+            tables.append(_compare(title(workload, nemesis), runs, folder, is_named=is_named))
     return [
         each for each in tables if each.labels and (each.columns[1:] or each.tests_configuration)
     ]
 
 
-def _compare(title: str, found: Sequence[Entry], folder: Path) -> Comparison:
+def _compare(title: str, found: Sequence[Entry], folder: Path, *, is_named: bool) -> Comparison:
     names, by_name = subject_names(found), dict[str, list[Entry]]()
     for run in found:
         by_name.setdefault(names[run.target, run.variant], []).append(run)
@@ -184,11 +182,13 @@ def _compare(title: str, found: Sequence[Entry], folder: Path) -> Comparison:
         all_runs += candidates
     records = {each.quoted_name: each.record for each in columns if each.record}
     remarks = [CONFIRMED_REMARK] if any(each.has_write_concern for each in columns) else []
-    remarks += [*_failover_timeouts(records), *dict.fromkeys(fairness_remarks(records))]
+    tests_configuration = is_named and any(each.spec.config for each in records.values())
+    remarks += _failover_timeouts(records)
+    remarks += dict.fromkeys(fairness_remarks(records, is_concluded=tests_configuration))
     remarks += dict.fromkeys(filter(None, map(describe_assumed_times, records.values())))
     if any(each.run.variant for each in columns):  # only variants are meant to share a schedule
         remarks += _unequal_schedules(all_runs)
-    return Comparison(title, columns, remarks)
+    return Comparison(title, columns, remarks, tests_configuration)
 
 
 def _read_column(name: str, run: Entry, folder: Path) -> Column:
@@ -267,8 +267,13 @@ def _rows(results: Results) -> Iterator[PrincipalResult]:
         yield PrincipalResult(label="Failovers", text=text)
 
 
-def fairness_remarks(records: Mapping[str, RunRecord]) -> Iterator[str]:
-    """Yield the ways in which the same options meant different conditions for the targets."""
+def fairness_remarks(
+    records: Mapping[str, RunRecord], *, is_concluded: bool = False
+) -> Iterator[str]:
+    """Yield the ways in which the same options meant different conditions for the targets.
+
+    With `is_concluded`, the table's conclusion states what the persistence settings allow.
+    """
     declared = {name: each.asked for name, each in records.items() if each.asked and each.faults}
     by_method: dict[str, list[str]] = {}
     for name, asked in declared.items():
@@ -289,7 +294,8 @@ def fairness_remarks(records: Mapping[str, RunRecord]) -> Iterator[str]:
             f"Automatic failover is promised by {join_with_and(automatic)}, but not by "
             f"{join_with_and(others)}."
         )
-    if volatile := [name for name, record in records.items() if record.volatile is not None]:
+    volatile = [name for name, record in records.items() if record.volatile is not None]
+    if volatile and not is_concluded:
         yield (
             f"With the persistence settings of {join_with_and(volatile)}, a killed node can also "
             "lose writes."

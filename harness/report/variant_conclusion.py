@@ -57,6 +57,8 @@ def _sentences(nodes: int, scenarios: Rows) -> Iterator[str]:
         yield f"{where}, {subject} lost acknowledged writes in {_quoted(losing)}{others}."
     elif safe:
         yield f"{where}, {subject} lost no acknowledged write in {_quoted(safe)}."
+    if possible := [title for title in safe if _record(originals[title]).volatile is not None]:
+        yield f"Its settings still allow a loss in {_quoted(possible)} if a disk or a replica lags."
     if undecided := [title for title in originals if title not in (*losing, *safe)]:
         yield f"It is unknown whether {subject} loses writes in {_quoted(undecided)}."
     yield from _remedies(losing, scenarios)

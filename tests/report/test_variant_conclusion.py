@@ -41,7 +41,9 @@ def row(name, lost, nodes, findings=(), available=0.9) -> Column:
         write_available=available,
         findings=list(findings),
     )
-    record = SimpleNamespace(spec=spec, target=TargetInfo(target="redis", version=""))
+    record = SimpleNamespace(
+        spec=spec, volatile=None, target=TargetInfo(target="redis", version="")
+    )
     return Column(name, run, checks={"loss": loss}, record=record)
 
 
@@ -112,3 +114,10 @@ def test_the_cost_in_availability_is_stated() -> None:
     (text,) = conclude_variants([Comparison("split", rows, [])])
     assert '(clients send "WAIT 2" after each write)' in text
     assert text.endswith("from 90% to 10%.")
+
+
+def test_a_loss_that_the_settings_allow_is_stated() -> None:
+    original = row("as it is", 0, 1)
+    original.record.volatile = "the servers run with appendfsync everysec"
+    (text,) = conclude_variants([Comparison("crash", [original], [])])
+    assert 'still allow a loss in "crash"' in text
