@@ -51,7 +51,7 @@ def test_a_third_party_workload_is_described_or_reported(
         ("faults --target memorydb -v", "partition-log", "partition-bus"),
         ("faults --target redis-model", "partition-KIND", "damage-snapshot"),
         ("workloads --target memorydb", "register", "differential"),
-        ("environments --target redis", "local", "simulated"),
+        ("environments --target etcd", "local", "simulated"),
         ("--target memorydb", "reads-not-held", "sentinel"),
     ],
 )
