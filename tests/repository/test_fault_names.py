@@ -28,6 +28,7 @@ HOMONYMS = [
     ("history/remedies.py", "failover", "the purpose of a follow-up run"),
     ("history/remedies.py", "partition", "the purpose of a follow-up run"),
     ("history/sentences.py", "command", "a field of an injection's details"),
+    ("judging/long_computations.py", "damage", "the id of a check"),
     ("judging/selection.py", "damage", "the id of a check"),
 ]
 
