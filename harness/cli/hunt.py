@@ -163,6 +163,9 @@ def command(
                 **budget or {"for_s": DEFAULT_BUDGET_S},
             )
         )  # fmt: skip
+    # The generator refines this for real servers, whose limits depend on their version.
+    if state.asked.simulated and (code := hunt_config_of(state.asked.spec.target).unsimulated):
+        state.asked = msgspec.structs.replace(state.asked, unsimulated=code.name)
     state.asked = _with_exported_secrets(state.asked)
     state = _run_hunt(state, folder, at_once, scheduler)
     print_hunt(state, folder)

@@ -69,7 +69,9 @@ def test_an_installed_environment_can_add_its_own_options(installed: Path) -> No
 @pytest.mark.system
 def test_an_installed_environment_is_listed_with_its_options(installed: Path) -> None:
     lines = harness(installed, "list").stdout.splitlines()
-    assert any(line.startswith("  racks ") and "--racks" in line.rpartition("(")[2] for line in lines)
+    assert any(
+        line.startswith("  racks ") and "--racks" in line.rpartition("(")[2] for line in lines
+    )
     assert any(line.startswith("  redis-model ") and "racks" in line for line in lines)
 
 

@@ -189,7 +189,7 @@ def test_replay_of_a_first_release_run_reports_the_differences(
     assert run_command(["replay", str(run)]) == 1
     printed = capsys.readouterr().out
     assert "note: code was" in printed
-    assert "a seed gives the same run only where these are the same" in printed
+    assert "a seed gives the same run only with the same software versions" in printed
     assert "first difference in the history, line 1" in printed
 
 
