@@ -169,7 +169,7 @@ def test_run_fails_fast_if_the_server_requires_a_password(
     ("options", "expected_error"),
     [
         (("--target", "sentinel"), "cannot be used with target sentinel"),
-        (("--env", "simulated"), "--env simulated, which does not start"),
+        (("--env", "simulated"), "--env simulated, which starts only Redis and Valkey"),
         (("--nodes", "127.0.0.1:1"), "--env external, which does not start"),
         (("--option", "a=b"), "put the program and its options in --command"),
     ],
