@@ -66,6 +66,19 @@ def variant_tables(compared: Sequence[Comparison]) -> VariantTables | None:
     columns = [column for each in compared for column in each.columns]
     if not columns:
         return None
+    headings = _headings(columns)
+    tables = [
+        (each.title, [_row(column, headings) for column in each.columns]) for each in compared
+    ]
+    notes = [*_notes_on_figures(columns, headings), *_remarks(compared)]
+    if any(column.record and column.record.environment.simulated for column in columns):
+        headings = [MODELLED_LATENCY if each == LATENCY else each for each in headings]
+    conclusion = conclude_variants([each for each in compared if each.tests_configuration])
+    return VariantTables(headings, tables, notes, conclusion)
+
+
+def _headings(columns: Sequence[Column]) -> list[str]:
+    """Return the headings of the figures that any variant measured."""
     headings = [
         heading
         for heading, cell_of in _CELLS.items()
@@ -73,32 +86,39 @@ def variant_tables(compared: Sequence[Comparison]) -> VariantTables | None:
     ]
     if headings[1:] and all(map(_figures_imply_verdict, columns)):
         headings.remove("Verdict")
+    return headings
 
-    def row(column: Column) -> VariantRow:
-        cells = [_CELLS[heading](column) for heading in headings]
-        # The long phrase would widen every column of a run that did not start.
-        cells = [Cell("n/a") if cell.text == NOT_MEASURED else cell for cell in cells]
-        if overrides_verdict(column.run) and tone_of(column.run) == "valid":  # an accepted failure
-            cells = [c._replace(verdict="") if c.verdict == "invalid" else c for c in cells]
-        return VariantRow(column.name, column.run, cells)
 
-    legend = " ".join(text for heading, text in LEGEND.items() if heading in headings)
-    # Only the check `loss` identifies the lost writes.
-    knows_losses = all("loss" in column.checks for column in columns if column.checks)
-    notes = [legend.format("excluding" if knows_losses else "which may include")] if legend else []
+def _row(column: Column, headings: Sequence[str]) -> VariantRow:
+    cells = [_CELLS[heading](column) for heading in headings]
+    # The long phrase would widen every column of a run that did not start.
+    cells = [Cell("n/a") if cell.text == NOT_MEASURED else cell for cell in cells]
+    if overrides_verdict(column.run) and tone_of(column.run) == "valid":  # an accepted failure
+        cells = [c._replace(verdict="") if c.verdict == "invalid" else c for c in cells]
+    return VariantRow(column.name, column.run, cells)
+
+
+def _notes_on_figures(columns: Sequence[Column], headings: Sequence[str]) -> list[str]:
+    notes = []
+    if any(column.frequency for column in columns):
+        notes.append("Each row shows the variant's worst run.")
+    if legend := " ".join(text for heading, text in LEGEND.items() if heading in headings):
+        # Only the check `loss` identifies the lost writes.
+        knows_losses = all("loss" in column.checks for column in columns if column.checks)
+        notes.append(legend.format("excluding" if knows_losses else "which may include"))
     if any(c.run.verdict == "valid" and _primary_reads(c).verdict == "invalid" for c in columns):
         notes.append("A valid run that is not linearizable did not require linearizability.")
+    return notes
+
+
+def _remarks(compared: Sequence[Comparison]) -> list[str]:
+    """Return each remark once, with the comparisons that it applies to unless those are all."""
+    notes = []
     for remark in dict.fromkeys(remark for each in compared for remark in each.remarks):
         titles = [each.title for each in compared if remark in each.remarks]
         is_general = len(titles) == len(compared)
         notes.append(remark if is_general else f"{remark.removesuffix('.')} ({'; '.join(titles)}).")
-    if any(column.frequency for column in columns):
-        notes.insert(0, "Each row shows the variant's worst run.")
-    tables = [(each.title, [*map(row, each.columns)]) for each in compared]
-    if any(column.record and column.record.environment.simulated for column in columns):
-        headings = [MODELLED_LATENCY if each == LATENCY else each for each in headings]
-    conclusion = conclude_variants([each for each in compared if each.tests_configuration])
-    return VariantTables(headings, tables, notes, conclusion)
+    return notes
 
 
 def shows_failure(run: Entry) -> bool:
