@@ -161,8 +161,7 @@ class Features:
             targets. The default is `takeover_ms`; 0 if the time is unknown.
         lease_ms: The duration of the primary's lease; None without leases.
         takeover_ms: The time from the last lease renewal until another node campaigns.
-        relinks_ms: How long servers with the user's own timeouts may take to replace a dead
-            replication link.
+        relinks_ms: How long the servers' timeouts allow them to replace a dead replication link.
         lag_unit: The unit of `Probes.lag`.
 
         azs: The processes of a separate replicated transaction log; see `HasLog`.

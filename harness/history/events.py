@@ -88,7 +88,7 @@ class Settled(msgspec.Struct, frozen=True, kw_only=True):
         ms: The time from healing to recovery.
         waited_ms: How long the harness waited.
         stalled_ms: The part of that wait during which the harness could not run.
-        usual_ms: The reconnection delay that the settings of external servers allow.
+        usual_ms: The reconnection delay that the servers' settings allow.
         unfinished: The database did not recover, but the harness had also been unable to heal a
             fault.
     """

@@ -167,9 +167,8 @@ class Sentinel(Vanilla):
             raise UsageError(f"target {self.name}: --env {env.name} cannot start Sentinels")
         self.sentinels = [f"sentinel{i + 1}" for i in range(self._sentinel_options["sentinels"])]
         self.sentinel_config.require_reachable_quorum()
-        if options.sentinel_config is not None:
-            retry_ms = 2 * self._sentinel_options["failover-timeout"]  # after a failed election
-            self.relinks_ms = max(self.relinks_ms, retry_ms + self.failover_ms)
+        retry_ms = 2 * self._sentinel_options["failover-timeout"]  # after a failed election
+        self.relinks_ms = max(self.relinks_ms, retry_ms + self.failover_ms)
         for i, sentinel in enumerate(self.sentinels):
             env.declare(sentinel, env.nodes[i % len(env.nodes)])
         found = Version.parse(self.version)

@@ -156,7 +156,7 @@ def _adapted(
         # Only `differential` tolerates the settings of its exclusive scenarios, such as eviction.
         if each.nemesis != "none" and not (each.exclusive and DIFFERENTIAL in each.workloads)
     ]
-    # A replica may wait this long on a dead link, which must fit into the deadline for recovery.
+    # A replica may wait this long on a dead link, and a run waits for the replica.
     timeouts = [*timeouts, _one_of("repl-timeout", 3, 10, 30)]
     names = {name for variants in timeouts for each in variants for name in each.options}
     pinned = {field: {*real.pinned_by.get(field, ()), *names} for field in FIELDS_PINNING_TIMEOUTS}

@@ -200,8 +200,8 @@ class Vanilla(ObservedDatabase):
         self._user_rules = self.config.arguments.pop("user", [])
         if options.config is not None:
             self._sync_delay_s = self.config.sync_delay_s * (len(env.nodes) - 1)  # as in a chain
-            relinks_s = self.config.number("repl-timeout", 60) + RECONNECT_S + self._sync_delay_s
-            self.relinks_ms = 1000 * relinks_s
+        relinks_s = self.config.number("repl-timeout", 60) + RECONNECT_S + self._sync_delay_s
+        self.relinks_ms = 1000 * relinks_s
         self._binaries: NodeBinaries | None = None
         if isinstance(self.starter, Remote):
             if not self.starter.shared_files and (upgrade_paths or "=" in (options.binary or "")):

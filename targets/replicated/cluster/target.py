@@ -114,9 +114,8 @@ class Cluster(Vanilla):
             self._named_ports = _require_cluster_bus_support(self.name, env)
         self._shard_count = int(shards) if starts_nodes else 1
         super().__init__(env, replace(options, options=directives))
-        if options.config is not None:
-            timing = _failover_timing(self._node_timeout_ms)
-            self.relinks_ms = max(self.relinks_ms, timing.expected_ms + timing.retry_ms)
+        timing = _failover_timing(self._node_timeout_ms)
+        self.relinks_ms = max(self.relinks_ms, timing.expected_ms + timing.retry_ms)
         # Clients' discovery queries, by host.
         self._query_coalescers: dict[str, QueryCoalescer] = {}
         self._rotation = ServerRotation(env.client_hosts)

@@ -18,7 +18,7 @@ from harness.campaigns.hunt.campaign import STATE, Hunt, HuntOptions, HuntState,
 from harness.campaigns.hunt.generator import SpecGenerator, can_simulate, could_simulate_binaries
 from harness.campaigns.hunt.space import DEFAULT_TIME_LIMIT_S
 from harness.campaigns.outcome import run_one
-from harness.checkers.deadlines import DEFAULT_RECOVERY_S
+from harness.checkers.deadlines import Deadline
 from harness.cli import run_command
 from harness.cli.output.hunts import print_hunt
 from harness.environments.simulated_servers import SimulatedServers
@@ -60,11 +60,16 @@ def test_what_the_simulator_refuses_is_omitted_and_named(target, server, has_thr
     assert not any("differential" in scenario.workloads for scenario in hunting.trials)
 
 
+@pytest.mark.real
 @pytest.mark.parametrize("target", TARGETS)
-def test_a_replica_can_replace_a_dead_link_before_the_deadline_for_recovery(target: str) -> None:
-    dimensions = hunt_config_of(target, server="Valkey 9.1.0").simulated.dimensions
-    timeouts = [int(v.options.get("repl-timeout", 0)) for each in dimensions for v in each]
-    assert 0 < max(timeouts) < DEFAULT_RECOVERY_S - RECONNECT_S
+@pytest.mark.parametrize(("options", "timeout_s"), [({}, 60), ({"repl-timeout": "200"}, 200)])
+def test_a_replica_can_replace_a_dead_link_before_the_deadline_for_recovery(
+    target: str, options: dict[str, str], timeout_s: int, tmp_path: Path
+) -> None:
+    binary = str(binary_named(VALKEY))
+    spec = Spec(target=target, environment="simulated", binary=binary, options=options)
+    relinks_ms = assemble(spec, tmp_path).target.features.relinks_ms
+    assert Deadline.for_recovery(None, relinks_ms).seconds >= timeout_s + RECONNECT_S
 
 
 @pytest.mark.real
