@@ -69,7 +69,7 @@ class Values:
         """
         self._seed = seed
         self.size = size
-        # The small numbers without a suffix that have been read, because lists repeat them.
+        # The recently read numbers without a suffix, because lists and sets repeat them.
         self._bare_number_by_text: dict[str, int] = {}
 
     def cap_collection_size(self, count: int) -> int:
@@ -95,8 +95,9 @@ class Values:
         number = int(head[0])
         if self._payloads[number % PERIOD] is None:
             if len(head[0]) == len(reply):
-                if 0 <= number < CACHED_NUMBERS:
-                    self._bare_number_by_text[reply] = number
+                if len(self._bare_number_by_text) >= CACHED_NUMBERS:
+                    self._bare_number_by_text.clear()
+                self._bare_number_by_text[reply] = number
                 return number
         elif reply == self._stored_text(number):
             return number

@@ -92,9 +92,12 @@ class Ledger:
 
     def acknowledged_by(self, node: str | None, start: int, end: int = OPEN) -> Iterator[Write]:
         """Yield the writes that a node acknowledged from `start` until before `end`, in ns."""
-        writes = self._by_node.get(node, [])
-        first, last = (bisect_left(writes, time, key=_TIME_SORT_KEY) for time in (start, end))
-        return (writes[i] for i in range(first, last))
+        writes, times = self._by_node.get(node, []), self._times_by_node.get(node, [])
+        return (writes[i] for i in range(bisect_left(times, start), bisect_left(times, end)))
+
+    @cached_property
+    def _times_by_node(self) -> dict[str | None, list[int]]:
+        return {node: [write.time for write in writes] for node, writes in self._by_node.items()}
 
     @cached_property
     def _by_node(self) -> dict[str | None, list[Write]]:

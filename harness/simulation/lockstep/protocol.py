@@ -5,7 +5,9 @@ from __future__ import annotations
 import struct
 from enum import IntEnum
 from ipaddress import IPv4Address
-from typing import Final, NamedTuple
+from typing import Final
+
+import msgspec
 
 from harness.host import Address
 
@@ -39,7 +41,7 @@ _WITH_PAYLOAD: Final = frozenset({Kind.DATA, Kind.ESCAPE})
 _ENDING_A_TURN: Final = frozenset({Kind.WAIT, Kind.EXIT, Kind.ESCAPE})
 
 
-class Message(NamedTuple):
+class Message(msgspec.Struct, gc=False):
     """A message from a server. The meaning of `values` depends on the kind; see protocol.h."""
 
     kind: int
