@@ -3,7 +3,9 @@
 - `frames` defines the file that the recording proxy writes, and `operations` reads it.
 - `reply_matching` matches replies with commands. A command with its reply is an *exchange*.
 - `sessions` tracks the state of each connection.
-- `collector` collects the operations and their keys.
+- `collector` collects the operations, whose types `records` defines. For each command, `key_usage`
+  finds the keys, `arguments` converts the arguments, and `outcomes` classifies the reply.
+- `scope` finds the keys and databases that unknown commands and untraced scripts may have affected.
 - `positions` places each write in the replication history of its node.
 - `roles` identifies the reads from replicas.
 - `ordering` groups the operations by key and sorts them by time.

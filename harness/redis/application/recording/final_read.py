@@ -21,7 +21,6 @@ from collections.abc import Container, Generator, Iterable, Iterator, Mapping, S
 from itertools import compress, islice
 from typing import IO, Any, Final
 
-from harness.redis.application.recording.collector import ANY
 from harness.redis.application.recording.frames import (
     BY_APPLICATION,
     CLOSED,
@@ -32,6 +31,7 @@ from harness.redis.application.recording.frames import (
     batch_of,
     delivery_frame,
 )
+from harness.redis.application.recording.records import ANY
 from harness.redis.command_table import WHOLE_KEY_READS
 from harness.redis.resp import Command, decode, pack, read_reply
 

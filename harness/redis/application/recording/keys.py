@@ -33,6 +33,16 @@ class KeyRegistry:
             self._parents.append(number)
         return number
 
+    def numbers(self, database: int, keys: Sequence[bytes]) -> tuple[int, ...]:
+        """Return the distinct numbers of several keys, assigning a number to each new key."""
+        if len(keys) == 1:
+            return (self.number(database, keys[0]),)
+        return tuple(dict.fromkeys([self.number(database, key) for key in keys]))
+
+    def in_database(self, database: int, keys: Sequence[int]) -> tuple[int, ...]:
+        """Return the key numbers that belong to a database."""
+        return tuple([key for key in keys if self.names[key][0] == database])
+
     def known(self, database: int, key: bytes) -> int | None:
         """Return the number of a key without assigning one; None if the key has not been used."""
         return self._numbers.get(database, {}).get(key)

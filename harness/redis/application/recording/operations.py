@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -29,7 +30,7 @@ from harness.redis.application.recording.activity.connection import (
 )
 from harness.redis.application.recording.activity.items import Clocks
 from harness.redis.application.recording.activity.tracker import ActivityTracker
-from harness.redis.application.recording.collector import ANY, OperationCollector, RecordedOperation
+from harness.redis.application.recording.collector import OperationCollector
 from harness.redis.application.recording.command_classes import SCRIPT_CALLS
 from harness.redis.application.recording.continuity.connection import ConnectionContinuity
 from harness.redis.application.recording.continuity.tracker import ContinuityTracker
@@ -43,9 +44,15 @@ from harness.redis.application.recording.ordering import (
     groups_needing_full_values,
 )
 from harness.redis.application.recording.positions import ConnectionProbes, EpochLog
+from harness.redis.application.recording.records import ANY, RecordedOperation, pseudo_key_numbers
 from harness.redis.application.recording.reply_matching import Exchange, ReplyMatcher
-from harness.redis.application.recording.roles import Primaries, mark_replica_reads
+from harness.redis.application.recording.roles import (
+    Primaries,
+    mark_replica_reads,
+    replica_would_refuse,
+)
 from harness.redis.application.recording.sampling import Sampler, StreamingCheck
+from harness.redis.application.recording.scope import databases_with_unnamed_keys
 from harness.redis.application.recording.server import Server
 from harness.redis.application.recording.sessions import Session
 from harness.redis.application.recording.values import LongValueResolver
@@ -475,7 +482,8 @@ def _assemble(
     recorded = group_by_keys(collected)
     if reader.until is not None:
         recorded = _truncate_operations(recorded, reader.until)
-    mark_replica_reads(recorded, reader.opened, primaries, said, since, collected.needs_primary)
+    needs_primary = partial(replica_would_refuse, collected.server, collected.scripts)
+    mark_replica_reads(recorded, reader.opened, primaries, said, since, needs_primary)
     waits = concern and collected.waits.mark_unconfirmed(concern, recorded, primaries, since)
     full_groups = groups_needing_full_values(collected.keys, recorded)
     values = LongValueResolver(path, full_groups, whole=whole)
@@ -486,7 +494,8 @@ def _assemble(
         epochs=reader.epochs.in_history_time(since),
         unmeasured=reader.epochs.unmeasured,
     )
-    scripts_wrote_anywhere = not _written_keys(collected).isdisjoint(collected.pseudo_key_numbers())
+    pseudo_keys = pseudo_key_numbers(collected.keys)
+    scripts_wrote_anywhere = not _written_keys(collected).isdisjoint(pseudo_keys)
     return Recording(
         Operations(recorded, collected.keys, values, since, ahead_ms, sampled),
         seen,
@@ -508,13 +517,13 @@ def _append_final_read(path: Path, reader: _RecordingReader, final_read: FinalRe
     collected = reader.collected
     names = [
         collected.keys.names[key]
-        for key in sorted(_written_keys(collected) - collected.pseudo_key_numbers())
+        for key in sorted(_written_keys(collected) - pseudo_key_numbers(collected.keys))
     ]
     reader.in_final_read = True
     if reader.sampler is not None:
         reader.sampler.check.in_final_read = True
         names = list(dict.fromkeys([*names, *reader.sampler.check.written()]))
-    names += [(database, ANY) for database in collected.databases_with_unnamed_keys()]
+    names += [(database, ANY) for database in databases_with_unnamed_keys(collected)]
     if collected.asked["FUNCTION"]:
         names.append((0, FUNCTIONS))
     try:
@@ -552,13 +561,14 @@ def _traffic_summary(reader: _RecordingReader, collected: OperationCollector) ->
         written.update(op.keys)
         if op.f == "other":
             unknown.setdefault(str(op.words[0]).upper(), set()).update(op.keys)
+    written -= pseudo_key_numbers(collected.keys)
     return TrafficSeen(
         connections=len(reader.opened),
         whole=reader.until is None,
         commands=reader.commands,
         idle=len(reader.opened) - len(writers),
         asked=dict(collected.asked.most_common()),
-        written=len(written - collected.pseudo_key_numbers()) + (verified.keys if verified else 0),
+        written=len(written) + (verified.keys if verified else 0),
         verified=verified,
         unknown={name: len(unknown[name]) for name in sorted(unknown)[:MAX_SUMMARY_ITEMS]},
         unmodelled_reads=sorted(collected.unmodelled_reads),

@@ -17,13 +17,10 @@ from msgspec.structs import replace
 from harness.history.application_events import SERVER_CLOSED, VERIFIED
 from harness.history.operations import Op
 from harness.history.recorded_commands import command_of, group_of
-from harness.redis.application.recording.collector import (
-    ANY,
-    DatabaseWideOp,
-    OperationCollector,
-    RecordedOperation,
-)
+from harness.redis.application.recording.collector import OperationCollector
 from harness.redis.application.recording.keys import KeyRegistry
+from harness.redis.application.recording.records import ANY, DatabaseWideOp, RecordedOperation
+from harness.redis.application.recording.scope import resolve_scopes
 from harness.redis.application.recording.values import (
     LongValueResolver,
     has_long_args,
@@ -57,7 +54,7 @@ def group_by_keys(collected: OperationCollector) -> list[RecordedOperation]:
 
     An operation that affects whole databases is copied once for each affected group.
     """
-    collected.resolve_unknown_commands()
+    resolve_scopes(collected)
     keys = collected.keys
     recorded = [op for op in collected.operations if op.keys]
     for op in recorded:

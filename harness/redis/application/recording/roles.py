@@ -17,7 +17,11 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from harness.history.events import NodeRole
-from harness.redis.application.recording.collector import RecordedOperation
+from harness.history.recorded_commands import commands_in
+from harness.redis.application.recording.records import RecordedOperation
+from harness.redis.application.recording.scripts import ScriptRegistry
+from harness.redis.application.recording.server import Server
+from harness.redis.application.recording.values import LongArgument
 
 # The time within which clients and the harness are assumed to notice a failover.
 FAILOVER_MARGIN_NS: Final = 1_000_000_000
@@ -189,3 +193,17 @@ def _write_times_by_node(
         if op.needs_primary and op.writes and op.type == "ok":
             write_times.setdefault(op.node, []).append(to_history_time(op.returned))
     return {node: sorted(times) for node, times in write_times.items()}
+
+
+def replica_would_refuse(
+    server: Server, registry: ScriptRegistry, operation: RecordedOperation
+) -> bool:
+    """Return whether a replica would have refused an operation, regardless of its data."""
+    return operation.needs_primary or any(
+        command[0] == "EVALSHA"
+        and (text := registry.text(command[1])) is not None
+        and server.begins_with_write(
+            text, [arg.shown if type(arg) is LongArgument else arg for arg in command]
+        )
+        for command in commands_in(operation.words)
+    )

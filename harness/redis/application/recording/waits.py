@@ -37,7 +37,7 @@ _WORST_TO_BEST: Final = None, "unconfirmed", "weaker", "confirmed"
 
 
 class Operation(Protocol):
-    """The fields of a `collector.RecordedOperation` that this module uses."""
+    """The fields of a `records.RecordedOperation` that this module uses."""
 
     connection: int
     node: str

@@ -16,9 +16,9 @@ from harness.history.events import FinalBegan
 from harness.history.observations import OPERATIONS, BlindSpot
 from harness.host import Address
 from harness.inputs.addresses import is_socket
-from harness.redis.application.recording.collector import ANY
 from harness.redis.application.recording.final_read import FUNCTIONS, Key, read_all
 from harness.redis.application.recording.frames import Batch
+from harness.redis.application.recording.records import ANY
 from harness.redis.application.running.variables import credentials_of
 from harness.redis.client import Credentials
 from harness.redis.client.login import log_in_blocking

@@ -23,9 +23,9 @@ from harness.history import History
 from harness.history.events import operations
 from harness.history.observations import BlindSpot
 from harness.history.recorded import Recorded
-from harness.redis.application.recording.collector import ANY
 from harness.redis.application.recording.final_read import FUNCTIONS, read_all
 from harness.redis.application.recording.frames import CLOSED, DELIVERED, OPENED, REPLY, REQUEST
+from harness.redis.application.recording.records import ANY
 from harness.redis.application.running import final_read, traffic
 from harness.redis.application.workload import Application
 from harness.redis.resp import decode, pack, read_reply, unpack
