@@ -174,8 +174,9 @@ class ServerFailover(Definition):
                     raise error from e
             await asyncio.sleep(FAILOVER_RETRY_PAUSE_S)
         took_ms = system.ms_since(began)
+        promoted = details.get("new", new)  # a Sentinel chooses the replica itself
         return CompletedFault(
-            {"how": "FAILOVER", **details}, Effect(True, {"new": new, "took_ms": took_ms})
+            {"how": "FAILOVER", **details}, Effect(True, {"new": promoted, "took_ms": took_ms})
         )
 
     @staticmethod

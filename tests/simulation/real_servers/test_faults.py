@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from pathlib import Path
 
 import pytest
@@ -64,3 +65,16 @@ def test_a_connection_is_closed_after_exactly_the_given_bytes(tmp_path: Path) ->
         assert await (await bench.connect("n1")).call("PING") == "PONG"
 
     Bench(binary_named(REDIS_7), tmp_path).run(scenario)
+
+
+def test_a_failovers_effect_names_the_replica_that_the_sentinel_chose(tmp_path: Path) -> None:
+    asked = fault("server-failover", 0.5, 1, to="n2")  # with this seed, the Sentinel prefers n3
+    checked = run_on(binary_named(REDIS_7), tmp_path, asked, target="sentinel")
+    events = map(json.loads, (checked.run.path / "history.jsonl").read_text().splitlines())
+    (effect,) = (
+        event["value"]["effect"]
+        for event in events
+        if (event["f"], event["type"]) == ("stop-server-failover", "info")
+    )
+    assert "MASTER MODE enabled" in (checked.run.path / "logs/n3/n3.log").read_text()
+    assert effect["new"] == "n3"
