@@ -7,6 +7,7 @@ in their options too, so that the opening runs cover the ways of replicating and
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from itertools import cycle
 from typing import Any, Final
 
@@ -274,11 +275,13 @@ def sentinel(version: str) -> Hunting:
         _scenario("resync,restart", "stream", DISK_SYNC),
         _eviction("allkeys-random", EVERYSEC),
     ]
-    if server.valkey >= (9, 0):
+    has_coordinated_failover = server.valkey >= (9, 0)
+    if has_coordinated_failover:
         coordinated = _scenario("server-failover", "set blocking", {"failover": "coordinated"})
         scenarios.insert(2, coordinated)
     real = replace(_common(server), trials=scenarios)
-    return _with_simulation(real, simulated_search.sentinel, server)
+    adapt = partial(simulated_search.sentinel, has_coordinated_failover=has_coordinated_failover)
+    return _with_simulation(real, adapt, server)
 
 
 def cluster(version: str) -> Hunting:

@@ -51,11 +51,20 @@ FIELDS_PINNING_TIMEOUTS: Final = (
 FIELDS_PINNING_LENGTH: Final = (
     *FIELDS_PINNING_TIMEOUTS, "plan", "interval_s", "rest_s", "require_ok", "require_faults",
 )  # fmt: skip
+# The forms of SENTINEL FAILOVER take different code paths, and a forced failover excuses losses.
+FAILOVER_MODES: Final = (
+    Variant(options={"failover": "forced"}),
+    Variant(options={"failover": "coordinated"}),
+)
 ONE_SHARD: Final = {"shards": "1"}
 THREE_SHARDS: Final = 6  # nodes
 # Most workloads give five clients one key or group of keys. Four groups reach all three shards.
 CLUSTER_CLIENTS: Final = 20
 FAULTS_BETWEEN_SHARDS: Final = frozenset({"move-slots", "move-replica", "membership"})
+# A replica that joins a shard would otherwise synchronize within milliseconds, before the next
+# fault. The servers' own default is 5 s.
+FAULTS_ADDING_REPLICAS: Final = frozenset({"move-replica", "membership"})
+DELAYED_SYNC: Final = {"repl-diskless-sync-delay": "2"}
 # A classic migration costs several round trips for each slot, even if the slot is empty.
 FEW_SLOTS: Final = {"count": "10", "aimed": "true"}
 
@@ -186,19 +195,25 @@ def replication(real: Hunting, *, has_io_threads: bool) -> Hunting:
     return _adapted(real, scenarios, (), has_io_threads=has_io_threads)
 
 
-def sentinel(real: Hunting, *, has_io_threads: bool) -> Hunting:
+def sentinel(real: Hunting, *, has_io_threads: bool, has_coordinated_failover: bool) -> Hunting:
     """Return the search space for Sentinel."""
     timeouts = (
         _one_of("down-after-milliseconds", 500, 1300),
         _one_of("failover-timeout", 2000, 3000, 6000),
     )
     scenarios = interleaved(ELECTIONS, PLANNED_FAILOVERS, RESTARTS, SYNCHRONIZATIONS)
-    return _adapted(real, scenarios, timeouts, has_io_threads=has_io_threads)
+    found = _adapted(real, scenarios, timeouts, has_io_threads=has_io_threads)
+    if not has_coordinated_failover:
+        return found
+    return replace(found, dimensions=(*found.dimensions, FAILOVER_MODES))
 
 
 def _for_cluster(scenario: HuntScenario) -> HuntScenario:
-    if FAULTS_BETWEEN_SHARDS.intersection(scenario.nemesis.split(",")):
+    faults = scenario.nemesis.split(",")
+    if FAULTS_BETWEEN_SHARDS.intersection(faults):
         scenario = replace(scenario, nodes=THREE_SHARDS)
+    if FAULTS_ADDING_REPLICAS.intersection(faults):
+        scenario = replace(scenario, options={**DELAYED_SYNC, **scenario.options})
     # At a low rate `set` fills a single key, so most faults would hit a shard without data.
     names = ["list-append" if name == "set" else name for name in scenario.workloads]
     return replace(scenario, workloads=list(dict.fromkeys(names)))

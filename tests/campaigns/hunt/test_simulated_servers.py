@@ -6,6 +6,7 @@ import gc
 import json
 import subprocess
 import sys
+from collections import Counter
 from concurrent.futures import Future
 from pathlib import Path
 
@@ -98,6 +99,23 @@ def test_runs_vary_the_network_the_timeouts_and_the_topology() -> None:
         < ONE_CYCLE_S
         < max(spec.time_limit_s for spec in specs)
     )
+
+
+@pytest.mark.real
+def test_sentinel_runs_use_each_form_of_failover_that_the_server_has() -> None:
+    modes = Counter(spec.options["failover"] for spec in generate("sentinel", 20))
+    assert min(modes["forced"], modes["coordinated"]) >= 5
+    dimensions = hunt_config_of("sentinel", server="Redis 8.8.0").simulated.dimensions
+    assert not any("failover" in each.options for variants in dimensions for each in variants)
+
+
+def test_a_replica_that_joins_a_shard_is_still_unsynchronized_at_the_next_fault() -> None:
+    scenarios = hunt_config_of("cluster", server="Redis 8.8.0").simulated.trials
+    joining = [s for s in scenarios if "move-replica" in s.nemesis or "membership" in s.nemesis]
+    assert joining
+    for scenario in joining:
+        delay_s = float(scenario.options["repl-diskless-sync-delay"])
+        assert delay_s > scenario.settings.get("interval_s", 0)
 
 
 @pytest.mark.real
