@@ -27,11 +27,7 @@ from harness.history.recorded_commands import frozen_command
 from harness.redis.application.checking.execution import execute_and_check, try_execute
 from harness.redis.application.checking.invisible_writes import may_be_invisible
 from harness.redis.application.checking.operations import AppOperation
-from harness.redis.application.recording.collector import (
-    ANY,
-    OperationCollector,
-    RecordedOperation,
-)
+from harness.redis.application.recording.collector import OperationCollector
 from harness.redis.application.recording.command_classes import (
     BLOCKING,
     DATABASE_WIDE_COMMANDS,
@@ -39,6 +35,7 @@ from harness.redis.application.recording.command_classes import (
     is_keyless,
 )
 from harness.redis.application.recording.keys import KeyRegistry
+from harness.redis.application.recording.records import ANY, RecordedOperation
 from harness.redis.application.recording.reply_matching import Exchange
 from harness.redis.application.recording.sessions import SentCommand, Session
 from harness.redis.application.recording.values import LongArgument, to_history_arg

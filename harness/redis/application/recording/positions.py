@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from harness.history.application_events import Epoch
 from harness.history.operations import Position
 from harness.redis.application.recording.aof_lengths import AofLengths
-from harness.redis.application.recording.collector import RecordedOperation
+from harness.redis.application.recording.records import RecordedOperation
 from harness.redis.application.recording.reply_matching import Exchange
 from harness.redis.info import key_counts, number_in, parse_info_fields
 from harness.redis.resp import error_text
