@@ -71,7 +71,7 @@ class LocalProcesses(RealTimeEnvironment, Preloading):
 
     async def start(self, spec: ProcessSpec) -> None:
         """Start a process, and register it with the fault proxy, which kills it at exit."""
-        self.first_specs.setdefault(spec.name, spec)
+        await self.prepare_start(spec)
         async with self.proxy.starting():
             spec = await self.intercepted(spec, os.environ.get("LD_PRELOAD", ""))
             await self._process_manager.start(spec, *self._prefix(spec.name))

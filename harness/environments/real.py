@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Collection, Coroutine, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coroutine, Sequence
 from contextlib import asynccontextmanager
 from itertools import product
 from pathlib import Path
@@ -41,6 +41,7 @@ class RealTimeEnvironment:
         proxy: The fault proxy. Each client host reaches each process through its own port.
         guard: Cleans up if the harness is killed.
         hosts_file: The applications' private hosts file, if their endpoint is a host name.
+        before_start: Called with the name of each process that the environment is about to start.
     """
 
     simulated = False
@@ -52,6 +53,7 @@ class RealTimeEnvironment:
         self.given = options
         self.exits: list[Exit] = []
         self.first_specs: dict[str, ProcessSpec] = {}  # how each process was first started
+        self.before_start: Callable[[str], Awaitable[None]] | None = None
         self.proxy = ProxyControl(logs / "proxy.log", options.seed)
         self.guard = Guard(logs / "guard.log", password=options.credentials.password)
         self.helpers_lost: dict[str, None] = {}  # remote auxiliary processes that exited
@@ -76,6 +78,12 @@ class RealTimeEnvironment:
 
     def run(self, main: Coroutine[Any, Any, None]) -> None:
         asyncio.run(main)
+
+    async def prepare_start(self, spec: ProcessSpec) -> None:
+        """Call this first in `start`, while the process's files are as it will find them."""
+        self.first_specs.setdefault(spec.name, spec)
+        if self.before_start is not None:
+            await self.before_start(spec.name)
 
     def declare_ports(self, names: Sequence[str]) -> None:
         self._port_names = tuple(dict.fromkeys((*self._port_names, *names)))

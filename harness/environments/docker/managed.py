@@ -205,7 +205,7 @@ class DockerEnvironment(ContainerEnvironment):
 
     async def start(self, spec: ProcessSpec) -> None:
         require_command_line(spec)
-        self.first_specs.setdefault(spec.name, spec)
+        await self.prepare_start(spec)
         write_files(Path(self.data_dir(spec.name)), spec)
         old = self._containers.pop(spec.name, None)
         if old is not None:

@@ -193,7 +193,7 @@ class SshEnvironment(OnRealNetwork, Preloading):
 
     async def start(self, spec: ProcessSpec) -> None:
         require_command_line(spec)
-        self.first_specs.setdefault(spec.name, spec)
+        await self.prepare_start(spec)
         spec = await self.intercepted(spec)
         if self._states.get(spec.name) == "dead" and spec.name not in self._exited:
             await self._run_on_host(spec.name, scripts.await_exit(self._hosts.folder, spec.name))

@@ -3,6 +3,7 @@
 A restart from an AOF reports no replication ancestry, and scripts often keep the model from finding
 its cut. However, INFO reports how many bytes a process has appended, including those still in its
 buffer. If the next process begins with at least as many, it has loaded every acknowledged write.
+That length comes from the files if the harness restarted the node, and otherwise from INFO.
 
 A rewrite replaces the files, so only the last files of one process are compared with the first
 files of the next. Redis counts its rewrites from 7.0 on, which is also when INFO began to accept
@@ -25,6 +26,14 @@ _NAMES: Final = (
 )  # fmt: skip
 # Without a client's write, only these deletions lengthen the AOF.
 _NO_DELETIONS: Final = {"expired_keys": "0", "evicted_keys": "0"}
+
+
+class NodeStart(NamedTuple):
+    """A start of a node, with the length of the AOF that it loaded; None if that is not known."""
+
+    node: str
+    time: int
+    loaded: int | None
 
 
 class _Generation(NamedTuple):
@@ -72,10 +81,12 @@ class AofLengths:
 
     Attributes:
         is_enabled: Whether any primary has reported a length.
+        starts: The restarts before which the files were measured.
     """
 
     def __init__(self) -> None:
         self.is_enabled = False
+        self.starts: list[NodeStart] = []
         self._processes: defaultdict[str, _Process] = defaultdict(_Process)
 
     def observe(self, run_id: str, info: Mapping[str, str], time: int) -> None:
@@ -104,7 +115,14 @@ class AofLengths:
         """Count the writes that await a probe. `run_id` is empty if their process is unknown."""
         self._processes[run_id].unbounded += change
 
-    def has_reloaded(self, old_run_id: str, new_run_id: str) -> bool:
+    def loaded_between(self, node: str, since: int, until: int) -> int | None:
+        """Return the shortest AOF that a node loaded in a period; None if one was not measured."""
+        found = [s.loaded for s in self.starts if s.node == node and since < s.time < until]
+        lengths = [each for each in found if each is not None]
+        return min(lengths) if lengths and len(lengths) == len(found) else None
+
+    def has_reloaded(self, old_run_id: str, new_run_id: str, on_disk: int | None = None) -> bool:
+        """Return whether a process loaded all writes of another; see `loaded_between`."""
         old, new, unknown = (self._processes[each] for each in (old_run_id, new_run_id, ""))
         if not (old.in_order() and new.in_order()) or old.unbounded or unknown.unbounded:
             return False
@@ -114,7 +132,10 @@ class AofLengths:
             return False
         # The process that created the AOF omits the empty base file from both sizes.
         expected = written.longest + (0 if last.base_size else first.base_size)
-        # The file is longer if the old process died between appending a write and replying. A
-        # rewrite that finished unobserved can also make it longer, which proves nothing.
-        is_longer = expected < loaded.shortest == loaded.without_deletions
-        return loaded.shortest == expected or (is_longer and not written.is_being_replaced)
+        length = loaded.shortest if on_disk is None else min(on_disk, loaded.shortest)
+        if length <= expected:
+            return length == expected
+        # The file is longer if the old process appended after its last report. The deletions of
+        # the new process, or a rewrite that finished unobserved, also make it longer.
+        has_no_deletions = on_disk is not None or loaded.shortest == loaded.without_deletions
+        return has_no_deletions and not written.is_being_replaced

@@ -164,7 +164,8 @@ class EpochLog:
         for new in sorted(self._epochs, key=lambda epoch: epoch.since):
             old, latest[new.node] = latest.get(new.node, new), new
             if old.process != new.process and not self._may_have_replicated(old, new):
-                new.has_whole_aof = self.aof.has_reloaded(old.process, new.process)
+                on_disk = self.aof.loaded_between(new.node, old.since, new.since)
+                new.has_whole_aof = self.aof.has_reloaded(old.process, new.process, on_disk)
         return [replace(e, since=since(e.since), until=since(e.until)) for e in self._epochs]
 
     def _may_have_replicated(self, old: Epoch, new: Epoch) -> bool:

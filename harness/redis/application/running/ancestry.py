@@ -12,8 +12,11 @@ from typing import Final
 
 import redis.exceptions as rx
 
+from harness.environments.data_files import OwnsDataFiles
+from harness.environments.real import RealTimeEnvironment
 from harness.redis.application.recording.evictions import EvictionLog
 from harness.redis.application.recording.positions import EpochLog, Probe
+from harness.redis.application.running.aof_files import AofFiles
 from harness.redis.application.running.existing_servers import control_connection
 from harness.redis.client import ConnectFailed, WrongReply
 from harness.redis.database import RedisProbes
@@ -38,10 +41,11 @@ class AncestrySampler:
         self._run = run
         self.evictions = EvictionLog()
         self._tasks: list[asyncio.Task[None]] = []
+        self._aof_files: AofFiles | None = None
 
     async def start(self) -> list[bytes]:
         """Start sampling if the primaries report their positions, and return the probe, if any."""
-        target = self._run.target
+        target, env = self._run.target, self._run.env
         if target.leaderless or target.features.any_node:
             self.log.unmeasured = "every node of this target accepts writes"
         elif "INFO" in {*self._run.spec.without, *getattr(target, "missing_commands", ())}:
@@ -49,7 +53,10 @@ class AncestrySampler:
         elif not any(await asyncio.gather(*map(self._sample, target.topology().primaries))):
             self.log.unmeasured = self.log.unmeasured or "no primary replied to INFO"
         if self.log.unmeasured is None:
-            self._tasks = [asyncio.create_task(self._follow(node)) for node in self._run.env.nodes]
+            self._tasks = [asyncio.create_task(self._follow(node)) for node in env.nodes]
+            if isinstance(env, RealTimeEnvironment) and isinstance(env, OwnsDataFiles):
+                self._aof_files = AofFiles(env, self.log.aof)
+                env.before_start = self._aof_files.before_start
             return [
                 b"INFO",
                 b"replication",
@@ -62,6 +69,8 @@ class AncestrySampler:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
+        if self._aof_files is not None:
+            await self._aof_files.finish()
 
     async def sample_final_primaries(self) -> None:
         """Mark the epochs to which the final read will go."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from harness.redis.application.recording.aof_lengths import AofLengths
+from harness.redis.application.recording.aof_lengths import AofLengths, NodeStart
 from harness.redis.application.recording.positions import EpochLog
 from harness.redis.info import parse_info_fields
 
@@ -41,6 +41,30 @@ def test_only_lengths_of_the_same_files_prove_a_complete_reload(old, new, is_who
         for time, reply in reversed(list(enumerate(replies))):
             lengths.observe(run_id, parse_info_fields(reply), time)
     assert lengths.has_reloaded("old", "new") is is_whole
+
+
+@pytest.mark.parametrize(
+    ("loaded", "is_whole"),
+    [
+        ([], False),
+        ([300], True),
+        ([320], True),
+        ([290], False),
+        ([None], False),
+        # A process that nobody observed has lengthened the file.
+        ([290, 320], False),
+        ([None, 320], False),
+    ],
+)
+def test_the_files_show_what_a_process_loaded_before_it_deleted_expired_keys(loaded, is_whole):
+    log = EpochLog({"n1": "s1"})
+    log.aof.starts += [NodeStart("n2", 5, 0), NodeStart("n1", 15, 0)]
+    log.aof.starts += [NodeStart("n1", 5, length) for length in loaded]
+    after_expiry = info(340, 89).replace(b"expired_keys:0", b"expired_keys:1")
+    for time, fields in (0, info(300, 89)), (10, after_expiry):
+        head = f"\nrole:master\r\nrun_id:p{time}\r\nmaster_replid:h{time}\r"
+        log.observe("n1", head.encode() + fields, time)
+    assert log.in_history_time(int)[-1].has_whole_aof is is_whole
 
 
 @pytest.mark.parametrize("event", [None, "write", "demotion"])
