@@ -23,7 +23,7 @@ from pathlib import Path
 from harness import pipeline
 from harness.errors import HarnessError
 from harness.history.record import Plan, PlannedFault, Results
-from harness.redis.application.checking.checks import WRITE_LOST
+from harness.redis.application.checking.kept_writes import WRITE_LOST
 from harness.redis.checkers.driver import APPLIED_TWICE
 from harness.redis.drivers import BUILT_IN
 from harness.results import plan_run

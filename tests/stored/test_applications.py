@@ -16,7 +16,7 @@ from harness.history import events
 from harness.history.files import encode, read_history
 from harness.history.observations import OPERATIONS, BlindSpot
 from harness.history.results import Results
-from harness.redis.application.checking.checks import AcknowledgedWritesChecker
+from harness.redis.application.checking.kept_writes import AcknowledgedWritesChecker
 from harness.results import Run
 from harness.verdicts import UNKNOWN
 from tests.support.runs.archives import unpack_archive

@@ -19,16 +19,14 @@ from harness.history.application_events import Replayed
 from harness.history.operations import Op
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
+from harness.redis.application.checking.analysis import Analyzer
 from harness.redis.application.checking.attempts import application_attempts
-from harness.redis.application.checking.checks import (
-    AcknowledgedWritesChecker,
-    Analyzer,
-    LinearizableReplies,
-)
 from harness.redis.application.checking.confirmation_results import WithConfirmation, model_defects
 from harness.redis.application.checking.connections import InterruptionChecker, RetriedWritesChecker
 from harness.redis.application.checking.coverage_check import EnoughWritesChecked
 from harness.redis.application.checking.error_replies import ErrorReplies
+from harness.redis.application.checking.kept_writes import AcknowledgedWritesChecker
+from harness.redis.application.checking.linearizable_replies import LinearizableReplies
 from harness.redis.application.checking.replicas import ReplicaValuesChecker
 from harness.redis.application.checking.symptoms.continuity import ConnectionLeak, SessionState
 from harness.redis.application.checking.symptoms.items import DuplicateDeliveries, LostItems

@@ -20,7 +20,7 @@ from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.recorded_commands import KeyGroup, group_of
 from harness.history.sentences import format_count
-from harness.redis.application.checking.checks import Analyzer
+from harness.redis.application.checking.analysis import Analyzer
 from harness.redis.application.checking.formatting import connection_label, describe_reply
 from harness.redis.checkers.driver_effects import (
     EffectInference,

@@ -10,7 +10,7 @@ from harness.history.application_events import Epoch, TrafficSeen
 from harness.history.events import Primaries
 from harness.history.operations import Position
 from harness.history.recorded import Recorded
-from harness.redis.application.checking.checks import Analysis, Analyzer
+from harness.redis.application.checking.analysis import Analysis, Analyzer
 from targets.engine.models.recorded import RecordedCommands
 from targets.engine.state import State
 from tests.support.server_histories import ServerWithClients

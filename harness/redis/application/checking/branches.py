@@ -27,6 +27,7 @@ class Assignment:
     """The branch of each write of one database.
 
     Attributes:
+        operations: All operations of the database, in order of invocation.
         abandoned: The writes that are not on the surviving branch, each with its branch.
         undetermined: The writes whose branch is a guess.
         unverified: The other writes that no reply confirms, although a later write that seemed
@@ -48,7 +49,7 @@ class Assignment:
         self.abandoned: dict[AppOperation, Branch] = {}
         self.undetermined: set[AppOperation] = set()
         self.unverified: set[AppOperation] = set()
-        self._lineage, self._operations = lineage, operations
+        self._lineage, self.operations = lineage, operations
         self._is_accounted_for = is_accounted_for
         moved = _writes_before_migrations(lineage, operations)
         for op in operations:
@@ -68,7 +69,7 @@ class Assignment:
         first: dict[tuple[int, bytes], AppOperation] = {}
         for op in (op for op in self.abandoned if not op.is_acknowledged):
             first |= {(op.epoch, key): op for key in op.keys if (op.epoch, key) not in first}
-        for op in self._operations if first else ():
+        for op in self.operations if first else ():
             if op.position is None or op.may_change_data or not (op.writes and op.is_acknowledged):
                 continue
             for attempt in filter(None, (first.get((op.epoch, key)) for key in sorted(op.keys))):
@@ -88,14 +89,14 @@ class Assignment:
         """Return the operations of each branch in order of invocation, parents first."""
         lineage, surviving = self._lineage, self._lineage.surviving
         if len(lineage.epochs) < 2:
-            return {surviving: list(self._operations)}
+            return {surviving: list(self.operations)}
         found: dict[Branch, list[AppOperation]] = {surviving: []}
-        first_lost = self._first_accounted_writes(self._operations)
+        first_lost = self._first_accounted_writes(self.operations)
         # A write that confirms the effect of an unanswered write is not excused by that write.
         first_answered = self._first_accounted_writes(())
         # By key and branch, the history index of the latest reply to a write so far.
         written_until: dict[bytes, dict[Branch, int]] = {}
-        for op in self._operations:
+        for op in self.operations:
             branches: Iterable[Branch]
             if not op.known:
                 branches = dict.fromkeys([surviving, *lineage.branches_of(op)])

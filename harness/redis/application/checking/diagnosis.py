@@ -1,8 +1,8 @@
-"""Decides which writes of a history were lost, and which replies are wrong.
+"""Finds the violations of a history: its lost writes, and its wrong replies.
 
-Positions place each write on a branch of the lineage (`branches`), and the model decides the forks
-that they leave open (`cuts`). The model then cross-checks each branch in one pass, and follows the
-lost writes to separate those that matter from those that were superseded (`loss_effects`).
+`write_fates` decides the writes. The model replays each branch of the lineage in one pass, and a
+search decides the replies that a replay cannot explain. Such a reply can also prove that a write
+which seemed to be kept was evicted or lost.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from itertools import accumulate, chain
+from itertools import chain
 from typing import Any, Final
 
 import msgspec
@@ -18,8 +18,6 @@ import msgspec
 from harness.checkers.findings import MAX_DETAILED_FINDINGS
 from harness.history.columns import OPEN
 from harness.redis.application.checking.branches import Assignment, BranchReplay, replay_branches
-from harness.redis.application.checking.change_evidence import ChangeEvidence
-from harness.redis.application.checking.cuts import CutFinder
 from harness.redis.application.checking.evictions.finder import EvictionFinder
 from harness.redis.application.checking.evictions.key_histories import KeyHistories
 from harness.redis.application.checking.evictions.periods import Periods
@@ -27,13 +25,12 @@ from harness.redis.application.checking.evictions.settlement import Evictions
 from harness.redis.application.checking.execution import try_execute
 from harness.redis.application.checking.expectations import Expectation, expectations
 from harness.redis.application.checking.lineage import Branch, Lineage
-from harness.redis.application.checking.loss_effects import EffectTracker
 from harness.redis.application.checking.loss_policy import LossPolicy
 from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import AppOperation, key_groups
 from harness.redis.application.checking.search import Search, bound_by_flushes
-from harness.redis.application.checking.unnamed_keys import first_unanswered_scripts
 from harness.redis.application.checking.write_account import WriteAccount
+from harness.redis.application.checking.write_fates import Replays, WriteFates
 
 # After a lost write, the search for wrong replies is limited to groups of this many operations.
 MAX_OPS_AFTER_LOSS: Final = 200
@@ -83,32 +80,17 @@ class Diagnosis:
 
         `unknown` are the keys whose initial value is unknown.
         """
-        model, lineage, surviving = self._model, self._lineage, self._lineage.surviving
+        lineage, surviving = self._lineage, self._lineage.surviving
         lineage.assign_epochs(operations)
         assignment = Assignment(lineage, operations, self._is_accounted_for)
-        placed = set(assignment.abandoned)
-        measured = placed - assignment.undetermined
-        branches = assignment.distribute()
-        # An unanswered script that may write any key explains any later value. Replaying without it
-        # is worth the cost only if the model must decide the fate or the effect of a write.
-        is_all_kept = lineage.is_measured and not placed and not assignment.undetermined
-        presumed = first_unanswered_scripts(operations, model) if is_all_kept else ()
-        replays = self._replays(branches, assignment, unknown, presumed)
-        _, replay = next(replays)
-        if len(lineage.epochs) > 1 and (assignment.undetermined or replay.unexplained):
-            cuts = CutFinder(
-                model, lineage, assignment, lambda ops, bad: self._search.refutes(ops, bad, unknown)
-            )
-            cuts.resolve(branches[surviving], replay, unknown)
-            if len(assignment.abandoned) > len(placed):
-                branches = assignment.distribute()
-                replays = self._replays(branches, assignment, unknown)
-                _, replay = next(replays)
-        guessed = assignment.undetermined | (assignment.abandoned.keys() - measured)
-        uncertain = assignment.undetermined | assignment.unverified
-        self._account.place(operations, assignment.abandoned, uncertain)
-        self._enter_unverified(assignment, replay, unknown)
-        disputed = self._add_losses(operations, assignment, measured, replay, unknown)
+        replay_all = partial(self._replay_all, assignment, unknown)
+        fates = WriteFates(self._model, lineage, self._search, assignment, unknown, replay_all)
+        fates.enter_into(self._account)
+        lost, guessed, disputed = fates.lost(), fates.guessed, set(fates.disputed)
+        self.found.lost += lost
+        self.found.measured |= any(map(fates.is_measured, lost))
+        self.outcomes.disputed += fates.disputed
+        branches, replay, replays = fates.replays
         if replay.evictions is not None:
             histories = self._key_histories(branches[surviving], replay)
             self.evictions.settle(replay.evictions, histories, set(replay.unexplained), unknown)
@@ -126,12 +108,20 @@ class Diagnosis:
             self.found.wrong += replay.later_miscounts
         return replay
 
+    def _replay_all(
+        self, assignment: Assignment, unknown: Collection[bytes], presumed: Container[int]
+    ) -> Replays:
+        branches = assignment.distribute()
+        replays = self._replays(branches, assignment, unknown, presumed)
+        _, surviving = next(replays)
+        return Replays(branches, surviving, replays)
+
     def _replays(
         self,
         branches: dict[Branch, list[AppOperation]],
         assignment: Assignment,
         unknown: Collection[bytes],
-        presumed: Container[int] = (),
+        presumed: Container[int],
     ) -> Iterator[tuple[Branch, BranchReplay]]:
         """Yield the replay of each branch, with the evictions marked on its operations."""
         model, lineage, new_finder = self._model, self._lineage, None
@@ -164,97 +154,6 @@ class Diagnosis:
 
     def _is_accounted_for(self, write: AppOperation) -> bool:
         return (write.known and not write.is_undelivered) or self._policy.may_be_lost(write)
-
-    # --- lost writes
-
-    def _add_losses(
-        self,
-        operations: Sequence[AppOperation],
-        assignment: Assignment,
-        measured: Collection[AppOperation],
-        replay: BranchReplay,
-        unknown: Collection[bytes],
-    ) -> Collection[AppOperation]:
-        """Classify the abandoned and undetermined writes; return the disputed replies."""
-        abandoned, undetermined = assignment.abandoned, assignment.undetermined
-        if not abandoned and not undetermined:
-            return ()
-        tracker = EffectTracker(
-            self._model, unknown, abandoned, undetermined, set(replay.unexplained)
-        )
-        history = self._believed_history(replay.order(), assignment)
-        tracker.run(history, replay.keyspace, self._lineage)
-        lost, doubtful, changes = [], [], ChangeEvidence(self._model, operations)
-        for write, each in tracker.remaining.items():
-            is_placed = write not in undetermined and not tracker.disputed
-            is_missing = write in abandoned and (is_placed or each.is_contradicted)
-            if is_missing and (write not in tracker.untracked or changes.has_changed_data(write)):
-                lost.append(each)
-            else:
-                doubtful.append(each)
-        # Only guesses placed these writes, so a search must show that no order retains them.
-        if lost and all(each.write in undetermined for each in lost):
-            shown = [each.shown for each in lost]
-            if not self._search.refutes(operations, shown, unknown):
-                lost, doubtful = [], doubtful + lost
-        self.found.lost += lost
-        self.found.measured |= any(each.write in measured for each in lost)
-        self._account.enter("lost", (each.write for each in lost))
-        self._account.enter("undetermined", (each.write for each in doubtful))
-        for fate, writes in tracker.settled().items():
-            self._account.enter(fate, writes)
-        self.outcomes.disputed += tracker.disputed
-        return set(tracker.disputed)
-
-    def _enter_unverified(
-        self, assignment: Assignment, replay: BranchReplay, unknown: Collection[bytes]
-    ) -> None:
-        """Give each unverified write a fate, according to whether its loss could matter."""
-        if not (unverified := assignment.unverified):
-            return
-        followed = unverified | assignment.undetermined
-        tracker = EffectTracker(self._model, unknown, {}, followed, set(replay.unexplained))
-        tracker.run(replay.order(), replay.keyspace, self._lineage)
-        self._account.enter("undetermined", (op for op in tracker.remaining if op in unverified))
-        for fate, writes in tracker.settled().items():
-            self._account.enter(fate, (op for op in writes if op in unverified))
-
-    def _believed_history(
-        self, surviving: Sequence[AppOperation], assignment: Assignment
-    ) -> list[AppOperation]:
-        """Insert the abandoned writes into the execution order of the surviving branch.
-
-        Operations on unrelated keys are omitted.
-        """
-        returns = [min(op.ret, op.closed) for op in surviving]
-        times = list(accumulate(reversed(returns), min))[::-1]
-        timed = [(time, 0, op) for time, op in zip(times, surviving, strict=True)]
-        executed = {op.call for op in surviving}
-        by_branch: dict[Branch, list[AppOperation]] = {}
-        for write, branch in assignment.abandoned.items():
-            if write.call not in executed:
-                by_branch.setdefault(branch, []).append(write)
-        for branch, writes in by_branch.items():
-            writes.sort(key=lambda op: op.ret)
-            if all(op.rank is not None for op in writes):
-                writes.sort(key=lambda op: (self._lineage.epochs[op.epoch].since, op.rank))
-            inherited = (
-                time
-                for time, op in zip(times, surviving, strict=True)
-                if op.known and op.may_change_data and op.epoch in branch.inherited
-                if self._lineage.inherits(branch, op, writes[0])
-            )
-            # A write precedes the surviving operations that overlap it, which may then replace it.
-            calls = accumulate((op.call for op in writes), max, initial=max(inherited, default=0))
-            timed += [(time, 1, op) for time, op in zip(list(calls)[1:], writes, strict=True)]
-        history = [op for *_, op in sorted(timed, key=lambda each: each[:2])]
-        followed = {*assignment.abandoned, *assignment.undetermined}
-        if any(op.whole for op in assignment.abandoned):
-            return history
-        related = {
-            op for each in key_groups(history) if not followed.isdisjoint(each) for op in each
-        }
-        return [op for op in history if op in related or not op.keys or op.reads_other_keys]
 
     # --- wrong replies
 

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
 from harness.history.names import CONNECTION_NUMBER_MODULUS
 from harness.history.operations import Pair
+from harness.history.recorded import Recorded
 from harness.history.recorded_commands import Arguments, command_of
 from harness.history.script_events import strip_call_numbers
 from harness.redis.command_table import DATABASE_WRITES, SCRIPTS
@@ -15,6 +16,7 @@ from harness.redis.command_table import DATABASE_WRITES, SCRIPTS
 # The display limit for a command's key, and separately for its remaining arguments.
 MAX_ARGUMENT_CHARS: Final = 48
 MAX_REPLY_CHARS: Final = 80
+MAX_KEYS_IN_COUNTEREXAMPLE: Final = 100
 MAX_NESTED_COMMANDS: Final = 3  # maximum commands displayed for a transaction or script
 # Matches a long value that the recorder shortened to its beginning, its size and its hash.
 _SHORTENED_VALUE: Final = re.compile(r"(.*)… \((\d+) bytes, sha256 [0-9a-f]+\)", re.DOTALL)
@@ -131,3 +133,17 @@ def _join_commands(commands: Sequence[str]) -> str:
 
 def _truncate(text: str, max_chars: int) -> str:
     return text if len(text) <= max_chars else f"{text[:max_chars]}…"
+
+
+def describe_with_reply(pair: Pair, describe: Callable[[Pair], str], recorded: Recorded) -> str:
+    is_final = recorded.final_index is not None and pair.invoke.index > recorded.final_index
+    return f"{'the final read ' * is_final}{describe(pair)} returned {describe_reply(pair)}"
+
+
+def counterexample_keys(keys: Iterable[bytes]) -> list[str]:
+    """Return the key names to store in a counterexample, sorted and limited in number.
+
+    The names must be stored because the history labels an operation only with the group of related
+    keys that is checked together, not with its own keys.
+    """
+    return sorted(map(key_text, keys))[:MAX_KEYS_IN_COUNTEREXAMPLE]

@@ -205,16 +205,14 @@ class EffectTracker:
             else:
                 self._report(trail, None, proves=False)
 
-    def settled(self) -> dict[Fate, list[AppOperation]]:
-        """Return the followed writes that are not in `remaining`, by fate."""
-        found: dict[Fate, list[AppOperation]] = {"kept": [], "superseded": [], "expired": []}
-        for op in sorted({*self._lost, *self._undetermined}, key=lambda op: op.call):
-            if op in self.remaining:
-                continue
+    def settled(self) -> dict[AppOperation, Fate]:
+        """Return the fates of the followed writes that are not in `remaining`."""
+        found: dict[AppOperation, Fate] = {}
+        for op in {*self._lost, *self._undetermined} - self.remaining.keys():
             if op in self.unchanged or (op in self._verified and op not in self._lost):
-                found["kept"].append(op)
+                found[op] = "kept"
             else:
-                found["expired" if op in self._expired else "superseded"].append(op)
+                found[op] = "expired" if op in self._expired else "superseded"
         return found
 
     def _note_absence(self, trail: _Trail) -> None:

@@ -1,7 +1,8 @@
 """The account of an application's writes, in which each acknowledged write has one fate.
 
-The writes are counted before they are checked. Each stage of the check then enters the fates that
-it establishes. No fate is a default, so a write that a stage drops leaves the account unbalanced.
+The writes are counted before they are checked, and `write_fates` then enters their fates. A reply
+that proves an eviction or a loss can make a fate worse. No fate is a default, so a write that the
+check drops leaves the account unbalanced.
 """
 
 from __future__ import annotations
@@ -60,13 +61,12 @@ class WriteAccount:
         abandoned: Collection[AppOperation],
         guessed: Collection[AppOperation],
     ) -> None:
-        """Enter the writes of the surviving branch as kept. The others still need a fate."""
+        """Record whether the final primary's history contains each write; see `survival`."""
         kept = [op for op in operations if op.writes and op not in abandoned and op not in guessed]
         self._survival.update((op.call, "kept") for op in kept)
         self._survival.update((op.call, "lost") for op in abandoned)
         self._survival.update((op.call, "undetermined") for op in guessed)
         self._abandoned.update(op.call for op in abandoned)
-        self.enter("kept", kept)
 
     def enter(self, fate: Fate, writes: Iterable[AppOperation]) -> None:
         """Give writes a fate, unless they already have a worse one."""

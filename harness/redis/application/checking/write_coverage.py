@@ -213,8 +213,7 @@ class WriteCoverage:
             self._mark_unchecked(op, writes[op], reason, op.keys)
         for op in filter(has_ambiguous_error, operations):
             identity = account.command_of(op)
-            is_at_risk = self._is_at_risk[identity] = self._lineage.is_at_risk(op)
-            account.enter("undetermined" if is_at_risk else "kept", [op])
+            self._is_at_risk[identity] = self._lineage.is_at_risk(op)
             self._mark_unchecked(op, identity, AMBIGUOUS_ERROR, op.keys)
         calls = {call for unknown_at in replay.unknown_at.values() for call in unknown_at}
         self.untraced_calls += sum(

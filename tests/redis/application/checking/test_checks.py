@@ -18,7 +18,7 @@ from harness.history.application_events import TrafficSeen
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
 from harness.history.recorded_commands import RecordedCommand
-from harness.redis.application.checking.checks import Analyzer
+from harness.redis.application.checking.analysis import Analyzer
 from harness.redis.application.checking.operations import by_database
 from harness.redis.application.workload import Application
 from harness.spec import Spec

@@ -18,7 +18,7 @@ from harness.history.application_events import Epoch, TrafficSeen
 from harness.history.events import Primaries
 from harness.history.operations import History, Op, Position
 from harness.history.recorded import Recorded
-from harness.redis.application.checking.checks import Analyzer
+from harness.redis.application.checking.analysis import Analyzer
 from harness.redis.resp import to_resp2
 from targets.engine.commands import COMMANDS
 from targets.engine.execution import Call

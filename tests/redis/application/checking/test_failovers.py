@@ -17,7 +17,7 @@ from harness.history import events
 from harness.history.events import FaultBegan, Primaries
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
-from harness.redis.application.checking.checks import Analyzer
+from harness.redis.application.checking.analysis import Analyzer
 from harness.redis.application.checking.cuts import CutFinder
 from harness.redis.application.checking.lineage import Lineage
 from harness.redis.application.checking.operations import by_database

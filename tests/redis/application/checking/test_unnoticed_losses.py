@@ -208,12 +208,8 @@ def test_a_lost_consumer_deletion_is_reported_as_lost_or_unchecked(
 @pytest.mark.parametrize("observed", [False, True])
 def test_a_script_may_write_and_return_an_error_that_looks_like_a_refusal(expect, error, observed):
     call = eval_command(f"$('INCR', 'k') return {{err = '{error}'}}")
-    expect(DECIDED if observed else UNDECIDED, STRING_WRITES[0], [call], [], observed=observed)
-
-
-def test_an_error_that_a_script_reads_from_the_data_leaves_its_write_unchecked(expect):
-    call = eval_command("$('INCR', 'k') return {err = $('GET', 'j')}")
-    expect(UNDECIDED, [("SET", "j", "BUSY x")], [call], [])
+    verdicts, fallback = (DECIDED, DECIDED) if observed else ((True, UNKNOWN), UNDECIDED)
+    expect(verdicts, STRING_WRITES[0], [call], [], observed=observed, fallback=fallback)
 
 
 @pytest.mark.parametrize("in_transaction", [False, True])

@@ -149,8 +149,8 @@ def test_a_dropped_entry_makes_the_check_unknown(shard, monkeypatch):
 
 
 def test_a_lost_write_that_the_verdict_omits_makes_the_check_unknown(shard, monkeypatch):
-    checks = "harness.redis.application.checking.checks"
-    monkeypatch.setattr(f"{checks}._merge_duplicate_losses", lambda lost, account: [])
+    analysis = "harness.redis.application.checking.analysis"
+    monkeypatch.setattr(f"{analysis}.merge_duplicate_losses", lambda lost, account: [])
     shard.send("SET b 1")
     shard.replace_primary(lost=1)
     verdict = shard.check()["kept-writes"]

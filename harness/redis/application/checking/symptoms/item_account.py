@@ -20,7 +20,7 @@ from harness.history.client_activity import (
     QueueBalance,
     Span,
 )
-from harness.redis.application.checking.checks import Analyzer
+from harness.redis.application.checking.analysis import Analyzer
 from harness.redis.application.checking.symptoms.recovery import AFTERMATH_NS, Recovery
 from harness.redis.application.checking.write_account import Survival
 

@@ -16,7 +16,7 @@ from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.judging.application_result import UNTESTED
-from harness.redis.application.checking.checks import Analyzer
+from harness.redis.application.checking.analysis import Analyzer
 from harness.redis.application.checking.symptoms.base import (
     ClientCheck,
     Symptom,

@@ -10,7 +10,7 @@ from collections import Counter
 import pytest
 
 from harness.history.reasons import Reason
-from harness.redis.application.checking.checks import Analyzer
+from harness.redis.application.checking.analysis import Analyzer
 from harness.redis.application.checking.symptoms.item_account import ItemAccount
 from harness.redis.application.checking.symptoms.recovery import Recovery
 from harness.redis.application.recording import frames

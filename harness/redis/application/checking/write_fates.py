@@ -1,0 +1,246 @@
+"""Decides the fate of each acknowledged write, from the strongest evidence that exists for it.
+
+1. *Positions.* The offsets around a write, or the length of a reloaded AOF, show whether the final
+   primary's history contains the write (`lineage`).
+2. *Observation.* Where no position does, the replies after a fork show how far the writes before it
+   survived (`cuts`), or contradict the write itself.
+3. *The model.* It follows the effect of each write that is not known to be kept (`loss_effects`).
+   The write is harmless if its effect disappears before any reply shows the loss.
+
+A write that positions or replies show to be kept never reaches the model, so a command that the
+model lacks cannot make it undetermined. A position gives way only to a reply that contradicts it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Container, Iterator, Sequence
+from functools import cached_property
+from itertools import accumulate
+from typing import Literal, NamedTuple
+
+from harness.redis.application.checking.branches import Assignment, BranchReplay
+from harness.redis.application.checking.change_evidence import ChangeEvidence
+from harness.redis.application.checking.cuts import CutFinder
+from harness.redis.application.checking.lineage import Branch, Lineage, Placement
+from harness.redis.application.checking.loss_effects import EffectTracker, LostWrite
+from harness.redis.application.checking.model import ServerModel
+from harness.redis.application.checking.operations import AppOperation, key_groups
+from harness.redis.application.checking.search import Search
+from harness.redis.application.checking.unnamed_keys import first_unanswered_scripts
+from harness.redis.application.checking.write_account import Fate, WriteAccount, has_ambiguous_error
+
+Answer = Literal["kept", "lost"] | None  # None if a kind of evidence is absent
+
+
+class Replays(NamedTuple):
+    """The operations of each branch, and their replays. Those of `abandoned` run on demand."""
+
+    operations: dict[Branch, list[AppOperation]]
+    surviving: BranchReplay
+    abandoned: Iterator[tuple[Branch, BranchReplay]]
+
+
+class WriteFates:
+    """The evidence about the writes of one database.
+
+    Attributes:
+        replays: The replays after every write has been assigned to its likeliest branch.
+        guessed: The writes whose branch is not measured, apart from those that replies confirm.
+        disputed: The replies that only writes explain which are lost according to their positions.
+    """
+
+    def __init__(
+        self,
+        model: ServerModel,
+        lineage: Lineage,
+        search: Search,
+        assignment: Assignment,
+        unknown: Collection[bytes],
+        replay: Callable[[Container[int]], Replays],
+    ) -> None:
+        """Gather the evidence, and complete `assignment` with it.
+
+        Args:
+            assignment: The branches of the writes according to their positions.
+            unknown: The keys whose initial value is unknown.
+            replay: Replays the branches of `assignment`; see `presumed` in `replay_branches`.
+        """
+        self._model, self._lineage, self._search = model, lineage, search
+        self._assignment, self._unknown = assignment, unknown
+        self._without_position = set(assignment.undetermined)
+        self._lost_by_position = assignment.abandoned.keys() - assignment.undetermined
+        self.replays = self._locate_unmeasured_forks(replay)
+        self.guessed = assignment.undetermined | (
+            assignment.abandoned.keys() - self._lost_by_position
+        )
+        self._effects = self._follow_effects()
+        self._harmless = self._harmless_writes()
+        self.disputed = self._effects.disputed
+        self._contradicted = {w for w, e in self._effects.remaining.items() if e.is_contradicted}
+        if not self._are_contradictions_proven():
+            self._contradicted.clear()
+
+    # --- the decision
+
+    def fate_of(self, write: AppOperation) -> Fate | None:
+        """Return the fate of a write; None only if a bug has dropped its evidence."""
+        if has_ambiguous_error(write):  # the model can follow only a write that certainly ran
+            return "kept" if self._is_out_of_danger(write) else "undetermined"
+        answer = self._by_position(write) or self._by_observation(write)
+        if answer == "kept":
+            return "kept"
+        if write in self._harmless:
+            return self._harmless[write]
+        if write in self._assignment.unverified:
+            return "undetermined"
+        if write not in self._effects.remaining:
+            return None
+        return "lost" if answer == "lost" and self._has_changed_data(write) else "undetermined"
+
+    def _by_position(self, write: AppOperation) -> Answer:
+        if write in self._lost_by_position:
+            return None if self.disputed else "lost"
+        # A write with a position is in doubt only if replies have proven a later position false.
+        is_kept = write not in self._without_position and not self._is_in_doubt(write)
+        return "kept" if is_kept else None
+
+    def _by_observation(self, write: AppOperation) -> Answer:
+        if not self._is_in_doubt(write):
+            return "kept"  # it precedes every cut that fits the replies
+        if write not in self._assignment.abandoned:
+            return None
+        follows_cut = write not in self._assignment.undetermined and not self.disputed
+        return "lost" if follows_cut or write in self._contradicted else None
+
+    def _is_in_doubt(self, write: AppOperation) -> bool:
+        assignment = self._assignment
+        return (
+            write in assignment.abandoned
+            or write in assignment.undetermined
+            or write in assignment.unverified
+        )
+
+    def _is_out_of_danger(self, write: AppOperation) -> bool:
+        """Return whether a write is kept if it ran at all."""
+        lineage = self._lineage
+        # In a cluster, the write's slot may have moved to a shard that lost it.
+        if not self._model.clustered and lineage.place(write) == Placement(lineage.surviving, True):
+            return True
+        return not lineage.is_at_risk(write)
+
+    def _has_changed_data(self, write: AppOperation) -> bool:
+        return write not in self._effects.untracked or self._changes.has_changed_data(write)
+
+    @cached_property
+    def _changes(self) -> ChangeEvidence:
+        return ChangeEvidence(self._model, self._assignment.operations)
+
+    # --- the results
+
+    def enter_into(self, account: WriteAccount) -> None:
+        assignment = self._assignment
+        uncertain = assignment.undetermined | assignment.unverified
+        account.place(assignment.operations, assignment.abandoned, uncertain)
+        for op in assignment.operations:
+            if (op.writes or has_ambiguous_error(op)) and (fate := self.fate_of(op)):
+                account.enter(fate, [op])
+
+    def lost(self) -> list[LostWrite]:
+        remaining = self._effects.remaining
+        return [each for write, each in remaining.items() if self.fate_of(write) == "lost"]
+
+    def is_measured(self, loss: LostWrite) -> bool:
+        return loss.write in self._lost_by_position
+
+    # --- observation
+
+    def _locate_unmeasured_forks(self, replay: Callable[[Container[int]], Replays]) -> Replays:
+        """Let the replies decide each fork whose position is missing, or contradicts them."""
+        model, lineage, assignment = self._model, self._lineage, self._assignment
+        abandoned_before = len(assignment.abandoned)
+        # An unanswered script that may write any key explains any later value. Replaying without it
+        # is worth the cost only if the model must decide the fate or the effect of a write.
+        is_all_kept = lineage.is_measured and not (assignment.abandoned or assignment.undetermined)
+        replays = replay(
+            first_unanswered_scripts(assignment.operations, model) if is_all_kept else ()
+        )
+        if len(lineage.epochs) < 2 or not (
+            assignment.undetermined or replays.surviving.unexplained
+        ):
+            return replays
+        cuts = CutFinder(model, lineage, assignment, self._has_no_order)
+        cuts.resolve(replays.operations[lineage.surviving], replays.surviving, self._unknown)
+        return replay(()) if len(assignment.abandoned) > abandoned_before else replays
+
+    def _are_contradictions_proven(self) -> bool:
+        """If only guesses placed the lost writes, a search must show that no order retains them."""
+        lost = self.lost()
+        if not lost or any(each.write not in self._assignment.undetermined for each in lost):
+            return True
+        return bool(self._has_no_order(self._assignment.operations, [e.shown for e in lost]))
+
+    def _has_no_order(
+        self, operations: Sequence[AppOperation], unexplained: Sequence[AppOperation]
+    ) -> bool | None:
+        return self._search.refutes(operations, unexplained, self._unknown)
+
+    # --- the model
+
+    def _follow_effects(self) -> EffectTracker:
+        abandoned, undetermined = self._assignment.abandoned, self._assignment.undetermined
+        replay = self.replays.surviving
+        tracker = EffectTracker(
+            self._model, self._unknown, abandoned, undetermined, set(replay.unexplained)
+        )
+        if abandoned or undetermined:
+            tracker.run(self._believed_history(replay.order()), replay.keyspace, self._lineage)
+        return tracker
+
+    def _harmless_writes(self) -> dict[AppOperation, Fate]:
+        """Return the writes that the model tracked until a read, or until their effect was gone."""
+        found = self._effects.settled()
+        if unverified := self._assignment.unverified:
+            # These are followed apart from the lost writes, whose search treats them as retained.
+            replay, followed = self.replays.surviving, unverified | self._assignment.undetermined
+            tracker = EffectTracker(
+                self._model, self._unknown, {}, followed, set(replay.unexplained)
+            )
+            tracker.run(replay.order(), replay.keyspace, self._lineage)
+            found |= {op: fate for op, fate in tracker.settled().items() if op in unverified}
+        return found
+
+    def _believed_history(self, surviving: Sequence[AppOperation]) -> list[AppOperation]:
+        """Insert the abandoned writes into the execution order of the surviving branch.
+
+        Operations on unrelated keys are omitted.
+        """
+        assignment = self._assignment
+        returns = [min(op.ret, op.closed) for op in surviving]
+        times = list(accumulate(reversed(returns), min))[::-1]
+        timed = [(time, 0, op) for time, op in zip(times, surviving, strict=True)]
+        executed = {op.call for op in surviving}
+        by_branch: dict[Branch, list[AppOperation]] = {}
+        for write, branch in assignment.abandoned.items():
+            if write.call not in executed:
+                by_branch.setdefault(branch, []).append(write)
+        for branch, writes in by_branch.items():
+            writes.sort(key=lambda op: op.ret)
+            if all(op.rank is not None for op in writes):
+                writes.sort(key=lambda op: (self._lineage.epochs[op.epoch].since, op.rank))
+            inherited = (
+                time
+                for time, op in zip(times, surviving, strict=True)
+                if op.known and op.may_change_data and op.epoch in branch.inherited
+                if self._lineage.inherits(branch, op, writes[0])
+            )
+            # A write precedes the surviving operations that overlap it, which may then replace it.
+            calls = accumulate((op.call for op in writes), max, initial=max(inherited, default=0))
+            timed += [(time, 1, op) for time, op in zip(list(calls)[1:], writes, strict=True)]
+        history = [op for *_, op in sorted(timed, key=lambda each: each[:2])]
+        followed = {*assignment.abandoned, *assignment.undetermined}
+        if any(op.whole for op in assignment.abandoned):
+            return history
+        related = {
+            op for each in key_groups(history) if not followed.isdisjoint(each) for op in each
+        }
+        return [op for op in history if op in related or not op.keys or op.reads_other_keys]
