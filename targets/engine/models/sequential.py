@@ -16,6 +16,7 @@ To avoid false positives, the model allows for nondeterminism:
 
 from __future__ import annotations
 
+import random
 import re
 from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Sequence
 from itertools import chain, combinations
@@ -341,7 +342,9 @@ class CommandModel(EngineModel):
         thawed = self._empty_state()
         items = [item for item in state if item.key in keys]
         thaw(thawed, items, changing=_may_write(entry), words=_possible_group_names(command))
-        call = Call(thawed, self._commands, Context(times[0] if times else TIME_MS, UNUSED_RNG))
+        # Workloads choose commands by these replies, so no random state may outlive a run.
+        context = Context(times[0] if times else TIME_MS, random.Random(0))
+        call = Call(thawed, self._commands, context)
         call.reply = call.run(command)
         return call
 

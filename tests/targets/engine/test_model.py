@@ -341,3 +341,11 @@ def test_bitfield_with_overflow_fail_is_not_generated() -> None:
     for overflow, supported in (("WRAP", True), ("SAT", True), ("FAIL", False), ("fail", False)):
         arguments = ("BITFIELD", "k", "OVERFLOW", overflow, "SET", "u8", "8", "300")
         assert model.may_support(arguments, ["k"]) is supported
+
+
+def test_a_dry_run_does_not_depend_on_earlier_dry_runs() -> None:
+    """Otherwise a seed generates other commands in a reused process, and a replay differs."""
+    model = CommandModel(Version.parse("Redis 8.8.0"))
+    # The member "0" looks like the reply for an absent key, so the random choice decides.
+    state = model.followed(model.init(), "write", (("SADD", "k", "0", "a"), 2))
+    assert len({model.dry_run(state, ["SRANDMEMBER", "k"], 0) for _ in range(30)}) == 1
