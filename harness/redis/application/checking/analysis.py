@@ -45,6 +45,7 @@ from harness.redis.application.checking.tolerated_losses import Losses, classify
 from harness.redis.application.checking.unnamed_keys import mark_unbounded_scripts
 from harness.redis.application.checking.write_account import WriteAccount
 from harness.redis.application.checking.write_coverage import WriteCoverage
+from harness.redis.application.recording.command_classes import RETURNS_STORED_DATA
 
 NOTHING_READ: Final = (
     "no command read back data that the application had written, so there was nothing to check"
@@ -70,6 +71,7 @@ class Analysis(msgspec.Struct):
         losses: The lost writes in `found`, by whether the policy tolerates them.
         tolerated_reads: The number of reads from a stale primary that saw a tolerated lost write.
         evictions: Clauses that describe the keys which vanished under a memory limit.
+        has_all_positions: Whether there are writes, and positions show which of them survived.
         warnings: The options of the policy that had less effect than the user may expect.
     """
 
@@ -86,6 +88,7 @@ class Analysis(msgspec.Struct):
     losses: Losses = msgspec.field(default_factory=Losses)
     tolerated_reads: int = 0
     evictions: list[str] = []
+    has_all_positions: bool = False
     warnings: list[str] = []
 
     @property
@@ -163,6 +166,7 @@ class Analyzer:
             analysis.operations += len(operations)
             analysis.observed = analysis.observed or _any_reply_depends_on_data(operations, model)
         diagnosis.evictions.finish()
+        analysis.has_all_positions = diagnosis.has_all_positions and account.acknowledged > 0
         lost = merge_duplicate_losses(found.lost, account)
         account.report([each.write for each in lost])
         analysis.losses, tolerated = classify_losses(policy, lost, diagnosis.observed)
@@ -239,12 +243,14 @@ def _any_reply_depends_on_data(operations: list[AppOperation], model: ServerMode
 
 
 def _keys_read_by_scripts(op: AppOperation, model: ServerModel) -> set[bytes]:
-    """Return the keys whose earlier value a script's trace uses, as GET or INCR does."""
-    if not op.is_scripted or is_error(op.value.reply):
-        return set()
-    traced = (command for call in op.value.commands for command in model.trace_of(call) or ())
-    keys = {key for command in traced for key in model.keys_of("write", command)}
-    return keys - overwritten_unread_keys(model, op, keys)
+    """Return the keys from which an operation's scripts received stored data."""
+    keys: set[bytes] = set()
+    for call in op.value.commands if op.is_scripted and not is_error(op.value.reply) else ():
+        for command in map(model.encoded, model.trace_of(call) or ()):
+            writes, used = model.key_access_of(command) or (True, ())
+            if not writes or command[0].upper() in RETURNS_STORED_DATA:
+                keys.update(used)
+    return keys and keys - overwritten_unread_keys(model, op, keys)
 
 
 def merge_duplicate_losses(lost: Iterable[LostWrite], account: WriteAccount) -> list[LostWrite]:

@@ -55,6 +55,7 @@ class Diagnosis:
         found: The violations, including the lost writes that the policy may tolerate.
         observed: For each stale read that saw a lost write, the lost writes on its keys.
         expected: The reply that the model expected, for the wrong replies that are shown in detail.
+        has_all_positions: Whether positions have placed every write so far.
     """
 
     def __init__(
@@ -72,6 +73,7 @@ class Diagnosis:
         self.evictions = Evictions(model, periods, policy, self._search, account)
         self.found = self._search.found
         self.outcomes = Outcomes()
+        self.has_all_positions = lineage.is_measured
         self.observed: dict[AppOperation, list[list[AppOperation]]] = {}
         self.expected: dict[AppOperation, Expectation] = {}
 
@@ -83,6 +85,7 @@ class Diagnosis:
         lineage, surviving = self._lineage, self._lineage.surviving
         lineage.assign_epochs(operations)
         assignment = Assignment(lineage, operations, self._is_accounted_for)
+        self.has_all_positions &= not assignment.undetermined
         replay_all = partial(self._replay_all, assignment, unknown)
         fates = WriteFates(self._model, lineage, self._search, assignment, unknown, replay_all)
         fates.enter_into(self._account)

@@ -230,7 +230,5 @@ def _why_undetermined(analysis: Analysis) -> str | None:
 
 def _why_unknown(analysis: Analysis) -> str | None:
     """Return why the fates in the account cannot be trusted; None if they can."""
-    # Positions need no confirmation by a read.
-    is_measured = analysis.lineage.is_measured and analysis.account.acknowledged > 0
-    has_evidence = is_measured or analysis.observed
+    has_evidence = analysis.has_all_positions or analysis.observed
     return why_unexplained(analysis) or (None if has_evidence else NOTHING_READ)

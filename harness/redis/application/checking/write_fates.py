@@ -8,7 +8,8 @@
    The write is harmless if its effect disappears before any reply shows the loss.
 
 A write that positions or replies show to be kept never reaches the model, so a command that the
-model lacks cannot make it undetermined. A position gives way only to a reply that contradicts it.
+model lacks cannot make it undetermined. Positions give way only to replies: one reply that shows a
+supposedly lost write discredits all measured losses, because they rest on the same offsets.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from typing import Literal, NamedTuple
 from harness.redis.application.checking.branches import Assignment, BranchReplay
 from harness.redis.application.checking.change_evidence import ChangeEvidence
 from harness.redis.application.checking.cuts import CutFinder
-from harness.redis.application.checking.lineage import Branch, Lineage, Placement
+from harness.redis.application.checking.lineage import Branch, Lineage
 from harness.redis.application.checking.loss_effects import EffectTracker, LostWrite
 from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import AppOperation, key_groups
@@ -67,12 +68,15 @@ class WriteFates:
         """
         self._model, self._lineage, self._search = model, lineage, search
         self._assignment, self._unknown = assignment, unknown
+        # 1. Positions.
         self._without_position = set(assignment.undetermined)
         self._lost_by_position = assignment.abandoned.keys() - assignment.undetermined
+        # 2. Observation. It removes the writes that it decides from `assignment.undetermined`.
         self.replays = self._locate_unmeasured_forks(replay)
         self.guessed = assignment.undetermined | (
             assignment.abandoned.keys() - self._lost_by_position
         )
+        # 3. The model. Following a write also finds the replies that contradict it.
         self._effects = self._follow_effects()
         self._harmless = self._harmless_writes()
         self.disputed = self._effects.disputed
@@ -84,8 +88,8 @@ class WriteFates:
 
     def fate_of(self, write: AppOperation) -> Fate | None:
         """Return the fate of a write; None only if a bug has dropped its evidence."""
-        if has_ambiguous_error(write):  # the model can follow only a write that certainly ran
-            return "kept" if self._is_out_of_danger(write) else "undetermined"
+        if has_ambiguous_error(write):
+            return self._fate_if_it_ran(write)
         answer = self._by_position(write) or self._by_observation(write)
         if answer == "kept":
             return "kept"
@@ -105,8 +109,9 @@ class WriteFates:
         return "kept" if is_kept else None
 
     def _by_observation(self, write: AppOperation) -> Answer:
+        """Return what the cuts that fit the replies, or a contradicting reply, show of a write."""
         if not self._is_in_doubt(write):
-            return "kept"  # it precedes every cut that fits the replies
+            return "kept"
         if write not in self._assignment.abandoned:
             return None
         follows_cut = write not in self._assignment.undetermined and not self.disputed
@@ -120,13 +125,12 @@ class WriteFates:
             or write in assignment.unverified
         )
 
-    def _is_out_of_danger(self, write: AppOperation) -> bool:
-        """Return whether a write is kept if it ran at all."""
-        lineage = self._lineage
+    def _fate_if_it_ran(self, write: AppOperation) -> Fate:
+        """Decide a script whose error may be a refusal, so that its loss is never proven."""
+        branch, is_measured = self._lineage.place(write)
         # In a cluster, the write's slot may have moved to a shard that lost it.
-        if not self._model.clustered and lineage.place(write) == Placement(lineage.surviving, True):
-            return True
-        return not lineage.is_at_risk(write)
+        is_safe = (is_measured and not self._model.clustered) or not self._lineage.is_at_risk(write)
+        return "kept" if is_safe and branch is self._lineage.surviving else "undetermined"
 
     def _has_changed_data(self, write: AppOperation) -> bool:
         return write not in self._effects.untracked or self._changes.has_changed_data(write)

@@ -28,7 +28,8 @@ _NAMES: Final = (
 _NO_DELETIONS: Final = {"expired_keys": "0", "evicted_keys": "0"}
 
 
-class NodeStart(NamedTuple):
+@dataclass
+class NodeStart:
     """A start of a node, with the length of the AOF that it loaded; None if that is not known."""
 
     node: str

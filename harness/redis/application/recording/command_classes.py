@@ -19,6 +19,11 @@ KEYLESS: Final = frozenset(
     for name in COMMANDS.keys() - _WITH_KEYS - COMMANDS.named("write") | {"MEMORY", "SENTINEL"}
     if "|" not in name
 )
+# Writes that also read: the reply is the stored value, or is computed from it.
+RETURNS_STORED_DATA: Final = frozenset(
+    b"DECR DECRBY GETDEL GETEX GETSET HINCRBY HINCRBYFLOAT INCR INCRBY INCRBYFLOAT LMOVE LPOP RPOP "
+    b"RPOPLPUSH SPOP ZINCRBY ZPOPMAX ZPOPMIN".split()
+)
 
 
 def is_keyless(name: bytes, args: Command, table: CommandTable) -> bool:

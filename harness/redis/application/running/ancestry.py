@@ -69,8 +69,6 @@ class AncestrySampler:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        if self._aof_files is not None:
-            await self._aof_files.finish()
 
     async def sample_final_primaries(self) -> None:
         """Mark the epochs to which the final read will go."""
@@ -120,4 +118,7 @@ class AncestrySampler:
             self.log.note_refusal(node, str(info))
             return None
         self.evictions.observe(node, str(info), sent, time.monotonic_ns())
-        return self.log.observe(node, str(info).encode(), time.monotonic_ns())
+        probe = self.log.observe(node, str(info).encode(), time.monotonic_ns())
+        if self._aof_files is not None and "\nloading:0" in str(info):
+            await self._aof_files.confirm(node, sent)
+        return probe

@@ -2,12 +2,11 @@
 
 INFO cannot show that length: keys that expired during the restart are deleted at once, which
 lengthens the file. So the files are measured just before each start. A server truncates a file that
-ends in an incomplete command, so a length counts only if those bytes are later found unchanged.
+ends in an incomplete command, so a length counts only if those bytes are unchanged after loading.
 """
 
 from __future__ import annotations
 
-import asyncio
 import time
 from shlex import quote
 from typing import Final, NamedTuple
@@ -35,8 +34,8 @@ class _Content(NamedTuple):
 
 
 class _Measurement(NamedTuple):
-    time: int
-    content: _Content | None
+    start: NodeStart
+    content: _Content
 
 
 class AofFiles:
@@ -47,21 +46,26 @@ class AofFiles:
         self._unconfirmed: dict[str, _Measurement] = {}  # by node, for its latest start
 
     async def before_start(self, process: str) -> None:
-        if self._lengths.is_enabled and process in self._env.nodes:
-            await self._confirm(process)
-            content = await self._read(process)
-            self._unconfirmed[process] = _Measurement(time.monotonic_ns(), content)
-
-    async def finish(self) -> None:
-        await asyncio.gather(*map(self._confirm, list(self._unconfirmed)))
-
-    async def _confirm(self, node: str) -> None:
-        if (measured := self._unconfirmed.pop(node, None)) is None:
+        if not self._lengths.is_enabled or process not in self._env.nodes:
             return
-        content, length = measured.content, None
-        if content is not None and await self._read(node, content.length) == content:
-            length = content.length
-        self._lengths.starts.append(NodeStart(node, measured.time, length))
+        self._unconfirmed.pop(process, None)  # that process was never seen to finish loading
+        content = await self._read(process)
+        start = NodeStart(process, time.monotonic_ns(), loaded=None)
+        self._lengths.starts.append(start)
+        if content is not None:
+            self._unconfirmed[process] = _Measurement(start, content)
+
+    async def confirm(self, node: str, running_at: int) -> None:
+        """Confirm the length for a node that had finished loading at a time.
+
+        Call it early, because a rewrite replaces the files.
+        """
+        measured = self._unconfirmed.get(node)
+        if measured is None or running_at < measured.start.time:
+            return
+        del self._unconfirmed[node]
+        if await self._read(node, measured.content.length) == measured.content:
+            measured.start.loaded = measured.content.length
 
     async def _read(self, node: str, limit: int | None = None) -> _Content | None:
         """Return the first `limit` bytes of a node's AOF, or all; None if they cannot be read."""

@@ -10,7 +10,7 @@ from harness.checkers.budget import WorkBudget
 from harness.checkers.verdict import UNKNOWN
 from harness.history.operations import Position
 from harness.history.reasons import Reason
-from harness.redis.application.checking import checks
+from harness.redis.application.checking import analysis
 from harness.redis.application.recording import frames
 from tests.redis.application.recording.recording_builder import Tape, bulk
 from tests.support.application.shard import Shard
@@ -18,7 +18,9 @@ from tests.support.application.shard import Shard
 
 @pytest.fixture
 def limit(monkeypatch):
-    return lambda *limits: monkeypatch.setattr(checks, "budget_for", lambda _: WorkBudget(*limits))
+    return lambda *limits: monkeypatch.setattr(
+        analysis, "budget_for", lambda _: WorkBudget(*limits)
+    )
 
 
 def test_shares_spend_the_same_budget():

@@ -18,6 +18,8 @@ return n"""
 TIMED_COUNTER = """local n = redis.call('INCRBY', KEYS[1], redis.call('TIME')[2])
 redis.call('PEXPIRE', KEYS[1], 100) return n"""
 BLIND_WRITE = "redis.call('PSETEX', KEYS[1], 100, redis.call('TIME')[2]) return 1"
+HEARTBEAT = """redis.call('HSET', KEYS[1], 'at', redis.call('TIME')[2])
+redis.call('PEXPIRE', KEYS[1], 100) return 1"""
 
 
 class UnreadServer(Server):
@@ -38,9 +40,20 @@ def check_scripts(folder, script, keys, *, measured):
     return found["kept-writes"].valid, found["linearizable"].valid
 
 
+@pytest.mark.parametrize("script", [BLIND_WRITE, HEARTBEAT])
 @pytest.mark.parametrize(("measured", "valid"), [(True, True), (False, UNKNOWN)])
-def test_positions_show_durability_without_any_read(tmp_path, measured, valid):
-    assert check_scripts(tmp_path, BLIND_WRITE, "aa", measured=measured) == (valid, UNKNOWN)
+def test_positions_show_durability_without_any_read(tmp_path, script, measured, valid):
+    assert check_scripts(tmp_path, script, "aa", measured=measured) == (valid, UNKNOWN)
+
+
+@pytest.mark.parametrize(("restart", "valid"), [(False, True), (True, UNKNOWN)])
+def test_unread_writes_need_their_own_positions(tmp_path, restart, valid):
+    shard = Shard(tmp_path)
+    for key in "ab":
+        shard.send(f"SET {key} 1 PX 100")
+    shard.replace_primary(lost=1, restart=restart)
+    shard.send("DEL a")
+    assert shard.check()["kept-writes"].valid == valid
 
 
 def test_positions_are_no_evidence_without_a_write(tmp_path):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
+import time
 from types import SimpleNamespace
 
 import pytest
@@ -66,8 +67,9 @@ def loaded_lengths(increment, *lives):
         for life in lives:
             await files.before_start("sentinel1")
             await files.before_start("n1")
+            await files.confirm("n1", running_at=0)  # a late reply of the previous process
             life(increment)
-        await files.finish()
+            await files.confirm("n1", time.monotonic_ns())
 
     asyncio.run(restart())
     return [start.loaded for start in lengths.starts]
