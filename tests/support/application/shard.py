@@ -83,6 +83,8 @@ class Shard:
         self.primary = Primary("n1", "p0", "h0", has_backlog=has_backlog)
         self.changes, self.acknowledged = [(0, "s1", "n1")], []
         self._connections, self._epochs, self._keys = {}, 0, {}
+        self.other_primaries = []  # the final primaries of other shards
+        self.asked = None
 
     def _connection(self, primary, client):
         if (primary.replid, client) not in self._connections:
@@ -142,13 +144,15 @@ class Shard:
     def events(self):
         return [Primaries(changes=self.changes)]
 
+    def epoch_log(self):
+        return EpochLog({f"n{number + 1}": "s1" for number in range(self._epochs + 1)})
+
     def check(self, *, verifier=None, settings=(), **options):
         """Read all keys, and return the verdict of each check."""
         self.tape.time += 3000 * MS
-        epochs = EpochLog({f"n{number + 1}": "s1" for number in range(self._epochs + 1)})
-        if self._refusal is None:
-            info = self.primary.info(full=True)
-            epochs.mark_final(epochs.observe(self.primary.node, info, self.tape.time))
+        epochs = self.epoch_log()
+        for each in [self.primary, *self.other_primaries] if self._refusal is None else ():
+            epochs.mark_final(epochs.observe(each.node, each.info(full=True), self.tape.time))
         for key in list(self._keys):
             if (kind := self.send(f"TYPE {key}")[1:-2]) in READS:
                 self.send(READS[kind].format(key))
@@ -164,7 +168,7 @@ class Shard:
         record = RunRecord(
             spec=Spec(application="app", **options), command="",
             target=TargetInfo(target="redis", version="redis 7.0.15", settings=list(settings)),
-            environment=EnvironmentInfo(environment="local"),
+            environment=EnvironmentInfo(environment="local"), asked=self.asked,
         )  # fmt: skip
         recorded, workload = Recorded(History(ops), record), application()
         found = {name: c.check(recorded) for name, c in workload.claims_of_database().items()}

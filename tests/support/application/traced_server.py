@@ -54,12 +54,12 @@ class Server:
         self.tape.open(connection, node)
         self.tape.add(frames.PORT, connection, b"7")
 
-    def fail_over(self, fork):
-        """Continue on n2, which has the history up to the offset `fork`. `state` is unchanged."""
+    def fail_over(self, fork, node="n2", connection=3):
+        """Continue on a node with the history up to the offset `fork`. `state` is unchanged."""
         self._add_monitor_line("127.0.0.1:9", [b"PING"], MS)
-        self.tape.promote("n2", fork)
+        self.tape.promote(node, fork)
         self.tape.close(self.connection, frames.BY_SERVER)
-        self._connect(3, "n2")
+        self._connect(connection, node)
 
     def execute_unrecorded(self, *arguments):
         """Execute a command without recording it, and return its reply and trace."""

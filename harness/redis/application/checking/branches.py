@@ -294,13 +294,11 @@ def replay_branches(
     lineage: Lineage,
     branches: dict[Branch, list[AppOperation]],
     unknown: Collection[bytes],
-    presumed: Container[int] = (),
     new_finder: NewFinder | None = None,
 ) -> Iterator[tuple[Branch, BranchReplay]]:
     """Yield each branch with its finished replay, beginning with the surviving branch.
 
-    `unknown` are the keys whose initial value is unknown. The first attempt executes the unanswered
-    operations whose invocation indexes are in `presumed`.
+    `unknown` are the keys whose initial value is unknown.
     """
     initial = model.keyspace(unknown)
     starts = {lineage.surviving: {key: initial.copy(key) for key in unknown}}
@@ -318,7 +316,7 @@ def replay_branches(
             BranchReplay, model, start, forks, lineage.is_after_replacement, finder
         )
         replay = new_replay()
-        replay.run(operations, executed=presumed)
+        replay.run(operations, executed=())
         if replay.late or (replay.unexplained and replay.overtaken):
             # A much later reply may be the first to show that an unanswered write took effect. Find
             # these writes without regard to time, and then execute them at their proper time.

@@ -8,7 +8,7 @@ which seemed to be kept was evicted or lost.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain
 from typing import Any, Final
@@ -111,11 +111,9 @@ class Diagnosis:
             self.found.wrong += replay.later_miscounts
         return replay
 
-    def _replay_all(
-        self, assignment: Assignment, unknown: Collection[bytes], presumed: Container[int]
-    ) -> Replays:
+    def _replay_all(self, assignment: Assignment, unknown: Collection[bytes]) -> Replays:
         branches = assignment.distribute()
-        replays = self._replays(branches, assignment, unknown, presumed)
+        replays = self._replays(branches, assignment, unknown)
         _, surviving = next(replays)
         return Replays(branches, surviving, replays)
 
@@ -124,7 +122,6 @@ class Diagnosis:
         branches: dict[Branch, list[AppOperation]],
         assignment: Assignment,
         unknown: Collection[bytes],
-        presumed: Container[int],
     ) -> Iterator[tuple[Branch, BranchReplay]]:
         """Yield the replay of each branch, with the evictions marked on its operations."""
         model, lineage, new_finder = self._model, self._lineage, None
@@ -133,9 +130,7 @@ class Diagnosis:
             new_finder = partial(
                 EvictionFinder, model, self._periods, guessed, self._policy.must_keep_key
             )
-        for branch, replay in replay_branches(
-            model, lineage, branches, unknown, presumed, new_finder
-        ):
+        for branch, replay in replay_branches(model, lineage, branches, unknown, new_finder):
             if replay.evictions is not None and (replay.unexplained or replay.bound):
                 operations = self._with_inherited_writes(branch, branches)
                 histories = self._key_histories(operations, replay)

@@ -255,18 +255,10 @@ class Lineage:
 
     def place(self, write: AppOperation) -> Placement:
         """Return the branch of an answered write, ignoring slot migrations."""
-        if write.epoch == NO_EPOCH:
+        if write.epoch == NO_EPOCH or not self.is_measured:
             return Placement(self.surviving, not self.is_at_risk(write))
         epoch, segments = self.epochs[write.epoch], self._segments[write.epoch]
-        successor = self._successors.get(write.epoch)
-        position, first = write.position, segments[0]
-        if first.until == WHOLE and successor is not None:
-            # A stale primary acknowledged the write after its successor had begun.
-            new = self.epochs[successor]
-            if write.pair.invoke.time > new.since and not self._is_same_server(epoch, new):
-                return Placement(self.tail(write.epoch), False)
-        if not self.is_measured:
-            return Placement(self.surviving, not self.is_at_risk(write))
+        successor, position = self._successors.get(write.epoch), write.position
         is_certain = epoch.since >= self._uncertain_until[epoch.shard]
         before = -1 if position is None or position.before is None else position.before
         after = WHOLE if position is None or position.after is None else position.after

@@ -14,6 +14,7 @@ it until a read, then it is either retained or harmless.
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Collection, Container, Hashable, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
@@ -156,6 +157,7 @@ class EffectTracker:
         lost: Mapping[AppOperation, Hashable],
         undetermined: Collection[AppOperation],
         unexplained: Container[AppOperation],
+        reads: Mapping[tuple[Hashable, bytes], Sequence[AppOperation]] = {},
     ) -> None:
         """Prepare to follow the writes in `lost` and `undetermined`.
 
@@ -163,7 +165,9 @@ class EffectTracker:
             unknown: The keys whose initial value is unknown.
             lost: The branch of each lost write.
             unexplained: The surviving operations whose replies do not fit the surviving writes.
+            reads: The reads on the branches of `lost`, by branch and key, in order of reply.
         """
+        self._reads = reads
         self.remaining: dict[AppOperation, LostWrite] = {}
         self.unchanged: set[AppOperation] = set()
         self.untracked: set[AppOperation] = set()
@@ -242,6 +246,9 @@ class EffectTracker:
         keys = sorted(keyspace.keys if op.whole else op.keys)
         if not is_lost:
             self._compare(keys)
+        else:  # the writes of an earlier branch may have cancelled out
+            branch = self._lost[op]
+            self._compare(k for k in keys if k in trails and branch not in trails[k].branches)
         for key in trails.keys() & keys if is_lost else ():
             if (
                 trails[key].expected_until
@@ -275,9 +282,10 @@ class EffectTracker:
             return
         changed = keyspace.written if fits else self._destinations(commands) or op.keys
         changed = changed or self._repeated_keys(op, met)
-        if is_lost and (not fits or (not changed and op.position is not None)):
-            # The write's branch lacked the lost writes of other branches, and that mattered.
-            for key in self._lost_on_other_branches(op, met):
+        for key in self._lost_on_other_branches(op, met) if is_lost else ():
+            # The write's branch lacked the lost writes of other branches, which may have mattered.
+            is_changed_by_loss = not fits or (not changed and op.position is not None)
+            if is_changed_by_loss or self._may_have_shown(op, met[key], is_known=is_known):
                 self._report(trails.pop(key), op, proves=not fits)
                 keyspace.forget([key])
                 own.pop(key)
@@ -298,18 +306,32 @@ class EffectTracker:
     def _lost_on_other_branches(self, op: AppOperation, met: Mapping[bytes, _Trail]) -> list[bytes]:
         return [key for key, trail in met.items() if trail.branches - {self._lost[op]}]
 
+    def _may_have_shown(self, write: AppOperation, trail: _Trail, *, is_known: bool) -> bool:
+        """Return whether a lost write, or a read on its branch, may have shown an earlier loss."""
+        if trail.loss.effect_at(write.value.ended_ms) is None:
+            return False
+        if trail.key in self._replaced_keys(write, [trail.key]):
+            return False
+        reads = self._reads.get((self._lost[write], trail.key), ())
+        at = bisect_left(reads, write.call, key=lambda read: read.ret)
+        is_read = at < len(reads) and trail.loss.effect_at(reads[at].value.ended_ms) is not None
+        return is_read or not (is_known and self._is_interpreted(write))
+
+    def _is_interpreted(self, op: AppOperation) -> bool:
+        return op.f != "other" and not is_partial(self._keyspace, op)
+
+    def _replaced_keys(self, op: AppOperation, keys: Iterable[bytes]) -> frozenset[bytes]:
+        # What a script writes may depend on the values that it read, unless the model knows better.
+        if self._is_interpreted(op):
+            return overwritten_keys(self._model, op)
+        return overwritten_unread_keys(self._model, op, keys)
+
     def _meet(
         self, op: AppOperation, met: Mapping[bytes, _Trail], *, fits: bool, is_known: bool
     ) -> None:
         """Handle a surviving operation that has just used the keys of some trails."""
         keyspace = self._keyspace
-        # What a script writes may depend on the values that it read, unless the model knows better.
-        is_interpreted = op.f != "other" and not is_partial(keyspace, op)
-        replaced = (
-            overwritten_keys(self._model, op)
-            if is_interpreted
-            else overwritten_unread_keys(self._model, op, met.keys())
-        )
+        is_interpreted, replaced = self._is_interpreted(op), self._replaced_keys(op, met)
         others = [key for key in met if key not in replaced]
         if op in self._unexplained:
             if is_known and any(trail.branches for trail in met.values()):

@@ -108,16 +108,6 @@ def may_use_any_key(model: ServerModel, op: AppOperation) -> bool:
     return op.whole or (op.is_scripted and None in map(model.trace_of, op.value.commands))
 
 
-def first_unanswered_scripts(operations: Sequence[AppOperation], model: ServerModel) -> set[int]:
-    """Return the invocation index of each connection's first unanswered, unbounded script."""
-    scripts = (
-        op
-        for op in reversed(operations)
-        if op.f == "other" and op.disconnected and not model.is_bounded(op.value.args)
-    )
-    return set({op.connection: op.call for op in scripts}.values())
-
-
 def _first_unbounded_script(
     operations: Sequence[AppOperation],
     candidates: dict[int, AppOperation],

@@ -14,7 +14,7 @@ supposedly lost write discredits all measured losses, because they rest on the s
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Container, Iterator, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterator, Sequence
 from functools import cached_property
 from itertools import accumulate
 from typing import Literal, NamedTuple
@@ -27,7 +27,6 @@ from harness.redis.application.checking.loss_effects import EffectTracker, LostW
 from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import AppOperation, key_groups
 from harness.redis.application.checking.search import Search
-from harness.redis.application.checking.unnamed_keys import first_unanswered_scripts
 from harness.redis.application.checking.write_account import Fate, WriteAccount, has_ambiguous_error
 
 Answer = Literal["kept", "lost"] | None  # None if a kind of evidence is absent
@@ -57,14 +56,14 @@ class WriteFates:
         search: Search,
         assignment: Assignment,
         unknown: Collection[bytes],
-        replay: Callable[[Container[int]], Replays],
+        replay: Callable[[], Replays],
     ) -> None:
         """Gather the evidence, and complete `assignment` with it.
 
         Args:
             assignment: The branches of the writes according to their positions.
             unknown: The keys whose initial value is unknown.
-            replay: Replays the branches of `assignment`; see `presumed` in `replay_branches`.
+            replay: Replays the branches of `assignment`.
         """
         self._model, self._lineage, self._search = model, lineage, search
         self._assignment, self._unknown = assignment, unknown
@@ -81,8 +80,7 @@ class WriteFates:
         self._harmless = self._harmless_writes()
         self.disputed = self._effects.disputed
         self._contradicted = {w for w, e in self._effects.remaining.items() if e.is_contradicted}
-        if not self._are_contradictions_proven():
-            self._contradicted.clear()
+        self._contradicted -= self._unproven_losses()
 
     # --- the decision
 
@@ -158,30 +156,30 @@ class WriteFates:
 
     # --- observation
 
-    def _locate_unmeasured_forks(self, replay: Callable[[Container[int]], Replays]) -> Replays:
+    def _locate_unmeasured_forks(self, replay: Callable[[], Replays]) -> Replays:
         """Let the replies decide each fork whose position is missing, or contradicts them."""
         model, lineage, assignment = self._model, self._lineage, self._assignment
         abandoned_before = len(assignment.abandoned)
-        # An unanswered script that may write any key explains any later value. Replaying without it
-        # is worth the cost only if the model must decide the fate or the effect of a write.
-        is_all_kept = lineage.is_measured and not (assignment.abandoned or assignment.undetermined)
-        replays = replay(
-            first_unanswered_scripts(assignment.operations, model) if is_all_kept else ()
-        )
+        replays = replay()
         if len(lineage.epochs) < 2 or not (
             assignment.undetermined or replays.surviving.unexplained
         ):
             return replays
         cuts = CutFinder(model, lineage, assignment, self._has_no_order)
         cuts.resolve(replays.operations[lineage.surviving], replays.surviving, self._unknown)
-        return replay(()) if len(assignment.abandoned) > abandoned_before else replays
+        return replay() if len(assignment.abandoned) > abandoned_before else replays
 
-    def _are_contradictions_proven(self) -> bool:
-        """If only guesses placed the lost writes, a search must show that no order retains them."""
-        lost = self.lost()
-        if not lost or any(each.write not in self._assignment.undetermined for each in lost):
-            return True
-        return bool(self._has_no_order(self._assignment.operations, [e.shown for e in lost]))
+    def _unproven_losses(self) -> set[AppOperation]:
+        """Return the contradicted writes that only a guess placed, if some order may retain them.
+
+        No search is needed on a key that has certainly lost a write, because no order explains it.
+        """
+        lost, undetermined = self.lost(), self._assignment.undetermined
+        certain = {key for each in lost if each.write not in undetermined for key in each.keys}
+        guesses = [e for e in lost if e.write in undetermined and certain.isdisjoint(e.keys)]
+        if guesses and self._has_no_order(self._assignment.operations, [e.shown for e in guesses]):
+            return set()
+        return {each.write for each in guesses}
 
     def _has_no_order(
         self, operations: Sequence[AppOperation], unexplained: Sequence[AppOperation]
@@ -193,12 +191,24 @@ class WriteFates:
     def _follow_effects(self) -> EffectTracker:
         abandoned, undetermined = self._assignment.abandoned, self._assignment.undetermined
         replay = self.replays.surviving
+        unexplained, reads = set(replay.unexplained), self._reads_of_abandoned_branches()
         tracker = EffectTracker(
-            self._model, self._unknown, abandoned, undetermined, set(replay.unexplained)
+            self._model, self._unknown, abandoned, undetermined, unexplained, reads
         )
         if abandoned or undetermined:
             tracker.run(self._believed_history(replay.order()), replay.keyspace, self._lineage)
         return tracker
+
+    def _reads_of_abandoned_branches(self) -> dict[tuple[Hashable, bytes], list[AppOperation]]:
+        found: dict[tuple[Hashable, bytes], list[AppOperation]] = {}
+        for branch, operations in self.replays.operations.items():
+            if branch is self._lineage.surviving:
+                continue
+            reads = (op for op in operations if op.known and not op.may_change_data)
+            for read in sorted(reads, key=lambda op: op.ret):
+                for key in read.keys:
+                    found.setdefault((branch, key), []).append(read)
+        return found
 
     def _harmless_writes(self) -> dict[AppOperation, Fate]:
         """Return the writes that the model tracked until a read, or until their effect was gone."""

@@ -76,3 +76,38 @@ def test_a_position_decides_a_script_whose_error_may_be_a_refusal(tmp_path, meas
         tmp_path, [("SET", "j", "BUSY x")], [call], [], measured=measured, lost=lost
     )
     assert found["kept-writes"].valid == (True if measured and not lost else UNKNOWN)
+
+
+@pytest.mark.parametrize(("pause_ms", "valid"), [(0, False), (200, True)])
+def test_a_lost_script_may_have_shown_the_loss_before_it(tmp_path, pause_ms, valid):
+    """Both calls are lost and expire, but without a pause the second returned 1 instead of 2."""
+    server = Server(tmp_path, measured=True)
+    fork = server.tape.offset("n1")
+    for node, connection in ("n2", 3), ("n3", 4):
+        server("EVAL", LIMITER, 1, "k")
+        server.state.drop(b"k")
+        server.fail_over(fork, node, connection)
+        server.tape.time += pause_ms * MS
+    server.tape.time += 1000 * MS
+    server("TYPE", "k")
+    assert check_recording(server.tape, monitor=server.monitor)["kept-writes"].valid is valid
+
+
+@pytest.mark.parametrize(
+    ("second_term", "valid"),
+    [
+        (["HSET h b 1", "HGETALL h"], False),
+        (["HSET h b 1"], True),
+        (["DEL h", "HSET h b 1", "HGETALL h"], False),
+        (["SET h 1 PX 2000", "GET h"], True),
+    ],
+)
+def test_a_read_between_two_losses_can_show_the_first(tmp_path, second_term, valid):
+    shard = Shard(tmp_path)
+    for line in "SET a 1", "GET a", "HSET h a 1", "PEXPIRE h 2000":
+        shard.send(line)
+    shard.replace_primary(lost=2)
+    for line in *second_term, "PEXPIRE h 2000":
+        shard.send(line)
+    shard.replace_primary(lost=len(shard.primary.log) - 1)
+    assert shard.check()["kept-writes"].valid is valid
