@@ -97,12 +97,12 @@ class Diagnosis:
         if replay.evictions is not None:
             histories = self._key_histories(branches[surviving], replay)
             self.evictions.settle(replay.evictions, histories, set(replay.unexplained), unknown)
-        self._add_stale_reads(branches[surviving], assignment, replay, unknown)
-        if not guessed:
-            self.found.wrong += replay.miscounts
         # A reply that does not fit may only show that a guess is wrong. If the guess is that every
         # write survived, as every write must, then the reply is a violation nonetheless.
         is_strict = not self._policy.allows_loss and guessed.isdisjoint(assignment.abandoned)
+        self._add_stale_reads(branches[surviving], assignment, replay, unknown, is_strict=is_strict)
+        if not guessed:
+            self.found.wrong += replay.miscounts
         replay.unexplained = [op for op in replay.unexplained if op not in disputed]
         count = self.found.count
         for branch, each in chain([(surviving, replay)], replays):
@@ -161,6 +161,8 @@ class Diagnosis:
         assignment: Assignment,
         replay: BranchReplay,
         unknown: Collection[bytes],
+        *,
+        is_strict: bool,
     ) -> None:
         """Report the reads of replaced primaries that the lost writes alone do not explain."""
         if not replay.stale:
@@ -184,7 +186,7 @@ class Diagnosis:
                     self.observed[read] = seen
             elif not seen and not assignment.undetermined.isdisjoint(missed):
                 self.outcomes.unexplained.append(read)
-                if not self._policy.allows_loss:
+                if is_strict:
                     self.found.wrong.append(read)
             elif not seen:
                 is_stale = any(op.epoch != read.epoch for op in missed)

@@ -132,6 +132,31 @@ def execute_or_forget(keyspace: Keyspace, op: AppOperation) -> bool:
     return correct
 
 
+def try_renewing_keys(keyspace: Keyspace, op: AppOperation) -> bool:
+    """Execute a script as if it recreated its expiring keys, if its reply cannot show otherwise.
+
+    A rate limiter that runs near the end of a window may have begun the next window. Returns False
+    and changes nothing if the model can check the script's reply, or if the script sets no new TTL.
+    """
+    expiring = keyspace.maybe_expired_keys(op.keys, *op.value.times) if op.is_scripted else []
+    if not expiring:
+        return False
+    savepoint, lapsed, written = (
+        Savepoint(keyspace, op.keys),
+        keyspace.lapsed,
+        set(keyspace.written),
+    )
+    keyspace.expire(expiring)
+    is_unchecked = execute_and_check(keyspace, op) and is_partial(keyspace, op)
+    with_ttl = keyspace.maybe_expired_keys(expiring, 0, None)
+    if is_unchecked and len(with_ttl) == len(expiring):
+        return True
+    savepoint.undo_last()
+    keyspace.lapsed = lapsed
+    keyspace.written.intersection_update(written)
+    return False
+
+
 def fast_forward(keyspace: Keyspace, op: AppOperation) -> None:
     """Execute an operation whose reply another pass checks, without interpreting traced scripts."""
     # Only the interpretation shows whether a script found a key expired.

@@ -27,6 +27,7 @@ from harness.redis.application.checking.execution import (
     is_partial,
     overwritten_keys,
     overwritten_unread_keys,
+    try_renewing_keys,
 )
 from harness.redis.application.checking.invisible_writes import InvisibleWrites, may_be_invisible
 from harness.redis.application.checking.lineage import Lineage
@@ -266,7 +267,8 @@ class EffectTracker:
         lifetimes = {key: keyspace.lifetime(key) for key in own}
         keyspace.written.clear()
         lapsed = keyspace.lapsed
-        fits = execute_or_forget(keyspace, op)
+        # If in doubt, the effect lasts longer: its expiry would excuse the loss.
+        fits = try_renewing_keys(keyspace, op) or execute_or_forget(keyspace, op)
         is_known = was_known and keyspace.unknown.isdisjoint(keys)
         if without_ttl:  # the operation itself may have recreated the missing key
             is_known &= keyspace.lapsed == lapsed and all(map(keyspace.lifetime, without_ttl))

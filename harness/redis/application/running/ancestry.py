@@ -54,8 +54,9 @@ class AncestrySampler:
             self.log.unmeasured = self.log.unmeasured or "no primary replied to INFO"
         if self.log.unmeasured is None:
             self._tasks = [asyncio.create_task(self._follow(node)) for node in env.nodes]
-            if isinstance(env, RealTimeEnvironment) and isinstance(env, OwnsDataFiles):
+            if isinstance(env, OwnsDataFiles):
                 self._aof_files = AofFiles(env, self.log.aof)
+            if isinstance(env, RealTimeEnvironment) and self._aof_files is not None:
                 env.before_start = self._aof_files.before_start
             return [
                 b"INFO",

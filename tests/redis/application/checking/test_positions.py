@@ -74,7 +74,8 @@ def test_a_counter_that_is_lost_twice_and_recreated_has_not_expired(tmp_path):
 @pytest.mark.slow
 @pytest.mark.parametrize("has_aof", [True, False])
 @pytest.mark.parametrize("has_backlog", [True, False])
-@pytest.mark.parametrize("seed", seeds(20))
+# In seed 4832, the last reads of a restarted primary miss a write that no cut decides.
+@pytest.mark.parametrize("seed", sorted({*seeds(20), 4832}))
 def test_restarts_give_no_wrong_verdict(tmp_path, seed, has_backlog, has_aof):
     shard = random_run(
         tmp_path, seed, restarts=0.6 if has_backlog else 1, has_backlog=has_backlog, has_aof=has_aof

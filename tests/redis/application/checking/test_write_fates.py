@@ -15,6 +15,7 @@ from tests.support.application.traced_server import Server
 LIMITER = """local n = redis.call('INCR', KEYS[1])
 if redis.call('PTTL', KEYS[1]) < 0 then redis.call('PEXPIRE', KEYS[1], 100) end
 return n"""
+RENEWING_LIMITER = "redis.call('SET', KEYS[1], 0, 'PX', 100, 'NX') " + LIMITER
 TIMED_COUNTER = """local n = redis.call('INCRBY', KEYS[1], redis.call('TIME')[2])
 redis.call('PEXPIRE', KEYS[1], 100) return n"""
 BLIND_WRITE = "redis.call('PSETEX', KEYS[1], 100, redis.call('TIME')[2]) return 1"
@@ -91,6 +92,21 @@ def test_a_lost_script_may_have_shown_the_loss_before_it(tmp_path, pause_ms, val
     server.tape.time += 1000 * MS
     server("TYPE", "k")
     assert check_recording(server.tape, monitor=server.monitor)["kept-writes"].valid is valid
+
+
+@pytest.mark.parametrize("pause_ms", range(90, 130, 4))
+def test_a_script_near_the_end_of_a_window_may_begin_the_next(tmp_path, pause_ms):
+    server = Server(tmp_path, measured=True)
+    server("EVAL", RENEWING_LIMITER, 1, "k")
+    server.tape.time += pause_ms * MS
+    fork = server.tape.offset("n1")
+    count = server("EVAL", RENEWING_LIMITER, 1, "k")
+    server.state.drop(b"k")
+    server.fail_over(fork)
+    server.tape.time += 40 * MS
+    server("GET", "k")
+    verdict = check_recording(server.tape, monitor=server.monitor)["kept-writes"]
+    assert verdict.valid is False or count == 2
 
 
 @pytest.mark.parametrize(
