@@ -12,6 +12,7 @@ from __future__ import annotations
 import contextlib
 import io
 import os
+import queue
 import select
 import signal
 import subprocess
@@ -157,12 +158,12 @@ def _watch(descriptor: int) -> None:
     Ctrl-C again, so the signal is repeated in that case.
     """
     os.read(descriptor, 1)
-    discarded = threading.Semaphore(0)
+    discarded = queue.SimpleQueue[None]()  # a simulation forbids waiting for a semaphore
     report_unraisable = sys.unraisablehook
 
     def on_unraisable(unraisable: sys.UnraisableHookArgs) -> None:
         if unraisable.exc_type is KeyboardInterrupt:
-            discarded.release()
+            discarded.put(None)
         else:
             report_unraisable(unraisable)
 
@@ -171,6 +172,6 @@ def _watch(descriptor: int) -> None:
     assert main is not None
     while True:
         signal.pthread_kill(main, signal.SIGINT)  # not os.kill: a simulation may replace os.getpid
-        discarded.acquire()
+        discarded.get()
         # Let the hook return first, because an exception in the hook would be discarded too.
         select.select([], [], [], REPEAT_DELAY_S)  # a simulation forbids `time.sleep`
