@@ -136,24 +136,21 @@ def try_renewing_keys(keyspace: Keyspace, op: AppOperation) -> bool:
     """Execute a script as if it recreated its expiring keys, if its reply cannot show otherwise.
 
     A rate limiter that runs near the end of a window may have begun the next window. Returns False
-    and changes nothing if the model can check the script's reply, or if the script sets no new TTL.
+    and changes nothing if the model can check the script's reply, or if no key would get a new TTL.
     """
     expiring = keyspace.maybe_expired_keys(op.keys, *op.value.times) if op.is_scripted else []
-    if not expiring:
-        return False
-    savepoint, lapsed, written = (
-        Savepoint(keyspace, op.keys),
-        keyspace.lapsed,
-        set(keyspace.written),
-    )
-    keyspace.expire(expiring)
-    is_unchecked = execute_and_check(keyspace, op) and is_partial(keyspace, op)
-    with_ttl = keyspace.maybe_expired_keys(expiring, 0, None)
-    if is_unchecked and len(with_ttl) == len(expiring):
-        return True
-    savepoint.undo_last()
-    keyspace.lapsed = lapsed
-    keyspace.written.intersection_update(written)
+    while expiring:
+        savepoint = Savepoint(keyspace, op.keys)
+        lapsed, written = keyspace.lapsed, set(keyspace.written)
+        keyspace.expire(expiring)
+        is_unchecked = execute_and_check(keyspace, op) and is_partial(keyspace, op)
+        renewed = keyspace.maybe_expired_keys(expiring, 0, None) if is_unchecked else []
+        if len(renewed) == len(expiring):
+            return True
+        savepoint.undo_last()
+        keyspace.lapsed = lapsed
+        keyspace.written.intersection_update(written)
+        expiring = renewed
     return False
 
 

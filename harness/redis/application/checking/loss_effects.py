@@ -8,25 +8,29 @@ A flush supersedes nothing, because a test suite's teardown would then hide ever
 For example, `SET a 1` and `SET b 1` are lost, and `SET a 2` and `GET b` follow. The first write is
 superseded, and the reply nil to the GET contradicts the second.
 
+A later term that is itself lost can show the loss too. An operation whose reply the model cannot
+check counts as showing it.
+
 Undetermined writes are followed in the same way. If such a write is superseded, or the model tracks
 it until a read, then it is either retained or harmless.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections.abc import Collection, Container, Hashable, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from harness.checkers.durability.loss_groups import Change, Effect
 from harness.history.columns import OPEN
 from harness.redis.application.checking.execution import (
+    Savepoint,
     execute_or_forget,
     executed_commands,
     fast_forward,
     is_partial,
     overwritten_keys,
     overwritten_unread_keys,
+    try_execute,
     try_renewing_keys,
 )
 from harness.redis.application.checking.invisible_writes import InvisibleWrites, may_be_invisible
@@ -100,6 +104,8 @@ class _Trail:
 
     Attributes:
         branches: The branches of the lost writes.
+        readable: The branches whose lost writes a read would show: also those of `sources`, but
+            none whose effect a later lost write has replaced.
         has_unacknowledged: Whether one of the writes was not acknowledged.
         sources: The trails of the keys from which data has moved into this key.
         before: The key's snapshot before the first write; None if its value was unknown.
@@ -113,6 +119,7 @@ class _Trail:
         self.key = key
         self.writes: list[AppOperation] = []
         self.branches: set[Hashable] = set()
+        self.readable: set[Hashable] = set()
         self.has_unacknowledged = False
         self.sources: dict[_Trail, None] = {}
         self.before = keyspace.copy(key) if is_known and key not in keyspace.unknown else None
@@ -132,7 +139,12 @@ class _Trail:
         self.has_unacknowledged |= not write.is_acknowledged
         if lost_on is not None:
             self.branches.add(lost_on)
+            self.readable.add(lost_on)
             self.is_compared = False
+
+    def could_show_other_loss(self, op: AppOperation, branch: Hashable) -> bool:
+        """Return whether an operation on a branch may observe that another branch was lost."""
+        return bool(self.readable - {branch}) and self.loss.effect_at(op.value.ended_ms) is not None
 
     def note_surviving_write(self, write: AppOperation, lifetime: int) -> None:
         """Record a surviving write, after which the key expires at `lifetime`."""
@@ -158,7 +170,7 @@ class EffectTracker:
         lost: Mapping[AppOperation, Hashable],
         undetermined: Collection[AppOperation],
         unexplained: Container[AppOperation],
-        reads: Mapping[tuple[Hashable, bytes], Sequence[AppOperation]] = {},
+        reads: Mapping[AppOperation, Hashable] = {},
     ) -> None:
         """Prepare to follow the writes in `lost` and `undetermined`.
 
@@ -166,7 +178,7 @@ class EffectTracker:
             unknown: The keys whose initial value is unknown.
             lost: The branch of each lost write.
             unexplained: The surviving operations whose replies do not fit the surviving writes.
-            reads: The reads on the branches of `lost`, by branch and key, in order of reply.
+            reads: The branch of each operation without effect that ran on an abandoned branch.
         """
         self._reads = reads
         self.remaining: dict[AppOperation, LostWrite] = {}
@@ -181,8 +193,11 @@ class EffectTracker:
 
     def run(self, operations: Sequence[AppOperation], actual: Keyspace, lineage: Lineage) -> None:
         """Execute operations in order. `actual` has the final contents without the lost writes."""
-        invisible = InvisibleWrites(operations)
+        invisible = InvisibleWrites(op for op in operations if op not in self._reads)
         for op in operations:
+            if op in self._reads:
+                self._on_abandoned_read(op)
+                continue
             if self._trails and op.reads_other_keys and op not in self._lost:
                 self._end(list(self._trails), op, proves=False)
             if op.whole:
@@ -232,6 +247,24 @@ class EffectTracker:
             for trail in self._trails.values():
                 trail.read_by = op
 
+    def _on_abandoned_read(self, read: AppOperation) -> None:
+        """End the trails of other branches, unless the reply is the same with their writes."""
+        keyspace, trails, branch = self._keyspace, self._trails, self._reads[read]
+        keys = [
+            key
+            for key in (sorted(read.keys) if read.keys else trails)
+            if key in trails and trails[key].could_show_other_loss(read, branch)
+        ]
+        if keys and not read.keys:
+            mismatches = keyspace.listing_mismatches(read.value.args, read.value.reply)
+            keys = sorted({key for key, _ in mismatches}.intersection(keys))
+        elif keys and keyspace.unknown.isdisjoint(keys):
+            savepoint = Savepoint(keyspace, read.keys)
+            is_same = try_execute(keyspace, read) and self._is_interpreted(read)
+            savepoint.undo_last()
+            keys = [] if is_same else keys
+        self._end(keys, read, proves=False)
+
     def _before_flush(self, flush: AppOperation, lineage: Lineage) -> None:
         """End all trails, also if the flush is lost together with their writes."""
         self._compare(list(self._trails))
@@ -267,8 +300,9 @@ class EffectTracker:
         lifetimes = {key: keyspace.lifetime(key) for key in own}
         keyspace.written.clear()
         lapsed = keyspace.lapsed
-        # If in doubt, the effect lasts longer: its expiry would excuse the loss.
-        fits = try_renewing_keys(keyspace, op) or execute_or_forget(keyspace, op)
+        # A script near a key's expiry may have recreated the key. Assume that a lost script did,
+        # so that the old expiry does not excuse the loss.
+        fits = (is_lost and try_renewing_keys(keyspace, op)) or execute_or_forget(keyspace, op)
         is_known = was_known and keyspace.unknown.isdisjoint(keys)
         if without_ttl:  # the operation itself may have recreated the missing key
             is_known &= keyspace.lapsed == lapsed and all(map(keyspace.lifetime, without_ttl))
@@ -284,10 +318,12 @@ class EffectTracker:
             return
         changed = keyspace.written if fits else self._destinations(commands) or op.keys
         changed = changed or self._repeated_keys(op, met)
-        for key in self._lost_on_other_branches(op, met) if is_lost else ():
+        if is_lost:
             # The write's branch lacked the lost writes of other branches, which may have mattered.
-            is_changed_by_loss = not fits or (not changed and op.position is not None)
-            if is_changed_by_loss or self._may_have_shown(op, met[key], is_known=is_known):
+            affected = self._unchecked_after_other_losses(op, met, is_known=is_known)
+            if not fits or (not changed and op.position is not None):
+                affected = self._lost_on_other_branches(op, met)
+            for key in affected:
                 self._report(trails.pop(key), op, proves=not fits)
                 keyspace.forget([key])
                 own.pop(key)
@@ -308,16 +344,21 @@ class EffectTracker:
     def _lost_on_other_branches(self, op: AppOperation, met: Mapping[bytes, _Trail]) -> list[bytes]:
         return [key for key, trail in met.items() if trail.branches - {self._lost[op]}]
 
-    def _may_have_shown(self, write: AppOperation, trail: _Trail, *, is_known: bool) -> bool:
-        """Return whether a lost write, or a read on its branch, may have shown an earlier loss."""
-        if trail.loss.effect_at(write.value.ended_ms) is None:
-            return False
-        if trail.key in self._replaced_keys(write, [trail.key]):
-            return False
-        reads = self._reads.get((self._lost[write], trail.key), ())
-        at = bisect_left(reads, write.call, key=lambda read: read.ret)
-        is_read = at < len(reads) and trail.loss.effect_at(reads[at].value.ended_ms) is not None
-        return is_read or not (is_known and self._is_interpreted(write))
+    def _unchecked_after_other_losses(
+        self, write: AppOperation, met: Mapping[bytes, _Trail], *, is_known: bool
+    ) -> list[bytes]:
+        """Return the keys on which a lost write's unchecked reply may have shown an earlier loss.
+
+        No later reply can show that loss on the keys that the write replaces.
+        """
+        branch = self._lost[write]
+        if not (keys := [key for key, trail in met.items() if trail.readable - {branch}]):
+            return []
+        for key in self._replaced_keys(write, keys).intersection(keys):
+            met[key].readable.clear()
+        if is_known and self._is_interpreted(write):
+            return []
+        return [key for key in keys if met[key].could_show_other_loss(write, branch)]
 
     def _is_interpreted(self, op: AppOperation) -> bool:
         return op.f != "other" and not is_partial(self._keyspace, op)
@@ -363,6 +404,7 @@ class EffectTracker:
                     new = _Trail(self._keyspace, key, is_known=False)
                     reached[key] = self._trails.setdefault(key, new)
                     reached[key].sources.update(dict.fromkeys(other_keys))
+                    reached[key].readable.update(*(trail.readable for trail in other_keys))
                     reached[key].is_invisible |= any(trail.is_invisible for trail in other_keys)
 
     def _repeated_keys(self, op: AppOperation, met: Mapping[bytes, _Trail]) -> Collection[bytes]:
@@ -427,7 +469,7 @@ class EffectTracker:
                 self.remaining[write] = found._replace(losses={**found.losses, each.key: each.loss})
             pending += each.sources
             each.writes, each.sources = [], {}
-            each.branches, each.has_unacknowledged = set(), False
+            each.branches, each.readable, each.has_unacknowledged = set(), set(), False
 
 
 def _classify_change(differences: Mapping[Hashable, Any]) -> Change:

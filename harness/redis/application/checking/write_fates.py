@@ -14,7 +14,7 @@ supposedly lost write discredits all measured losses, because they rest on the s
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Hashable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import accumulate
 from typing import Literal, NamedTuple
@@ -196,18 +196,28 @@ class WriteFates:
             self._model, self._unknown, abandoned, undetermined, unexplained, reads
         )
         if abandoned or undetermined:
-            tracker.run(self._believed_history(replay.order()), replay.keyspace, self._lineage)
+            history = self._believed_history(replay.order(), reads)
+            tracker.run(history, replay.keyspace, self._lineage)
         return tracker
 
-    def _reads_of_abandoned_branches(self) -> dict[tuple[Hashable, bytes], list[AppOperation]]:
-        found: dict[tuple[Hashable, bytes], list[AppOperation]] = {}
-        for branch, operations in self.replays.operations.items():
-            if branch is self._lineage.surviving:
-                continue
-            reads = (op for op in operations if op.known and not op.may_change_data)
-            for read in sorted(reads, key=lambda op: op.ret):
-                for key in read.keys:
-                    found.setdefault((branch, key), []).append(read)
+    def _reads_of_abandoned_branches(self) -> dict[AppOperation, Branch]:
+        """Return the reads that may show the loss of another abandoned branch, with their own."""
+        abandoned = self._assignment.abandoned
+        if len(set(abandoned.values())) < 2:
+            return {}
+        surviving, by_branch = self._lineage.surviving, self.replays.operations
+        found = {
+            op: branch
+            for branch, operations in by_branch.items()
+            if branch is not surviving
+            for op in operations
+            if op.known and not op.may_change_data
+            if op not in abandoned and op.value.name != "WATCH"
+        }
+        # No branch checks the listings, such as KEYS, that follow a lost write.
+        listings = {op for op in self._assignment.operations if op.is_read and not op.keys}
+        for op in sorted(listings.difference(by_branch[surviving]), key=lambda op: op.call):
+            found[op] = self._lineage.branches_of(op)[-1]
         return found
 
     def _harmless_writes(self) -> dict[AppOperation, Fate]:
@@ -223,8 +233,10 @@ class WriteFates:
             found |= {op: fate for op, fate in tracker.settled().items() if op in unverified}
         return found
 
-    def _believed_history(self, surviving: Sequence[AppOperation]) -> list[AppOperation]:
-        """Insert the abandoned writes into the execution order of the surviving branch.
+    def _believed_history(
+        self, surviving: Sequence[AppOperation], reads: Iterable[AppOperation]
+    ) -> list[AppOperation]:
+        """Insert the abandoned writes and reads into the execution order of the surviving branch.
 
         Operations on unrelated keys are omitted.
         """
@@ -250,6 +262,7 @@ class WriteFates:
             # A write precedes the surviving operations that overlap it, which may then replace it.
             calls = accumulate((op.call for op in writes), max, initial=max(inherited, default=0))
             timed += [(time, 1, op) for time, op in zip(list(calls)[1:], writes, strict=True)]
+        timed += [(op.call, 2, op) for op in reads]
         history = [op for *_, op in sorted(timed, key=lambda each: each[:2])]
         followed = {*assignment.abandoned, *assignment.undetermined}
         if any(op.whole for op in assignment.abandoned):

@@ -21,6 +21,7 @@ redis.call('PEXPIRE', KEYS[1], 100) return n"""
 BLIND_WRITE = "redis.call('PSETEX', KEYS[1], 100, redis.call('TIME')[2]) return 1"
 HEARTBEAT = """redis.call('HSET', KEYS[1], 'at', redis.call('TIME')[2])
 redis.call('PEXPIRE', KEYS[1], 100) return 1"""
+REFILL = ["HSET h b 1", "PEXPIRE h 2000"]
 
 
 class UnreadServer(Server):
@@ -94,28 +95,43 @@ def test_a_lost_script_may_have_shown_the_loss_before_it(tmp_path, pause_ms, val
     assert check_recording(server.tape, monitor=server.monitor)["kept-writes"].valid is valid
 
 
-@pytest.mark.parametrize("pause_ms", range(90, 130, 4))
+@pytest.mark.parametrize("pause_ms", range(100, 130, 4))
 def test_a_script_near_the_end_of_a_window_may_begin_the_next(tmp_path, pause_ms):
     server = Server(tmp_path, measured=True)
     server("EVAL", RENEWING_LIMITER, 1, "k")
     server.tape.time += pause_ms * MS
     fork = server.tape.offset("n1")
-    count = server("EVAL", RENEWING_LIMITER, 1, "k")
+    assert server("EVAL", RENEWING_LIMITER, 1, "k") == 1
     server.state.drop(b"k")
     server.fail_over(fork)
     server.tape.time += 40 * MS
     server("GET", "k")
-    verdict = check_recording(server.tape, monitor=server.monitor)["kept-writes"]
-    assert verdict.valid is False or count == 2
+    assert check_recording(server.tape, monitor=server.monitor)["kept-writes"].valid is False
+
+
+@pytest.mark.parametrize("pause_ms", [80, 90, 96])
+def test_a_script_near_the_end_of_a_window_is_valid_if_nothing_is_lost(tmp_path, pause_ms):
+    def pause(ms):
+        return lambda server: setattr(server.tape, "time", server.tape.time + ms * MS)
+
+    call = "EVAL", RENEWING_LIMITER, 1, "k"
+    at_risk, later = [call, pause(pause_ms), call], [pause(40), ("GET", "k")]
+    found = check_failover(tmp_path, [], at_risk, later, lost=False, measured=False)
+    assert found["kept-writes"].valid is True
 
 
 @pytest.mark.parametrize(
     ("second_term", "valid"),
     [
-        (["HSET h b 1", "HGETALL h"], False),
-        (["HSET h b 1"], True),
-        (["DEL h", "HSET h b 1", "HGETALL h"], False),
+        ([*REFILL, "HGETALL h"], False),
+        (REFILL, True),
+        (["DEL h"], False),
         (["SET h 1 PX 2000", "GET h"], True),
+        (["SET h 1 PX 2000", "INCR h", "GET h"], True),
+        ([*REFILL, "HGET h b"], True),
+        (["SET j 1 PX 2000", "EXISTS j h"], False),
+        (["SET j 1 PX 2000", "KEYS *"], False),
+        (["SET j 1 PX 2000", "KEYS j"], True),
     ],
 )
 def test_a_read_between_two_losses_can_show_the_first(tmp_path, second_term, valid):
@@ -123,7 +139,7 @@ def test_a_read_between_two_losses_can_show_the_first(tmp_path, second_term, val
     for line in "SET a 1", "GET a", "HSET h a 1", "PEXPIRE h 2000":
         shard.send(line)
     shard.replace_primary(lost=2)
-    for line in *second_term, "PEXPIRE h 2000":
+    for line in second_term:
         shard.send(line)
     shard.replace_primary(lost=len(shard.primary.log) - 1)
     assert shard.check()["kept-writes"].valid is valid
