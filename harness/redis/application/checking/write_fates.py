@@ -205,20 +205,20 @@ class WriteFates:
         abandoned = self._assignment.abandoned
         if len(set(abandoned.values())) < 2:
             return {}
-        surviving, by_branch = self._lineage.surviving, self.replays.operations
-        found = {
+        lineage, executed = self._lineage, set(self.replays.surviving.order())
+        # Listings and the last reads of a replaced primary are assigned to no abandoned branch.
+        assigned = {
             op: branch
-            for branch, operations in by_branch.items()
-            if branch is not surviving
+            for branch, operations in self.replays.operations.items()
+            if branch is not lineage.surviving
             for op in operations
-            if op.known and not op.may_change_data
-            if op not in abandoned and op.value.name != "WATCH"
         }
-        # No branch checks the listings, such as KEYS, that follow a lost write.
-        listings = {op for op in self._assignment.operations if op.is_read and not op.keys}
-        for op in sorted(listings.difference(by_branch[surviving]), key=lambda op: op.call):
-            found[op] = self._lineage.branches_of(op)[-1]
-        return found
+        return {
+            op: assigned.get(op) or lineage.branches_of(op)[-1]
+            for op in self._assignment.operations
+            if op.known and not op.may_change_data and op.value.name != "WATCH"
+            if op not in abandoned and op not in executed
+        }
 
     def _harmless_writes(self) -> dict[AppOperation, Fate]:
         """Return the writes that the model tracked until a read, or until their effect was gone."""
