@@ -174,7 +174,7 @@ class CutFinder:
         for (old, new), groups in sorted(forks.items(), key=lambda each: self._since(each[0][1])):
             for group in groups:
                 while group.later[1:] and group.later[0][0].epoch != new:
-                    group.survivors += (op for op in group.later.pop(0) if op.may_change_data)
+                    group.survivors += _writes_in_order(group.later.pop(0))
             # Slots migrate one by one, so their keys share no cut.
             if self._lineage.epochs[new].shard == self._lineage.epochs[old].shard:
                 lost_after[old] = min(self._resolve_fork(groups, old), lost_after.get(old, OPEN))
@@ -345,6 +345,25 @@ class CutFinder:
             if replay.unexplained or size >= len(later):
                 return not replay.unexplained
             size *= PREFIX_GROWTH
+
+
+def _writes_in_order(replayed: Sequence[AppOperation]) -> list[AppOperation]:
+    """Return the writes of one epoch in the replay's order, unless their offsets contradict it.
+
+    The replay may explain a lost SET by moving it before a concurrent SET. A restart preserves a
+    prefix of the real order, so that explanation must not confirm the lost write.
+    """
+    writes = [op for op in replayed if op.may_change_data]
+    intervals = {
+        op: range(position.before, position.after)
+        for op in writes
+        if (position := op.position) and position.before is not None and position.after is not None
+    }
+    if len(intervals) == len(writes) and any(
+        later.stop <= earlier.start for earlier, later in pairwise(intervals.values())
+    ):
+        writes.sort(key=lambda op: intervals[op].stop)
+    return writes
 
 
 def _with_adjacent_flushes(
