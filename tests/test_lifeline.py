@@ -68,6 +68,7 @@ def test_grandchildren_inherit_neither_the_pipe_nor_its_variable() -> None:
         script = f"test -e /dev/fd/{lifeline.descriptor}; echo $? ${DESCRIPTOR_VARIABLE}"
         with start_child(lifeline, f"os.system({script!r})") as child:
             line = child.stdout.readline()
+            child.stdout.readline()  # the child ignores SIGINT until `os.system` has returned
             lifeline.interrupt()
             child.wait()
     assert line == "1\n"

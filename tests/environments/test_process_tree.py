@@ -142,7 +142,8 @@ if os.fork() == 0:
         argv = [sys.executable, "-IS", "-c", script]
         try:
             await processes.start(ProcessSpec(name="n1", node="n1", argv=argv))
-            await wait_for_pids(tmp_path / "data" / "n1", 1)
+            # The launcher's exit is on record until a scan of /proc has found the daemon.
+            await wait_for_launchers(processes, await wait_for_pids(tmp_path / "data" / "n1", 1))
             assert (processes.state("n1"), exits) == ("running", [])
         finally:
             await processes.stop_all()

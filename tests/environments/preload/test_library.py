@@ -150,15 +150,20 @@ def test_a_server_that_does_not_load_the_library_is_rejected_before_the_run(tmp_
 
 
 @pytest.mark.real
-@pytest.mark.parametrize(("appendfsync", "code"), [("always", 0), ("everysec", 1)])
+@pytest.mark.parametrize(
+    ("appendfsync", "nemesis", "code"),
+    # A rewrite syncs the AOF, as `everysec` does, and could leave nothing for the failure to lose.
+    [("always", "rewrite,power-all", 0), ("no", "power-all", 1)],
+)
 def test_redis_survives_power_loss_only_with_appendfsync_always(
-    tmp_path: Path, appendfsync: str, code: int
+    tmp_path: Path, appendfsync: str, nemesis: str, code: int
 ) -> None:
     folder = tmp_path / "a folder: with more"
     folder.mkdir()
-    result = harness(folder, "--workload", "set", "--nemesis", "rewrite,power-all", "--option",
+    result = harness(folder, "--workload", "set", "--nemesis", nemesis, "--option",
                   "appendonly=yes", "--option", f"appendfsync={appendfsync}", "--time-limit", "5",
-                  "--interval", "0.8", "--rate", "200", "--seed", "1")  # fmt: skip
+                  "--interval", "0.8", "--rate", "200", "--seed", "1",
+                  "--env-option", "unsynced=lost")  # fmt: skip
     assert result.code == code, result.out + result.err
     assert ("guarantee Under power-all faults: with appendfsync always" in result.out) == bool(code)
 
