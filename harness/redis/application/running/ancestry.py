@@ -20,6 +20,7 @@ from harness.redis.application.running.aof_files import AofFiles
 from harness.redis.application.running.existing_servers import control_connection
 from harness.redis.client import ConnectFailed, WrongReply
 from harness.redis.database import RedisProbes
+from harness.redis.info import parse_info_fields
 from harness.running.context import RunContext
 
 TIMEOUT_S: Final = 2.0
@@ -119,7 +120,8 @@ class AncestrySampler:
             self.log.note_refusal(node, str(info))
             return None
         self.evictions.observe(node, str(info), sent, time.monotonic_ns())
-        probe = self.log.observe(node, str(info).encode(), time.monotonic_ns())
-        if self._aof_files is not None and "\nloading:0" in str(info):
+        info_bytes = str(info).encode()
+        probe = self.log.observe(node, info_bytes, time.monotonic_ns())
+        if self._aof_files is not None and parse_info_fields(info_bytes).get("loading") == "0":
             await self._aof_files.confirm(node, sent)
         return probe
