@@ -162,7 +162,9 @@ def kill_real_hunt(workspace: Workspace, end: Callable[[int], None] = kill) -> N
 
 
 def kill_simulated_hunt(workspace: Workspace) -> None:
-    options = [*SIMULATED, "--time-limit", "1h", "--jobs", "1", "--seed", "1"]
+    # The run must outlast the test. It has few faults, because planning each one takes CPU time.
+    timing = ["--time-limit", "1h", "--rest", "0", "--interval", "10min"]
+    options = [*SIMULATED, *timing, "--jobs", "1", "--seed", "1"]
     workspace.kill_when(workspace.start(*HARNESS, "hunt", *options), workspace.has_injected_a_fault)
 
 
@@ -188,7 +190,7 @@ def kill_shrink(workspace: Workspace) -> None:
 
 
 def kill_replay(workspace: Workspace) -> None:
-    workspace.run("run", *SIMULATED, "--time-limit", "10", "--seed", "1", "--rate", "100")
+    workspace.run("run", *SIMULATED, "--time-limit", "4", "--seed", "1", "--rate", "100")
     # A different trace makes the command start a second replay in a child process.
     run = Run(workspace.folder / "results" / "latest")
     run.write_hashes(msgspec.structs.replace(run.read_hashes(), trace="different"))
