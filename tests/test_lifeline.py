@@ -16,17 +16,21 @@ CHILD = """
 import os, signal, sys, time
 from harness.lifeline import interrupt_at_eof
 
+def wait_for_interrupt():
+    print(flush=True)
+    # Python handles a signal that arrives just before a sleep only after that sleep.
+    for _ in range(600):
+        time.sleep(0.1)
+
 class SlowFinalizer:
     def __del__(self):
-        print(flush=True)
-        time.sleep(60)
+        wait_for_interrupt()
 
 signal.signal(signal.SIGINT, signal.SIG_IGN)  # as in a shell's background job
 try:
     interrupt_at_eof()
     {before}
-    print(flush=True)
-    time.sleep(60)
+    wait_for_interrupt()
 except KeyboardInterrupt:
     print("healing", file=sys.stderr)
     sys.exit({code})
@@ -70,7 +74,7 @@ def test_grandchildren_inherit_neither_the_pipe_nor_its_variable() -> None:
             line = child.stdout.readline()
             child.stdout.readline()  # the child ignores SIGINT until `os.system` has returned
             lifeline.interrupt()
-            child.wait()
+            assert child.wait() == INTERRUPTED
     assert line == "1\n"
 
 
