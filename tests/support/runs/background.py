@@ -32,7 +32,7 @@ def harness(nothing_left: Path) -> Iterator[Harness]:
         )
 
     yield call
-    while call("down").returncode != 254:
+    while any(nothing_left.glob("state/**/*.json")) and call("down").returncode != 254:
         pass
 
 
