@@ -16,6 +16,7 @@ import redis
 from harness.cli.arguments import Argument
 from harness.cli.resumed_secrets import export_secrets
 from tests.support import live_redis
+from tests.support.exploration import soak
 
 CANARY = "Zq7Canary"  # the start of every secret, so that a shortened secret is found too
 APPLICATION = """
@@ -125,8 +126,17 @@ def test_servers_that_the_harness_starts(folders, command):
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("command", COMMANDS)
-@pytest.mark.parametrize("source", ["url", "command"])
+@pytest.mark.parametrize(
+    ("source", "command"),
+    [
+        ("url", "run"),
+        ("url", "matrix"),
+        soak("url", "hunt"),
+        soak("command", "run"),
+        soak("command", "matrix"),
+        ("command", "hunt"),
+    ],
+)
 def test_existing_servers(folders, command, source):
     inputs, outputs = folders
     password = f"{CANARY}Login"

@@ -8,6 +8,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
+from itertools import product
 from pathlib import Path
 
 import msgspec
@@ -16,6 +17,7 @@ import pytest
 from harness.history.record import Hashes
 from harness.spec import Spec
 from tests.conftest import ROOT, skip_unless_available
+from tests.simulation.real_servers.binaries import BINARIES, REDIS_7, REDIS_8, VALKEY
 from tests.simulation.real_servers.runs import TOPOLOGIES, effective_faults, run_on
 from tests.support.exploration import SEED, soak
 
@@ -33,6 +35,8 @@ FAULTS = (
     "terminate,lossy,resync", "cut-and-kill,reset,slow-disk",
 )  # fmt: skip
 WORKLOADS = ("set", "register", "list-append")
+# CI runs each binary and each topology once, and the other cases run nightly.
+SAMPLE = {(REDIS_7, "sentinel", 0), (REDIS_8, "redis", 0), (VALKEY, "cluster", 0)}
 
 
 @contextlib.contextmanager
@@ -69,8 +73,11 @@ def hashes_of_run_elsewhere(spec: Spec) -> Hashes:
     return msgspec.json.decode(result.stdout, type=Hashes)
 
 
-@pytest.mark.parametrize("number", [0, *map(soak, range(1, 10))])
-@pytest.mark.parametrize("target", TOPOLOGIES)
+@pytest.mark.parametrize(
+    ("binary", "target", "number"),
+    [case if case in SAMPLE else soak(*case) for case in product(BINARIES, TOPOLOGIES, range(10))],
+    indirect=["binary"],
+)
 def test_a_seed_repeats_elsewhere(target: str, number: int, binary: Path, tmp_path: Path) -> None:
     checked = run_on(
         binary,

@@ -42,7 +42,7 @@ def test_every_command_has_an_argument_template_or_is_excluded() -> None:
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("seed", seeds(2))
+@pytest.mark.parametrize("seed", seeds(1, nightly=10))
 def test_replies_effects_and_state_match_redis(port: int, seed: int) -> None:
     """The writes that the engine replicates must equal the replication stream of Redis."""
     comparison = Comparison(port, seed)
