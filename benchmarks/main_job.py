@@ -3,8 +3,9 @@
     python benchmarks/main_job.py [--seeds 1 2 3] [--bugs NAME ...] [--jobs 2]
 
 Simulates the command once for each seed and bug, and prints a row for each run. A bug counts as
-found if the run is invalid. The name `none` runs without a bug, which must be valid. A run takes
-about 12 s of CPU time.
+found if the run is invalid. The benchmark tests the checkers of what clients see, so a run that
+fails only `global-invariants` is listed as `internal`, and does not count. The name `none` runs
+without a bug, which must be valid. A run takes about 12 s of CPU time.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from harness import Run, Spec, execute, judge_run
+from harness.checkers.health.global_invariants import OBSERVER_CHECK
 from harness.errors import EnvironmentFailed, UsageError
 from targets.memorydb_py.target import MemoryDB
 
@@ -53,10 +55,16 @@ def simulate_job(case: tuple[int, str]) -> Outcome:
             return Outcome(seed, bug, verdict, details=str(e).partition("\n")[0])
         judge_run(run)
         results = json.loads(run.results.read_bytes())
+    verdict = {True: "valid", False: "invalid"}.get(results["valid"], "unknown")
+    required = {
+        name: check for name, check in results["claims"].items() if check.get("judged", True)
+    }
+    if [name for name, check in required.items() if check["valid"] is False] == [OBSERVER_CHECK]:
+        verdict = "internal"
     return Outcome(
         seed,
         bug,
-        verdict={True: "valid", False: "invalid"}.get(results["valid"], "unknown"),
+        verdict=verdict,
         failovers=len(results.get("tested", {}).get("failovers", ())),
         hits=results.get("bug_hits") or 0,
         details=", ".join(name for name, c in results["claims"].items() if c["valid"] is False),

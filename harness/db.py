@@ -36,6 +36,7 @@ from harness.history.elections import (
     FailoverTiming,
 )
 from harness.history.events import Digests, EventPayload, LogEntry, NodeRole
+from harness.history.global_invariants import InvariantsObserved
 from harness.history.record import Promise, TargetInfo
 from harness.host import Address
 from harness.inputs.credentials import Credentials
@@ -719,6 +720,11 @@ class Probes:
         all processes; None if that is unknown."""
         return None
 
+    def observed_invariants(self) -> InvariantsObserved | None:
+        """Return what a simulated target's observer of global invariants has found, with times by
+        `env.now()`; None without an observer. Also called if the run was aborted."""
+        return None
+
     async def delete_keys(self, keys: Sequence[str], prefix: str) -> None:
         """Delete the run's keys from servers that the harness did not start."""
         if keys:
@@ -892,6 +898,31 @@ class HasLogLeader(Operations):
     @abstractmethod
     async def log_leader(self, shard: str) -> str | None:
         """Return the leader of a shard's log, or None during an election."""
+
+
+class LegalAction(NamedTuple):
+    """Something that a simulated process may do now without breaking any guarantee.
+
+    Attributes:
+        name: The kind of action, such as `step-down`.
+        outcome: Follows the process's name in reports, such as `stepped down`.
+        take: Takes or begins the action. It is called as a step of the process.
+        exits: The process then exits with code 0, and the harness restarts it.
+    """
+
+    process: str
+    name: str
+    outcome: str
+    take: Callable[[], object]
+    exits: bool = False
+
+
+class HasLegalActions(Operations):
+    """A simulated database whose processes can be made to act early, by the fault `buggify`."""
+
+    @abstractmethod
+    def legal_actions(self) -> Sequence[LegalAction]:
+        """Return the actions that the processes can take in their present states."""
 
 
 TARGETS = Group[type[Database]]("harness.targets")

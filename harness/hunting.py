@@ -177,6 +177,8 @@ class Hunting(msgspec.Struct, frozen=True, kw_only=True):
         dimensions: Sets of alternatives, such as timeouts. Every run gets one variant of each set,
             unless its scenario or the user has set one of the variant's values.
         simulated: The search space that replaces this one if real servers run in the simulator.
+        marked_code: The modules and packages whose coverage marks a hunt reports if no run reached
+            them. The default is the module of the target's class.
     """
 
     workloads: Sequence[str] = ()
@@ -201,6 +203,7 @@ class Hunting(msgspec.Struct, frozen=True, kw_only=True):
     unsimulated: UnsimulatedCode | None = None
     dimensions: Sequence[Sequence[Variant]] = ()
     simulated: Hunting | None = None
+    marked_code: Sequence[str] = ()
 
     def needs_real_processes(self, bug: str | None) -> bool:
         """Return whether a deliberate bug is in code that simulations do not run."""

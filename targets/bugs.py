@@ -89,6 +89,12 @@ class ActiveBug:
     def _count_hit(self) -> None:
         self._hits += 1
 
+    def call_uncounted(self, function: Callable[..., None], *args: Any) -> None:
+        """Call code of the harness that may execute the bug without affecting any server."""
+        hits = self._hits
+        function(*args)
+        self._hits = hits
+
     def close(self) -> None:
         if self._disable_bug is not None:
             self._disable_bug()

@@ -2,6 +2,9 @@
 
 Each job searches for one bug. It generates the same runs as `harness hunt` does, so no run is
 tailored to the bug. Runs are simulated, unless the bug is in code that only real processes run.
+
+The search also tests the checkers of what clients see. A violation of a global invariant therefore
+does not count as finding a bug, although it counts in a run without one.
 """
 
 from __future__ import annotations
@@ -21,6 +24,7 @@ from harness.campaigns.journal import append_entry, read_entries
 from harness.campaigns.load import cpu_time
 from harness.campaigns.outcome import Outcome, run_one
 from harness.campaigns.workers import collect_files, isolated, unpack
+from harness.checkers.health.global_invariants import OBSERVER_CHECK
 from harness.errors import UsageError
 from harness.hunting import bugs_of, hunt_config_of
 from harness.results import plan_run
@@ -132,6 +136,8 @@ def find_bug(search: BugSearch, folder: Path) -> SearchResult:
             if not result.runs:  # every other run would fail in the same way
                 raise
             outcome = Outcome(spec=spec, verdict=UNKNOWN, error=str(e))
+        if bug is not None:
+            outcome = _without_observer(outcome)
         generator.record(result.runs, spec, outcome.guidance)
         result.runs += 1
         result.unknown += outcome.verdict == UNKNOWN
@@ -152,6 +158,11 @@ def find_bug(search: BugSearch, folder: Path) -> SearchResult:
             shutil.rmtree(folder / search.bug, ignore_errors=True)
         result.cpu_s = round(cpu_time() - started, 1)
     return result
+
+
+def _without_observer(outcome: Outcome) -> Outcome:
+    violations = [(claim, kind) for claim, kind in outcome.violations if claim != OBSERVER_CHECK]
+    return msgspec.structs.replace(outcome, violations=violations)
 
 
 def _is_caused_by_bug(outcome: Outcome, suspected: set[str]) -> bool | None:

@@ -15,7 +15,7 @@ from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from os import PathLike
 from pathlib import Path
-from typing import Any, Final, Literal, NamedTuple, Protocol, runtime_checkable
+from typing import Any, Final, Literal, NamedTuple, Protocol, TypeVar, runtime_checkable
 
 from harness.environments.nodes import CLIENT
 from harness.errors import UsageError
@@ -650,6 +650,24 @@ class CanWatchFailpoints(Environment, Protocol):
             holds: Block the links from the process to its peers at the failpoint, until a grudge is
                 next applied. Otherwise the process can send messages before this call returns.
         """
+        ...
+
+
+T = TypeVar("T")
+
+
+@runtime_checkable
+class CanCallInProcess(CanWatchFailpoints, Protocol):
+    async def call_in(self, process: str, function: Callable[[], T]) -> T | None:
+        """Call a function as the next step of a process, and return its result.
+
+        A paused process calls it after resuming, unless this call was cancelled meanwhile. The
+        result is None if the function raises. The call never returns if the process dies first.
+        """
+        ...
+
+    def expect_exit(self, process: str) -> None:
+        """Do not report it as unexpected if the running process exits with code 0."""
         ...
 
 

@@ -5,11 +5,12 @@ This module runs targets that are Python models. `simulated_servers` runs real s
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import inspect
 from collections import Counter
 from collections.abc import Callable, Coroutine, Sequence
-from typing import IO, Any
+from typing import IO, Any, TypeVar
 
 from harness.environments.nodes import CLIENT, port_number
 from harness.environments.protocol import (
@@ -33,6 +34,7 @@ from harness.simulation.queued_work import pause_when_busy
 from harness.simulation.world import OPERATOR
 
 MS = 1_000_000  # in nanoseconds
+T = TypeVar("T")
 
 
 class SimulatedEnvironment(SimulatedMachines):
@@ -44,6 +46,7 @@ class SimulatedEnvironment(SimulatedMachines):
         self._logs: dict[str, IO[str]] = {}
         self._log_lines: Counter[str] = Counter()
         self._points = WatchedPoints()
+        self._exiting: set[Process] = set()  # the processes that were asked to exit
         self.world.on_exit = self._record_exit
         self.world.on_log = self._write_log
 
@@ -124,6 +127,7 @@ class SimulatedEnvironment(SimulatedMachines):
 
     def _record_exit(self, process: Process, code: int, expected: bool) -> None:
         name, lines = process.name, self._log_lines[process.name]
+        expected = expected or (code == 0 and process in self._exiting)
         self.exits.append(
             Exit(process=name, code=code, time=self.now(), expected=expected, log_lines=lines)
         )
@@ -166,3 +170,24 @@ class SimulatedEnvironment(SimulatedMachines):
 
     def _hold_messages(self, process: str) -> None:
         self.world.network.extend_cut((process, peer) for peer in self.processes)
+
+    # --- acting inside processes
+
+    async def call_in(self, process: str, function: Callable[[], T]) -> T | None:
+        loop = asyncio.get_running_loop()
+        result: asyncio.Future[T | None] = loop.create_future()
+
+        def call() -> None:
+            if result.cancelled():
+                return
+            value = None
+            try:
+                value = function()
+            finally:  # an exception belongs to the process, whose log reports it
+                result.set_result(value)
+
+        loop.call_soon(call, context=self._processes[process].context)
+        return await result
+
+    def expect_exit(self, process: str) -> None:
+        self._exiting.add(self._processes[process])

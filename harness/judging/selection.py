@@ -15,6 +15,7 @@ from harness.checkers.health.availability import Availability
 from harness.checkers.health.crashes import Crashes, Invariants, UnexplainedDamage
 from harness.checkers.health.exit_code import ExitCode
 from harness.checkers.health.failover import FailsOver
+from harness.checkers.health.global_invariants import GlobalInvariants
 from harness.checkers.health.hangs import Responsive
 from harness.checkers.health.performance import Performance
 from harness.checkers.health.recovery import Recovers
@@ -99,6 +100,7 @@ def _generic_checkers(
     recovers = Recovers(spec.max_recovery_s, write_test(workload), workload.reads, outages_of)
     candidates: dict[str, Checker] = {
         "invariants": Invariants(),
+        "global-invariants": GlobalInvariants(),
         "replies": WellFormedReplies(),
         "demoted": AnsweredByReplica(),
         "copies": ReplicasMatchPrimary(),

@@ -115,9 +115,11 @@ def violations(results: Results, recorded: Recorded) -> list[Violation]:
     ranking = Ranking.of(recorded)
     has_late_expiry = any(each.id == "key-expired-late" for found in by_check for each in found)
 
-    def sort_key(violation: Violation) -> tuple[bool, Priority]:
+    def sort_key(violation: Violation) -> tuple[bool, bool, Priority]:
+        # What a client saw shows the harm, so it precedes a wrong state inside the servers.
+        is_internal = violation.id == "global-invariant-broken"
         is_symptom = has_late_expiry and _is_symptom_of_late_expiry(violation, recorded)
-        return is_symptom, _priority(violation, ranking)
+        return is_internal, is_symptom, _priority(violation, ranking)
 
     for found in by_check:
         # A check that only explains another lists anomalies by name, and cites none of them.

@@ -17,6 +17,7 @@ import asyncio
 import contextlib
 import random
 from collections.abc import Mapping
+from functools import partial
 from typing import Any, Literal
 
 from harness.db import Database
@@ -37,6 +38,14 @@ from harness.nemesis.protocol import Arguments, Effect, Injected, Layer, Skipped
 from harness.nemesis.system import System
 
 LINKS = {"both": links_around_victim, "in": links_to_victim, "out": links_from_victim}
+
+
+def is_rare_hit(rng: random.Random, earlier_hits: int) -> bool:
+    """Decide whether to act at a failpoint.
+
+    The probability is 1/2 at its first hit, and falls with the square of the earlier hits.
+    """
+    return rng.randrange(8 + earlier_hits * earlier_hits) < 4
 
 
 class Ambush(Definition):
@@ -113,16 +122,11 @@ class ArmedPartition:
         self._trigger_details: dict[str, Any] = {}
         self._task = asyncio.create_task(self._wait_for_failpoint())
 
-    def _should_trigger(self, before: int) -> bool:
-        """Return whether to trigger at a failpoint that was reached `before` times. The probability
-        is 1/2 at first, and falls with the square of that number."""
-        return self._rng.randrange(8 + before * before) < 4
-
     async def _wait_for_failpoint(self) -> None:
         system = self._system
         began = system.env.now()
         while self._partition is None:
-            process, point = await system.env.next_point(self._should_trigger)
+            process, point = await system.env.next_point(partial(is_rare_hit, self._rng))
             if self._arguments["after_ms"]:
                 await asyncio.sleep(self._arguments["after_ms"] / 1000)
             after_ms = (system.env.now() - began) // 10**6

@@ -67,6 +67,8 @@ class Traits:
             survive that, so a hunt never chooses the fault by itself.
         requested: A provider performs the fault on request. Its quota forbids any repetition that
             the user did not ask for.
+        in_background: The fault is injected again and again for the whole run, and takes no turn
+            in the cycles of the other faults.
     """
 
     layer: Layer
@@ -88,6 +90,7 @@ class Traits:
     needs_trigger: bool = False
     destroys_files: bool = False
     requested: bool = False
+    in_background: bool = False
 
     @property
     def provokes_recovery(self) -> bool:

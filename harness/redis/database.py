@@ -34,6 +34,7 @@ from harness.environments.protocol import (
 from harness.errors import EnvironmentFailed
 from harness.history.deployment import ProcessState
 from harness.history.events import Digests, Doubt, Evicted, LogEntry, NodeRole, SlotsRepaired
+from harness.history.global_invariants import InvariantsObserved
 from harness.history.observations import BlindSpot
 from harness.history.sentences import format_count
 from harness.redis.client import ConnectFailed, RedisConnection
@@ -206,6 +207,10 @@ class RedisDatabase(Database):
 
         See `Probes.bug_hits`.
         """
+        return None
+
+    def observed_invariants(self) -> InvariantsObserved | None:
+        """Return the findings of an observer, if there is one; see `Probes.observed_invariants`."""
         return None
 
     async def monitor_states(self) -> Mapping[str, ProcessState]:
@@ -509,6 +514,9 @@ class RedisProbes(Probes):
     def bug_hits(self, logs: Mapping[str, str | None]) -> int | None:
         """Return how often the bug that was enabled on purpose was triggered; None if unknown."""
         return self._database.bug_hits(logs)
+
+    def observed_invariants(self) -> InvariantsObserved | None:
+        return self._database.observed_invariants()
 
     async def delete_keys(self, keys: Sequence[str], prefix: str) -> None:
         for shard in self._database.topology().shards:

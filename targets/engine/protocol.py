@@ -12,6 +12,7 @@ from collections.abc import (
     Callable,
     Collection,
     Container,
+    Hashable,
     Iterable,
     Iterator,
     Mapping,
@@ -413,3 +414,22 @@ class DigestEngine(Protocol):
     def digest(self) -> bytes:
         """Return 40 hexadecimal digits, equal for equal data."""
         ...
+
+
+class Contents(NamedTuple):
+    """A copy of an engine's data. Equal data gives equal copies, in whatever order it was written.
+
+    Attributes:
+        keys: The value and the expiry time of each key, in any comparable form.
+        libraries: The source code of the function libraries.
+    """
+
+    keys: Mapping[bytes, Hashable]
+    libraries: frozenset[bytes]
+
+
+@runtime_checkable
+class InspectableEngine(Protocol):
+    """An engine whose data can be compared key by key."""
+
+    def contents(self) -> Contents: ...

@@ -18,7 +18,7 @@ from targets.engine.keyspace_events import NotifyingCall
 from targets.engine.lua.eval_commands import parse_script_flags
 from targets.engine.lua.functions import find_library_with_function
 from targets.engine.lua.scripts import may_write
-from targets.engine.protocol import NEVER_MS, Context, KeySpace, Outcome
+from targets.engine.protocol import NEVER_MS, Contents, Context, KeySpace, Outcome
 from targets.engine.serialization import digest, rdb, rdb_file
 from targets.engine.serialization.aof_rewrite import rewrite_commands
 from targets.engine.state import State
@@ -154,6 +154,10 @@ class PythonEngine:
     def digest(self) -> bytes:
         """Return 40 hexadecimal digits, equal for equal data."""
         return digest.digest(self._state)
+
+    def contents(self) -> Contents:
+        """Return a copy of the data, for comparing engines key by key."""
+        return digest.contents(self._state)
 
     def rewritten(self) -> list[Command]:
         """Return the commands that rebuild this engine's data from an empty one."""

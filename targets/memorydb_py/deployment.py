@@ -207,6 +207,8 @@ class ProcessSpecs:
 
         async def main(host: Host) -> None:
             self.simulated[name] = self._parts.node(host, nearest_azs, settings, context)
+            if self._parts.inspector is not None:
+                self._parts.inspector.add_node(self.simulated[name])
             await self.simulated[name].run()
 
         argv = self._common_argv("node", name, nearest_azs)

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from targets.memorydb_py.node.context import NodeContext
     from targets.memorydb_py.node.node import Node
     from targets.memorydb_py.node.settings import Settings
+    from targets.memorydb_py.simulated.inspector import Inspector
     from targets.memorydb_py.snapshots.object_store import ObjectStore
     from targets.memorydb_py.snapshots.snapshotter import SnapshotSettings
 
@@ -34,11 +35,13 @@ THROTTLE_ENV_VAR = "HARNESS_THROTTLE_SNAPSHOTS"
 class Parts:
     """A factory for a shard's components. Subclass it to use another engine or log.
 
-    `secret` is the shared secret of the log. `thresholds` applies to the engine and the AZs.
+    `secret` is the shared secret of the log. `thresholds` applies to the engine and the AZs. In a
+    simulation, the AZs and the snapshotter are added to the `inspector`.
     """
 
     secret = b""
     thresholds = DEFAULTS
+    inspector: Inspector | None = None
 
     @property
     def append_bytes(self) -> int:
@@ -85,6 +88,7 @@ class Parts:
             secret=self.secret,
             folder=folder,
             thresholds=self.thresholds,
+            on_service=partial(self.inspector.add_log_replica, host) if self.inspector else None,
         )
         await serve_az(host, settings)
 
@@ -119,4 +123,6 @@ class Parts:
         from targets.memorydb_py.snapshots.snapshotter import serve_snapshotters
 
         logs = {shard: self.log(host, azs, shard) for shard in shards}
-        await serve_snapshotters(host, logs, objects, settings, partial(self.engine, host))
+        on_created = self.inspector.add_snapshotter if self.inspector else None
+        engine = partial(self.engine, host)
+        await serve_snapshotters(host, logs, objects, settings, engine, on_created)

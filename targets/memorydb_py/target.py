@@ -18,7 +18,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from harness.db import Disturbance, TargetOptions
+from harness.db import Disturbance, LegalAction, TargetOptions
 from harness.environments.protocol import CanAdopt, CanStart, Environment, ProcessSpec, Remote
 from harness.errors import EnvironmentFailed, UsageError, WrongTarget
 from harness.history.elections import (
@@ -26,6 +26,7 @@ from harness.history.elections import (
     FailoverTiming,
 )
 from harness.history.events import Digests, LogEntry
+from harness.history.global_invariants import InvariantsObserved
 from harness.history.record import Promise, TargetInfo
 from harness.host import RealHost
 from harness.redis.client import Credentials, RedisConnection
@@ -58,6 +59,7 @@ from targets.memorydb_py.logins import create_logins
 from targets.memorydb_py.node.commands.information import VERSION
 from targets.memorydb_py.operator import OperatorCommands
 from targets.memorydb_py.processes import SECRET_ENV_VAR, Parts
+from targets.memorydb_py.simulated.inspector import Inspector
 from targets.memorydb_py.split_brain import require_one_primary
 from targets.memorydb_py.topology import POLL_TIMEOUT_S, ShardRoles, TopologyMonitor
 
@@ -129,7 +131,9 @@ class MemoryDB(OperatorCommands):
             self.options = replace(options, credentials=logins.harness)
             self.application_login = logins.application
             self.parts.thresholds = configuration.settings.thresholds
-            if not env.simulated:
+            if env.simulated:
+                self.parts.inspector = Inspector(env.now, self._new_audit_engine, self._active_bug)
+            else:
                 self.parts.secret = secrets.token_hex(16).encode()
             declare_auxiliary_processes(env, self.azs, snapshots=configuration.snapshots > 0)
         else:
@@ -202,6 +206,9 @@ class MemoryDB(OperatorCommands):
     def bug_hits(self, logs: Mapping[str, str | None]) -> int:
         return self._active_bug.hits(logs.values())
 
+    def observed_invariants(self) -> InvariantsObserved | None:
+        return self.parts.inspector.finish_observing() if self.parts.inspector else None
+
     # --- lifecycle
 
     async def start(self) -> None:
@@ -269,6 +276,9 @@ class MemoryDB(OperatorCommands):
         )
 
     # --- faults
+
+    def legal_actions(self) -> Sequence[LegalAction]:
+        return self.parts.inspector.legal_actions() if self.parts.inspector else ()
 
     async def lag(self) -> dict[str, int]:
         nodes = tuple(self.env.nodes)  # a copy, because nodes may join or leave during the awaits

@@ -301,7 +301,7 @@ class Hunt:
         self._state = HuntState(
             asked=state.asked, cpu_s=state.overhead_cpu_s, overhead_cpu_s=state.overhead_cpu_s,
             shrinking_s=state.shrinking_s, jobs=state.jobs, refused=dict(state.refused),
-            unexercised=Unexercised.of(generator.choices()),
+            unexercised=Unexercised.of(generator.choices(), generator.marks()),
         )  # fmt: skip
         self._groups = FailureGroups(folder, simulated=state.asked.simulated)
         self._avoidance, self._sweep = Avoidance(), SweepSchedule(state.asked.fixed)

@@ -19,17 +19,19 @@ class Unexercised(msgspec.Struct, kw_only=True):
         faults: The faults that were never injected, even if they were planned.
         settings: Alternative values of run settings and target options, as `name=value`.
         commands: The commands that no server reported as executed; None if that was not measured.
+        marks: The target's coverage marks that no run reached; see `harness.points`.
     """
 
     workloads: list[str] = []
     faults: list[str] = []
     settings: list[str] = []
     commands: list[str] | None = None
+    marks: list[str] = []
 
     @classmethod
-    def of(cls, choices: Iterable[str]) -> Unexercised:
+    def of(cls, choices: Iterable[str], marks: Iterable[str] = ()) -> Unexercised:
         """Return the state before the first run; see `SpecGenerator.choices`."""
-        found = cls()
+        found = cls(marks=sorted(marks))
         for choice in sorted(set(choices)):
             kind, _, name = choice.partition("=")
             if kind in ("workload", "fault"):
@@ -47,6 +49,7 @@ class Unexercised(msgspec.Struct, kw_only=True):
         self.workloads = _without(self.workloads, [spec.workload])
         self.faults = _without(self.faults, faults)
         self.settings = _without(self.settings, choices)
+        self.marks = _without(self.marks, outcome.reached)
         if (unused := outcome.unused_commands) is not None:
             self.commands = (
                 unused if self.commands is None else sorted({*self.commands} & {*unused})

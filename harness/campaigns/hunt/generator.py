@@ -4,19 +4,22 @@ The generator does not know which combinations of the `SearchSpace` are possible
 rejects a spec, the generator tries another.
 
 The opening runs pair every workload with the target's strongest scenarios (`HuntScenario`), and
-each other scenario with the workloads that suit it. Random runs are interleaved with them, so that
-short hunts with different seeds try different things. Random runs prefer choices that were rare so
-far, and most add a widening fault, which lengthens the windows in which other faults do harm.
+each other scenario with the workloads that suit it. Random and guided runs are interleaved with
+them, so that short hunts with different seeds try different things. Random runs prefer choices that
+were rare so far, and most add a widening fault, which lengthens the windows in which other faults
+do harm.
 
 Short runs stay below the sizes and times at which a server takes another code path. So simulated
 runs, from the first one, shrink a random subset of the target's `Hunting.thresholds`.
 
-With Python models, half of the later runs mutate a run from the corpus (see `guidance`). Real
-servers have no coverage marks, even in the simulator, so their runs depend only on the seed.
+A guided run mutates a run from the corpus (see `guidance`). If the target has legal actions, it
+takes them at the rarest marks of that run (`buggify`); some other runs take them at any mark. Only
+Python models have marks, so the runs of real servers depend only on the seed.
 """
 
 from __future__ import annotations
 
+import json
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from itertools import zip_longest
@@ -35,6 +38,7 @@ from harness.errors import UsageError
 from harness.hunting import HuntScenario, Variant, hunt_config_of, interleaved
 from harness.inputs.fault_parameters import parse_nemesis
 from harness.inputs.unknown_names import UnknownName
+from harness.nemesis.buggify import Buggify
 from harness.nemesis.protocol import Fault
 from harness.random_streams import stream
 from harness.registry import load
@@ -47,7 +51,7 @@ from harness.spec import ALL, NONE, Spec
 # others need the state that earlier cycles leave.
 CYCLE_COUNTS = (1.25, 1.25, 3.25)
 OPENING_CYCLES = 2.1
-RANDOM_RUN_PERIOD = 4  # while opening runs remain, one run in this many is random
+RANDOM_RUN_PERIOD = 4  # while opening runs remain, one run in this many is random or guided
 # If a kind of fault does not fit into a run, the run is lengthened by this factor, this many times.
 LENGTHENING_FACTOR, MAX_LENGTHENINGS = 1.3, 5
 
@@ -66,7 +70,8 @@ CHOICE_WEIGHTS: Mapping[str, int] = {
 MAX_FAULTS, MAX_STORM_FAULTS = 2, 4
 
 # The probabilities of the generator's choices for one run.
-GUIDED_PERCENT = 50  # the run is based on an earlier run from the corpus
+GUIDED_PERCENT = 67  # the run is based on an earlier run from the corpus
+BUGGIFIED_PERCENT = 35  # a run that is not guided takes legal actions
 MUTATED_PERCENT = 50  # a run from the corpus gets another setting or one more fault
 SCENARIO_PERCENT = 60  # the run uses one of the target's scenarios
 SUITED_PERCENT = 50  # a scenario is run with one of its preferred workloads
@@ -77,6 +82,8 @@ SETTING_PERCENT = 7  # a setting gets an alternative value; decided per setting
 # The share of the thresholds that are small differs from run to run (swarm testing), because one
 # small threshold can hide the code behind another: tiny batches never fill a window.
 SMALL_THRESHOLD_PERCENTS = (15, 50, 50, 85)
+
+RAREST_MARKS = 3  # a guided run takes its legal actions at this many marks
 
 MAX_ATTEMPTS = 300  # attempts to generate a spec that the planner accepts
 
@@ -108,6 +115,7 @@ class SpecGenerator:
         self._space = SearchSpace(target, fixed, unsupported)
         self._rng = stream(seed, "draws")
         self._thresholds_rng = stream(seed, "thresholds")
+        self._actions_rng = stream(seed, "legal actions")
         self._seed = seed  # seed of the next spec
         weights = self._space.hunting.weights.items()
         self._weights = {**CHOICE_WEIGHTS, **{f"workload={name}": n for name, n in weights}}
@@ -137,20 +145,28 @@ class SpecGenerator:
         """Return every workload, fault and alternative setting, as `name=value` strings."""
         return self._space.choices()
 
+    def marks(self) -> frozenset[str]:
+        """Return the target's coverage marks that the runs can report."""
+        return self._space.marks()
+
     def choices_in(self, spec: Spec) -> list[str]:
         """Return the `choices` that a spec makes."""
         return self._space.choices_in(spec)
 
     def is_ready(self) -> bool:
         """Return whether all runs that the next spec depends on have finished."""
-        return self._corpus is None or bool(self._opening) or self._corpus.catch_up(self._number)
+        return self._corpus is None or self._is_opening_turn or self._corpus.catch_up(self._number)
+
+    @property
+    def _is_opening_turn(self) -> bool:
+        return bool(self._opening) and (self._number + 1) % RANDOM_RUN_PERIOD != 0
 
     def next(self) -> Spec:
         """Return the next spec. Raises `UsageError` if none fits the options that the user set."""
         error = UsageError("could not generate a valid test configuration from these options")
         rejections: Counter[str] = Counter()
-        # The predetermined first runs do not wait for the coverage of earlier runs.
-        corpus = None if self._opening else self._corpus
+        # An opening run does not wait for earlier runs, so its substitute cannot use them either.
+        corpus = None if self._is_opening_turn else self._corpus
         for _ in range(MAX_ATTEMPTS):
             try:
                 fields = self._next_fields(corpus)
@@ -219,15 +235,38 @@ class SpecGenerator:
     # --- random specs
 
     def _next_fields(self, corpus: Corpus | None) -> Fields:
-        if self._opening and (self._number + 1) % RANDOM_RUN_PERIOD:
-            return self._with_small_thresholds(self._opening.pop(0))
-        if (
+        if self._is_opening_turn:
+            fields = self._with_small_thresholds(self._opening.pop(0))
+        elif (
             corpus is not None
             and self._occurs_with_percent(GUIDED_PERCENT)
             and (earlier := corpus.suggest(self._number, self._rng))
         ):
-            return self._mutate_fields(earlier)  # it keeps the thresholds that led to its marks
-        return self._with_small_thresholds(self._random_fields())
+            # The run keeps the thresholds that led to its marks.
+            fields = self._mutate_fields(_without_legal_actions(earlier.fields))
+            own_marks = [mark for mark in earlier.marks if mark in self.marks()]
+            return self._with_legal_actions(fields, at=own_marks[:RAREST_MARKS])
+        else:
+            fields = self._with_small_thresholds(self._random_fields())
+        if self._actions_rng.randrange(100) < BUGGIFIED_PERCENT:
+            return self._with_legal_actions(fields)
+        return fields
+
+    def _with_legal_actions(self, fields: Fields, at: Sequence[str] = ()) -> Fields:
+        """Return the fields with the fault `buggify`, which acts at the marks `at` or at any mark.
+
+        The fault is omitted if the run states a bound, which an action's outage would exceed.
+        """
+        is_available = Buggify.name in self._space.available_faults
+        has_bound = pins_thresholds(fields) or pins_thresholds(self._space.fixed)
+        if not is_available or has_bound or fields["nemesis"] == ALL:
+            return fields
+        others = [] if fields["nemesis"] == NONE else [fields["nemesis"]]
+        parameters = dict(fields.get("fault_parameters", {}))
+        if at:
+            parameters[Buggify.name] = {"at": json.dumps(at)}
+        nemesis = ",".join([*others, Buggify.name])
+        return fields | {"nemesis": nemesis, "fault_parameters": parameters}
 
     def _with_small_thresholds(self, fields: Fields) -> Fields:
         """Return the fields with small values for a random subset of the target's thresholds."""
@@ -307,6 +346,7 @@ class SpecGenerator:
             name
             for name in self._space.available_faults
             if name not in chosen
+            and not self._space.faults[name].traits.in_background
             and all(self._are_partners(name, other) for other in chosen)
             and not any(_faults_conflict(self._space.faults[name], o) for o in others)
             if not widens or self._space.faults[name].traits.widens
@@ -401,6 +441,15 @@ def could_simulate_binaries(spec: Spec) -> bool:
     except UsageError:
         return False
     return simulated is not None and spec.workload not in simulated.lacks
+
+
+def _without_legal_actions(fields: Fields) -> Fields:
+    """Return the fields of an earlier run without the fault `buggify`."""
+    others = [name for name in fields["nemesis"].split(",") if name != Buggify.name]
+    parameters = {
+        name: given for name, given in fields["fault_parameters"].items() if name in others
+    }
+    return fields | {"nemesis": ",".join(others) or NONE, "fault_parameters": parameters}
 
 
 def _is_free(variant: Variant, fields: Fields) -> bool:

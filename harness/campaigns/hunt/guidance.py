@@ -24,7 +24,7 @@ import random
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 from harness.spec import Spec
 
@@ -33,6 +33,7 @@ MAX_CORPUS_ENTRIES = 60
 MIN_LAG, LAG_DIVISOR = 8, 8
 _INHERITED_FIELDS = (
     "nemesis",
+    "fault_parameters",
     "storm",
     "beyond_tolerance",
     "time_limit_s",
@@ -50,6 +51,18 @@ class _CorpusEntry:
     spec: Spec
     points: Sequence[str]
     mutations: int = 0
+
+
+class Suggestion(NamedTuple):
+    """An earlier run to build on.
+
+    Attributes:
+        fields: Its spec fields, with a workload that is likely to add coverage.
+        marks: The marks that it reached, starting with those that the fewest runs have reached.
+    """
+
+    fields: dict[str, Any]
+    marks: Sequence[str]
 
 
 class Corpus:
@@ -80,11 +93,8 @@ class Corpus:
             self._next += 1
         return True
 
-    def suggest(self, number: int, rng: random.Random) -> dict[str, Any] | None:
-        """Suggest spec fields for run `number`, or return None if the corpus is empty.
-
-        The fields are those of an earlier run, with a workload that is likely to add coverage.
-        """
+    def suggest(self, number: int, rng: random.Random) -> Suggestion | None:
+        """Suggest what run `number` should be based on, or return None if the corpus is empty."""
         self.catch_up(number)
         if not self._entries:
             return None
@@ -92,9 +102,9 @@ class Corpus:
         weights = [weight for entry in self._entries for weight in self._workload_weights(entry)]
         entry, workload = rng.choices(pairs, weights)[0]
         entry.mutations += 1
-        return {name: getattr(entry.spec, name) for name in _INHERITED_FIELDS} | {
-            "workload": workload
-        }
+        fields = {name: getattr(entry.spec, name) for name in _INHERITED_FIELDS}
+        marks = sorted(entry.points, key=lambda mark: self._runs_per_mark[mark])
+        return Suggestion(fields | {"workload": workload}, marks)
 
     def _add_run(self, run: _CorpusEntry) -> None:
         self._runs_per_mark.update(run.points)

@@ -13,6 +13,7 @@ from typing import Any
 
 from msgspec.structs import asdict, replace
 
+from harness.campaigns.hunt.marks import marks_in
 from harness.db import TARGETS, features_of
 from harness.environments.protocol import CanStart
 from harness.errors import UsageError
@@ -138,6 +139,13 @@ class SearchSpace:
         varied = (f"{n}={v}" for n, v in self._alternatives() if n not in self._left_to_file())
         return [*named, *dict.fromkeys(varied)]
 
+    def marks(self) -> frozenset[str]:
+        """Return the target's coverage marks. Only a simulation of a Python model observes them."""
+        kind = load(TARGETS, self.fixed["target"])
+        if self.fixed["environment"] != SIMULATED or self.simulates_binaries:
+            return frozenset()
+        return frozenset().union(*map(marks_in, self.hunting.marked_code or [kind.__module__]))
+
     def choices_in(self, spec: Spec) -> list[str]:
         """Return the `choices` that a spec makes."""
         faults = [f"fault={name}" for name in spec.nemesis.split(",")]
@@ -184,7 +192,8 @@ class SearchSpace:
             asked = merged | {"interval_s": fixed.get("interval_s")}
             merged |= default_durations(asked, may_lengthen="time_limit_s" not in fixed)
         else:
-            faults = [self.faults.get(name) for name in nemesis.split(",")]
+            named = map(self.faults.get, nemesis.split(","))
+            faults = [each for each in named if each is None or not each.traits.in_background]
             # With --storm the faults overlap, so their number does not affect the run's length.
             if merged.get("storm"):
                 faults, cycles = faults[:1], STORM_CYCLES

@@ -36,6 +36,7 @@ from harness.nemesis.protocol import Arguments, DrawContext, Fault, Layer, SlowT
 from harness.nemesis.selection import in_order, select_available_faults
 from harness.nemesis.system import System
 from harness.random_streams import stream
+from harness.running.building.background_plan import with_background_faults
 from harness.running.building.fault_arguments import complete_arguments as complete_arguments
 from harness.running.building.fault_arguments import plan_arguments
 from harness.running.building.partition_plan import stratify_partitions
@@ -93,6 +94,10 @@ def generate_plan(
         others = [fault for fault in faults if fault not in requests]
         plan = generate_plan(spec, system, others, depends_on) if others else Plan()
         return with_requests(plan, requests, spec, system)
+    if any(fault.traits.in_background for fault in faults):
+        others = [fault for fault in faults if not fault.traits.in_background]
+        plan = generate_plan(spec, system, others, depends_on) if others else Plan()
+        return with_background_faults(plan, faults, spec, system)
     faults = [variant_of(fault, system.target) for fault in faults]
     depends = depends_on | system.target.features.depends_on
     harmful = [f for f in faults if f.traits.disturbs & depends]

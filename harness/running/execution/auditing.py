@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from msgspec.structs import replace
+
 from harness.errors import EnvironmentFailed
 from harness.history.events import Alarm, BugHit, Crashed, Ended, ProcessEnded
 from harness.history.observations import LOGS, BlindSpot
@@ -39,6 +41,7 @@ async def look_for_crashes(run: RunContext) -> None:
         run.note(event)
     for broken in broken_invariants(features, logs):
         run.note(broken)
+    _note_global_invariants(run)
     for helper in await run.env.helpers_ended():
         run.note(ProcessEnded(process=helper, what="exited during the run"))
     for process, text in sorted(logs.items()):
@@ -54,6 +57,14 @@ async def look_for_crashes(run: RunContext) -> None:
                 run.note(Alarm(process=process, what=f"logged {alarm!r}", damage=damage))
     run.note_observations()
     run.note(Ended())
+
+
+def _note_global_invariants(run: RunContext) -> None:
+    if (observed := run.probes.observed_invariants()) is None:
+        return
+    # A violation during the start-up precedes the history's clock.
+    violations = [replace(v, time=max(0, run.since_begin(v.time))) for v in observed.violations]
+    run.note(replace(observed, violations=violations))
 
 
 async def has_crashed(run: RunContext) -> bool:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import hashlib
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Hashable, Iterator
 
 from harness.redis.resp import number_text, pack
+from targets.engine.protocol import Contents
 from targets.engine.state import State
 from targets.engine.values import KINDS, Hash, Set, SortedSet, Stream, Value
 
@@ -24,6 +25,17 @@ def digest(state: State) -> bytes:
     for name in sorted(state.libraries):
         sha.update(pack([state.libraries[name].code]))
     return sha.hexdigest().encode()
+
+
+def contents(state: State) -> Contents:
+    """Return a copy of the data that `digest` covers."""
+    keys: dict[bytes, Hashable] = {
+        key: value if isinstance(value, bytes) else (KINDS[type(value)], *_canonical_items(value))
+        for key, value in state.values.items()
+    }
+    for key, expiry_ms in state.expires.items():
+        keys[key] = expiry_ms, keys.get(key)
+    return Contents(keys, frozenset(library.code for library in state.libraries.values()))
 
 
 def _canonical_items(value: Value) -> list[bytes]:

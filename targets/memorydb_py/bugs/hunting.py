@@ -428,6 +428,7 @@ HUNTING = Hunting(
     # Leases guarantee nothing while the primary's clock is frozen, so such a run proves nothing.
     fault_parameters={"clock-freeze": {"victim": "replica 1"}},
     thresholds=SMALL_VALUES,
+    marked_code=("targets.memorydb_py", "targets.servers"),
     unsimulated=NATIVE_PATH if HAS_NATIVE_PATH else None,
     pace=TimeScale(interval_s=0.65, options={"lease-ms": "200", "backoff-ms": "350"}),
     # `max-record-bytes` is omitted, because the model of the `commands` workload cannot predict

@@ -8,13 +8,18 @@ from typing import Any
 from harness.host import Disk, Host
 
 
+def file_prefix(log: str) -> str:
+    """Return the text that precedes the name of each file of a log."""
+    return f"{log}-"
+
+
 class LogScopedHost:
     """The `Host` of one log. Prefixes file names and log lines with the log's name."""
 
     def __init__(self, host: Host, log: str) -> None:
         self.name = host.name
         self.rng = host.rng
-        self.disk: Disk = _PrefixedDisk(host.disk, f"{log}-")
+        self.disk: Disk = _PrefixedDisk(host.disk, file_prefix(log))
         self.wall_ns, self.lease_ns, self.spent_ns = host.wall_ns, host.lease_ns, host.spent_ns
         self.address, self.serve, self.charge = host.address, host.serve, host.charge
         self._write = host.log

@@ -10,8 +10,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from typing import Protocol
 
 from harness.host import Host
 from targets.memorydb_py.log.format_upgrade import upgrade_data_directory
@@ -31,6 +32,7 @@ from targets.memorydb_py.log.messages import (
     PeerHello,
     Propose,
     PubSubRelay,
+    Record,
     ReportAtRequest,
     Status,
     StatusRequest,
@@ -66,6 +68,7 @@ class AzSettings:
             have lost its data, and must catch up first.
         secret: The shared secret that other AZs and nodes must know.
         folder: The data directory, for error messages.
+        on_service: If set, called with the name and the service of each log before it is opened.
     """
 
     azs: Sequence[str]
@@ -74,6 +77,20 @@ class AzSettings:
     secret: bytes = b""
     folder: str = "the disk"
     thresholds: Thresholds = DEFAULTS
+    on_service: Callable[[str, LogService], None] | None = None
+
+
+class ReplicaObserver(Protocol):
+    """Is notified of each step of a log replica, before the step has effects on other processes."""
+
+    def on_records(self, records: Sequence[Record]) -> None:
+        """The store is adding records that were appended, or loaded from the disk."""
+
+    def on_fsync(self) -> None:
+        """The store has synced records."""
+
+    def on_raft_change(self) -> None:
+        """The leadership or the commit index may have changed."""
 
 
 async def serve_az(host: Host, settings: AzSettings) -> None:
@@ -130,6 +147,8 @@ class _LogRouter:
 
     async def open_log(self, log: str, *, create: bool) -> None:
         service = LogService(LogScopedHost(self._host, log), self._settings, log, self._registry)
+        if self._settings.on_service is not None:
+            self._settings.on_service(log, service)
         await service.open(create=create)
         self._services[log] = service
 
@@ -200,18 +219,18 @@ class LogService:
         self._registry = registry
         self._secret = settings.secret
         self._azs = list(settings.azs)
-        self._store = Store(host, self._azs, lambda: self._replica.on_fsync(), settings.thresholds)
-        self._replica = RaftReplica(
+        self.store = Store(host, self._azs, self._on_fsync, settings.thresholds)
+        self.replica = RaftReplica(
             host,
-            self._store,
+            self.store,
             self._azs,
             self,
             self._on_raft_change,
             settings.thresholds.append_bytes,
         )
-        self._proposals = ConditionalAppends(self._replica, self._store)
-        self._tail_reads = TailReads(self._replica)
-        self._feeds = EntryFeeds(self._store, self._replica.commit)
+        self._proposals = ConditionalAppends(self.replica, self.store)
+        self._tail_reads = TailReads(self.replica)
+        self._feeds = EntryFeeds(self.store, self.replica.commit)
         self._applied_positions = AppliedPositions()
         self._outgoing: dict[str, Connection] = {}
         self._nodes: dict[Connection, bool] = {}  # True once the node has sent a heartbeat
@@ -219,11 +238,18 @@ class LogService:
         self._announced_leadership: tuple[int, bool] = (0, False)
         self._trim_to = 0  # the position up to which entries may be trimmed
         self._trim_wanted = asyncio.Event()
+        self._observer: ReplicaObserver | None = None
+
+    def attach(self, observer: ReplicaObserver) -> None:
+        self._observer = observer
+        self.store.index.on_records = observer.on_records
 
     async def open(self, *, create: bool) -> None:
         """Load the store, or create it if there is none; see `AzSettings.create`."""
-        store = self._store
+        store = self.store
         await store.open(create=create)
+        if self._observer is not None:
+            self._observer.on_fsync()
         self._host.log(
             f"log: {store.last} records, up to {store.index.last_id}, term {store.meta.term}"
         )
@@ -232,7 +258,7 @@ class LogService:
         """Serve the log. Never returns."""
         dialing = [self._keep_peer_connected(az) for az in self._azs if az != self._host.name]
         await asyncio.gather(
-            self._replica.run(), self._heartbeat_loop(), self._trim_forever(), *dialing
+            self.replica.run(), self._heartbeat_loop(), self._trim_forever(), *dialing
         )
 
     # --- outgoing connections to the other AZs
@@ -241,9 +267,9 @@ class LogService:
         def opened(connection: Connection) -> None:
             self._outgoing[az] = connection
             connection.send(PeerHello(self._host.name, self._log))
-            self._replica.replication.on_reconnect(az)
+            self.replica.replication.on_reconnect(az)
 
-        receiver = _PeerReplyReceiver(self._replica, az)
+        receiver = _PeerReplyReceiver(self.replica, az)
         await keep_connected(self._host, az, receiver, opened, IDLE_TIMEOUT_S, self._secret)
 
     def send(self, name: str, message: Message) -> None:
@@ -277,7 +303,7 @@ class LogService:
             case NodeHello() if message.log == self._log:
                 self._nodes[connection] = False
                 self._applied_positions.add_node(connection, message.node)
-                terms = self._replica.terms
+                terms = self.replica.terms
                 connection.send(LeadershipStatus(terms.current_term, terms.is_leader))
                 connection.send(Heartbeat(terms.is_fresh))
             case StatusRequest() | Create():  # the log already exists
@@ -289,14 +315,14 @@ class LogService:
         """Handle a request from another AZ, which must name that AZ as its sender."""
         match message:
             case Append() | InstallBase() | Vote() if message.name == self._peers[connection]:
-                self._replica.enqueue_request(message, connection.send)
+                self.replica.enqueue_request(message, connection.send)
             case _:
                 connection.abort()
 
     def _build_status(self) -> Status:
-        terms, trimmed = self._replica.terms, self._store.base.last
-        commit = self._replica.commit.id.n
-        member = terms.is_member and not self._store.needs_repair
+        terms, trimmed = self.replica.terms, self.store.base.last
+        commit = self.replica.commit.id.n
+        member = terms.is_member and not self.store.needs_repair
         return Status(member, terms.is_leader, terms.current_term, commit, trimmed)
 
     def _handle_node_request(self, connection: Connection, message: Message) -> None:
@@ -351,7 +377,7 @@ class LogService:
                     if sends_heartbeats and now - connection.heard > IDLE_TIMEOUT_S:
                         connection.abort()
             before = now
-            was_fresh, fresh = fresh, self._replica.terms.is_fresh
+            was_fresh, fresh = fresh, self.replica.terms.is_fresh
             for connection in (*self._nodes, *self._peers):
                 # Any other message also serves as a heartbeat, but only `Heartbeat` reports whether
                 # this AZ is in contact with the leader.
@@ -362,20 +388,27 @@ class LogService:
                     # because its timeout is shorter.
                     connection.idle = connection in self._peers
             # Resume streams that a full socket had paused.
-            self._feeds.send_to_all_behind(self._replica.commit.index)
+            self._feeds.send_to_all_behind(self.replica.commit.index)
 
     async def _trim_forever(self) -> None:
         """Trim the store after each `Trim` request. Never returns."""
         while True:
             await self._trim_wanted.wait()
             self._trim_wanted.clear()
-            await self._store.trim(self._trim_to, self._replica.commit.index)
+            await self.store.trim(self._trim_to, self.replica.commit.index)
 
     # --- reacting to Raft
 
+    def _on_fsync(self) -> None:
+        if self._observer is not None:
+            self._observer.on_fsync()
+        self.replica.on_fsync()
+
     def _on_raft_change(self) -> None:
         """Send the replies that a change of leader or commit index has made possible."""
-        terms = self._replica.terms
+        if self._observer is not None:
+            self._observer.on_raft_change()
+        terms = self.replica.terms
         leading = (terms.current_term, terms.is_leader)
         if leading != self._announced_leadership:
             self._announced_leadership = leading
@@ -383,7 +416,7 @@ class LogService:
                 connection.send(LeadershipStatus(*leading))
             self._proposals.drop_pending()
             self._tail_reads.drop_pending()
-        commit = self._replica.commit.index
+        commit = self.replica.commit.index
         self._feeds.send_to_all_behind(commit)
         if leading[1]:  # only a leader has pending requests
             self._proposals.reply_to_committed(commit)

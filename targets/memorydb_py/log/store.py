@@ -229,6 +229,11 @@ class Store:
                 raise SystemExit(3) from e
         return record
 
+    def end_of_record(self, index: int) -> tuple[str, int]:
+        """Return the file of an untrimmed record, and the byte offset after the record."""
+        location = self.index.location_of(index)
+        return self._segments[location.segment], location.offset + location.size
+
     def append(self, records: Sequence[Record]) -> None:
         """Write the next records, without waiting for fsync. On OSError, none is appended."""
         if not records:

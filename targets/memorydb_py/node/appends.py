@@ -123,16 +123,22 @@ class AppendPipeline:
         self._flush_scheduled = False
         self._commit_delay_timer: asyncio.TimerHandle | None = None
         self._window_waiters: list[Callable[[], None]] = []  # called when fewer bytes are in flight
+        self._refuses_appends = False
 
     def reset(self) -> None:
         """Reset the pipeline when this node gains or loses the primary role."""
         self.last_write = self._progress.n
+        self._refuses_appends = False
         self._unsent.clear()
         self._writer_positions.clear()
         self._batches_in_flight = self.under_way = self._sent_bytes = self._peak_waiters = (
             self._batch_clients
         ) = 0
         self._wake_window_waiters()
+
+    def refuse_appends(self) -> None:
+        """Fail all further appends of this primary without sending them, as the log may do."""
+        self._refuses_appends = True
 
     # --- entries
 
@@ -314,7 +320,7 @@ class AppendPipeline:
         self._batches_in_flight += 1
         uncommitted_bytes, sent = self.under_way, self._host.lease_ns()
         generation = self._progress.generation
-        future = self._log.append(Id(batch.epoch, batch.first - 1), batch)
+        future = self._send_to_log(batch)
 
         def on_done(future: asyncio.Future[None]) -> None:
             error = asyncio.CancelledError() if future.cancelled() else future.exception()
@@ -329,6 +335,13 @@ class AppendPipeline:
 
         future.add_done_callback(on_done)
         return future
+
+    def _send_to_log(self, batch: Batch) -> asyncio.Future[None]:
+        if not self._refuses_appends:
+            return self._log.append(Id(batch.epoch, batch.first - 1), batch)
+        refused: asyncio.Future[None] = self._loop.create_future()
+        refused.set_exception(Refused(Id(batch.epoch, self._tracker.committed)))
+        return refused
 
     def _on_append_result(self, batch: Batch, error: BaseException | None) -> None:
         self._batches_in_flight -= 1

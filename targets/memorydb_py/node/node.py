@@ -198,6 +198,11 @@ class Node:
         """Whether the node held the lease when the commands being executed arrived."""
         return self.admission.serving
 
+    @property
+    def is_engine_busy(self) -> bool:
+        """Whether work on the engine is unfinished, such as a paused script."""
+        return self._engine_queue.busy
+
     @staticmethod
     def _exit_on_engine_failure(error: BaseException) -> None:
         """Exit, because it is unknown whether the failed engine executed the command."""
@@ -432,6 +437,7 @@ class Node:
         )
 
     def on_topology_change(self) -> None:
+        self.shard.on_role_change()
         self.news.announce_change()
         self.caches.check()
 

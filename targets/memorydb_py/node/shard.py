@@ -10,7 +10,7 @@ rules.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Literal, Protocol
 
 from harness.host import Host
@@ -53,6 +53,8 @@ class Shard:
         progress: The log position of the node's data.
         moves: The shard's slots and slot migrations.
         parent_epoch: On a primary, the epoch of the previous primary; 0 if there was none.
+        on_role_change: Called when the node may have started to serve a role or slots, and before
+            it steps down. A simulation checks the global invariants then.
     """
 
     def __init__(
@@ -78,6 +80,7 @@ class Shard:
         self.tracker = tracker
         self.progress = LogProgress()
         self.parent_epoch = 0
+        self.on_role_change: Callable[[], None] = lambda: None
         self.moves = MigrationState(engine)
         self._first_slots = slots
         self._host = host
@@ -94,7 +97,7 @@ class Shard:
             tracker,
             settings.renew_ms,
             owner.on_commit,
-            self._step_down,
+            self.step_down,
             settings.thresholds,
         )
         self.follower = Follower(host, engine, log, self.progress, tracker, self.moves,
@@ -157,7 +160,7 @@ class Shard:
             self._host.log("role: the lease ended long ago and can't be renewed")
             # Unless another node was elected, these writes still commit, which saves a rebuild.
             self.appends.send_batch(everything=True)
-            self._step_down()
+            self.step_down()
         else:
             # Renewals are slow to commit behind a large backlog.
             has_backlog = self.appends.under_way > self._thresholds.long_lease_backlog_bytes
@@ -177,8 +180,9 @@ class Shard:
 
     # --- demotion
 
-    def _step_down(self) -> None:
-        """Become a replica because the lease has ended. Never call this from within a command."""
+    def step_down(self) -> None:
+        """Become a replica, which is safe at any time. Never call this from within a command."""
+        self.on_role_change()
         # Unfinished work, such as a paused script, has made changes that are in no entry yet. A
         # migration applies some entries only after they commit, which a demotion cancels.
         is_unfinished = self._engine_queue.busy or self.moves.has_open_migrations
@@ -231,5 +235,5 @@ class Shard:
             sometimes("the log did not answer when a primary handed over")
             self._host.log("role: the log did not answer: the lease may not have been released")
             done = False
-        self._step_down()
+        self.step_down()
         return done

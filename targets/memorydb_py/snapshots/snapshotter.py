@@ -73,12 +73,17 @@ async def serve_snapshotters(
     objects: ObjectStore,
     settings: SnapshotSettings,
     engine: Callable[[], Engine],
+    on_created: Callable[[Snapshotter], None] | None = None,
 ) -> None:
     """Snapshot several shards until the process exits. `engine` creates an empty engine."""
-    await asyncio.gather(*(
-        Snapshotter(host, log, ShardObjectStore(objects, shard), settings, engine).run()
+    snapshotters = [
+        Snapshotter(host, log, ShardObjectStore(objects, shard), settings, engine)
         for shard, log in logs.items()
-    ))  # fmt: skip
+    ]
+    if on_created is not None:
+        for snapshotter in snapshotters:
+            on_created(snapshotter)
+    await asyncio.gather(*(snapshotter.run() for snapshotter in snapshotters))
 
 
 class Snapshotter:
@@ -105,11 +110,32 @@ class Snapshotter:
         self._outage_logger = DeduplicatingLogger(host)
         self._distrusted: dict[str, None] = {}  # names of snapshots that the log has contradicted
         self._delete_before = 0  # snapshots before this position are still to be deleted
+        self._requested = 0  # the snapshots to take although none is due
+        self._next_poll: asyncio.Future[None] | None = None
+
+    def request(self, count: int) -> None:
+        """Take `count` snapshots in a row, starting now, whether or not they are due."""
+        self._requested = count
+        self._poll_now()
+
+    def _poll_now(self) -> None:
+        if self._next_poll is not None and not self._next_poll.done():
+            self._next_poll.set_result(None)
+
+    async def _wait_for_next_poll(self) -> None:
+        loop = asyncio.get_running_loop()
+        self._next_poll = loop.create_future()
+        timer = loop.call_later(0 if self._requested else POLL_INTERVAL_S, self._poll_now)
+        try:
+            await self._next_poll
+        finally:
+            timer.cancel()
 
     async def run(self) -> None:
         """Take snapshots until the process ends."""
         while True:
-            await asyncio.sleep(POLL_INTERVAL_S)
+            await self._wait_for_next_poll()
+            is_requested, self._requested = self._requested > 0, max(0, self._requested - 1)
             try:
                 stored = snapshots_newest_first(await self._objects.names())
                 await self._delete_obsolete_snapshots(stored)
@@ -117,7 +143,8 @@ class Snapshotter:
                 trusted = [
                     (n, name) for n, name in stored if n <= tail and name not in self._distrusted
                 ]
-                if await self._schedule.is_due(trusted, tail):
+                has_new_entries = tail > (trusted[0][0] if trusted else 0)
+                if (is_requested and has_new_entries) or await self._schedule.is_due(trusted, tail):
                     needed_after = await self.take_snapshot()
                     if needed_after is not None:
                         await self.trim_log(needed_after)

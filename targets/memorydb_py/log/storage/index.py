@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from targets.memorydb_py.log.interface import Id
@@ -65,12 +65,14 @@ class LogIndex:
     Attributes:
         members: (Raft index, store id of each voting AZ) for each membership record, in order. If
             the log was trimmed, the first item comes from `base`.
+        on_records: If set, called with the records that are about to be added.
     """
 
     def __init__(self, cache_bytes: int = DEFAULTS.record_cache_bytes) -> None:
         self.base = LogBase()
         self.last = 0
         self.members: list[tuple[int, dict[str, int]]] = []
+        self.on_records: Callable[[Sequence[Record]], None] | None = None
         self._terms = array("Q")
         self._epochs = array("Q")
         self._last_positions = array("Q")
@@ -123,6 +125,8 @@ class LogIndex:
 
     def add_records(self, records: Sequence[Record], segment: int, offset: int) -> None:
         """Add the next records, which are stored consecutively in one segment."""
+        if self.on_records is not None:
+            self.on_records(records)
         for record in records:
             size = OVERHEAD_BYTES + len(record.payload)
             self._terms.append(record.term)

@@ -89,6 +89,7 @@ class Imports:
                 # Serve the slots only now that the log entry that takes ownership is committed.
                 node.shard.slots.add(slots)
                 del node.shard.moves.awaiting_ownership[move]
+                node.shard.on_role_change()
                 node.news.announce_change()
                 self._jobs.set_state(job, "success")
             else:

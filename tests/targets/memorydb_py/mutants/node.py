@@ -142,7 +142,7 @@ MUTANTS = {
         f"{DEMOTION}::test_subscriber_is_disconnected_only_if_it_would_miss_a_message",
     ),
     "keeps-half-a-script": Mutant(
-        "Shard._step_down",
+        "Shard.step_down",
         "self._engine_queue.busy",
         "False",
         f"{DEMOTION}::test_writes_of_an_unfinished_script_are_discarded",

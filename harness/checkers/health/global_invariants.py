@@ -1,0 +1,69 @@
+"""Checks the global invariants that a simulated target observed from outside its processes."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from harness.account.faults import Faults
+from harness.checkers.findings import Findings
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.exemptions import ANOMALY, Excuse, exempt
+from harness.history.global_invariants import GlobalViolation, InvariantsObserved
+from harness.history.recorded import Recorded
+from harness.history.sentences import format_count, join_with_and
+from harness.violations import TYPES
+
+OBSERVER_CHECK: Final = "global-invariants"
+GLOBAL_INVARIANT_BROKEN: Final = TYPES["global-invariant-broken"]
+
+
+class GlobalInvariants:
+    """Checks that the observer found no violation of a rule that holds under the run's faults."""
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        observed = recorded.events.of(InvariantsObserved)[-1].what
+        faults, findings, void = Faults.of(recorded), Findings(recorded), 0
+        for each in observed.violations:
+            if _is_void(each, faults):
+                void += 1
+                continue
+            findings.report(
+                GLOBAL_INVARIANT_BROKEN,
+                nodes=[each.process],
+                time=each.time,
+                cause=each.rule,
+                severity=-each.time,  # the first violation often causes the others
+                state=each.what,
+            )
+        evidence = {"evaluations": observed.evaluations}
+        verdict = findings.verdict(evidence) if findings else _without_violation(observed)
+        exemptions = exempt(Excuse.CLOCK_FAULT, "violated", void, ANOMALY)
+        return replace(verdict, evidence=verdict.evidence or evidence, exemptions=exemptions)
+
+
+def _without_violation(observed: InvariantsObserved) -> Verdict:
+    evaluated = [rule for rule, count in observed.evaluations.items() if count]
+    if not evaluated:
+        return Verdict(valid=UNKNOWN, judged=False, why="no global invariant could be evaluated")
+    why = (
+        f"{format_count(len(evaluated), 'invariant')} of the servers' states held in "
+        f"{format_count(sum(observed.evaluations.values()), 'evaluation')}"
+    )
+    if missing := [rule for rule in observed.evaluations if rule not in evaluated]:
+        why += f"; {join_with_and(missing)} could not be evaluated"
+    return Verdict(valid=True, why=why)
+
+
+def _is_void(violation: GlobalViolation, faults: Faults) -> bool:
+    """Return whether an earlier fault changed a clock's rate by more than the rule tolerates."""
+    if violation.max_drift_ppm is None:
+        return False
+    for fault in faults.injected():
+        changes_rate = fault.facts.has("clock") and fault.facts.has("lasting")
+        if changes_rate and fault.began <= violation.time:
+            drift_ppm = fault.details.get("ppm")  # a freeze has none
+            if not isinstance(drift_ppm, int) or abs(drift_ppm) > violation.max_drift_ppm:
+                return True
+    return False
