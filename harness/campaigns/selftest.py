@@ -35,6 +35,8 @@ LOG = "selftest.jsonl"
 NO_BUG = "none"  # the unmodified target
 MAX_REAL_REPEATS = 3  # attempts to repeat a failure on real processes, and to pass without the bug
 
+_simulated_controls: dict[bytes, bool] = {}  # whether a run passed in this process, by its spec
+
 
 class BugSearch(msgspec.Struct, frozen=True):
     """The parameters of the search for one deliberate bug.
@@ -176,9 +178,10 @@ def _is_caused_by_bug(outcome: Outcome, suspected: set[str]) -> bool | None:
     """
     if not outcome.bug_hits:
         return False
-    without_bug = _repetitions(msgspec.structs.replace(outcome.spec, bug=None))
+    spec_without_bug = msgspec.structs.replace(outcome.spec, bug=None)
     if outcome.spec.environment == SIMULATED:
-        return not next(without_bug).violations
+        return _simulation_passes(spec_without_bug)
+    without_bug = _repetitions(spec_without_bug)
     control = next((run for run in without_bug if run.violations or not run.is_inconclusive), None)
     if control is None:
         return None
@@ -192,6 +195,14 @@ def _is_caused_by_bug(outcome: Outcome, suspected: set[str]) -> bool | None:
         if again.bug_hits and any(claim in suspected for claim, _ in again.violations):
             return True
     return None
+
+
+def _simulation_passes(spec: Spec) -> bool:
+    """Return whether a simulated run has no violation. Many bugs need the same run as a control."""
+    key = msgspec.json.encode(spec)
+    if key not in _simulated_controls:
+        _simulated_controls[key] = not next(_repetitions(spec)).violations
+    return _simulated_controls[key]
 
 
 def _repetitions(spec: Spec) -> Iterator[Outcome]:

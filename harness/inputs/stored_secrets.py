@@ -50,6 +50,7 @@ class SecretHider:
 
     def __init__(self) -> None:
         self.secrets: dict[str, str] = {}
+        self._exported = sorted(exported_secrets().items(), key=lambda each: -len(each[1]))
 
     def setting(self, name: str, value: str) -> str:
         """Return the value of a NAME=VALUE option without its secrets."""
@@ -99,7 +100,7 @@ class SecretHider:
 
     def _hide_exported(self, text: str) -> str:
         """Hide what a placeholder has supplied, even if the rule would not recognize it."""
-        for variable, secret in sorted(exported_secrets().items(), key=lambda e: -len(e[1])):
+        for variable, secret in self._exported:
             # A shorter value could occur by accident in an option that a check reads.
             occurs = len(secret) >= MIN_INHERITED_CHARS and secret in text
             if occurs and self.secrets.setdefault(variable, secret) == secret:

@@ -179,7 +179,7 @@ class SearchSpace:
         merged["options"] = {name: text for each in options for name, text in each.items()}
         if "workload_options" in fields:
             merged["workload_options"] = fields["workload_options"] | merged["workload_options"]
-        cycles, nemesis = merged.pop("cycles", 1), parse_nemesis(merged["nemesis"])[0]
+        cycles, nemesis = merged.pop("cycles", 1), self._faults_in_cycles(merged["nemesis"])
         if fixed.keys() & {"nemesis", "plan"} and "beyond_tolerance" not in fixed:
             # Exceeding the fault tolerance is allowed only for a scenario's own faults, not for the
             # user's.
@@ -192,8 +192,7 @@ class SearchSpace:
             asked = merged | {"interval_s": fixed.get("interval_s")}
             merged |= default_durations(asked, may_lengthen="time_limit_s" not in fixed)
         else:
-            named = map(self.faults.get, nemesis.split(","))
-            faults = [each for each in named if each is None or not each.traits.in_background]
+            faults = [self.faults.get(name) for name in nemesis.split(",")]
             # With --storm the faults overlap, so their number does not affect the run's length.
             if merged.get("storm"):
                 faults, cycles = faults[:1], STORM_CYCLES
@@ -212,6 +211,12 @@ class SearchSpace:
             return spec
         is_simulated = spec.environment == SIMULATED
         return replace(spec, overtime_s=SIMULATED_OVERTIME_S if is_simulated else REAL_OVERTIME_S)
+
+    def _faults_in_cycles(self, nemesis: str) -> str:
+        """Return the names of the faults that determine a run's length, as for --nemesis."""
+        names = parse_nemesis(nemesis)[0].split(",")
+        background = {name for name, fault in self.faults.items() if fault.traits.in_background}
+        return ",".join([name for name in names if name not in background] or names)
 
     def _left_to_file(self) -> Collection[str]:
         """Return the target options that a hunt never sets, because --config decides them."""
@@ -329,17 +334,27 @@ class SearchSpace:
             {"options": {name: value}} for name, values in domains for value in values
         ]
         found: dict[str, list[Fields]] = {}
+        # Many scenarios have the same setup, and testing one setup takes about 15 ms.
+        available: dict[str, list[str]] = {}
         for change in [{}, *scenario_setups, *single_changes]:
-            try:
-                parts = self._assemble_without_faults(change)
-            except UsageError:
-                continue
-            for name, fault in self.faults.items():
-                is_allowed = f"fault={name}" not in self.unsupported
-                is_allowed &= not variant_of(fault, parts.target).traits.destroys_files
-                if is_allowed and fault.available(parts.target, parts.env) is None:
-                    found.setdefault(name, []).append(change)
+            if (key := repr(change)) not in available:
+                available[key] = self._faults_available_with(change)
+            for name in available[key]:
+                found.setdefault(name, []).append(change)
         return found
+
+    def _faults_available_with(self, change: Fields) -> list[str]:
+        try:
+            parts = self._assemble_without_faults(change)
+        except UsageError:
+            return []
+        return [
+            name
+            for name, fault in self.faults.items()
+            if f"fault={name}" not in self.unsupported
+            and not variant_of(fault, parts.target).traits.destroys_files
+            and fault.available(parts.target, parts.env) is None
+        ]
 
     def _usable_scenarios(self) -> list[HuntScenario]:
         """Return the target's predefined fault scenarios that fit the options and run length."""

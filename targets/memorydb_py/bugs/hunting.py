@@ -184,7 +184,7 @@ LEASES = (
         nemesis="failover,kill,restart",
         options=NO_SNAPSHOTS,
         storm=True,
-        workloads=COUNTER * 3,
+        workloads=COUNTER,
         paced=STORM_PACE,
     ),
     HuntScenario(
@@ -194,9 +194,6 @@ LEASES = (
         paced=SHORT_CYCLES,
     ),
     HuntScenario(nemesis="pause-and-kill", workloads=REGISTER),
-    HuntScenario(nemesis="ambush,failover", workloads=REGISTER, paced=BACK_TO_BACK_FAULTS),
-    HuntScenario(nemesis="partition-acks", workloads=DIALOGUES, paced=SPARSE_DIALOGUES),
-    HuntScenario(nemesis="pause", workloads=REGISTER, paced={"rest_s": 0.2, "time_limit_s": 4.0}),
 )
 
 REPLICAS = (
@@ -240,12 +237,6 @@ REPLICAS = (
         storm=True,
         workloads=("wait", "sessions"),
         paced={"interval_s": 0.3, "time_limit_s": 3.5},
-    ),
-    HuntScenario(
-        nemesis="pause",
-        options=FREQUENT_SNAPSHOTS,
-        workloads=COUNTER,  # the pause lasts until the log has been trimmed
-        paced={"rate": 80.0, "interval_s": 1.2, "rest_s": 0.2, "time_limit_s": 6.0},
     ),
     HuntScenario(
         nemesis="damage-snapshot",
@@ -359,7 +350,6 @@ MIGRATIONS = (
     HuntScenario(
         nemesis="slow-disk,move-and-kill", nodes=4, options=TWO_SHARDS, workloads=REGISTER
     ),
-    HuntScenario(nemesis="ambush,move-slots", nodes=4, options=TWO_SHARDS, workloads=REGISTER),
     HuntScenario(
         nemesis="move-slots,partition-log", nodes=4, options=TWO_SHARDS, workloads=REGISTER
     ),
