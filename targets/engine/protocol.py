@@ -430,6 +430,6 @@ class Contents(NamedTuple):
 
 @runtime_checkable
 class InspectableEngine(Protocol):
-    """An engine whose data can be compared key by key."""
+    """A synchronous engine whose data can be compared key by key."""
 
     def contents(self) -> Contents: ...

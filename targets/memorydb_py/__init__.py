@@ -26,5 +26,6 @@ The other modules connect the server to the harness:
 - `audit/`: `audit/collector.py` reads the log, `audit/reconstruction.py` replays it,
   `audit/auditor.py` compares the result with nodes and snapshots, and `audit/differences.py`
   reports the keys that differ.
+- `simulated/`: the observer of global invariants, and the legal actions of `buggify`.
 - `bugs/`: the deliberate bugs of `--bug`.
 """

@@ -184,6 +184,14 @@ def test_an_ambush_waits_after_its_failpoint(tmp_path: Path) -> None:
     assert cut_at(370) - cut_at(0) == pytest.approx(0.37, abs=0.001)
 
 
+@witnesses(("buggify", "wait_ms"), ("buggify", "after_ms"))
+@pytest.mark.system
+def test_a_legal_action_waits_for_its_failpoint_and_after_it(tmp_path: Path) -> None:
+    arguments = {"action": "hand-over", "at": ["no such mark"], "wait_ms": 170, "after_ms": 200}
+    trace = trace_of(tmp_path, fault("buggify", AT_S, UNTIL_S, **arguments))
+    assert first(trace, r"log n\d role: hands over").time == pytest.approx(AT_S + 0.37, abs=0.002)
+
+
 @witnesses(("clock-jump", "ms"))
 @pytest.mark.system
 def test_a_clock_jumps_by_the_planned_time(tmp_path: Path) -> None:

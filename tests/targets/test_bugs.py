@@ -166,7 +166,30 @@ def scripted_hunt(
     )  # fmt: skip
     specs = [spec]
     monkeypatch.setattr(SpecGenerator, "next", lambda draws: specs.pop())
+    # These tests change the reference, so a control run's result holds only within one test.
+    monkeypatch.setattr("harness.campaigns.selftest._simulated_controls", {})
     return BugSearch("memorydb", "reads-not-held", request.param, 60.0)
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(("bug", "is_reported"), [("directory-not-synced", False), ("none", True)])
+def test_the_observer_counts_only_without_a_bug(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bug: str, is_reported: bool
+) -> None:
+    spec = Spec(
+        target="memorydb",
+        environment="simulated",
+        bug="directory-not-synced",
+        seed=1,
+        rate=100,
+        workload="counter",
+        time_limit_s=1.5,
+        options={"snapshots": "5"},
+    )
+    monkeypatch.setattr(SpecGenerator, "next", lambda _: spec)
+    result = find_bug(BugSearch("memorydb", bug, 1, budget_s=0.01), tmp_path)
+    assert result.hits > 0
+    assert result.claims == (["global-invariants"] if is_reported else [])
 
 
 @pytest.mark.system

@@ -57,7 +57,8 @@ class Unexercised(msgspec.Struct, kw_only=True):
 
     def by_kind(self) -> dict[str, list[str]]:
         """Return the lists that are not empty, by a noun such as `fault`."""
-        lists = msgspec.structs.asdict(self)
+        # A mark is a sentence, which may contain commas.
+        lists = msgspec.structs.asdict(self) | {"marks": [f'"{mark}"' for mark in self.marks]}
         return {kind.removesuffix("s"): names for kind, names in lists.items() if names}
 
 

@@ -12,9 +12,8 @@ from dataclasses import dataclass
 
 from harness.topology import slot_of
 from targets.engine.parsing import quote_for_error
-from targets.engine.protocol import Contents, Engine, InspectableEngine
+from targets.engine.protocol import Contents, Engine, InspectableEngine, Outcome
 from targets.memorydb_py import entries
-from targets.memorydb_py.audit.reconstruction import REPLAY_ERRORS, AuditableEngine
 from targets.memorydb_py.log.interface import Batch
 from targets.memorydb_py.node.node import Node
 from targets.memorydb_py.simulated.log_observer import ObservedLog
@@ -90,14 +89,16 @@ class _Replay:
     """The result of applying the first batches of a log."""
 
     def __init__(self, engine: Engine) -> None:
-        assert isinstance(engine, AuditableEngine)
         self.position = 0
         self.engine = engine
         self.moves = MigrationState(engine)
         self._applied_batches = 0
 
     def advance(self, batches: Sequence[Batch], position: int) -> None:
-        """Apply the batches that end at or before a position. Raises `REPLAY_ERRORS`."""
+        """Apply the batches that end at or before a position.
+
+        Raises `InapplicableEntry` and `UndecodableBatch`.
+        """
         for batch in batches[self._applied_batches :]:
             if batch.last > position:
                 return
@@ -115,7 +116,9 @@ class _Replay:
         elif isinstance(entry, entries.Leader) and entry.slots is not None:
             self.moves.slots.set(parse_slot_ranges(entry.slots))
         elif not isinstance(entry, entries.ControlEntry):
-            entries.check_applied(self.engine.apply(entry))
+            outcome = self.engine.apply(entry)
+            assert isinstance(outcome, Outcome), "an `InspectableEngine` is synchronous"
+            entries.check_applied(outcome)
 
 
 class PrefixComparison:
@@ -156,7 +159,7 @@ class PrefixComparison:
         replay = self._replay
         try:
             replay.advance(self._log.batches, sample.position)
-        except REPLAY_ERRORS as e:
+        except (entries.InapplicableEntry, entries.UndecodableBatch) as e:
             self._replay = None  # it has applied a part of a batch
             return f"the log cannot be applied after entry {replay.position}: {e}"
         if replay.position != sample.position:

@@ -36,7 +36,7 @@ class Observations:
     def __init__(self, now: Callable[[], int]) -> None:
         self.now = now
         # One shard cannot break the rule of slots, so it is listed only once it is evaluated.
-        self.evaluations = Counter({rule: 0 for rule in Rule if rule is not Rule.ONE_OWNER})
+        self.evaluations = Counter[Rule]({rule: 0 for rule in Rule if rule != Rule.ONE_OWNER})
         self._violations: dict[tuple[Rule, str], GlobalViolation] = {}
 
     def report(

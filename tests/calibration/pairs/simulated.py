@@ -375,6 +375,11 @@ def broken_invariant(variant):
     return variant.simulate(workload="set")
 
 
+@fails("global-invariants")
+def commit_precedes_the_sync_of_a_new_file(variant):
+    return deliberate_bug(variant, "directory-not-synced", options={"snapshots": "5"})
+
+
 @fails("damage")
 def corruption_without_a_disk_fault(variant):
     break_process(variant, "az1", lambda host: host.log(MemoryDB.damage[0]))

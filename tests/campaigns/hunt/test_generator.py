@@ -39,6 +39,11 @@ def sample_specs(target: str) -> list[Spec]:
     return generate_specs(target, SAMPLE_SIZE)
 
 
+def workload_and_faults(spec: Spec) -> tuple[str, str]:
+    """Return what a scenario determines. Any run may get legal actions in addition."""
+    return spec.workload, spec.nemesis.removesuffix(",buggify")
+
+
 def possible_faults(target: str) -> set[str]:
     """Return the faults that are available for the simulated target, with one or more shards."""
     several = {"shards": "3"} if target == "memorydb" else {}
@@ -74,9 +79,7 @@ def test_generated_specs_are_valid_and_cover_all_workloads_and_faults(
 
 @pytest.mark.slow
 def test_opening_runs_cover_every_scenario_and_workload() -> None:
-    pairs = [
-        (spec.workload, spec.nemesis) for spec in sample_specs("memorydb")[:INITIAL_SPEC_COUNT]
-    ]
+    pairs = [workload_and_faults(spec) for spec in sample_specs("memorydb")[:INITIAL_SPEC_COUNT]]
     del pairs[RANDOM_RUN_PERIOD - 1 :: RANDOM_RUN_PERIOD]
     supported = WORKLOADS - hunt_config_of("memorydb").lacks
     assert set(pairs) >= {(w, "cut-and-kill") for w in supported}
@@ -158,7 +161,7 @@ def test_unavailability_bound_applies_only_to_its_own_scenario() -> None:
 @pytest.mark.slow
 def test_default_length_runs_keep_time_scaled_scenarios() -> None:
     specs = generate_specs("memorydb", INITIAL_SPEC_COUNT, require_ok=1)
-    assert ("register", "ambush,failover") in {(spec.workload, spec.nemesis) for spec in specs}
+    assert ("counter", "ambush,failover,kill") in set(map(workload_and_faults, specs))
     assert {spec.time_limit_s for spec in specs} == {12}
 
 
