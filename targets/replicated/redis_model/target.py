@@ -63,6 +63,7 @@ class RedisModel(ObservedDatabase):
         "dialogues": "blocking commands",
     }
     hunting = Hunting(
+        marked_code=("targets.replicated.redis_model", "targets.servers"),
         workloads=(
             "register",
             "rw-register",

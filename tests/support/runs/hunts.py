@@ -41,6 +41,9 @@ class SeedOnlyGenerator:
     def choices(self) -> list[str]:
         return ["workload=register", "workload=set", "fault=kill", "fault=pause", "a=1", "a=2"]
 
+    def marks(self) -> frozenset[str]:
+        return frozenset()
+
     def choices_in(self, spec: Spec) -> list[str]:
         return ["a=1"]
 
