@@ -15,7 +15,7 @@ from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from os import PathLike
 from pathlib import Path
-from typing import Any, Final, Literal, NamedTuple, Protocol, TypeVar, runtime_checkable
+from typing import Any, Final, Literal, NamedTuple, Protocol, runtime_checkable
 
 from harness.environments.nodes import CLIENT
 from harness.errors import UsageError
@@ -653,16 +653,13 @@ class CanWatchFailpoints(Environment, Protocol):
         ...
 
 
-T = TypeVar("T")
-
-
 @runtime_checkable
 class CanCallInProcess(CanWatchFailpoints, Protocol):
-    async def call_in(self, process: str, function: Callable[[], T]) -> T | None:
-        """Call a function as the next step of a process, and return its result.
+    async def call_in(self, process: str, function: Callable[[], None]) -> None:
+        """Call a function as the next step of a process.
 
-        A paused process calls it after resuming, unless this call was cancelled meanwhile. The
-        result is None if the function raises. The call never returns if the process dies first.
+        A paused process calls it after resuming, unless this call was cancelled meanwhile. An
+        exception belongs to the process. The call never returns if the process dies first.
         """
         ...
 

@@ -10,7 +10,7 @@ import contextlib
 import inspect
 from collections import Counter
 from collections.abc import Callable, Coroutine, Sequence
-from typing import IO, Any, TypeVar
+from typing import IO, Any
 
 from harness.environments.nodes import CLIENT, port_number
 from harness.environments.protocol import (
@@ -34,7 +34,6 @@ from harness.simulation.queued_work import pause_when_busy
 from harness.simulation.world import OPERATOR
 
 MS = 1_000_000  # in nanoseconds
-T = TypeVar("T")
 
 
 class SimulatedEnvironment(SimulatedMachines):
@@ -173,21 +172,17 @@ class SimulatedEnvironment(SimulatedMachines):
 
     # --- acting inside processes
 
-    async def call_in(self, process: str, function: Callable[[], T]) -> T | None:
+    async def call_in(self, process: str, function: Callable[[], None]) -> None:
         loop = asyncio.get_running_loop()
-        result: asyncio.Future[T | None] = loop.create_future()
+        called: asyncio.Future[None] = loop.create_future()
 
         def call() -> None:
-            if result.cancelled():
-                return
-            value = None
-            try:
-                value = function()
-            finally:  # an exception belongs to the process, whose log reports it
-                result.set_result(value)
+            if not called.cancelled():
+                called.set_result(None)  # the caller continues only after this step
+                function()
 
         loop.call_soon(call, context=self._processes[process].context)
-        return await result
+        await called
 
     def expect_exit(self, process: str) -> None:
         self._exiting.add(self._processes[process])

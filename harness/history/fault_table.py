@@ -33,7 +33,7 @@ _SHAPES: Final = (
 )  # fmt: skip
 BUILT_IN: Final[Mapping[str, Row]] = {
     "ambush": Row("deferred lasting"),
-    "buggify": Row("deferred hands-over", _MEMORY),
+    "buggify": Row("deferred hands-over momentary", _MEMORY),
     "chase": Row("kills lasting", _MEMORY),
     "client-pause": Row("holds-writes lasting", end_key=DIED_AFTER_MS),
     "clock-drift": Row("clock lasting"),

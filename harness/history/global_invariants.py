@@ -7,6 +7,13 @@ from typing import ClassVar
 import msgspec
 
 
+class ClockAssumption(msgspec.Struct, frozen=True, kw_only=True):
+    """The clocks of some nodes drift by at most `max_drift_ppm` parts per million."""
+
+    nodes: list[str]
+    max_drift_ppm: int
+
+
 class GlobalViolation(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A state of the servers that breaks a global invariant.
 
@@ -15,15 +22,14 @@ class GlobalViolation(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
         process: The process at which the violation was observed.
         time: When the state occurred, in ns.
         what: A sentence that describes the state.
-        max_drift_ppm: The rule holds only while clocks drift by at most this many parts per
-            million; None if it does not depend on clocks.
+        clocks: The assumption about clocks on which the rule rests, if there is one.
     """
 
     rule: str
     process: str
     time: int
     what: str
-    max_drift_ppm: int | None = None
+    clocks: ClockAssumption | None = None
 
 
 class InvariantsObserved(msgspec.Struct, frozen=True, kw_only=True):

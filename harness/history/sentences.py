@@ -239,6 +239,7 @@ _EFFECT_FORMATTERS: Final[Mapping[str, Callable[[Any], str]]] = {
     "new_primary_ms": lambda ms: f"the failover was confirmed after {format_duration_ms(ms)}",
     "confirmed_by": lambda source: "only by the probe command" if source == "probe" else "",
     "no_failover": str,
+    "no_action": str,
     "bytes_held": lambda count: (
         f"it blocked {f'{format_byte_size(count)} of' if count else 'no'} traffic"
     ),

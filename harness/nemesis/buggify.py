@@ -21,7 +21,7 @@ from typing import Any
 from harness.db import HasLegalActions, LegalAction
 from harness.environments.protocol import CanCallInProcess
 from harness.errors import EnvironmentFailed
-from harness.history.sentences import FaultSentence
+from harness.history.sentences import FaultSentence, join_with_and
 from harness.nemesis.availability import environment_can, target_has
 from harness.nemesis.definition import Definition, Parameter, integer, one_of, victim_fields
 from harness.nemesis.failpoint_partition import Ambush, is_rare_hit
@@ -48,7 +48,7 @@ class Buggify(Definition):
         ends_processes=True,
         graceful=True,
     )
-    tags = frozenset({"deferred", "hands-over"})
+    tags = frozenset({"deferred", "hands-over", "momentary"})
     requires = (
         environment_can(CanCallInProcess, "act inside servers"),
         target_has(HasLegalActions, "a target that declares legal actions", "has no legal actions"),
@@ -85,7 +85,7 @@ class Buggify(Definition):
             Ambush.parameters["seed"], doc="the random seed that selects the failpoint and action"
         ),
     }
-    measures = ("struck",)
+    measures = ("struck", "no_action")
     effective_if = "a process took an action"
     sentence, detail = "{victim} {outcome}", "just as {point}"
 
@@ -93,7 +93,7 @@ class Buggify(Definition):
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
         """Describe the action. `Events.faults` copies its details from the measured effect."""
         if "node" not in did:
-            return FaultSentence("a legal action was set to wait for a failpoint")
+            return FaultSentence("no legal action was taken")
         return super().describe(did)
 
     async def inject(
@@ -119,17 +119,18 @@ class ArmedAction:
         self._rng = random.Random(arguments["seed"])
         self._began = system.env.now()
         self._struck: dict[str, Any] | None = None
+        self._exiting: str | None = None  # the process that the action ends
+        self._possible: set[str] | None = None  # the names of the actions at all triggers so far
         self._task = asyncio.create_task(self._act_once())
 
     async def _act_once(self) -> None:
-        taken = None
-        while taken is None:
+        while self._struck is None:
             process, point = await self._next_trigger()
             await asyncio.sleep(self._arguments["after_ms"] / 1000)
             if chosen := await self._choose_action(process):
-                taken = await self._take(chosen, point)
-        if taken.exits:
-            await self._restart_after_exit(taken.process)
+                await self._take(chosen, point)
+        if self._exiting is not None:
+            await self._restart_after_exit(self._exiting)
 
     async def _next_trigger(self) -> tuple[str | None, str | None]:
         """Return the process and the failpoint that it reached; (None, None) after `wait_ms`."""
@@ -148,9 +149,9 @@ class ArmedAction:
         return None, None
 
     async def _choose_action(self, process: str | None) -> LegalAction | None:
-        actions = [
-            action for action in self._system.target.legal_actions() if await self._allows(action)
-        ]
+        possible = self._system.target.legal_actions()
+        self._possible = {action.name for action in possible}.union(self._possible or ())
+        actions = [action for action in possible if await self._allows(action)]
         own = [action for action in actions if action.process == process]
         if own and self._rng.random() < OWN_ACTION_CHANCE:
             actions = own
@@ -168,21 +169,20 @@ class ArmedAction:
             return False
         return process not in system.down and await system.env.state(process) == "running"
 
-    async def _take(self, chosen: LegalAction, point: str | None) -> LegalAction | None:
+    async def _take(self, chosen: LegalAction, point: str | None) -> None:
         """Take an action as the next step of its process, unless it has become impossible."""
         system = self._system
         # Querying the topology may start a task, which must not belong to the process.
         details = victim_fields(system, chosen.process) | {"point": point}
 
-        def take_if_possible() -> LegalAction | None:
+        def take_if_possible() -> None:
             for action in system.target.legal_actions():
                 if (action.process, action.name) == (chosen.process, chosen.name):
                     self._record(action, details)
                     action.take()
-                    return action
-            return None
+                    return
 
-        return await system.env.call_in(chosen.process, take_if_possible)
+        await system.env.call_in(chosen.process, take_if_possible)
 
     def _record(self, action: LegalAction, details: Mapping[str, Any]) -> None:
         system = self._system
@@ -193,6 +193,7 @@ class ArmedAction:
             "after_ms": (system.env.now() - self._began) // 10**6,
         }
         if action.exits:
+            self._exiting = action.process
             system.down.add(action.process)
             system.env.expect_exit(action.process)
 
@@ -205,8 +206,18 @@ class ArmedAction:
             await system.target.restart(process)
         system.down.discard(process)
 
+    def _why_no_action(self, possible: set[str]) -> str:
+        name = self._arguments.get("action")
+        if name is not None and name not in possible:
+            others = join_with_and(sorted(possible)) or "none"
+            return f"the action {name!r} was not possible; the possible actions were {others}"
+        reason = "other faults" if self._arguments["exits"] else "other faults or exits=false"
+        return f"{reason} prevented every action"
+
     async def heal(self) -> Effect:
         if self._struck is None and self._task.cancel():
-            return Effect(False, {"struck": None})
+            if self._possible is None:
+                return Effect(False, {"struck": None})
+            return Effect(False, {"no_action": self._why_no_action(self._possible)})
         await asyncio.shield(self._task)  # a restart may be in progress
         return Effect(True, {"struck": self._struck})

@@ -132,7 +132,9 @@ class MemoryDB(OperatorCommands):
             self.application_login = logins.application
             self.parts.thresholds = configuration.settings.thresholds
             if env.simulated:
-                self.parts.inspector = Inspector(env.now, self._new_audit_engine, self._active_bug)
+                self.parts.inspector = Inspector(
+                    len(self.azs), env.now, self._new_audit_engine, self._active_bug
+                )
             else:
                 self.parts.secret = secrets.token_hex(16).encode()
             declare_auxiliary_processes(env, self.azs, snapshots=configuration.snapshots > 0)
@@ -151,7 +153,8 @@ class MemoryDB(OperatorCommands):
             ShardRoles(f"s{i + 1}", env.nodes[i::count], [slots])
             for i, slots in enumerate(split_slots(count))
         ])  # fmt: skip
-        self.auditor = Auditor(self.shards.by_name, self.copies, self._new_audit_engine)
+        committed = self.parts.inspector.committed_batches if self.parts.inspector else None
+        self.auditor = Auditor(self.shards.by_name, self.copies, self._new_audit_engine, committed)
         self.new_logs = LogCreator(self.azs, env.control_address, self.parts.secret)
         self.deployment = self._create_deployment(configuration)
         self.store = self.deployment.store

@@ -58,6 +58,15 @@ def test_an_action_takes_effect_and_is_harmless(tmp_path, action, logged):
 
 
 @pytest.mark.system
+def test_the_audit_covers_entries_that_are_trimmed_before_it_reads_them(tmp_path, monkeypatch):
+    monkeypatch.setattr("targets.memorydb_py.audit.collector.COLLECT_INTERVAL_S", 60)
+    trim = buggify(action="trim", at=["no such mark"], wait_ms=100)
+    checked = run(tmp_path, trim, workload="set", options={"segment-bytes": "300"})
+    assert "log: begins after" in logs_of(checked)
+    assert checked.results.claims["log-audit"].valid is True
+
+
+@pytest.mark.system
 def test_a_migration_is_aborted_at_a_failpoint(tmp_path):
     migration = fault("move-slots", 0.5, 1.2, slot=0, count=4000, to=0, aimed=True)
     abort = buggify(action="abort-migration", at=["no such mark"], wait_ms=1)
@@ -80,11 +89,19 @@ def test_the_history_has_the_failpoint_and_the_time_of_the_action(tmp_path):
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("arguments", [{"at": ["a typo"]}, {"action": "a typo", "wait_ms": 50}])
-def test_a_run_without_an_action_is_unknown(tmp_path, arguments):
+@pytest.mark.parametrize(
+    ("arguments", "reason"),
+    [
+        ({"at": ["a typo"]}, "no node reached the failpoint"),
+        ({"action": "stepdown", "wait_ms": 50}, "the possible actions were fail-append, hand-over"),
+        ({"action": "shutdown", "wait_ms": 50, "exits": False}, "exits=false prevented"),
+    ],
+)
+def test_a_run_without_an_action_is_unknown(tmp_path, arguments, reason):
     checked = run(tmp_path, buggify(**arguments))
     assert not action_in(checked).effective
     assert checked.results.valid == "unknown"
+    assert reason in checked.results.why
 
 
 @pytest.mark.system

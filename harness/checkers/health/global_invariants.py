@@ -44,26 +44,34 @@ class GlobalInvariants:
 
 
 def _without_violation(observed: InvariantsObserved) -> Verdict:
-    evaluated = [rule for rule, count in observed.evaluations.items() if count]
-    if not evaluated:
+    """Return the verdict if the observer found nothing, or only violations of void rules."""
+    void = dict.fromkeys(each.rule for each in observed.violations)
+    held = {rule: n for rule, n in observed.evaluations.items() if n and rule not in void}
+    if not held:
         return Verdict(valid=UNKNOWN, judged=False, why="no global invariant could be evaluated")
     why = (
-        f"{format_count(len(evaluated), 'invariant')} of the servers' states held in "
-        f"{format_count(sum(observed.evaluations.values()), 'evaluation')}"
+        f"{format_count(len(held), 'invariant')} of the servers' states held in "
+        f"{format_count(sum(held.values()), 'evaluation')}"
     )
-    if missing := [rule for rule in observed.evaluations if rule not in evaluated]:
+    if void:
+        why += f"; {join_with_and(list(void))} did not hold after a clock fault"
+    if missing := [rule for rule, count in observed.evaluations.items() if not count]:
         why += f"; {join_with_and(missing)} could not be evaluated"
     return Verdict(valid=True, why=why)
 
 
 def _is_void(violation: GlobalViolation, faults: Faults) -> bool:
-    """Return whether an earlier fault changed a clock's rate by more than the rule tolerates."""
-    if violation.max_drift_ppm is None:
+    """Return whether an earlier fault broke the assumption about clocks on which a rule rests.
+
+    The fault may be over, because a monotonic clock keeps the time that it has gained or lost.
+    """
+    if (clocks := violation.clocks) is None:
         return False
     for fault in faults.injected():
         changes_rate = fault.facts.has("clock") and fault.facts.has("lasting")
-        if changes_rate and fault.began <= violation.time:
+        spares_nodes = fault.victims and fault.victims.isdisjoint(clocks.nodes)
+        if changes_rate and not spares_nodes and fault.began <= violation.time:
             drift_ppm = fault.details.get("ppm")  # a freeze has none
-            if not isinstance(drift_ppm, int) or abs(drift_ppm) > violation.max_drift_ppm:
+            if not isinstance(drift_ppm, int) or abs(drift_ppm) > clocks.max_drift_ppm:
                 return True
     return False

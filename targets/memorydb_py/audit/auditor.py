@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 from itertools import zip_longest
 from typing import NamedTuple
 
@@ -32,7 +33,7 @@ from targets.memorydb_py.audit.reconstruction import (
     changed_by_moves,
     replay,
 )
-from targets.memorydb_py.log.interface import LogCopies, Unreachable
+from targets.memorydb_py.log.interface import Batch, LogCopies, Unreachable
 from targets.memorydb_py.snapshots.object_store import ObjectStore, ShardObjectStore
 from targets.memorydb_py.snapshots.snapshot import (
     load_into_engine,
@@ -171,10 +172,16 @@ MAX_CONVERGENCE_POLLS = 20
 class AuditedLog:
     """The audit of one shard's log."""
 
-    def __init__(self, shard: str, copies: LogCopies, engine: Callable[[], Engine]) -> None:
-        """Create the audit. `engine` is a factory that returns an empty engine."""
+    def __init__(
+        self,
+        shard: str,
+        copies: LogCopies,
+        engine: Callable[[], Engine],
+        committed: Callable[[], Sequence[Batch]] = tuple,
+    ) -> None:
+        """Create the audit. `engine` returns an empty engine; see `Collector` for `committed`."""
         self.copies = copies
-        self.collector = Collector(copies)
+        self.collector = Collector(copies, committed)
         self._shard = shard
         self._engine_factory = engine
 
@@ -315,21 +322,27 @@ class Auditor:
         shards: Iterable[str],
         copies: Callable[[str], LogCopies],
         engine: Callable[[], Engine],
+        committed: Callable[[str], Sequence[Batch]] | None = None,
     ) -> None:
         """Create the auditor.
 
         Args:
             copies: Returns access to the replicas of a shard's log.
             engine: Returns a new, empty engine.
+            committed: In a simulation, returns all entries that a shard has committed.
         """
         self._copies = copies
         self._engine = engine
+        self._committed = committed
         self._is_collecting = False
-        self.logs = {shard: AuditedLog(shard, copies(shard), engine) for shard in shards}
+        self.logs: dict[str, AuditedLog] = {}
+        for shard in shards:
+            self.add_shard(shard)
 
     def add_shard(self, shard: str) -> None:
         """Add the log of a new shard."""
-        log = self.logs[shard] = AuditedLog(shard, self._copies(shard), self._engine)
+        committed = partial(self._committed, shard) if self._committed else tuple
+        log = self.logs[shard] = AuditedLog(shard, self._copies(shard), self._engine, committed)
         if self._is_collecting:
             log.collector.start()
 

@@ -53,6 +53,15 @@ class Copies:
             else:
                 self._holders[index][copy] = None
 
+    def add_unread_batches(self, committed: Sequence[Batch], upto: int) -> None:
+        """Extend the log up to a position with batches that were not read from any replica."""
+        for batch in committed[len(self.log) :]:
+            if batch.first != self.last + 1 or batch.last > upto:
+                return
+            self._indices[batch.last] = len(self.log)
+            self.log.append(batch)
+            self._holders.append({})
+
     def count_entries_on(self, copy: str) -> int:
         """Return how many entries were read from the log replica `copy`."""
         return self._count_entries_where(lambda holders: copy in holders)
@@ -73,9 +82,14 @@ class Collector:
     """Reads the replicas of a log during a run.
 
     Each replica has its own task, so that a slow or partitioned one does not delay the others.
+
+    Args:
+        committed: Returns the log as a simulation's observer has seen it. It supplies the entries
+            that were trimmed between two reads, as the fault `buggify` can cause.
     """
 
-    def __init__(self, source: LogCopies) -> None:
+    def __init__(self, source: LogCopies, committed: Callable[[], Sequence[Batch]] = tuple) -> None:
+        self._committed = committed
         self.copies = Copies()
         self._source = source
         self._read_upto = dict.fromkeys(source.names, 0)  # last position read, by replica
@@ -116,6 +130,8 @@ class Collector:
 
     async def _read_replica(self, name: str, after: int, timeout_s: float) -> int:
         def store_batches(after: int, batches: Sequence[Batch]) -> None:
+            if after > self.copies.last:
+                self.copies.add_unread_batches(self._committed(), upto=after)
             self.copies.add_batches(name, after, batches)
             self._read_upto[name] = batches[-1].last if batches else after
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from harness.db import LegalAction
 from harness.history.global_invariants import InvariantsObserved
@@ -10,6 +10,7 @@ from harness.host import Host
 from harness.simulation.disk import SimulatedDisk
 from targets.bugs import ActiveBug
 from targets.engine.protocol import Engine
+from targets.memorydb_py.log.interface import Batch
 from targets.memorydb_py.log.service import LogService
 from targets.memorydb_py.node.node import Node
 from targets.memorydb_py.simulated import legal_actions
@@ -30,8 +31,13 @@ class Inspector:
     """
 
     def __init__(
-        self, now: Callable[[], int], new_engine: Callable[[], Engine], bug: ActiveBug
+        self,
+        az_count: int,
+        now: Callable[[], int],
+        new_engine: Callable[[], Engine],
+        bug: ActiveBug,
     ) -> None:
+        self._az_count = az_count
         self._bug = bug
         self._nodes = Components[Node]()
         self._log_replicas = Components[LogService]()
@@ -51,7 +57,7 @@ class Inspector:
         assert isinstance(host.disk, SimulatedDisk)
         self._log_replicas.add(service)
         if shard not in self._logs:
-            self._logs[shard] = ObservedLog(shard, self._observations)
+            self._logs[shard] = ObservedLog(shard, self._az_count, self._observations)
         observer = LogReplicaObserver(
             host.name,
             service,
@@ -64,6 +70,10 @@ class Inspector:
 
     def add_snapshotter(self, snapshotter: Snapshotter) -> None:
         self._snapshotters.add(snapshotter)
+
+    def committed_batches(self, shard: str) -> Sequence[Batch]:
+        """Return all entries that a shard's log has committed, including the trimmed ones."""
+        return self._logs[shard].batches if shard in self._logs else ()
 
     def finish_observing(self) -> InvariantsObserved:
         """Check the final state, and return all observations."""

@@ -38,8 +38,9 @@ class ObservedLog:
         leaders: The AZ that led each term.
     """
 
-    def __init__(self, shard: str, observations: Observations) -> None:
+    def __init__(self, shard: str, az_count: int, observations: Observations) -> None:
         self.shard = shard
+        self._quorum = az_count // 2 + 1
         self.batches: list[Batch] = []
         self.tail = ZERO
         self.committed: list[Record] = []
@@ -48,15 +49,15 @@ class ObservedLog:
         self.leaders: dict[int, str] = {}
         self._observations = observations
 
-    def commit_next(self, az: str, term: int, current_term: int, quorum: int) -> None:
+    def commit_next(self, az: str, term: int, current_term: int) -> None:
         """Add the next record, which has the term `term` and which `az` is the first to commit."""
         stored = self.stored[len(self.committed) + 1, term]
         record, observations = stored.record, self._observations
         self.committed.append(record)
         self.commit_term = current_term
         observations.evaluations[Rule.DURABLE_COMMIT] += 1
-        if len(stored.synced_by) < quorum:
-            holders = f"only {min(stored.synced_by)}" if stored.synced_by else "no AZ"
+        if len(stored.synced_by) < self._quorum:
+            holders = f"only {', '.join(sorted(stored.synced_by))}" if stored.synced_by else "no AZ"
             observations.report(
                 Rule.DURABLE_COMMIT,
                 az,
@@ -175,8 +176,7 @@ class LogReplicaObserver:
             if at <= len(log.committed):
                 self._compare_with_committed(at, term)
             elif at == len(log.committed) + 1 and (at, term) in log.stored:
-                terms = self._replica.terms
-                log.commit_next(az, term, terms.current_term, terms.quorum)
+                log.commit_next(az, term, self._replica.terms.current_term)
             else:
                 self._observations.report(
                     Rule.FINAL_COMMIT,

@@ -10,6 +10,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable, Mapping, Sequence
 
+from harness.history.global_invariants import ClockAssumption
 from targets.engine.protocol import Engine, InspectableEngine
 from targets.memorydb_py.log.client import LogClient
 from targets.memorydb_py.node.node import Node
@@ -125,15 +126,18 @@ class NodeObserver:
         serving.sort(key=lambda node: node.shard.progress.epoch)
         for older, newer in itertools.combinations(serving, 2):
             name, names = newer.host.name, f"{older.host.name} and {newer.host.name}"
-            max_drift_ppm = newer.settings.drift_percent * PPM_PER_PERCENT
+            clocks = ClockAssumption(
+                nodes=[older.host.name, name],
+                max_drift_ppm=newer.settings.drift_percent * PPM_PER_PERCENT,
+            )
             if older.context.shard == newer.context.shard:
                 what = f"{names} both held the lease of {newer.context.shard}"
-                observations.report(Rule.ONE_LEASE, name, what, max_drift_ppm=max_drift_ppm)
+                observations.report(Rule.ONE_LEASE, name, what, clocks=clocks)
                 continue
             observations.evaluations[Rule.ONE_OWNER] += 1
             if (slot := _first_shared_slot(older, newer)) is not None:
                 what = f"{names}, the primaries of different shards, both served slot {slot}"
-                observations.report(Rule.ONE_OWNER, name, what, max_drift_ppm=max_drift_ppm)
+                observations.report(Rule.ONE_OWNER, name, what, clocks=clocks)
 
 
 def _first_shared_slot(one: Node, other: Node) -> int | None:

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Callable
 from enum import StrEnum
 
-from harness.history.global_invariants import GlobalViolation, InvariantsObserved
+from harness.history.global_invariants import ClockAssumption, GlobalViolation, InvariantsObserved
 
 
 class Rule(StrEnum):
@@ -37,7 +37,7 @@ class Observations:
         self.now = now
         # One shard cannot break the rule of slots, so it is listed only once it is evaluated.
         self.evaluations = Counter[Rule]({rule: 0 for rule in Rule if rule != Rule.ONE_OWNER})
-        self._violations: dict[tuple[Rule, str], GlobalViolation] = {}
+        self._violations: dict[tuple[Rule, str, frozenset[str]], GlobalViolation] = {}
 
     def report(
         self,
@@ -46,16 +46,18 @@ class Observations:
         what: str,
         *,
         time: int | None = None,
-        max_drift_ppm: int | None = None,
+        clocks: ClockAssumption | None = None,
     ) -> None:
         """Record a violation, by default at the present time. See `GlobalViolation`."""
-        if (rule, process) not in self._violations:
-            self._violations[rule, process] = GlobalViolation(
+        # A violation that a clock fault may excuse must not hide one between other nodes.
+        key = rule, process, frozenset(clocks.nodes if clocks else ())
+        if key not in self._violations:
+            self._violations[key] = GlobalViolation(
                 rule=rule.value,
                 process=process,
                 time=self.now() if time is None else time,
                 what=what,
-                max_drift_ppm=max_drift_ppm,
+                clocks=clocks,
             )
 
     def as_event(self) -> InvariantsObserved:

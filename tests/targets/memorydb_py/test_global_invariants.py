@@ -11,6 +11,7 @@ from harness.history.global_invariants import InvariantsObserved
 from harness.history.record import PlannedFault
 from targets.memorydb_py import target
 from targets.memorydb_py.log.messages import NOOP
+from targets.memorydb_py.log.raft.election import ElectionState
 from targets.memorydb_py.log.raft.follower import RaftFollower
 from targets.memorydb_py.log.raft.leader import Leader
 from targets.memorydb_py.log.replica import RaftReplica
@@ -168,6 +169,22 @@ def test_only_excessive_drift_voids_the_lease_rule(tmp_path, drift_ppm, is_void)
     assert broken_rules(checked) == {Rule.ONE_LEASE}
     assert check.valid is is_void
     assert [each.reason for each in check.exemptions] == (["clock-fault"] if is_void else [])
+
+
+@pytest.mark.system
+def test_the_clock_of_a_third_node_does_not_void_the_lease_rule(tmp_path):
+    drift = fault("clock-drift", 0.2, 1.3, victim="replica 1", ppm=-900_000)
+    checked = run(tmp_path, drift, ISOLATED_PRIMARY, bug="lease-not-checked")
+    assert broken_rules(checked) == {Rule.ONE_LEASE}
+    assert checked.results.claims[CHECK].valid is False
+
+
+@pytest.mark.system
+def test_the_quorum_of_the_servers_is_not_trusted(tmp_path, monkeypatch):
+    lowered = property(lambda _: 1, lambda *_: None)
+    monkeypatch.setattr(Leader, "_quorum", lowered, raising=False)
+    monkeypatch.setattr(ElectionState, "quorum", lowered, raising=False)
+    assert Rule.DURABLE_COMMIT in broken_rules(run(tmp_path))
 
 
 @pytest.mark.system
