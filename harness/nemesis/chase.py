@@ -40,7 +40,10 @@ class Chase(Definition):
     previous one, so consecutive recoveries, such as elections, are interrupted."""
 
     name = "chase"
-    traits = replace(KILL_TRAITS, disturbs=frozenset({"links", "processes"}), in_all=False)
+    # It provokes elections itself, but the selected failpoints may belong to another fault's steps.
+    traits = replace(
+        KILL_TRAITS, disturbs=frozenset({"links", "processes"}), in_all=False, needs_trigger=True
+    )
     tags = frozenset({"lasting", "kills"})
     requires = (*Ambush.requires, KILLS, PAUSES, SLOWS)
     parameters = {

@@ -114,6 +114,7 @@ class Overtime:
         """Plan a fault-free period and another injection of a fault."""
         run, chosen = self._run, [fault]
         others = [f for f in self._repeatable if f is not fault and not incompatible(f, fault)]
+        others = [each for each in others if not each.traits.in_background]
         if fault.traits.needs_trigger:
             others = [each for each in others if each.traits.provokes_recovery]
         if others and (attempt % 2 or fault.traits.needs_trigger):
