@@ -33,7 +33,8 @@ SIMULATED = "simulated"
 
 # A hunt finds more by trying many faults and workloads, so each run is kept cheap: a low rate, and
 # few preloaded keys, which every snapshot would copy. Concurrency is high because a client that
-# waits for a partitioned primary sends nothing else.
+# waits for a partitioned primary sends nothing else. The rate is constant: sending a quarter of the
+# operations between faults cost `selftest` 30% more CPU time on 15 bugs, one of which it missed.
 DEFAULTS: Mapping[str, Any] = {"rate": 150.0, "concurrency": 30}
 PRELOADED_KEY_COUNT = 50  # keys preloaded for the `register` workload
 
