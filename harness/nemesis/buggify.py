@@ -21,6 +21,7 @@ from typing import Any
 from harness.db import HasLegalActions, LegalAction
 from harness.environments.protocol import CanCallInProcess
 from harness.errors import EnvironmentFailed
+from harness.history.events import LINGERS_MS
 from harness.history.sentences import FaultSentence, join_with_and
 from harness.nemesis.availability import environment_can, target_has
 from harness.nemesis.definition import Definition, Parameter, integer, one_of, victim_fields
@@ -85,7 +86,7 @@ class Buggify(Definition):
             Ambush.parameters["seed"], doc="the random seed that selects the failpoint and action"
         ),
     }
-    measures = ("struck", "no_action")
+    measures = ("struck", LINGERS_MS, "no_action")
     effective_if = "a process took an action"
     sentence, detail = "{victim} {outcome}", "just as {point}"
 
@@ -120,6 +121,7 @@ class ArmedAction:
         self._began = system.env.now()
         self._struck: dict[str, Any] | None = None
         self._exiting: str | None = None  # the process that the action ends
+        self._lingers_ms = 0  # the time until that process ran again
         self._possible: set[str] | None = None  # the names of the actions at all triggers so far
         self._task = asyncio.create_task(self._act_once())
 
@@ -130,7 +132,9 @@ class ArmedAction:
             if chosen := await self._choose_action(process):
                 await self._take(chosen, point)
         if self._exiting is not None:
+            began = self._system.env.now()
             await self._restart_after_exit(self._exiting)
+            self._lingers_ms = self._system.ms_since(began)
 
     async def _next_trigger(self) -> tuple[str | None, str | None]:
         """Return the process and the failpoint that it reached; (None, None) after `wait_ms`."""
@@ -220,4 +224,4 @@ class ArmedAction:
                 return Effect(False, {"struck": None})
             return Effect(False, {"no_action": self._why_no_action(self._possible)})
         await asyncio.shield(self._task)  # a restart may be in progress
-        return Effect(True, {"struck": self._struck})
+        return Effect(True, {"struck": self._struck, LINGERS_MS: self._lingers_ms})

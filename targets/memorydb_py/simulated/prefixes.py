@@ -7,8 +7,8 @@ sample.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
 
 from harness.topology import slot_of
 from targets.engine.parsing import quote_for_error
@@ -27,7 +27,7 @@ MAX_WAITING_SAMPLES = 32
 
 
 @dataclass(frozen=True)
-class Migrations:
+class SlotsInTransit:
     """The slots of a primary that has open migrations.
 
     Such a primary adds imported keys before their entry commits, and removes exported keys some
@@ -37,7 +37,7 @@ class Migrations:
     owned: Sequence[Range]
     outgoing: Sequence[Range]
 
-    def is_in_transit(self, key: bytes) -> bool:
+    def includes(self, key: bytes) -> bool:
         slot = slot_of(key)
         return slot_in_ranges(slot, self.outgoing) or not slot_in_ranges(slot, self.owned)
 
@@ -51,7 +51,9 @@ class Sample:
         dirty: The keys with uncommitted changes, for which replies wait.
         has_dirty_functions: Whether the same holds for the function libraries.
         slots: The slots that the node owned.
-        migrations: None unless the node was a primary with open migrations.
+        in_transit: None unless the node was a primary with open migrations.
+        migrations: The open migrations of a replica; None for a primary, which applies some of
+            their entries before and some after the commit.
     """
 
     node: str
@@ -61,14 +63,15 @@ class Sample:
     dirty: Collection[bytes]
     has_dirty_functions: bool
     slots: Sequence[Range]
-    migrations: Migrations | None
+    in_transit: SlotsInTransit | None
+    migrations: Mapping[str, object] | None
 
     @classmethod
     def of(cls, node: Node, engine: InspectableEngine, time: int) -> Sample:
         shard, tracker = node.shard, node.shard.tracker
-        migrations = None
+        in_transit = None
         if shard.role != "replica" and shard.moves.has_open_migrations:
-            migrations = Migrations(shard.slots.ranges, node.mover.exports.outgoing_slots())
+            in_transit = SlotsInTransit(shard.slots.ranges, node.mover.exports.outgoing_slots())
         return cls(
             node=node.host.name,
             time=time,
@@ -77,12 +80,24 @@ class Sample:
             dirty=set(tracker.dirty),
             has_dirty_functions=tracker.functions > tracker.committed,
             slots=shard.slots.ranges,
-            migrations=migrations,
+            in_transit=in_transit,
+            migrations=_copy_migrations(shard.moves) if shard.role == "replica" else None,
         )
 
     def is_exempt(self, key: bytes) -> bool:
         """Return whether a key may differ from the log, because the node would not reveal it."""
-        return key in self.dirty or bool(self.migrations and self.migrations.is_in_transit(key))
+        return key in self.dirty or bool(self.in_transit and self.in_transit.includes(key))
+
+
+def _copy_migrations(moves: MigrationState) -> Mapping[str, object]:
+    """Return a comparable copy of the state of each open migration, by its name."""
+    found: dict[str, object] = {}
+    for name, outgoing in moves.outgoing.items():
+        found[name] = replace(outgoing, copied=dict(outgoing.copied))
+    for name, incoming in moves.incoming.items():
+        staged = incoming.data.contents() if isinstance(incoming.data, InspectableEngine) else None
+        found[name] = vars(incoming) | {"copied": dict(incoming.copied), "data": staged}
+    return found
 
 
 class _Replay:
@@ -165,10 +180,10 @@ class PrefixComparison:
         if replay.position != sample.position:
             return "no committed batch ends there"
         assert isinstance(replay.engine, InspectableEngine)
-        return _describe_difference(sample, replay.engine.contents(), replay.moves.slots.ranges)
+        return _describe_difference(sample, replay.engine.contents(), replay.moves)
 
 
-def _describe_difference(sample: Sample, logged: Contents, slots: Sequence[Range]) -> str | None:
+def _describe_difference(sample: Sample, logged: Contents, moves: MigrationState) -> str | None:
     """Return how a node's data differs from the result of the log, or None if it does not."""
     held = sample.contents
     if held.keys != logged.keys:
@@ -178,8 +193,10 @@ def _describe_difference(sample: Sample, logged: Contents, slots: Sequence[Range
                 return f"its key {quote_for_error(key)} {_how_key_differs(key, held, logged)}"
     if held.libraries != logged.libraries and not sample.has_dirty_functions:
         return "its function libraries differed from the committed ones"
-    if sample.migrations is None and sample.slots != slots:
+    if sample.in_transit is None and sample.slots != moves.slots.ranges:
         return "it owned other slots than the log assigns to the shard"
+    if sample.migrations is not None and sample.migrations != _copy_migrations(moves):
+        return "the state of its open slot migrations differed from the committed one"
     return None
 
 

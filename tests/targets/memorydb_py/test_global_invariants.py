@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from harness.history.global_invariants import InvariantsObserved
 from harness.history.record import PlannedFault
+from harness.simulation.process import PROCESS
 from targets.memorydb_py import target
 from targets.memorydb_py.log.messages import NOOP
 from targets.memorydb_py.log.raft.election import ElectionState
@@ -17,7 +18,9 @@ from targets.memorydb_py.log.raft.leader import Leader
 from targets.memorydb_py.log.replica import RaftReplica
 from targets.memorydb_py.log.store import Store
 from targets.memorydb_py.node.follower import Follower
+from targets.memorydb_py.simulated import node_observer
 from targets.memorydb_py.simulated.rules import Rule
+from targets.memorydb_py.slots.migrations import MigrationState
 from tests.conftest import ROOT
 from tests.support.exploration import seeds
 from tests.support.scripted_runs import fault, simulate
@@ -150,6 +153,22 @@ def test_a_wrong_state_that_no_client_reads_is_invalid(tmp_path, monkeypatch):
     assert (violation.cause, violation.nodes) == (Rule.COMMITTED_PREFIX, ["n3"])
     assert violation.start_ns < 0.5e9
     assert "its key surplus does not exist" in results.headline
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("is_correct", [False, True])
+def test_a_replica_has_the_committed_state_of_open_migrations(tmp_path, monkeypatch, is_correct):
+    apply = MigrationState.apply
+
+    def misplace_the_start_on_two_nodes(moves, n, entry):
+        is_wrong = not is_correct and PROCESS.get() and PROCESS.get().name in ("n3", "n4")
+        return apply(moves, n + bool(is_wrong), entry)
+
+    monkeypatch.setattr(MigrationState, "apply", misplace_the_start_on_two_nodes)
+    monkeypatch.setattr(node_observer, "MIN_SAMPLE_INTERVAL", 1)
+    migrations = fault("move-slots", 0.3, 1, slot=0, count=4000, to=0, aimed=True)
+    checked = run(tmp_path, migrations, nodes=4, options={"shards": "2"})
+    assert broken_rules(checked) == (set() if is_correct else {Rule.COMMITTED_PREFIX})
 
 
 @pytest.mark.system
