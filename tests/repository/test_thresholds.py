@@ -16,6 +16,7 @@ NOT_IN_A_SERVER = (
     "memorydb_py/log/inspect.py", "memorydb_py/operator.py", "memorydb_py/split_brain.py",
     "memorydb_py/target.py", "memorydb_py/topology.py", "engine/models/", "engine/frozen_state.py",
     "engine/history_encoding.py", "engine/value_summary.py", "engine/serialization/aof_rewrite.py",
+    "memorydb_py/simulated/",
 )  # fmt: skip
 # The numeric constants that are not thresholds, as `module.NAME`, by reason.
 CONSTANTS = {

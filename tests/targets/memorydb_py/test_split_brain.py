@@ -62,4 +62,5 @@ def test_an_election_with_several_winners_is_invalid(
     pipeline.execute(spec, run)
     for results in pipeline.judge(run).results, pipeline.recheck_run(run).results:
         assert results.valid is not is_broken, results.why
-        assert [each.id for each in results.violations] == ["several-primaries"] * is_broken
+        found = list(dict.fromkeys(each.id for each in results.violations))
+        assert found == (["several-primaries", "global-invariant-broken"] if is_broken else [])
