@@ -10,6 +10,7 @@ import json
 import subprocess
 import sys
 from collections.abc import Iterator
+from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -63,6 +64,10 @@ class DaskCluster:
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DaskCluster]:
     skip_unless_available(find_spec("distributed"), "no Dask: pip install distributed")
+    # In a new environment, the first import compiles Dask. On a busy machine, that alone takes as
+    # long as the daemons have for starting.
+    for module in ("dask.cli", "distributed.cli.dask_scheduler", "distributed.cli.dask_worker"):
+        import_module(module)
     dask_cluster = DaskCluster(tmp_path_factory.mktemp("dask"))
     try:
         dask_cluster.open()
