@@ -31,7 +31,7 @@ class SlotsInTransit:
     """The slots of a primary that has open migrations.
 
     Such a primary adds imported keys before their entry commits, and removes exported keys some
-    time afterwards. It serves neither meanwhile.
+    time afterwards. Keys in those slots are therefore compared only on replicas.
     """
 
     owned: Sequence[Range]
@@ -85,7 +85,7 @@ class Sample:
         )
 
     def is_exempt(self, key: bytes) -> bool:
-        """Return whether a key may differ from the log, because the node would not reveal it."""
+        """Return whether a key may differ from the committed log on a correct node."""
         return key in self.dirty or bool(self.in_transit and self.in_transit.includes(key))
 
 
