@@ -98,6 +98,16 @@ def freeze(value: Any) -> Hashable:
     return value  # type: ignore[no-any-return]
 
 
+def contains_value(value: Any, wanted: Sequence[Hashable]) -> bool:
+    """Return whether a frozen value, or one of its nested elements, is among `wanted`."""
+    if value in wanted:
+        return True
+    for each in value if isinstance(value, tuple) else ():
+        if each in wanted or (isinstance(each, tuple) and contains_value(each, wanted)):
+            return True
+    return False
+
+
 class _InternTable:
     """Assigns an index to each distinct value. Like the models, it uses Python's equality."""
 
@@ -210,7 +220,7 @@ def rows_by_key(columns: Columns) -> Sequence[Sequence[int]]:
     """
     if not columns.key:
         return [range(len(columns))] if len(columns) else []
-    rows: list[list[int]] = [[] for _ in columns.keys]
+    rows = [array("q") for _ in columns.keys]
     for row, key in enumerate(columns.key):
         rows[key].append(row)
     return rows

@@ -15,12 +15,14 @@ from harness.checkers.history_files.named_models import (
     UnsupportedOperation,
     first_misfit,
 )
+from harness.checkers.history_files.omitted_operations import OmittedOperations
 from harness.checkers.linearizability.checker import check_columns
 from harness.checkers.linearizability.outcome import Budget, default_budget
 from harness.checkers.model_names import (
     WEAK_MODELS,
 )
 from harness.checkers.verdict import Verdict
+from harness.formats.lazy_history import LazyEventHistory
 from harness.history.reasons import Reason
 from harness.history.sentences import format_value
 from harness.models import Model
@@ -71,7 +73,13 @@ def _run_search(subject: HistoryUnderCheck, model: Model, meter: Meter, name: st
     budget = _search_budget(subject.how, len(columns), meter)
     keys = columns.keys if isinstance(subject.initial, PerKey) else ()
     models = [named_models.model(name, subject.initial, key=key) for key in keys]
-    return check_columns(columns, model, pairs, budget, models=models, ranking=ranking_of(subject))
+    scanned, omitted = subject.scanned, None
+    if isinstance(scanned, LazyEventHistory):
+        omitted = OmittedOperations(scanned, columns).involving
+    ranking = ranking_of(subject)
+    return check_columns(
+        columns, model, pairs, budget, models=models, ranking=ranking, omitted=omitted
+    )
 
 
 def _search_budget(how: HistoryFileOptions, operations: int, meter: Meter) -> Budget:

@@ -11,9 +11,9 @@ expensive to decide does not hide an easily found violation on another key.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Hashable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
@@ -31,6 +31,7 @@ from harness.checkers.linearizability.declared import (
     suggestion,
 )
 from harness.checkers.linearizability.entry import Entry
+from harness.checkers.linearizability.key_entries import KeyEntries
 from harness.checkers.linearizability.outcome import (
     Budget,
     Outcome,
@@ -89,6 +90,10 @@ WORK_PER_OPERATION: Final = 10
 WORK_PER_TRANSACTION: Final = 100
 MAX_DESCRIBED_KEYS: Final = 3  # undecided keys that the verdict's evidence describes in detail
 NO_COUNTEREXAMPLE_REASON: Final = "no counterexample could be extracted"
+
+# Given a key and a frozen value, returns the operations that may involve them and that the columns
+# omit, such as failed writes, in order of invocation.
+OmittedSearch = Callable[[Hashable, Hashable], Iterable[Pair]]
 
 
 def decide_entries(
@@ -293,6 +298,7 @@ def check_columns(
     models: Sequence[Model] = (),
     recorded: Recorded | None = None,
     ranking: Ranking | None = None,
+    omitted: OmittedSearch | None = None,
 ) -> Verdict:
     """Check a history in columnar form for linearizability. See `check` for other arguments.
 
@@ -301,6 +307,7 @@ def check_columns(
         models: One model per key, if the keys have different initial values.
         recorded: The whole history, whose failovers show whether a missing value is stale or lost.
         ranking: Orders the counterexamples. By default, it counts the faults of `recorded`.
+        omitted: Finds failed writes. Without it, a diagnosis may have to decode all of `pairs`.
     """
     model = simplest_equivalent_model(model, columns.names)
     budget = budget or default_budget(len(columns))
@@ -323,8 +330,9 @@ def check_columns(
     }
     if invalid:
         try:
+            models = models or [model] * len(names)
             shrinker = _KeyShrinker(
-                keys, columns.keys, models or [model] * len(names), pairs(), recorded, of_reads
+                keys, columns.keys, models, pairs(), recorded, of_reads, omitted
             )
             if ranking is None:
                 ranking = Ranking() if recorded is None else Ranking.of(recorded)
@@ -402,6 +410,7 @@ class _KeyShrinker:
     by_call: Mapping[int, Pair]
     recorded: Recorded | None
     of_reads: bool
+    omitted: OmittedSearch | None
     work: int = 0
 
     def clearest(
@@ -430,10 +439,13 @@ class _KeyShrinker:
         from harness.checkers.linearizability.shrink import shrink_to_core
         from harness.checkers.linearizability.witness import witness_of, witness_of_transactions
 
-        entries = self.keys.of(k)
+        entries = KeyEntries.of(self.keys.of(k))
         key = self.names[k] if self.names else None
         model = model_for_counterexample(self.models[k], entries)
-        history = KeyHistory(entries, self.by_call, model, lambda: self._attempts_by_key[key])
+        omitted = None if self.omitted is None else partial(self.omitted, key)
+        history = KeyHistory(
+            entries, self.by_call, model, lambda: self._attempts_by_key[key], omitted
+        )
         self.work += WORK_PER_KEY + WORK_PER_OPERATION * len(entries)
         # The isolation checker already minimizes a violation that the dependency graph decided.
         if outcome.how == "dependencies":

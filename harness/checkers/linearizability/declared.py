@@ -31,6 +31,7 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from harness.checkers.linearizability.entry import Entry
+from harness.checkers.linearizability.key_entries import KeyEntries
 from harness.checkers.linearizability.outcome import Outcome
 from harness.checkers.linearizability.problem import Problem
 from harness.checkers.linearizability.search import search
@@ -157,7 +158,7 @@ def model_for_counterexample(model: Model, entries: Sequence[Entry]) -> Model:
     if not implements_protocol(model, DeclaresRegister):
         return model
     register = _declared_register(model)
-    return register if all(e.f in register.roles for e in entries) else model
+    return register if KeyEntries.of(entries).names.issubset(register.roles) else model
 
 
 def _verified_step(model: Model, register: _Register, state: Any, transition: _Transition) -> Any:

@@ -6,7 +6,8 @@ element was inserted. A diagnosis answers such questions from the whole history 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+import heapq
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Any
 
@@ -14,9 +15,10 @@ from msgspec.structs import replace
 
 from harness.checkers.accesses import INSERTS, OVERWRITES, READS, Access, accesses
 from harness.checkers.linearizability.entry import Entry
+from harness.checkers.linearizability.key_entries import KeyEntries
 from harness.checkers.linearizability.operation_text import shown_value
 from harness.history import Pair
-from harness.history.columns import OPEN, freeze
+from harness.history.columns import DIFFERED, OPEN, freeze
 from harness.models.base import Model, Registers, StringModel
 from harness.models.fields import Hash, SortedSet
 
@@ -28,7 +30,8 @@ class KeyHistory:
         entries: The operations that did not fail, in order of invocation. Their recorded events
             (`pair`) are not set, because pairs are costly to build for a large file; `with_pair`
             sets it.
-        attempts: Returns all operations, including failed operations.
+        attempts: Returns all operations, including failed operations. This decodes every operation
+            of a file; `attempted_writes` may avoid that.
         model: The model, or None if it is unknown, as for a stored result.
     """
 
@@ -38,34 +41,61 @@ class KeyHistory:
         pairs: Mapping[int, Pair],
         model: Model | None,
         attempts: Callable[[], Iterable[Pair]] = tuple,
+        omitted: Callable[[Hashable], Iterable[Pair]] | None = None,
     ) -> None:
-        self.entries = entries
+        """Wrap the operations of a key.
+
+        Args:
+            pairs: The recorded events of each operation, by the position of its invocation.
+            omitted: Returns the attempts that are not among `entries` and may involve a frozen
+                value, in order of invocation. None if the history has no such search.
+        """
+        self.entries = KeyEntries.of(entries)
         self.attempts = attempts
         self.model: Any = model
         self.initial: Any = None if model is None else model.init()
         self._pairs = pairs
-
-    @cached_property
-    def _operation_names(self) -> frozenset[str]:
-        return frozenset(e.f for e in self.entries)
+        self._omitted = omitted
 
     @cached_property
     def is_text(self) -> bool:
         """Whether the key is a string to which clients append."""
-        return isinstance(self.model, StringModel) and "append" in self._operation_names
+        return isinstance(self.model, StringModel) and "append" in self.entries.names
 
     @cached_property
     def is_register(self) -> bool:
         """Whether the key is a register: each state is the initial value or a written value."""
         # A diagnosis recognizes writes by their names, so a model's roles alone do not suffice.
         return all(
-            f in READS or f in OVERWRITES or f.startswith("cas") for f in self._operation_names
+            f in READS or f in OVERWRITES or f.startswith("cas") for f in self.entries.names
         ) and (isinstance(self.model, Registers) or not isinstance(self.initial, tuple | frozenset))
+
+    @cached_property
+    def _is_plain_register(self) -> bool:
+        """Whether an entry's name, value and completion determine its accesses and its outcome.
+
+        The queries of such a key skip operations without decoding their events.
+        """
+        if not (isinstance(self.model, Registers) and self.is_register):
+            return False
+        # A failed compare-and-set that counts as an observation has a completion only as an entry.
+        swaps = self.entries.names - READS - OVERWRITES
+        return not swaps or next(self.entries.involving([DIFFERED], swaps), None) is None
+
+    @cached_property
+    def _reading_names(self) -> frozenset[str]:
+        """The names of the operations that may return a value."""
+        return self.entries.names - OVERWRITES if self._is_plain_register else self.entries.names
+
+    @cached_property
+    def _writing_names(self) -> frozenset[str]:
+        """The names of the operations that may write a value."""
+        return self.entries.names - READS if self._is_plain_register else self.entries.names
 
     @cached_property
     def _has_elements(self) -> bool:
         """Whether reads of the key return a collection of elements that clients inserted."""
-        return not INSERTS.isdisjoint(self._operation_names) or self.initial in ((), frozenset())
+        return not INSERTS.isdisjoint(self.entries.names) or self.initial in ((), frozenset())
 
     def accesses(self, e: Entry) -> Iterator[Access]:
         """Yield the reads and writes that an operation performs. `e.pair` must be set."""
@@ -100,29 +130,86 @@ class KeyHistory:
             reader: Any operation that reads the key. It reveals the shape of the key's values.
             after: Only operations invoked after this position in the history are yielded.
         """
-        return self.operations_involving_any([value], reader, after)
+        return self._involving([value], reader, self.entries.names, after=after)
 
-    def operations_involving_any(
-        self, values: Iterable[Any], reader: Entry, after: int = -1
+    def possible_writers(
+        self, values: Iterable[Any], reader: Entry, since: Entry | None = None
     ) -> Iterator[Entry]:
-        """Like `operations_involving`, for several values in one pass over the history."""
+        """Like `operations_involving`, for the writes of several values in one pass.
+
+        Args:
+            since: Operations that completed before this one was invoked may be omitted.
+        """
+        pending_at = since.call if since is not None and self._is_plain_register else -1
+        return self._involving(values, reader, self._writing_names, pending_at=pending_at)
+
+    def _involving(
+        self,
+        values: Iterable[Any],
+        reader: Entry,
+        names: frozenset[str],
+        *,
+        after: int = -1,
+        pending_at: int = -1,
+    ) -> Iterator[Entry]:
         # In the bank workload, `e.value` omits the list of transfers that a read returns, so its
         # operations cannot be filtered by value.
-        yield_all = isinstance(shown_value(reader), dict) or self.is_text
+        is_ledger = isinstance(shown_value(reader), dict) and not self._is_plain_register
+        if is_ledger or self.is_text:
+            return (self.with_pair(e) for e in self.entries if e.call > after)
         frozen = [freeze(value) for value in values]
-        for e in self.entries:
-            if e.call > after and (yield_all or _contains_value(e.value, frozen)):
-                yield self.with_pair(e)
+        found = self.entries.involving(frozen, names, after=after, pending_at=pending_at)
+        return map(self.with_pair, found)
 
-    def writers(self, part: Any, value: Any, reader: Entry) -> list[Entry]:
-        """Return an operation for each time that a value was, or may have been, written."""
+    def writers(
+        self, part: Any, value: Any, reader: Entry, since: Entry | None = None
+    ) -> Iterator[Entry]:
+        """Yield an operation for each time that a value was, or may have been, written.
+
+        See `possible_writers` for `since`.
+        """
         wanted = part, freeze(value)
-        return [
-            e
-            for e in self.operations_involving(value, reader)
-            for w in self.writes(e)
-            if w == wanted
-        ]
+        candidates = self.possible_writers([value], reader, since)
+        return (e for e in candidates for written in self.writes(e) if written == wanted)
+
+    def attempted_writes(self, value: Any, reader: Entry) -> Iterator[Pair]:
+        """Yield the operations that tried to write a value, in order of invocation."""
+        frozen = freeze(value)
+        attempts: Iterable[Pair]
+        if self._omitted is not None and self._is_plain_register:
+            entries = self.entries.involving([frozen], self._writing_names)
+            attempts = heapq.merge(
+                (self._pairs[e.call] for e in entries),
+                self._omitted(frozen),
+                key=lambda pair: pair.invoke.index,
+            )
+        else:
+            attempts = self.attempts()
+        return (pair for pair in attempts if frozen in self.written_values(pair, reader))
+
+    def written_values(self, pair: Pair, reader: Entry) -> list[Hashable]:
+        """Return the frozen values that an operation tried to write, even if it failed."""
+        attempt = Entry(pair.invoke.f, None, False, 0, OPEN, pair, reader.keyed)
+        return [value for _, value in self.writes(attempt)]
+
+    def replies_after(self, e: Entry) -> Iterator[Entry]:
+        """Yield the successful operations that were invoked after `e` and may reveal the state.
+
+        An operation that repeats the name and the value of an earlier one may be omitted.
+        """
+        if self._is_plain_register:
+            later = self.entries.distinct_results(self._reading_names, after=e.call)
+        else:
+            later = (each for each in self.entries if each.call > e.call)
+        return self._successful(later)
+
+    def last_replies_after(self, e: Entry) -> Iterator[Entry]:
+        """Like `replies_after`, but the latest operation comes first, and none is omitted."""
+        return self._successful(self.entries.latest_first(self._reading_names, after=e.call))
+
+    def _successful(self, entries: Iterable[Entry]) -> Iterator[Entry]:
+        paired = (self.with_pair(e) for e in entries if e.known)
+        return (e for e in paired if completion_index(e) != OPEN)
 
 
 def invocation_index(e: Entry) -> int:
@@ -148,9 +235,3 @@ def as_text(value: Any) -> str:
 def _as_lists(value: Any) -> Any:
     """Convert the tuples of a frozen value back to lists, as the history has them."""
     return [_as_lists(each) for each in value] if isinstance(value, tuple) else value
-
-
-def _contains_value(value: Any, wanted: Sequence[Any]) -> bool:
-    return value in wanted or (
-        isinstance(value, tuple) and any(_contains_value(each, wanted) for each in value)
-    )

@@ -3,7 +3,7 @@
 Python algorithms work on `Entry` objects. The native code works on columns of integers, and decides
 a million operations faster than Python can create that many objects. `OperationsByKey` offers both
 forms and converts lazily, so a history that only the native code reads never becomes objects. All
-conversions are in this module.
+conversions are in this module and in `key_entries`.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from msgspec import Struct
 
 from harness.checkers.linearizability.encoding import DistinctOp
 from harness.checkers.linearizability.entry import Entry, entry_of
+from harness.checkers.linearizability.key_entries import ColumnEntries
 from harness.checkers.linearizability.outcome import Budget, Outcome, with_indices_mapped
 from harness.history.columns import DIFFERED, OPEN, WHOLE, Columns, rows_by_key
 from harness.models.base import LEAST, Container, Model, Registers
@@ -105,6 +106,8 @@ class OperationsByKey:
 
     def with_key_local_indices(self, outcomes: Sequence[Outcome]) -> list[Outcome]:
         """Convert each outcome's operation indices from the whole history to its own key."""
+        if len(self) == 1:
+            return list(outcomes)
         return [
             with_indices_mapped(o, partial(bisect_left, self.rows[k]))
             if o.has_operation_indices
@@ -130,7 +133,7 @@ class ColumnarOperationsByKey(OperationsByKey):
     def of(self, key: int) -> Sequence[Entry]:
         """Return the operations of one key. Each `Entry` is created when it is accessed."""
         cached = self.__dict__.get("entries")
-        return _LazyEntries(self._columns, self.rows[key]) if cached is None else cached[key]
+        return ColumnEntries(self._columns, self.rows[key]) if cached is None else cached[key]
 
     @cached_property
     def rows(self) -> Sequence[Sequence[int]]:
@@ -200,22 +203,6 @@ def _number_values(values: Sequence[Any], model: Container) -> list[int]:
             ) from e
     numbers = {v: i for i, v in enumerate(distinct)}
     return [-1 if v is None else numbers[v] for v in values]
-
-
-class _LazyEntries(Sequence[Entry]):
-    """A sequence of `Entry` objects that are created from columnar rows on access."""
-
-    def __init__(self, columns: Columns, rows: Sequence[int]) -> None:
-        self._columns = columns
-        self._rows = rows
-
-    def __len__(self) -> int:
-        return len(self._rows)
-
-    def __getitem__(self, i: Any) -> Any:
-        if isinstance(i, slice):
-            return [entry_of(self._columns, row) for row in self._rows[i]]
-        return entry_of(self._columns, self._rows[i])
 
 
 class Problem(Struct, frozen=True):

@@ -35,7 +35,7 @@ from __future__ import annotations
 import contextlib
 import copy
 from bisect import bisect_right
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import Any, cast
 
 from msgspec import Struct
@@ -48,6 +48,7 @@ from harness.checkers.linearizability.deciders import (
 )
 from harness.checkers.linearizability.encoding import EncodedModel, OutOfMemory
 from harness.checkers.linearizability.entry import Entry
+from harness.checkers.linearizability.key_entries import KeyEntries
 from harness.checkers.linearizability.outcome import Budget, Outcome
 from harness.checkers.linearizability.search import SubsetChecker
 from harness.checkers.linearizability.slicing import backward_slice
@@ -86,6 +87,8 @@ WINDOW_SIZES = (
     512,
     2048,
 )
+# A shorter history can be shrunk as a whole if no window suffices; see `try_stranded_read`.
+MIN_OPS_FOR_STRANDED_READ = 20_000
 
 
 class Core(Struct, frozen=True):
@@ -123,8 +126,9 @@ def shrink_to_core(
             acknowledged write.
         work: The limit for all checks together, in operations plus search states.
     """
+    entries = KeyEntries.of(entries)
     if implements_protocol(model, Simplifiable):
-        model = simplest_equivalent_model(model, {e.f for e in entries})
+        model = simplest_equivalent_model(model, entries.names)
     if outcome.counted:
         return Core([entries[i] for i in sorted(outcome.core)], None, minimal=False)
     shrinker = _Shrinker([], model, work)
@@ -140,7 +144,8 @@ def shrink_to_core(
         return shrinker.run()
     short = len(entries) <= WINDOW_SIZES[-1]
     if short:
-        shrinker.core = entries = list(entries)
+        shrinker.core = list(entries)
+        entries = KeyEntries(shrinker.core)
         shrinker.encode_core()
     of_reads = of_reads and not shrinker.cumulative
     if not (short and of_reads and shrinker.try_opening_all_writes()) and not (
@@ -153,13 +158,17 @@ def shrink_to_core(
     return core
 
 
-def _needs_python_steps(entries: Sequence[Entry], model: Model) -> bool:
+def _needs_python_steps(entries: KeyEntries, model: Model) -> bool:
     """Return whether a `Versioned` model still needs its Python `step` for some operation.
 
     Such a model usually names the states before and after an operation, which the native search
     uses directly. It cannot for some operations, such as those of a set.
     """
     if not implements_protocol(model, Versioned) or implements_protocol(model, StringModel):
+        return False
+    if implements_protocol(model, Registers) and entries.names.issubset(
+        cast(Registers, model).roles
+    ):
         return False
     return any(cast(Versioned, model).versions(e.f, e.value, e.known) is None for e in entries)
 
@@ -245,7 +254,7 @@ class _Shrinker:
         self.core = candidate
         return True
 
-    def choose_initial_core(self, entries: Sequence[Entry], outcome: Outcome) -> None:
+    def choose_initial_core(self, entries: KeyEntries, outcome: Outcome) -> None:
         """Choose the operations from which shrinking starts.
 
         These are the operations that the deciding algorithm reported, or else all operations up to
@@ -254,29 +263,68 @@ class _Shrinker:
         """
         if outcome.about and self._try_restricting_to_values(entries, outcome.about):
             return
-        reported = sorted((entries[i] for i in outcome.core), key=lambda e: e.call)
+        # Indices, because the report may be a chain of compare-and-sets as long as the history.
+        reported = sorted(outcome.core)
         # A read of an unreachable state is reported without any write. Removing elements from that
         # read could leave a state that the omitted writes do reach.
         if self.cumulative or (outcome.how == "thin air" and _is_collection(self.model)):
             reported = []
-        if reported and len(reported) <= WINDOW_SIZES[0] and self.try_candidate(reported):
+
+        def try_reported() -> bool:
+            return bool(reported) and self.try_candidate([entries[i] for i in reported])
+
+        if len(reported) <= WINDOW_SIZES[0] and try_reported():
             return
         stuck = entries[outcome.stuck] if outcome.stuck >= 0 else None
         if stuck is not None and stuck.ret != OPEN:
             end = stuck.ret
         else:
-            end = max((e.ret for e in reported or entries if e.ret != OPEN), default=OPEN)
+            located = (entries[i] for i in reported) if reported else entries
+            end = max((e.ret for e in located if e.ret != OPEN), default=OPEN)
         stop = bisect_right(range(len(entries)), end, key=lambda i: entries[i].call)
-        if self._find_window(entries, stop, end) or (reported and self.try_candidate(reported)):
+        if self._find_window(entries, stop, end) or try_reported():
+            return
+        is_long = len(entries) >= MIN_OPS_FOR_STRANDED_READ
+        if is_long and end != OPEN and self.try_stranded_read(entries, stop, end):
+            return
+        if stop == len(entries):  # if truncation changes nothing, there is no candidate to check
+            self.core = list(entries)
+        if self.try_candidate(self._truncate_history(entries[:stop], end)):
             return
         self.core = list(entries)
-        if self.try_candidate(self._truncate_history(self.core[:stop], end)):
-            return
-        last = max((e.ret for e in entries if e.ret != OPEN), default=end)
+        last = max((e.ret for e in self.core if e.ret != OPEN), default=end)
         if end != last and self._find_window(entries, len(entries), last):
             return  # the search looked ahead, and stopped before it reached the violation
         if outcome.how == "search":
             self.core_cost = outcome.configurations
+
+    def try_stranded_read(self, entries: KeyEntries, stop: int, end: int) -> bool:
+        """Try a window that ends at `end`, and one later read of a value that is not written again.
+
+        The search refutes a register as soon as it must overwrite such a value, which may be long
+        before the read. Dropping the operations in between is a relaxation: they begin after every
+        write of the value has completed, so a linearization has none of their writes before the
+        read.
+
+        Args:
+            stop: The number of operations that were invoked before the position `end`.
+        """
+        if not (self.supports_windows and implements_protocol(self.model, Registers)):
+            return False
+        model, recent = cast(Versioned, self.model), entries[max(0, stop - WINDOW_SIZES[0]) : stop]
+        versions = [model.versions(e.f, e.value, e.known) for e in reversed(recent)]
+        states = [state for each in versions for state in each or ()]
+        for state in dict.fromkeys([*states, self.model.init()]):
+            read = _stranded_read(entries, model, state, end)
+            if read is None:
+                continue
+            if self._find_window(entries, stop, end, later=[read]):
+                return True
+            if stop <= WINDOW_SIZES[-1] and self.try_candidate(
+                [*self._truncate_history(entries[:stop], end), read]
+            ):
+                return True
+        return False
 
     def try_backward_slice(self, entries: Sequence[Entry], stuck: int) -> bool:
         """Try operation `stuck` and the operations that it depends on as the counterexample.
@@ -307,16 +355,21 @@ class _Shrinker:
             if e.ret <= end or not self._is_read_only(e)
         ]
 
-    def _find_window(self, entries: Sequence[Entry], stop: int, end: int) -> bool:
+    def _find_window(
+        self, entries: KeyEntries, stop: int, end: int, later: Sequence[Entry] = ()
+    ) -> bool:
         """Adopt the shortest violating suffix of `entries[:stop]` as the counterexample.
 
         Returns False if no suffix up to the largest of `WINDOW_SIZES` is a violation.
+
+        Args:
+            later: Operations after `end` to append to each suffix.
         """
         fewest = 1
         for size in WINDOW_SIZES:
             if size >= stop:
                 return False
-            if self._try_window(entries, stop - size, stop, end):
+            if self._try_window(entries, stop - size, stop, end, later):
                 break
             fewest = size + 1
         else:
@@ -324,13 +377,15 @@ class _Shrinker:
         # Binary search: if a suffix is a violation, so is every longer suffix.
         while fewest < size:
             half = (fewest + size) // 2
-            if self._try_window(entries, stop - half, stop, end):
+            if self._try_window(entries, stop - half, stop, end, later):
                 size = half
             else:
                 fewest = half + 1
         return True
 
-    def _try_window(self, entries: Sequence[Entry], begin: int, stop: int, end: int) -> bool:
+    def _try_window(
+        self, entries: KeyEntries, begin: int, stop: int, end: int, later: Sequence[Entry]
+    ) -> bool:
         """Adopt `entries[begin:stop]` as the counterexample if no initial state makes it legal.
 
         Writes in flight at `begin` are included without their completions. Always returns False for
@@ -338,12 +393,12 @@ class _Shrinker:
         """
         if not self.supports_windows:
             return False
-        since = entries[begin].call
-        straddling = [e for e in (entries[i] for i in range(begin)) if e.ret >= since]
+        straddling = entries.in_flight_at(begin)
         opened = [replace(e, ret=OPEN) for e in straddling if not self._is_read_only(e)]
         candidate = [
-            *_limit_duplicates(opened, stop - begin),
+            *_limit_duplicates(opened, stop - begin + len(later)),
             *self._truncate_history(entries[begin:stop], end),
+            *later,
         ]
         states = _required_states(candidate, cast(Versioned, self.model))
         if states is None or not self.is_violation(candidate, states):
@@ -363,7 +418,7 @@ class _Shrinker:
         work = (self._work_limit - self.work_left) * self._work_scale
         return Core(core, self.initial, not self.exhausted and not self.undecided, work)
 
-    def try_earlier_wrong_read(self, entries: Sequence[Entry]) -> bool:
+    def try_earlier_wrong_read(self, entries: KeyEntries) -> bool:
         """Try the first read that has the same error in place of the counterexample's last read.
 
         Clients may read a stale value for a long time, and the first such read has the fewest
@@ -377,9 +432,13 @@ class _Shrinker:
         if wrong.ret == OPEN or not self._is_read_only(wrong) or not earlier_returns:
             return False
         shown = {e.call for e in others}
-        begin = bisect_right(entries, max(earlier_returns), key=lambda e: e.call)
-        for index in range(begin, len(entries)):
-            e = entries[index]
+        after = max(earlier_returns)
+        if self._only_grows:
+            begin = bisect_right(entries, after, key=lambda e: e.call)
+            later: Iterable[Entry] = (entries[i] for i in range(begin, len(entries)))
+        else:
+            later = entries.involving([wrong.value], [wrong.f], after=after)
+        for e in later:
             if e.call >= wrong.call:
                 break
             is_candidate = e.f == wrong.f and e.ret != OPEN and e.call not in shown
@@ -539,6 +598,27 @@ def with_initial_state(model: Model, state: Hashable) -> Model:
     other = copy.copy(model)
     other.init = lambda: state  # type: ignore[method-assign]
     return other
+
+
+def _stranded_read(
+    entries: KeyEntries, model: Versioned, state: Hashable, end: int
+) -> Entry | None:
+    """Return the first operation after `end` that requires a register's state, if any.
+
+    Returns None if an operation that has not completed by `end` may install the state in time.
+    """
+    if isinstance(state, Marker | AllBut):
+        return None
+    read = None
+    for e in entries.involving([state], entries.names, pending_at=end + 1):
+        if read is not None and e.call > read.ret:
+            break
+        versions = model.versions(e.f, e.value, e.known)
+        if versions is None or versions[1] == state:
+            return None
+        if read is None and e.call > end and e.ret != OPEN and versions[0] == state:
+            read = e
+    return read
 
 
 def _limit_duplicates(opened: list[Entry], limit: int) -> list[Entry]:

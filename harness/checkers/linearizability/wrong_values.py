@@ -6,9 +6,9 @@ successful write produced.
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Hashable, Iterable, Iterator, Sequence
-from itertools import islice, product
+from itertools import chain, islice, takewhile
 from typing import Any, Final, NamedTuple
 
 from harness.checkers.accesses import INSERTS, OVERWRITES, READS, REMOVALS, Access, element_of
@@ -209,32 +209,72 @@ def _may_be_overwritten(history: KeyHistory, found: MissingValue) -> bool:
     incorrect read or a later read returned a value that may have replaced the missing one in time.
     """
     known, wrong = found.known, found.wrong
-    later = [each.value for each in _later_accesses_in_reverse(history, found) if each.read]
-    values = [*dict.fromkeys(map(freeze, [found.seen.value, *reversed(later)]))][:MAX_READS_TRIED]
-    # A pass over a large file takes seconds, so all values share one.
-    involved = [*history.operations_involving_any([known.value, *values], wrong)]
-    writers: defaultdict[tuple[Any, Any], list[Entry]] = defaultdict(list)
-    for e in involved:
-        for written in history.writes(e):
-            writers[written].append(e)
-    writes = writers[known.part, freeze(known.value)] if known.read else [found.first]
-    writes = [e for e in writes if invocation_index(e) < completion_index(found.first)]
-    for value in values:
-        read = found.seen._replace(value=value)
-        others = writers[known.part, value]
-        readers = (e for e in involved if read in history.accesses(e))
-        # A value's only write has taken effect once the value is read, even if it is in flight.
-        read_by = min(map(completion_index, readers), default=OPEN) if len(others) == 1 else OPEN
-        for other, write in product(others, writes):
-            if value == freeze(found.seen.value):
-                is_in_time = invocation_index(other) < completion_index(wrong)
-            else:
-                is_in_time = completion_index(other) < invocation_index(wrong)
-            is_older = min(completion_index(other), read_by) < invocation_index(write)
-            # A compare-and-set follows the write of the value that it expected.
-            if is_in_time and not is_older and read not in history.accesses(write):
+    earliest = next(_writes_of_missing_value(history, found), None)
+    if earliest is None:
+        return False
+    values = _values_read_from_wrong_read_on(history, found)
+    for other in history.possible_writers(values, wrong, since=earliest):
+        if invocation_index(other) >= completion_index(wrong):
+            break
+        if completion_index(other) < invocation_index(earliest):
+            continue
+        for part, value in history.writes(other):
+            if part != known.part or value not in values:
+                continue
+            is_in_time = value == values[0] or completion_index(other) < invocation_index(wrong)
+            if is_in_time and _may_follow_missing_value(history, found, other, value, earliest):
                 return True
     return False
+
+
+def _writes_of_missing_value(history: KeyHistory, found: MissingValue) -> Iterator[Entry]:
+    """Yield the operations that may have written the missing value, in order of invocation."""
+    known, first = found.known, found.first
+    writes = history.writers(known.part, known.value, found.wrong) if known.read else [first]
+    return takewhile(lambda e: invocation_index(e) < completion_index(first), writes)
+
+
+def _values_read_from_wrong_read_on(history: KeyHistory, found: MissingValue) -> list[Hashable]:
+    """Return the value of the incorrect read, and the first other values of later reads."""
+    values = [freeze(found.seen.value)]
+    for e in history.replies_after(found.wrong):
+        for each in reversed([*history.accesses(e)]):
+            if each.read and each.part == found.seen.part and freeze(each.value) not in values:
+                values.append(freeze(each.value))
+        if len(values) >= MAX_READS_TRIED:
+            break
+    return values[:MAX_READS_TRIED]
+
+
+def _may_follow_missing_value(
+    history: KeyHistory, found: MissingValue, other: Entry, value: Hashable, earliest: Entry
+) -> bool:
+    """Return whether the write `other` of `value` may have taken effect after the missing value.
+
+    Args:
+        earliest: The first of `_writes_of_missing_value`.
+    """
+    read = found.seen._replace(value=value)
+    # A compare-and-set follows the write of the value that it expected. Of the remaining writes of
+    # the missing value, the first is the easiest to follow.
+    writes = chain([earliest], _writes_of_missing_value(history, found))
+    write = next((e for e in writes if read not in history.accesses(e)), None)
+    if write is None or completion_index(other) < invocation_index(write):
+        return False
+    # A value's only write has taken effect once the value is read, even if it is in flight.
+    began = invocation_index(write)
+    involved = history.operations_involving(value, found.wrong)
+    was_read = any(
+        completion_index(e) < began and read in history.accesses(e)
+        for e in takewhile(lambda e: invocation_index(e) < began, involved)
+    )
+    return not was_read or _only_writer(history, found.known.part, value, found.wrong) is None
+
+
+def _only_writer(history: KeyHistory, part: Any, value: Any, reader: Entry) -> Entry | None:
+    """Return the operation that wrote a value, or None unless it was written exactly once."""
+    writers = [*islice(history.writers(part, value, reader), 2)]
+    return writers[0] if len(writers) == 1 else None
 
 
 def _reply_shows_effect(history: KeyHistory, e: Entry, known: Access) -> bool | None:
@@ -266,7 +306,7 @@ def _is_still_missing_at_end(history: KeyHistory, found: MissingValue) -> bool:
     if last is None or not last.read:
         return False
     if not found.known.collection:
-        again = history.writers(last.part, last.value, found.wrong)
+        again = history.writers(last.part, last.value, found.wrong, since=found.wrong)
         return bool(last.value == found.seen.value) and all(
             completion_index(e) < invocation_index(found.wrong) for e in again
         )
@@ -280,14 +320,11 @@ def _later_accesses_in_reverse(history: KeyHistory, found: MissingValue) -> Iter
 
     These are its reads, and the insertions that returned a length.
     """
-    for entry in reversed(history.entries):
-        if entry.call <= found.wrong.call:
-            return
-        if entry.known and completion_index(e := history.with_pair(entry)) != OPEN:
-            has_length = e.f in INSERTS and type(_element_operation_result(shown_value(e))) is int
-            for each in history.accesses(e):
-                if each.part == found.seen.part and (each.read or has_length):
-                    yield each
+    for e in history.last_replies_after(found.wrong):
+        has_length = e.f in INSERTS and type(_element_operation_result(shown_value(e))) is int
+        for each in history.accesses(e):
+            if each.part == found.seen.part and (each.read or has_length):
+                yield each
 
 
 def _element_operation_result(value: Any) -> Any:
@@ -333,9 +370,9 @@ def find_duplicate_value(history: KeyHistory, core: Sequence[Entry]) -> Duplicat
         if times > 1
     )
     for wrong, part, value, times in islice(repeated, MAX_DUPLICATES_TRIED):
-        writers = history.writers(part, value, wrong)
-        if len(writers) == 1 and (not history.is_text or writers[0].f in INSERTS):
-            return DuplicateValue(writers[0], wrong, part, value, times)
+        writer = _only_writer(history, part, value, wrong)
+        if writer is not None and (not history.is_text or writer.f in INSERTS):
+            return DuplicateValue(writer, wrong, part, value, times)
     return None
 
 
@@ -361,11 +398,11 @@ def find_unwritten_value(
     values = [v for v in values if freeze(v) not in explained and not _is_initial(history, v)]
     if not values:
         return None
+    if len(values) == 1 and not isinstance(history.initial, str):
+        return _unwritten(values[0], seen, read, history.attempted_writes(values[0], read))
     writes: dict[Hashable, list[Pair]] = {}
     for pair in history.attempts():
-        for _, value in history.writes(
-            Entry(pair.invoke.f, None, False, 0, OPEN, pair, read.keyed)
-        ):
+        for value in history.written_values(pair, read):
             writes.setdefault(value, []).append(pair)
     if isinstance(history.initial, str):  # a string may be composed of several writes
         failed = (pair for pair in history.attempts() if pair.type == "fail")
@@ -380,14 +417,25 @@ def find_unwritten_value(
             return None
         values = [each for each in pieces if each != history.initial] if count else [seen.value]
         writes = {as_text(value): attempts for value, attempts in writes.items()}
-    for value in values:
-        attempts = writes.get(freeze(value), [])
-        in_time = [pair for pair in attempts if pair.invoke.index < completion_index(read)]
-        if all(pair.type == "fail" for pair in in_time):
-            return UnwrittenValue(
-                value, as_text(value) != as_text(seen.value), next(iter(in_time or attempts), None)
-            )
-    return None
+    found = (_unwritten(value, seen, read, writes.get(freeze(value), [])) for value in values)
+    return next(filter(None, found), None)
+
+
+def _unwritten(
+    value: Any, seen: Access, read: Entry, attempts: Iterable[Pair]
+) -> UnwrittenValue | None:
+    """Return the value if all `attempts` to write it failed or began after `read`, else None.
+
+    The attempts must be in order of invocation.
+    """
+    first = None
+    for pair in attempts:
+        first = first or pair
+        if pair.invoke.index >= completion_index(read):
+            break
+        if pair.type != "fail":
+            return None
+    return UnwrittenValue(value, as_text(value) != as_text(seen.value), first)
 
 
 def _is_initial(history: KeyHistory, value: Any) -> bool:

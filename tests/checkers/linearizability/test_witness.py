@@ -15,6 +15,7 @@ from harness.checkers.linearizability.checker import (
     decide_entries,
 )
 from harness.checkers.linearizability.diagnosis import Diagnoser
+from harness.checkers.linearizability.key_entries import ColumnEntries, KeyEntries
 from harness.checkers.linearizability.key_history import KeyHistory
 from harness.checkers.linearizability.prefixes import longest_prefixes, with_recorded_completion
 from harness.checkers.linearizability.shrink import Core, shrink_to_core, with_initial_state
@@ -285,7 +286,7 @@ def test_a_linearizable_history_has_no_refuted_window(
         if not ends:
             continue
         shrinker = shrink._Shrinker(entries, model, 100_000)
-        found = shrinker._find_window(entries, len(entries), max(ends))
+        found = shrinker._find_window(KeyEntries(entries), len(entries), max(ends))
         if brute_force(entries, model):
             assert not found, (entries, shrinker.core)
             checked += 1
@@ -527,13 +528,13 @@ def test_the_result_of_an_operation_without_a_return_time_is_checked() -> None:
 
 
 def test_later_values_cost_a_diagnosis_no_further_pass_over_the_history(monkeypatch) -> None:
-    passes, scan = [], KeyHistory.operations_involving_any
+    passes, scan = [], ColumnEntries.involving
 
-    def counted(*arguments):
+    def counted(*arguments, **options):
         passes[-1] += 1
-        return scan(*arguments)
+        return scan(*arguments, **options)
 
-    monkeypatch.setattr(KeyHistory, "operations_involving_any", counted)
+    monkeypatch.setattr(ColumnEntries, "involving", counted)
     for values in (1, 15):
         passes.append(0)
         later = [(f, 3 + i) for i in range(values) for f in ("write", "read")]
