@@ -7,20 +7,61 @@ inputs:
       --application-must-pass to fail the step if your program fails.
     required: true
   package:
-    description: The package to install with pip; defaults to this action's source
+    description: The package to install with pip; defaults to a cached wheel of this action's source
     default: ""
 runs:
   using: composite
   steps:
     # A virtual environment leaves the job's packages unchanged, and works where pip refuses to
     # install into the system's Python. It can see the job's packages, which custom workloads import.
+    - shell: bash
+      run: python3 -m venv --system-site-packages "$RUNNER_TEMP/harness-venv"
+    # `hashFiles` sees only the caller's workspace, so Python hashes the sources of the wheel. The key
+    # includes the system's release, because the wheel links against its C and C++ libraries.
+    - id: wheel
+      if: inputs.package == ''
+      shell: bash
+      run: |
+        python3 -I - >>"$GITHUB_OUTPUT" <<'EOF'
+        import hashlib, os, pathlib, platform, sysconfig
+        root = pathlib.Path(os.environ["GITHUB_ACTION_PATH"])
+        sources = [root / name for name in ("pyproject.toml", "CMakeLists.txt", "LICENSE")]
+        for name in ("consistency_harness", "harness", "targets", "docs"):
+            sources += sorted((root / name).rglob("*"))
+        release = pathlib.Path("/etc/os-release")
+        digest = hashlib.sha256(release.read_bytes() if release.exists() else b"")
+        for path in sources:
+            if path.is_file() and "__pycache__" not in path.parts:
+                digest.update(bytes(path.relative_to(root)) + b"\0")
+                digest.update(hashlib.sha256(path.read_bytes()).digest())
+        python = f"{platform.python_version()}-{sysconfig.get_config_var('SOABI')}"
+        key = f"harness-wheel-{sysconfig.get_platform()}-{python}-{digest.hexdigest()[:32]}"
+        print(f"key={key}\nfolder={os.environ['RUNNER_TEMP']}/{key}")
+        EOF
+    - id: cache
+      if: inputs.package == ''
+      uses: actions/cache/restore@v4
+      with: {key: "${{ steps.wheel.outputs.key }}", path: "${{ steps.wheel.outputs.folder }}"}
+    - if: inputs.package == '' && steps.cache.outputs.cache-hit != 'true'
+      shell: bash
+      env: {WHEELS: "${{ steps.wheel.outputs.folder }}"}
+      run: |
+        "$RUNNER_TEMP/harness-venv/bin/python" -m pip wheel --no-deps --wheel-dir "$WHEELS" "$GITHUB_ACTION_PATH"
+    # Save before the run: `actions/cache` saves only after a successful job, and a violation fails it.
+    - if: inputs.package == '' && steps.cache.outputs.cache-hit != 'true'
+      uses: actions/cache/save@v4
+      with: {key: "${{ steps.wheel.outputs.key }}", path: "${{ steps.wheel.outputs.folder }}"}
     # Only `harness` is added to PATH, so that later steps keep their own `python` and `pip`.
     - shell: bash
-      env: {PACKAGE: "${{ inputs.package }}"}
+      env: {PACKAGE: "${{ inputs.package }}", WHEELS: "${{ steps.wheel.outputs.folder }}"}
       run: |
         venv="$RUNNER_TEMP/harness-venv"
-        python3 -m venv --system-site-packages "$venv"
-        "$venv/bin/python" -m pip install "${PACKAGE:-$GITHUB_ACTION_PATH}"
+        if [ -z "$PACKAGE" ]; then
+          PACKAGE=$(echo "$WHEELS"/*.whl)
+          # An earlier step may have installed other sources with the same version number.
+          [ ! -e "$venv/bin/harness" ] || "$venv/bin/python" -m pip install --force-reinstall --no-deps "$PACKAGE"
+        fi
+        "$venv/bin/python" -m pip install "$PACKAGE"
         mkdir -p "$venv/command"
         ln -sf "$venv/bin/harness" "$venv/command/harness"
         echo "$venv/command" >>"$GITHUB_PATH"
