@@ -29,8 +29,8 @@ _SKIPPED_STDLIB_FOLDERS = frozenset(
         "dist-packages",
     }
 )
-# Static libraries, and the bytecode for `python -O`.
-_UNUSED_SUFFIXES = (".a", ".opt-1.pyc", ".opt-2.pyc")
+# Static libraries, the bytecode for `python -O`, and compiled templates with their temporary files.
+_UNUSED_SUFFIXES = (".a", ".opt-1.pyc", ".opt-2.pyc", ".jinja", ".tmp")
 Files = dict[str, Path]  # destination path -> local file
 
 

@@ -19,6 +19,7 @@ from markupsafe import Markup
 
 from harness.printing import escape_unprintable
 from harness.report.run_labels import label_of, needs_reason, overrides_verdict, tone_of
+from harness.report.template_cache import TemplateCache
 from harness.violations.harm import harm_label
 from harness.violations.titles import title
 
@@ -90,6 +91,7 @@ def _jinja_environment(folder: Path) -> jinja2.Environment:
     environment = jinja2.Environment(
         autoescape=True, undefined=jinja2.StrictUndefined, trim_blocks=True, lstrip_blocks=True,
         loader=jinja2.FileSystemLoader([folder, TEMPLATES]), finalize=_make_visible,
+        bytecode_cache=TemplateCache(Path(__file__)),
     )  # fmt: skip
     environment.filters["check_title"] = title
     environment.filters["harm_label"] = harm_label
