@@ -7,6 +7,7 @@ Above a shell block:
     not run: REASON           The block needs something that tests do not have.
     not run (TEXT): REASON    The same, for the commands of the block that contain TEXT.
     tested by: FILE::TEST     The block needs a deployment, on which that test runs it in CI.
+    nightly (TEXT): REASON    CI omits the commands that contain TEXT, which another page runs.
     verdicts: invalid valid   The expected verdicts, one for each run or check.
     time limit: 6             The expected results hold in runs this short. `full`: run as written.
     time limit: night         The results need long runs, so only `make nightly` checks them.
@@ -48,7 +49,7 @@ PAGES = [
 ]
 GUIDES = [page for page in PAGES if page == "README.md" or page.startswith("docs/guides/")]
 MARKS = {"not run", "tested by", "verdicts", "time limit", "shortened", "before", "after",
-         "replace", "file", "output"}  # fmt: skip
+         "replace", "file", "output", "nightly"}  # fmt: skip
 BLOCK = re.compile(r"^((?:<!--.*-->\n)*)```(\S*)\n((?s:.*?))^```$", re.MULTILINE)
 MARK = re.compile(r"<!-- ([a-z ]+?)(?: \((.+?)\))?(?:: (.+))? -->")
 
@@ -104,6 +105,9 @@ class Block:
         return not any(
             mark.name in ("not run", "tested by") and mark.scope in command for mark in self.marks
         )
+
+    def is_nightly(self, command: str) -> bool:
+        return any(mark.name == "nightly" and mark.scope in command for mark in self.marks)
 
 
 def blocks(page: str) -> list[Block]:
