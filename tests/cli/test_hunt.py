@@ -38,7 +38,7 @@ def pytest_passes(test: Path) -> bool:
     return done.returncode == 0
 
 
-@pytest.mark.real
+@pytest.mark.system
 def test_violation_is_shrunk_into_a_regression_test_and_hunt_continues(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -230,7 +230,7 @@ def test_a_hunt_of_external_servers_generates_no_server_options(
     assert SpecGenerator("redis", 1, options).next().options == {}
 
 
-@pytest.mark.real
+@pytest.mark.system
 def test_other_commands_accept_a_results_folder_with_a_hunt_and_a_matrix(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

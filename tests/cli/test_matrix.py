@@ -26,7 +26,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-@pytest.mark.real
+@pytest.mark.system
 def test_combinations_run_and_are_shown_together(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -54,7 +54,7 @@ def test_combinations_run_and_are_shown_together(
     assert suites == [f"{k}-set-partition,failover{n}" for k in kinds for n in ("", " (2)")]
 
 
-@pytest.mark.real
+@pytest.mark.system
 def test_a_run_that_is_killed_is_an_error(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (folder / "mine.py").write_text(
         "import signal\nfrom harness.workloads.register import Register\n"
@@ -68,17 +68,17 @@ def test_a_run_that_is_killed_is_an_error(folder: Path, capsys: pytest.CaptureFi
     assert "the run was killed by SIGKILL" in (folder / "j.xml").read_text()
 
 
-@pytest.mark.real
+@pytest.mark.system
 def test_a_matrix_can_be_read_from_a_file(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (folder / "m.toml").write_text(
         '[[matrix]]\ntargets = ["memorydb"]\nnemeses = ["none", "kill"]\n'
-        'options = ["--env", "simulated", "--time-limit", "2"]\n'
+        'options = ["--env", "simulated", "--time-limit", "2", "--rate", "200"]\n'
     )
     assert run_command(["matrix", "--file", "m.toml"]) == 0
     assert "memorydb-register-kill  1 of 1" in capsys.readouterr().out
 
 
-@pytest.mark.real
+@pytest.mark.system
 def test_compare_ranks_a_missing_verdict_as_a_regression(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -126,7 +126,7 @@ def test_a_run_with_a_plan_is_listed_as_a_separate_test(
     assert sorted(e.nemesis for e in entries(folder / "results")) == ["none", "plan"]
 
 
-@pytest.mark.real
+@pytest.mark.system
 def test_skipped_combinations_are_reported(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -167,7 +167,7 @@ def test_wrong_usage_is_a_one_line_error(
 # --- resuming
 
 
-@pytest.mark.real
+@pytest.mark.system
 def test_an_interrupted_matrix_resumes_with_its_unfinished_runs(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
