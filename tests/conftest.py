@@ -221,14 +221,15 @@ def redis_server() -> Path:
 def processes_using_folder(folder: Path) -> list[str]:
     """Return the processes whose command line or working directory contains `folder`."""
     found = []
-    for entry in Path("/proc").glob("[0-9]*"):
+    for pid in filter(str.isdigit, os.listdir("/proc")):  # tests poll this, and pathlib is slow
         try:
-            command = (entry / "cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")
-            directory = os.readlink(entry / "cwd")
+            directory = os.readlink(f"/proc/{pid}/cwd")
+            with open(f"/proc/{pid}/cmdline", "rb", buffering=0) as file:
+                command = file.read().replace(b"\0", b" ").decode(errors="replace")
         except OSError:
             continue
         if str(folder) in command or str(folder) in directory:
-            found.append(f"{entry.name} {command}")
+            found.append(f"{pid} {command}")
     return found
 
 
