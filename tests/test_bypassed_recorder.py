@@ -13,6 +13,7 @@ from harness.redis.probes import bypass
 from harness.results import plan_run
 from harness.spec import Spec
 from tests.conftest import require_server_binary
+from tests.support.exploration import soak
 
 pytestmark = pytest.mark.real
 APPLICATION = """
@@ -33,9 +34,9 @@ direct.execute_command(*{command!r}.split())
     [
         ("redis", (), "GET other", None),
         ("redis", (), "INCR other", "incr"),
-        ("redis", ("MONITOR",), "GET other", None),
+        soak("redis", ("MONITOR",), "GET other", None),
         ("redis", ("MONITOR",), "SET other 1", "set"),
-        ("memorydb", (), "GET other", None),
+        soak("memorydb", (), "GET other", None),
         ("memorydb", (), "SET other 1", "set"),
         pytest.param("memorydb", (), "INCR other", "incr", marks=pytest.mark.soak),
         pytest.param("memorydb", (), "DEL {a}1 {a}2", "del", marks=pytest.mark.soak),

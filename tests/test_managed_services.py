@@ -90,7 +90,7 @@ def run_guide(
     ("kind", "file", "failover"),
     [
         ("memorydb", MEMORYDB, "crash"),
-        ("primary", NO_LOSS, "crash"),
+        soak("primary", NO_LOSS, "crash"),
         ("reader", SYNCHRONOUS, "planned"),
         soak("cluster", SYNCHRONOUS, "crash"),
         soak("reader", SYNCHRONOUS, "crash"),

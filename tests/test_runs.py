@@ -34,6 +34,7 @@ from harness.results import plan_run
 from harness.spec import Spec
 from targets.replicated.vanilla import Redis
 from tests.conftest import require_server_binary
+from tests.support.exploration import soak
 from tests.support.external_servers import certificate
 from tests.support.fault_plans import LOSSY_FAILOVER
 from tests.support.runs.real import DURABLE, in_environment, run_and_check
@@ -142,10 +143,10 @@ CLIENT_PARTITION = {"kind": "client", "grudge": {"c1": ["primary"], "primary": [
 @pytest.mark.parametrize(
     ("fault", "arguments"),
     [
-        ("kill", VICTIM),
-        ("pause", VICTIM),
+        soak("kill", VICTIM),
+        soak("pause", VICTIM),
         ("restart", VICTIM),
-        ("partition-client", CLIENT_PARTITION),
+        soak("partition-client", CLIENT_PARTITION),
     ],
 )
 def test_every_fault_has_an_effect(

@@ -241,7 +241,5 @@ ROWS = [
 # CI runs these rows and their twins. The others run nightly.
 SAMPLE = {
     "frozen-follower",
-    "read-only-store",
-    "truncated-log",
     "refused-write-executed",
 }

@@ -23,6 +23,7 @@ from harness.results.listing import entries
 from tests.conftest import skip_unless_available
 from tests.support.conditions import wait_until
 from tests.support.daemon import Daemon
+from tests.support.exploration import soak
 from tests.support.gated_fault import GatedFault
 
 # The tests share one cluster, and the later tests kill its processes.
@@ -91,7 +92,7 @@ def test_a_matrix_and_a_selftest_run_on_dask(
     assert [*tmp_path.glob("selftest-memorydb-1/reply-before-commit/*/*/report.html")]
 
 
-@pytest.mark.parametrize("command", ["matrix", "hunt"])
+@pytest.mark.parametrize("command", ["matrix", soak("hunt")])
 def test_runs_on_dask_stop_when_their_command_is_killed(
     cluster: DaskCluster, tmp_path: Path, redis_server: Path, command: str
 ) -> None:

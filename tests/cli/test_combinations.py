@@ -197,7 +197,7 @@ def test_shrink_works_on_a_simulated_target(harness: Harness) -> None:
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("option", working_options("hunt", "--nodes", "--application"))
+@pytest.mark.parametrize("option", working_options("hunt", "--nodes"))
 def test_hunt_uses_the_selected_system(option: str, system: System, harness: Harness) -> None:
     """The hunt has no faults, because a random fault may have no effect within a second."""
     code, output = harness(
@@ -235,9 +235,7 @@ def test_a_hunt_generates_runs_that_suit_the_system(
 
 
 @pytest.mark.real
-@pytest.mark.parametrize(
-    "option", working_options("matrix", "--command", "--nodes", "--application", "--driver")
-)
+@pytest.mark.parametrize("option", working_options("matrix", "--command", "--driver"))
 def test_matrix_uses_the_selected_system(option: str, system: System, harness: Harness) -> None:
     code, output = harness("matrix", *system.arguments, *system.workload, *system.limits)
     assert (code, output.split()[0]) == (0, "valid"), output

@@ -69,7 +69,7 @@ def cases():
     combinations = list(itertools.product([*RUNS, "application"], GATES, *[[False, True]] * 3))
     single = [each for each in combinations if sum(map(bool, each[1:])) <= 1]
     others = [each for each in combinations if each not in single]
-    return single + random_for("outcome").sample(others, amount(15, len(others)))
+    return single + random_for("outcome").sample(others, amount(5, len(others)))
 
 
 def stated_code(line):

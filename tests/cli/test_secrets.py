@@ -16,7 +16,7 @@ import redis
 from harness.cli.arguments import Argument
 from harness.cli.resumed_secrets import export_secrets
 from tests.support import live_redis
-from tests.support.exploration import soak
+from tests.support.exploration import soak, soak_except
 
 CANARY = "Zq7Canary"  # the start of every secret, so that a shortened secret is found too
 APPLICATION = """
@@ -110,7 +110,7 @@ def folders(tmp_path):
 
 @pytest.mark.real
 @pytest.mark.usefixtures("redis_server")
-@pytest.mark.parametrize("command", COMMANDS)
+@pytest.mark.parametrize("command", soak_except(COMMANDS, "run"))
 def test_servers_that_the_harness_starts(folders, command):
     inputs, outputs = folders
     (inputs / "known").write_text(f"{CANARY}Login {CANARY}Rule {CANARY}Name {CANARY}Key")
@@ -129,7 +129,7 @@ def test_servers_that_the_harness_starts(folders, command):
 @pytest.mark.parametrize(
     ("source", "command"),
     [
-        ("url", "run"),
+        soak("url", "run"),
         ("url", "matrix"),
         soak("url", "hunt"),
         soak("command", "run"),

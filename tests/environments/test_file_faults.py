@@ -23,6 +23,7 @@ from tests.environments.plans import (
 )
 from tests.support.environments.compose import DURABLE
 from tests.support.environments.deployments import Deployment, case
+from tests.support.exploration import soak
 
 
 def planned(nemesis: str, target: str = "etcd", **fields):
@@ -98,7 +99,9 @@ def test_redis_in_each_environment(deployment: Deployment, tmp_path: Path) -> No
 
 
 @pytest.mark.real
-@pytest.mark.parametrize(("target", "replicas"), [("redis", 2), ("sentinel", 2), ("cluster", 1)])
+@pytest.mark.parametrize(
+    ("target", "replicas"), [("redis", 2), soak("sentinel", 2), ("cluster", 1)]
+)
 def test_a_wiped_redis_primary_rejoins(tmp_path: Path, target: str, replicas: int) -> None:
     options = f"--target={target}", "--workload=set", f"--write-concern=wait={replicas}", *DURABLE
     damaged = "n6" if target == "cluster" else ""  # in the shard of the first key

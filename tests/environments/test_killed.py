@@ -71,7 +71,7 @@ def kill_at_random(case: KillScenario, folder: Path) -> None:
         kill_when(case, folder, lambda due=due: time.monotonic() > due, limit="5")
 
 
-@pytest.fixture(params=["local", "netns", "docker", soak("docker-attached"), "external"])
+@pytest.fixture
 def quick(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[KillScenario]:
     """A run to kill, for each environment that needs no SSH hosts."""
     name, own = request.param, [tmp_path]
@@ -121,8 +121,21 @@ def _ensure_compose_project(engine: Engine) -> None:
     engine.until_replicated("killed-a-1", replicas=2)
 
 
+IN_CI = {
+    kill_during_startup: ("local", "docker"),
+    kill_during_first_fault: ("local", "netns", "docker", "external"),
+    kill_at_random: (),
+}
+
+
 @pytest.mark.parametrize(
-    "kill", [kill_during_startup, kill_during_first_fault, soak(kill_at_random)]
+    ("quick", "kill"),
+    [
+        (name, kill) if name in in_ci else soak(name, kill)
+        for name in ("local", "netns", "docker", "docker-attached", "external")
+        for kill, in_ci in IN_CI.items()
+    ],
+    indirect=["quick"],
 )
 def test_killed_harness_leaves_no_resources(quick: KillScenario, kill, tmp_path: Path) -> None:
     kill(quick, tmp_path)

@@ -78,7 +78,7 @@ def scenario_for_fault(fault: str, folder: Path) -> KillScenario:
 @pytest.mark.parametrize(
     ("fault", "moment"),
     [
-        ("garble", "injected"),
+        soak("garble", "injected"),
         ("clock-freeze", "injected"),
         *(soak(fault, "random") for fault in (*LOCAL_FAULTS, *NETNS_FAULTS)),
     ],

@@ -21,6 +21,7 @@ from tests.support.application.live_traffic import (
     record_application,
     sentinel_client,
 )
+from tests.support.exploration import soak
 
 pytestmark = pytest.mark.real
 
@@ -107,7 +108,7 @@ def test_the_primary_address_follows_the_current_primary(tmp_path: Path) -> None
     [
         (Spec(target="cluster", nodes=6, options={"shards": "3"}), cluster_client),
         (Spec(target="memorydb", nodes=2, options={"shards": "2"}), cluster_client),
-        (Spec(target="sentinel", nodes=2), sentinel_client),
+        soak(Spec(target="sentinel", nodes=2), sentinel_client),
         (Spec(target="sentinel", nodes=2, tls=True, workload="application"), sentinel_client),
     ],
     ids=["cluster", "memorydb", "sentinel", "sentinel-tls"],

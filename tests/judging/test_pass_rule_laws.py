@@ -122,9 +122,9 @@ def assert_exit_options_obey_the_laws(results, rng, *context):
 
 
 def cases(workload):
-    """CI tries each option with every workload, and the pairs with each kind of history."""
+    """CI tries each option with every workload, and the pairs with `set` and an application."""
     tier = pytest.mark.real if workload in NEEDS_SERVER else pytest.mark.system
-    in_ci = workload in ("register", "set", "list-append", APPLICATION)
+    in_ci = workload in ("set", APPLICATION)
     yield pytest.param(workload, in_ci, marks=tier)
     if not in_ci:
         yield pytest.param(workload, True, marks=[tier, pytest.mark.soak])

@@ -32,6 +32,7 @@ from harness.redis.faults import admin_commands
 from harness.results import plan_run
 from harness.spec import Spec
 from harness.testing.database import Database
+from tests.support.exploration import soak
 from tests.support.scripted_runs import fault
 
 AT_S, UNTIL_S = 0.5, 1.5
@@ -360,8 +361,8 @@ class SaveCase(NamedTuple):
     "case",
     [
         SaveCase("rewrite", 50_000),
-        SaveCase("resync", 3),
-        SaveCase("rewrite", 0, "replica 1"),
+        soak(SaveCase("resync", 3)),
+        soak(SaveCase("rewrite", 0, "replica 1")),
         SaveCase("resync", 0, "primary of s2", "cluster"),
     ],
     ids=str,

@@ -19,6 +19,7 @@ from harness.pipeline import CheckedRun
 from harness.results import Run
 from harness.running.building.assembly import assemble
 from harness.spec import Spec
+from tests.support.exploration import soak_except
 from tests.support.scripted_runs import fault, simulate
 
 pytestmark = pytest.mark.system
@@ -83,7 +84,8 @@ def renamed(data: Any, name: str) -> Any:
     return msgspec.json.decode(msgspec.json.encode(data).replace(RENAMED.encode(), name.encode()))
 
 
-@pytest.mark.parametrize("name", NAMES)
+# `repository/test_fault_names.py` also finds code that depends on the name of any fault.
+@pytest.mark.parametrize("name", soak_except(NAMES, *NAMES[::4], "kill", "failover", "partition"))
 def test_a_renamed_subclass_gives_the_same_results(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:

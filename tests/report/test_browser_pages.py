@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.browsing import NARROW, WIDE, Page
+from tests.support.exploration import soak
 
 pytestmark = pytest.mark.real
 
@@ -17,6 +18,7 @@ PAGES = {
     "check": "check.html", "matrix": "index.html", "bench": "bench.html", "hunt": "hunt/index.html",
 }  # fmt: skip
 SERVED = ("runs", "compare")
+OTHER_REPORTS = ("valid", "check")  # they share their templates with the two reports that CI opens
 WIDTHS = (NARROW, 800, WIDE, 2500)
 MIN_FONT_SIZE_PX = 11.0
 FIND_SMALL_TEXT_JS = """
@@ -48,7 +50,9 @@ return {controls: shown("button, input, select").length, tables: shown("table").
 """
 
 
-@pytest.fixture(scope="module", params=[*PAGES, *SERVED])
+@pytest.fixture(
+    scope="module", params=[soak(n) if n in OTHER_REPORTS else n for n in (*PAGES, *SERVED)]
+)
 def shown(request: pytest.FixtureRequest, page: Page, results: Path, served: str) -> str:
     """Open each kind of page in turn, and return the name of that kind."""
     name: str = request.param

@@ -33,3 +33,10 @@ def random_for(name):
 def soak(*values, **options):
     """Return a case for `pytest.mark.parametrize` that only `make nightly` runs."""
     return pytest.param(*values, marks=pytest.mark.soak, **options)
+
+
+def soak_except(values, *in_ci):
+    """Return the cases for one parameter. Only `make nightly` runs the values outside `in_ci`."""
+    values = list(values)
+    assert all(each in values for each in in_ci), f"{in_ci} are not all among {values}"
+    return [each if each in in_ci else soak(each) for each in values]

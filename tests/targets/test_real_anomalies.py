@@ -18,6 +18,7 @@ from targets.memorydb_py.target import MemoryDB
 from targets.replicated.redis_model.target import RedisModel
 from targets.replicated.vanilla import Redis
 from tests.support.anomaly_scenarios import ANOMALY_SCENARIOS, AnomalyScenario, run_anomaly_scenario
+from tests.support.exploration import soak_except
 from tests.targets.memorydb_py.anomaly_scenarios import (
     RECIPES,
     Recipe,
@@ -46,7 +47,10 @@ def test_anomaly_is_reproduced_on_a_real_server(
     asyncio.run(run_anomaly_scenario(env, target, story))
 
 
-@pytest.mark.parametrize("story", ANOMALY_SCENARIOS, ids=lambda s: s.__name__)
+# `test_simulated_runs.py` runs every scenario on the simulated model.
+@pytest.mark.parametrize(
+    "story", soak_except(ANOMALY_SCENARIOS, ANOMALY_SCENARIOS[0]), ids=lambda s: s.__name__
+)
 def test_anomaly_is_reproduced_on_the_redis_model(
     nothing_left: Path, story: AnomalyScenario
 ) -> None:

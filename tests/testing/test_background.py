@@ -29,7 +29,7 @@ from harness.testing.launcher import request, stop_background_database
 from harness.testing.state_file import DatabaseState, StateFile, boot_id, find_database
 from tests.conftest import processes_using_folder
 from tests.support.conditions import wait_until
-from tests.support.exploration import amount
+from tests.support.exploration import amount, soak
 from tests.support.manual_examples import documented_file
 from tests.support.runs.background import Harness, start_database
 from tests.support.runs.background import harness as harness
@@ -183,7 +183,7 @@ def test_up_names_the_results_of_a_database_that_stopped_without_down(
     ("part", "why"),
     [(DAEMON, "its process was killed"),
      ("harness.environments.fault_proxy.server", "the fault proxy exited unexpectedly"),
-     ("harness.environments.guard", "the guard exited unexpectedly")],
+     soak("harness.environments.guard", "the guard exited unexpectedly")],
 )  # fmt: skip
 def test_everything_stops_when_a_component_is_killed(
     harness: Harness, nothing_left: Path, part: str, why: str

@@ -14,6 +14,7 @@ import pytest
 from harness import Spec, pipeline
 from harness.results import Run
 from tests.conftest import require_server_binary
+from tests.support.exploration import soak_except
 from tests.support.external_servers import Servers, addresses, send_command
 
 pytestmark = pytest.mark.real
@@ -37,7 +38,9 @@ def run_on_server(folder: Path, port: int, workload: str) -> pipeline.Results:
     return pipeline.run(spec, Run(folder / "run"))
 
 
-@pytest.mark.parametrize("workload", ["queue", "stream", "rw-register", "messages", "ttl"])
+@pytest.mark.parametrize(
+    "workload", soak_except(["queue", "stream", "rw-register", "messages", "ttl"], "queue")
+)
 def test_run_uses_only_prefixed_keys_and_deletes_them(
     tmp_path: Path, port: int, workload: str
 ) -> None:

@@ -18,6 +18,7 @@ from harness.redis.probes.permissions import QUEUED_ARGUMENTS
 from harness.registry import names
 from harness.results import Run
 from tests.conftest import require_server_binary
+from tests.support.exploration import soak
 from tests.support.external_servers import Servers, addresses, cluster, send_command
 
 pytestmark = pytest.mark.real
@@ -59,8 +60,15 @@ def assert_refused_before_writing(folder: Path, port: int, message: str, **optio
     assert send_command(port, "INFO")["rdb_changes_since_last_save"] == len(EXISTING)
 
 
-@pytest.mark.parametrize(("prefix", "rules"), [("app:", ""), ("app:{a}@#|", "-@dangerous")])
-@pytest.mark.parametrize("workload", WORKLOADS)
+def prefix_cases() -> Iterator[object]:
+    """CI runs every workload under the stricter rules, and under both if those refuse it."""
+    for workload in WORKLOADS:
+        yield workload, "app:{a}@#|", "-@dangerous"
+        lenient = workload, "app:", ""
+        yield lenient if workload in (*NEED_ROLE, "register") else soak(*lenient)
+
+
+@pytest.mark.parametrize(("workload", "prefix", "rules"), [*prefix_cases()])
 def test_workload_stays_within_the_prefix_or_is_refused(
     tmp_path: Path, port: int, workload: str, prefix: str, rules: str
 ) -> None:

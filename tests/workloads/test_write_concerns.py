@@ -15,7 +15,7 @@ from harness.registry import names
 from harness.running.resolution.resolving import WORKLOADS, make_workload, workload_of
 from harness.spec import Spec
 from tests.checkers.recorded.corruptions import drop_replies
-from tests.support.exploration import seeds
+from tests.support.exploration import seeds, soak_except
 from tests.support.fault_plans import LOSSY_FAILOVER
 from tests.support.scripted_runs import NODES, operation, partition, simulate
 
@@ -51,9 +51,8 @@ def takes_write_concern(name: str) -> bool:
     return True
 
 
-EVERY_WORKLOAD = pytest.mark.parametrize(
-    "workload", [n for n in names(WORKLOADS) if n not in EXCLUDED and takes_write_concern(n)]
-)
+WITH_CONCERN = [n for n in names(WORKLOADS) if n not in EXCLUDED and takes_write_concern(n)]
+EVERY_WORKLOAD = pytest.mark.parametrize("workload", WITH_CONCERN)
 
 
 def run(folder, workload, *faults, seed=1, **options):
@@ -101,7 +100,9 @@ def test_requested_linearizability_covers_unconfirmed_writes(tmp_path, workload,
     assert (results.valid, results.claims[check].valid) == (False, False)
 
 
-@EVERY_WORKLOAD
+@pytest.mark.parametrize(
+    "workload", soak_except(WITH_CONCERN, "register", "set", "list-append", "queue")
+)
 @pytest.mark.parametrize("seed", seeds(1))
 def test_a_history_that_passes_also_passes_with_a_write_concern(tmp_path, workload, seed):
     isolated = partition("one", 1, 2.5, "n3", ["n1", "n2"])

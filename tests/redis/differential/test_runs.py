@@ -22,6 +22,7 @@ from harness.running.building.assembly import assemble
 from harness.spec import Spec
 from tests.conftest import require_server_binary
 from tests.support.environments.custom_targets import describe
+from tests.support.exploration import soak
 
 
 def checks_of(folder: Path, server: Path, **fields) -> dict:
@@ -103,7 +104,7 @@ def test_the_headline_counts_commands(tmp_path, redis_server) -> None:
     ("destination", "scratch", "check", "comparison"),
     [
         ("AOF", False, "replication", "replica"),
-        ("REPLICA", True, "persistence", "aof"),
+        soak("REPLICA", True, "persistence", "aof"),
         ("REPLICA", False, "persistence", "aof"),
     ],
 )

@@ -67,7 +67,7 @@ def test_no_run_that_loses_nothing_is_invalid(count: int, tmp_path: Path) -> Non
 
 
 @pytest.mark.timeout(3600)
-@pytest.mark.parametrize(("count", "tolerated"), [(3, 0), soak(50, 2)])
+@pytest.mark.parametrize(("count", "tolerated"), [(1, 0), soak(3, 0), soak(50, 2)])
 def test_sentinels_replace_a_dead_primary(count: int, tolerated: int, tmp_path: Path) -> None:
     missed = [
         seed

@@ -26,6 +26,7 @@ from harness.running.phases import PHASES
 from tests.conftest import ROOT
 from tests.simulation.real_servers.binaries import REDIS_7, binary_named
 from tests.simulation.real_servers.runs import TOPOLOGIES, fault, spec_for
+from tests.support.exploration import soak_except
 
 ENVIRONMENTS = ("local", "simulated")
 # The items that only one environment may have, by that environment.
@@ -104,7 +105,7 @@ def observe_run(target: str, environment: str, folder: Path) -> set[str]:
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("target", TOPOLOGIES)
+@pytest.mark.parametrize("target", soak_except(TOPOLOGIES, "sentinel"))
 def test_a_run_has_the_same_checks_phases_events_and_commands(target: str, tmp_path: Path) -> None:
     seen = {environment: observe_run(target, environment, tmp_path) for environment in ENVIRONMENTS}
     assert {each.split()[0] for each in seen["simulated"]} == {"check", "phase", "event", "command"}

@@ -10,7 +10,8 @@ from harness.simulation.lockstep import process
 from tests.conftest import ROOT
 from tests.simulation.real_servers import hard_cases
 from tests.simulation.real_servers.bench import Bench
-from tests.simulation.real_servers.binaries import REDIS_8, binary_named, compile_c
+from tests.simulation.real_servers.binaries import BINARIES, REDIS_8, binary_named, compile_c
+from tests.support.exploration import soak_except
 
 pytestmark = [pytest.mark.build, pytest.mark.real, pytest.mark.xdist_group("lockstep")]
 FLAGS = (
@@ -40,6 +41,7 @@ def assert_no_report(case, binary: Path, folder: Path) -> None:
 
 
 @pytest.mark.parametrize("case", hard_cases.ON_EVERY_BINARY)
+@pytest.mark.parametrize("binary", soak_except(BINARIES, REDIS_8), indirect=True)
 def test_a_hard_case_has_no_undefined_behaviour(case, binary: Path, tmp_path: Path) -> None:
     assert_no_report(case, binary, tmp_path)
 

@@ -22,7 +22,10 @@ CASES = [
     pytest.param(each, id=name, marks=[pytest.mark.real] if "against_redis" in each.test else [])
     for name, each in MUTANTS.items()
 ]
-CONTROLS = [CASES[0], *(each._replace(marks=[*each.marks, pytest.mark.soak]) for each in CASES[1:])]
+NIGHTLY = [each._replace(marks=[*each.marks, pytest.mark.soak]) for each in CASES]
+# CI runs every test that detects a mutant, but verifies the detection only for every fourth mutant.
+SAMPLED = [(NIGHTLY if index % 4 else CASES)[index] for index in range(len(CASES))]
+CONTROLS = [CASES[0], *NIGHTLY[1:]]
 
 
 @pytest.fixture(scope="module")
@@ -57,7 +60,7 @@ def run_mutant(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunMutant]:
 
 @pytest.mark.system
 @pytest.mark.xdist_group("mutants")
-@pytest.mark.parametrize("mutant", CASES)
+@pytest.mark.parametrize("mutant", SAMPLED)
 def test_a_mutant_fails_its_test(run_mutant: RunMutant, mutant: Mutant) -> None:
     outcome = run_mutant(mutant)
     if outcome.status == "skipped":
@@ -81,6 +84,12 @@ def test_only_a_defect_counts_as_detected(run_mutant: RunMutant) -> None:
     assert run_mutant(harmless) == Outcome("passed")
     assert run_mutant(harmless._replace(old="nothing()")).status == "error"
     assert run_mutant(harmless._replace(test="test_nothing.py")).status == "error"
+
+
+@pytest.mark.slow
+def test_every_mutant_matches_the_sources() -> None:
+    for mutant in MUTANTS.values():
+        apply_mutant(mutant)
 
 
 def test_no_mutant_hides_another_with_the_same_name() -> None:
