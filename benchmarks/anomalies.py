@@ -18,7 +18,7 @@ from isolation import SIZES, generate_transaction_events
 
 from harness.checkers.isolation.checker import Levels
 from harness.checkers.verdict import Verdict
-from harness.formats.lazy_history import LazyEventHistory
+from harness.formats.lazy_history import LazyEventHistory, ScanRules
 from harness.history import Op, encode
 from harness.native import _core
 
@@ -75,9 +75,7 @@ def encode_events(events: Iterable[tuple[str, int, Any]], first: int, space: int
 
 def time_check(text: Sequence[bytes], level: str) -> tuple[Verdict, float]:
     """Return the verdict on a history, and the CPU time of its check."""
-    events = LazyEventHistory(
-        _core.Text(b"".join(text), True, False, False, False, False), own=True
-    )
+    events = LazyEventHistory(_core.Text(b"".join(text), False, ScanRules(own=True)), own=True)
     core = events.transactions(grouped=False, timed=True, initial=None)
     began = time.process_time()
     verdict = Levels(events, core=core).verdict(level)

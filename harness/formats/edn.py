@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from decimal import Decimal
 from typing import Any, Final
 
@@ -53,7 +53,7 @@ _CLOSING = {"(": ")", "[": "]", "{": "}", "#{": "}"}
 
 def _set_sort_key(value: Any) -> tuple[int, bytes]:
     try:
-        text = msgspec.json.encode(value)
+        text = msgspec.json.encode(scalars.to_value(value))
     except TypeError:  # a map whose keys are vectors, which JSON does not have
         text = repr(value).encode()
     return len(text), text
@@ -67,19 +67,28 @@ class EdnError(ValueError):
         self.line = line
 
 
-def read(text: str) -> Iterator[tuple[int, Any]]:
+ParseFloat = Callable[[str], Any]
+
+
+def read(text: str, parse_float: ParseFloat = scalars.parse_decimal) -> Iterator[tuple[int, Any]]:
     """Yield the first line number and the value of each top-level EDN form.
 
     Raises `EdnError`.
     """
-    return _Reader(text).forms()
+    return _Reader(text, parse_float).forms()
+
+
+def read_first(text: str, parse_float: ParseFloat) -> tuple[Any, int]:
+    """Return the value of the first form, and the position of its end. Raises `EdnError`."""
+    return _Reader(text, parse_float).first_form()
 
 
 class _Reader:
     """A recursive-descent parser for EDN."""
 
-    def __init__(self, text: str) -> None:
+    def __init__(self, text: str, parse_float: ParseFloat) -> None:
         self._text = text
+        self._parse_float = parse_float
         self._position = 0
         self._line, self._lines_counted_to = 1, 0
         self._depth = 0
@@ -93,6 +102,9 @@ class _Reader:
                 raise EdnError(line, f"unmatched {token.group()}")
             else:
                 yield line, self._read_value(token)
+
+    def first_form(self) -> tuple[Any, int]:
+        return self._read_form(), self._position
 
     def _read_form(self) -> Any:
         """Return the value of the next form that is not discarded by #_."""
@@ -165,7 +177,7 @@ class _Reader:
         if text[0] == ":":
             return text[1:]
         try:
-            return _parse_number(text)
+            return _parse_number(text, self._parse_float)
         except ValueError as e:
             raise self._error(start, str(e)) from None
 
@@ -192,7 +204,7 @@ class _Reader:
         return EdnError(1 + self._text.count("\n", 0, at), why)
 
 
-def _parse_number(text: str) -> Any:
+def _parse_number(text: str, parse_float: ParseFloat) -> Any:
     """Parse a token as a number, or return it unchanged if it is a symbol. Raises ValueError."""
     from fractions import Fraction
 
@@ -211,7 +223,9 @@ def _parse_number(text: str) -> Any:
     if _INTEGER.match(text):
         return scalars.parse_integer(text.rstrip("N"))
     if _FLOAT.match(text):
-        return scalars.parse_decimal(text.rstrip("M"), exact=text[-1] == "M")
+        return (
+            scalars.parse_decimal(text[:-1], exact=True) if text[-1] == "M" else parse_float(text)
+        )
     ratio = _RATIO.match(text)
     if ratio and len(text) <= scalars.DIGITS_MAX and int(ratio.group(2)):
         return float(Fraction(int(ratio.group(1)), int(ratio.group(2))))
@@ -225,7 +239,7 @@ def _to_hashable(value: Any) -> Any:
         return tuple(_to_hashable(v) for v in value)
     if isinstance(value, dict):
         return tuple((k, _to_hashable(v)) for k, v in value.items())
-    return value
+    return float(value) if isinstance(value, float) else value
 
 
 def _unescape(match: re.Match[str]) -> str:

@@ -10,6 +10,7 @@ two operations are concurrent.
 
 from __future__ import annotations
 
+import enum
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from functools import cache, partial
@@ -25,7 +26,9 @@ from harness.formats.history_builder import (
     Line,
 )
 from harness.formats.log_records import join_polls, messages
+from harness.formats.porcupine import NEVER_RETURNED
 from harness.formats.record_fields import Row
+from harness.formats.scalars import EXACT, Time, add_times
 from harness.history.columns import freeze
 from harness.history.operations import OpType
 
@@ -50,15 +53,15 @@ class Interval(NamedTuple):
     f: str
     asked: Any
     value: Any
-    start: float
-    end: float
+    start: Time
+    end: Time
     outcome: OpType = "ok"
     error: str | None = None
     final: bool = False
 
 
 class _Endpoint(NamedTuple):
-    time: float
+    time: Time
     completes: bool
     number: int  # The index of the interval, in order of start time.
 
@@ -82,7 +85,7 @@ def add_in_time_order(
     )
     # A process may have only one operation in flight, so its overlapping operations get different
     # numbers (lanes), and each lane becomes a separate process. Maps process -> lane -> end time.
-    busy_lanes: dict[int | str, dict[int, float]] = {}
+    busy_lanes: dict[int | str, dict[int, Time]] = {}
     lane_of: dict[int, int] = {}
     for _, group in groupby(events, key=lambda event: event.time):
         tied = list(group)
@@ -220,52 +223,100 @@ class _Event(NamedTuple):
             contains the event.
     """
 
-    time: float
+    time: Time
     run: int
     kind: OpType
     process: int | str
     row: Row
 
 
-def add_events(assembly: HistoryBuilder, files: Sequence[Sequence[Row]]) -> None:
-    """Add the invocations and completions of one or more files in real-time order."""
-    events, without_time = _read_events(assembly, files)
-    if without_time is not None and len(files) > 1:
-        raise without_time.history_error("--merge requires a timestamp on every event")
-    if all(a.time <= b.time for a, b in pairwise(events)) and len(files) == 1:
-        _add_to_builder(assembly, events)
-        return
-    ordered = sorted(events, key=attrgetter("time"))
-    has_invocations = files[0][0].fields.timed
-    if len(files) == 1 and without_time is not None:
+class EventOrder(enum.IntEnum):
+    """How the events of a file are ordered. C++ has the same numbers."""
+
+    LINES = 0
+    TIMES = 1  # events with equal times keep the order of their lines
+    INTERVALS = 2  # operations with equal times are concurrent; see `add_in_time_order`
+
+
+class TimeConflict(NamedTuple):
+    """Describes a file whose timestamps contradict its line order.
+
+    Attributes:
+        without_time: The first line that has no timestamp.
+        backward: The line at which the time of a process decreases, if invocations and completions
+            alternate in line order but not in time order.
+        has_ambiguous_ties: See `_has_ambiguous_ties`.
+    """
+
+    without_time: Line | None
+    backward: Line | None
+    has_ambiguous_ties: bool
+
+
+def choose_event_order(builder: HistoryBuilder, conflict: TimeConflict | None) -> EventOrder:
+    """Return the order for the events of one file, and tell the user about any conflict."""
+    if conflict is None:
+        return EventOrder.LINES
+    if conflict.without_time is not None:
         why = "this event has no timestamp, so all events are ordered by line instead of by time"
-        assembly.warn(without_time.line, why)
-        ordered = events
-    elif (
-        len(files) == 1
-        and has_invocations
-        and not _invocations_alternate_with_completions(ordered)
-        and _invocations_alternate_with_completions(events)
-    ):
-        assembly.warn(
-            _first_backward_timestamp(events).line,
+        builder.warn(conflict.without_time, why)
+        return EventOrder.LINES
+    if conflict.backward is not None:
+        builder.warn(
+            conflict.backward,
             "the timestamps of a process go backwards, so events are ordered by line instead of by "
             "time",
         )
-        ordered = events
-    elif has_invocations and _has_ambiguous_ties(ordered):
-        if len(files) == 1:
-            assembly.note(
-                f"{SORTED_BY_TIME_NOTE}; events of different processes "
-                "with equal timestamps are treated as concurrent"
-            )
-        add_in_time_order(
-            assembly, _pair_into_intervals(ordered), is_kafka=files[0][0].fields.is_kafka
+        return EventOrder.LINES
+    if conflict.has_ambiguous_ties:
+        builder.note(
+            f"{SORTED_BY_TIME_NOTE}; events of different processes "
+            "with equal timestamps are treated as concurrent"
         )
-        return
-    elif len(files) == 1:
-        assembly.note(SORTED_BY_TIME_NOTE)
-    _add_to_builder(assembly, ordered)
+        return EventOrder.INTERVALS
+    builder.note(SORTED_BY_TIME_NOTE)
+    return EventOrder.TIMES
+
+
+def add_events(assembly: HistoryBuilder, files: Sequence[Sequence[Row]]) -> None:
+    """Add the invocations and completions of one or more files in real-time order."""
+    events, without_time = _read_events(assembly, files)
+    fields = files[0][0].fields
+    ordered = sorted(events, key=attrgetter("time"))
+    if len(files) > 1:
+        if without_time is not None:
+            raise without_time.history_error("--merge requires a timestamp on every event")
+        has_ties = fields.timed and _has_ambiguous_ties(ordered)
+        order = EventOrder.INTERVALS if has_ties else EventOrder.TIMES
+    else:
+        order = choose_event_order(assembly, _time_conflict(events, ordered, without_time))
+    if order is EventOrder.INTERVALS:
+        add_in_time_order(assembly, _pair_into_intervals(ordered), is_kafka=fields.is_kafka)
+    else:
+        _add_to_builder(assembly, events if order is EventOrder.LINES else ordered)
+
+
+def add_events_without_times(builder: HistoryBuilder, rows: Sequence[Row]) -> None:
+    """Add events in line order, for a caller that reads their times itself."""
+    _add_to_builder(builder, [_Event(0, 0, row.event_type, row.process or 0, row) for row in rows])
+
+
+def _time_conflict(
+    events: Sequence[_Event], ordered: Sequence[_Event], without_time: Row | None
+) -> TimeConflict | None:
+    if all(a.time <= b.time for a, b in pairwise(events)):
+        return None
+    has_invocations = events[0].row.fields.timed
+    pairs_only_by_line = (
+        has_invocations
+        and not _invocations_alternate_with_completions(ordered)
+        and _invocations_alternate_with_completions(events)
+    )
+    return TimeConflict(
+        without_time=None if without_time is None else without_time.line,
+        backward=_first_backward_timestamp(events).line if pairs_only_by_line else None,
+        has_ambiguous_ties=has_invocations and _has_ambiguous_ties(ordered),
+    )
 
 
 def _read_events(
@@ -281,20 +332,20 @@ def _read_events(
         if None not in times and is_newest_first([time for time, _ in timed]):
             timed.reverse()
             builder.note("the file lists the newest event first, so its lines are sorted by time")
-        last = float("inf")
+        last: Time | None = None
         for time, row in timed:
-            run += time < last
+            run += last is None or time < last
             last = time
             events.append(_Event(time, run, row.event_type, row.process or 0, row))
     return events, without_time
 
 
-def is_newest_first(times: Sequence[float]) -> bool:
+def is_newest_first(times: Sequence[Time]) -> bool:
     """Return whether times decrease throughout, as in the export of a log viewer."""
     return bool(times) and times[-1] < times[0] and all(a >= b for a, b in pairwise(times))
 
 
-def _event_time(builder: HistoryBuilder, row: Row) -> float | None:
+def _event_time(builder: HistoryBuilder, row: Row) -> Time | None:
     try:
         return row.time("time")
     except HistoryError:
@@ -318,7 +369,7 @@ def _invocations_alternate_with_completions(events: Sequence[_Event]) -> bool:
 
 
 def _first_backward_timestamp(events: Sequence[_Event]) -> Row:
-    last: dict[int | str, float] = {}
+    last: dict[int | str, Time] = {}
     for event in events:
         if event.time < last.get(event.process, event.time):
             return event.row
@@ -363,9 +414,16 @@ def _events_with_values(events: Sequence[_Event]) -> Iterator[tuple[_Event, str 
 def _add_to_builder(builder: HistoryBuilder, events: Sequence[_Event]) -> None:
     for event, f, value in _events_with_values(events):
         row = event.row
-        error = row.value("error")
-        builder.add(row.line, event.kind, event.process, f, value, event.time,
-                     None if error is None else str(error), final=row.is_final)  # fmt: skip
+        error = event_error(row)
+        builder.add(
+            row.line, event.kind, event.process, f, value, event.time, error, final=row.is_final
+        )
+
+
+def event_error(row: Row) -> str | None:
+    """Return an event's error as Jepsen's formats have it, even if it is 0 or empty."""
+    error = row.value("error")
+    return None if error is None else str(error)
 
 
 def _pair_into_intervals(events: Sequence[_Event]) -> list[Interval]:
@@ -394,8 +452,6 @@ def _pair_into_intervals(events: Sequence[_Event]) -> list[Interval]:
 
 # Records that are whole operations, or the steps of transactions.
 
-_SECOND_NS: Final = 10**9
-_NEVER_RETURNED: Final = -1  # Porcupine histories use this return time for a pending operation
 _BEGIN_COMMANDS: Final = ("begin", "begin transaction", "start transaction")
 _OUTCOME_BY_END_COMMAND: Final[dict[str, OpType]] = {
     "commit": "ok",
@@ -417,8 +473,7 @@ def add_operations(assembly: HistoryBuilder, files: Sequence[Sequence[Row]]) -> 
             else [_parse_operation(row) for row in ordered]
         )
     if fields.timed:
-        found = _to_relative_nanoseconds(found, has_unit=bool(fields.units))
-        add_in_time_order(assembly, found, is_kafka=fields.is_kafka)
+        add_in_time_order(assembly, _relative_to_first(found), is_kafka=fields.is_kafka)
         return
     for op in found:
         assembly.add(op.line, op.outcome, op.process, op.f, op.value, 0, op.error, final=op.final)
@@ -453,7 +508,7 @@ def _parse_operation(row: Row) -> Interval:
                     outcome, row.error, row.is_final)  # fmt: skip
 
 
-def start_and_end(row: Row) -> tuple[float, float | None]:
+def start_and_end(row: Row) -> tuple[Time, Time | None]:
     """Return when an operation began and ended; the end is None if it never did."""
     if not row.fields.timed:
         return 0, 0
@@ -468,9 +523,9 @@ def start_and_end(row: Row) -> tuple[float, float | None]:
                 f"the time field {name} has no unit; add _s, _ms, _us or _ns to its name"
             )
         duration = row.time("duration")
-        end = None if duration is None else start + duration
+        end = None if duration is None else add_times(start, duration)
     if end is not None and end < start:
-        if row.value("end") == _NEVER_RETURNED:
+        if row.value("end") == NEVER_RETURNED:
             return start, None
         raise row.history_error("the operation ends before it starts")
     return start, end
@@ -520,17 +575,10 @@ def _combine_steps(rows: Sequence[Row], *, commits: bool) -> Interval:
     )  # fmt: skip
 
 
-def fraction_scale(*, has_unit: bool) -> int:
-    """Return the factor for times of which some have a fraction. The default unit is seconds."""
-    return 1 if has_unit else _SECOND_NS
-
-
-def _to_relative_nanoseconds(found: Sequence[Interval], *, has_unit: bool) -> list[Interval]:
-    """Convert times to nanoseconds since the start of the first operation."""
-    whole = all(type(time) is int for op in found for time in (op.start, op.end))
-    scale = 1 if whole else fraction_scale(has_unit=has_unit)
+def _relative_to_first(found: Sequence[Interval]) -> list[Interval]:
+    """Count times from the start of the first operation."""
     first = min((op.start for op in found), default=0)
+    shift = -first if isinstance(first, int) else EXACT.minus(first)
     return [
-        op._replace(start=round((op.start - first) * scale), end=round((op.end - first) * scale))
-        for op in found
+        op._replace(start=add_times(op.start, shift), end=add_times(op.end, shift)) for op in found
     ]

@@ -49,9 +49,21 @@ _SUFFIXES: Final = {
 _UNITS_NS: Final = {"ns": 1, "us": 10**3, "ms": 10**6, "s": 10**9, "nanos": 1, "micros": 10**3,
                     "millis": 10**6, "sec": 10**9, "seconds": 10**9}  # fmt: skip
 
+# The names under which a JSON or EDN document may hold its list of records.
+HISTORY_FIELDS: Final = (
+    "history",
+    "operations",
+    "ops",
+    "events",
+    "transactions",
+    "sessions",
+    "data",
+)
 # Objects that hold the fields of a request or of a response, as in Porcupine's operations.
-REQUESTS: Final = frozenset({"input", "request", "args", "params", "op", "operation", "command"})
-RESPONSES: Final = frozenset({"output", "response", "result", "reply"})
+REQUESTS: Final = frozenset(
+    {"input", "request", "args", "params", "op", "operation", "command", "call"}
+)
+RESPONSES: Final = frozenset({"output", "response", "result", "reply", "return"})
 _IN_REQUEST: Final = {"f": "f", "type": "f", "key": "key", "value": "value", "expected": "expected"}
 _IN_RESPONSE: Final = {"value": "result", "result": "result", "status": "status", "type": "status",
                        "error": "error"}  # fmt: skip
@@ -92,6 +104,11 @@ BOOLEANS: Final = {"true": True, "yes": True, "false": False, "no": False}
 ERROR_TEXT: Final = re.compile(
     r"^[-(]?[A-Z]{3,} |(?i:\b(time.?.?out|err(or)?\b|fail|refus|reset\b|abort|denied|reject"
     r"|unavailable|unknown\b)|exception)"
+)
+# Text without spaces matches `ERROR_TEXT` only if it contains one of these.
+ERROR_STEMS: Final = (
+    *("time", "err", "fail", "refus", "reset", "abort", "denied", "reject"),
+    *("unavailable", "unknown", "exception"),
 )
 READS: Final = frozenset(f for f, each in CONVENTIONAL.items() if each.kind == "read")
 STEPS: Final = {

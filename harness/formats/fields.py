@@ -406,7 +406,7 @@ class FieldMap:
         """Decide whether a field named `type` holds the event type, operation or outcome."""
         if not self._is_guessed("type") or not self.source.records:
             return
-        types = {self.event_type(r) for r in islice(self.source.records, SAMPLE_RECORDS)}
+        types = self._sample_by_type.keys()
         if types.isdisjoint(_EVENT_TYPES):
             if "f" not in self.roles:
                 self._reassign_role("type", "f")
@@ -462,8 +462,15 @@ class FieldMap:
             self._drop_guessed_roles("result")
 
     def _sample_events(self, event_type: str) -> list[Record]:
-        records = islice(self.source.records, SAMPLE_RECORDS)
-        return [record for record in records if self.event_type(record) == event_type]
+        return self._sample_by_type.get(event_type, [])
+
+    @cached_property
+    def _sample_by_type(self) -> dict[str, list[Record]]:
+        """The first records, by the contents of the field that was taken for `type`."""
+        by_type: dict[str, list[Record]] = {}
+        for record in islice(self.source.records, SAMPLE_RECORDS):
+            by_type.setdefault(self.event_type(record), []).append(record)
+        return by_type
 
     def _has_separate_keys(self) -> bool:
         """Return whether every operation has a key that its value does not already contain."""

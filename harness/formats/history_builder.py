@@ -6,12 +6,14 @@ normalizes timestamps. Errors include the line number.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, Final
 
 from harness.errors import HistoryError
 from harness.formats.completions import WRITE_OPERATIONS, fill_from_completion, match_completion
 from harness.formats.layout import Layout, ParsedHistory
+from harness.formats.scalars import SECOND_EXPONENT, Time, round_time
 from harness.history import NEMESIS, History, Op
 from harness.history.operations import OpType
 from harness.history.sentences import format_count
@@ -40,6 +42,7 @@ class HistoryBuilder:
         keyed: Whether values are [key, value] pairs.
         invoked: Whether the file has invocations. Otherwise each operation starts when it ends, and
             there is no real-time order between processes.
+        has_time_unit: Whether the times are in nanoseconds. Otherwise a fraction implies seconds.
     """
 
     def __init__(
@@ -49,7 +52,9 @@ class HistoryBuilder:
         nil_is_a_value: bool = True,
         keyed: bool = False,
         invoked: bool = True,
+        has_time_unit: bool = False,
     ) -> None:
+        self.fraction_exponent = 0 if has_time_unit else SECOND_EXPONENT
         self._path = path
         self._nil_is_a_value = nil_is_a_value
         self._keyed = keyed
@@ -60,11 +65,11 @@ class HistoryBuilder:
         # invocations of the dequeues, by the drain's position in the history.
         self._drained: dict[int, list[Op]] = {}
         self._drain_steps: list[Op] = []  # all invocations and completions that replace drains
-        self._fractional_times: dict[int, float] = {}  # by position
+        self._fractional_times: dict[int, Time | float] = {}  # by position
         self._warnings: list[str] = []
         self.omitted_warnings = 0  # further warnings, which the caller has only counted
         self._notes: list[str] = []
-        self._nil_reads = 0
+        self.nil_reads = 0
         self._unproven: str | None = None
         self._final_reads: dict[int, Op] = {}  # the invocations of final reads, by `id`
         # The line of each pending or indeterminate write that has no value, by position.
@@ -77,7 +82,7 @@ class HistoryBuilder:
         process: int | str,
         f: str | None,
         value: Any,
-        time: float = 0,
+        time: Time | float = 0,
         error: str | None = None,
         *,
         final: bool = False,
@@ -128,7 +133,7 @@ class HistoryBuilder:
             # Keep a final read of nil: dropping it would hide total data loss.
             if is_nil and not self._nil_is_a_value and not is_final:
                 self._ops[at] = None
-                self._nil_reads += 1
+                self.nil_reads += 1
                 return
         elif kind == "info" and invoke_op.f != "read":
             # Checkers use the invocation of an indeterminate operation. If the client chose the
@@ -147,6 +152,10 @@ class HistoryBuilder:
     def warn(self, line: Line, why: str) -> None:
         """Record a warning about a line."""
         self._warnings.append(f"{self._location(line)}: {why}")
+
+    def add_warnings(self, warnings: Iterable[str]) -> None:
+        """Record the warnings of another builder, which already name their lines."""
+        self._warnings += warnings
 
     def mark_unproven(self, line: Line, why: str) -> None:
         """Record why a violation in this history could be a false positive."""
@@ -180,7 +189,7 @@ class HistoryBuilder:
         layout = Layout(
             warnings=warnings,
             unproven=self._unproven,
-            notes=[*dict.fromkeys(self._notes), *nil_reads_note(self._path, self._nil_reads)],
+            notes=[*dict.fromkeys(self._notes), *nil_reads_note(self._path, self.nil_reads)],
             final_reads=frozenset(op.index for op in self._final_reads.values()),
         )
         for line in list(self._writes_without_value.values())[:1]:
@@ -202,7 +211,7 @@ class HistoryBuilder:
         process: int | str,
         f: str,
         value: Any,
-        time: float,
+        time: Time | float,
         error: str | None,
     ) -> Op:
         if type(time) is not int:
@@ -227,7 +236,9 @@ class HistoryBuilder:
             )
         return found.value
 
-    def _expand_drain(self, line: Line, kind: OpType, at: int, value: Any, time: float) -> None:
+    def _expand_drain(
+        self, line: Line, kind: OpType, at: int, value: Any, time: Time | float
+    ) -> None:
         """Replace a `drain` with one `dequeue` per element, and one that finds the queue empty.
 
         If other operations overlap the drain, each dequeue gets its own process, because the order
@@ -270,10 +281,12 @@ class HistoryBuilder:
                     op.f = removal
 
     def _to_nanoseconds(self) -> None:
-        """Convert all timestamps from seconds to nanoseconds. Fractional times imply seconds."""
+        """Convert all timestamps to whole nanoseconds. The events are already in order."""
         for at, op in enumerate(self._ops):
             if op is not None:
-                op.time = round(self._fractional_times.get(at, op.time) * 10**9)
+                op.time = round_time(
+                    self._fractional_times.get(at, op.time), self.fraction_exponent
+                )
 
 
 def nil_reads_note(path: Path, count: int) -> list[str]:

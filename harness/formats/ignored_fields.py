@@ -29,7 +29,7 @@ from harness.formats.completions import WRITE_OPERATIONS, is_transaction
 from harness.formats.field_names import normalize_word
 from harness.formats.fields import SAMPLE_RECORDS, FieldMap
 from harness.formats.layout import AlternativeMapping, FieldOptions, Record
-from harness.formats.scalars import parse_timestamp
+from harness.formats.scalars import Time, parse_timestamp
 
 # Beyond this length, a history of several keys is unlikely to be valid by chance when it is checked
 # as a single key.
@@ -339,7 +339,7 @@ class _IgnoredField:
             return False
         if all(a >= b for a, b in pairwise(known)):
             return len(set(known)) > len(known) // 2
-        last: dict[str, float] = {}
+        last: dict[str, Time] = {}
         for record, time in zip(records, known, strict=True):
             process = str(self._fields.read_or_none(record, "process"))
             if time < last.get(process, time):

@@ -6,39 +6,26 @@ that their fields do not count as fields of client operations.
 
 from __future__ import annotations
 
+import contextlib
+import json
 import re
 import reprlib
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from decimal import Decimal
 from itertools import chain, islice
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 
 from harness.errors import HistoryError
-from harness.formats import edn, etcd, field_names, kafka, missing_results, scalars
-from harness.formats.fields import SAMPLE_RECORDS, is_nemesis
+from harness.formats import edn, etcd, field_names, kafka, missing_results, porcupine, scalars
+from harness.formats.fields import JEPSEN_EXCEPTION, SAMPLE_RECORDS, is_nemesis
 from harness.formats.layout import NO_OPTIONS, FieldOptions, Record, RecordSource
 from harness.formats.text import check_line_lengths, decode_file_content, normalize_newlines
 from harness.history.compressed import read_decompressed
 from harness.history.files import gc_disabled
-from harness.history.strict_bool import with_strict_bools
 from harness.native import _core
-
-# The names under which a nested JSON or EDN document may hold its list of operations.
-
-_HISTORY_FIELD_NAMES: Final = (
-    "history",
-    "operations",
-    "ops",
-    "events",
-    "transactions",
-    "sessions",
-    "data",
-)
-# The key-value store in Porcupine's tests and in MIT 6.5840 numbers its operations.
-_PORCUPINE_FIELDS: Final = {"ClientId", "Input.Op", "Input.Key", "Input.Value", "Output.Value"}
-_PORCUPINE_OPERATIONS: Final = {"0": "get", "1": "put", "2": "append"}
 
 
 def extract_records(source: RecordSource, document: Any) -> list[tuple[int, Any]]:
@@ -48,7 +35,7 @@ def extract_records(source: RecordSource, document: Any) -> list[tuple[int, Any]
     list. The result is empty if the document is a single record.
     """
     if type(document) is dict:
-        lists = [name for name in _HISTORY_FIELD_NAMES if _holds_records(document.get(name))]
+        lists = [name for name in field_names.HISTORY_FIELDS if _holds_records(document.get(name))]
         roles = {
             known.role for name in document if (known := field_names.recognize_role(str(name)))
         }
@@ -97,12 +84,6 @@ def flatten_nested_fields(source: RecordSource, options: FieldOptions) -> None:
         source.records = [dict(_flatten_record(record, to_flatten)) for record in source.records]
         found = dict.fromkeys(chain.from_iterable(source.records))
     source.names = list(found)
-    if found.keys() >= _PORCUPINE_FIELDS and all(map(_has_porcupine_opcode, source.records)):
-        source.operations = _PORCUPINE_OPERATIONS
-        if not options.operations:
-            source.notes.append(
-                "operation codes 0, 1 and 2 are interpreted as get, put and append, as in Porcupine"
-            )
 
 
 def _has_nested_fields(source: RecordSource, name: Any) -> bool:
@@ -124,17 +105,21 @@ def _flatten_record(
             yield name, value
 
 
-def _has_porcupine_opcode(record: Record) -> bool:
-    """Return whether a record is consistent with Porcupine's operation codes.
-
-    A get (0) has no input value, and a put (1) or append (2) has no output value.
-    """
-    number = str(record.get("Input.Op"))
-    unused = "Input.Value" if number == "0" else "Output.Value"
-    return number in _PORCUPINE_OPERATIONS and not record.get(unused)
+_json = msgspec.json.Decoder(float_hook=scalars.parse_decimal_or_time)
+_python_json = json.JSONDecoder(
+    parse_float=scalars.parse_decimal_or_time, parse_constant=scalars.NonStandardNumber
+)
 
 
-_json = msgspec.json.Decoder(float_hook=scalars.parse_decimal)
+def decode_json(text: str) -> Any:
+    """Decode a value, which may have the NaN or Infinity that Python writes. Raises ValueError."""
+    try:
+        return _json.decode(text)
+    except ValueError:
+        if "NaN" in text or "Infinity" in text:
+            with contextlib.suppress(ValueError):
+                return _python_json.decode(text)
+        raise
 
 
 def edn_source(path: Path, options: FieldOptions = NO_OPTIONS) -> RecordSource:
@@ -166,14 +151,67 @@ def source_of_rows(
     """Return the records in some rows of a JSON file. Raises `HistoryError` or ValueError."""
     if len(rows) < 2:
         raise ValueError("a single object may be a document that contains the records")
-    values = [(line, _json.decode(text)) for line, text in rows]
+    values = [(line, decode_json(text.decode())) for line, text in rows]
     return _build_source(path, values, b"".join(text for _, text in rows), options)
+
+
+def record_of_row(text: bytes, flattened: Collection[str]) -> Record:
+    """Return the record in one row of a JSON file. Raises ValueError.
+
+    Args:
+        flattened: The lower-case names of the objects whose members are fields.
+    """
+    return dict(_flatten_record(decode_json(text.decode()), flattened))
+
+
+def translate_edn_operation(text: bytes, used: Collection[str] = ()) -> tuple[str, int] | None:
+    """Return the operation with which an EDN text begins as JSON, and its length in the text.
+
+    C++ calls this for the syntax that it does not support, such as a Java exception. What JSON
+    cannot hold becomes a string if no check reads it. Otherwise the result is None.
+
+    Args:
+        used: The lower-case words of the user's --field options.
+    """
+    decoded = text.decode(errors="surrogateescape")  # the text may end within a character
+    try:
+        record, end = edn.read_first(decoded, scalars.parse_decimal_or_time)
+        if type(record) is not dict or any(type(name) is not str for name in record):
+            return None
+        members = {}
+        for name, contents in record.items():
+            members[name] = _exact_json(contents)
+            if members[name] is None:
+                if not is_nemesis(record) and not _is_only_displayed(name, used):
+                    return None
+                members[name] = _exact_json(str(scalars.to_value(contents)))
+        return msgspec.json.encode(members).decode(), len(decoded[:end].encode())
+    except (ValueError, RecursionError):
+        return None
+
+
+def _exact_json(contents: Any) -> msgspec.Raw | None:
+    """Return the JSON that decodes to the contents of a field; None if there is none."""
+    if type(contents) is scalars.RoundedFloat:
+        return msgspec.Raw(str(Decimal(contents.text)))
+    value = scalars.to_value(contents)
+    try:
+        text = msgspec.json.encode(value)
+    except TypeError:
+        return None
+    return msgspec.Raw(text) if scalars.to_value(_json.decode(text)) == value else None
+
+
+def _is_only_displayed(name: str, used: Collection[str]) -> bool:
+    if name in kafka.EXTRA_FIELDS or any(word.startswith(name.lower()) for word in used):
+        return False
+    return name in ("error", JEPSEN_EXCEPTION) or field_names.is_metadata(name)
 
 
 def _parse_edn_natively(data: bytes) -> list[tuple[int, Any]] | None:
     """Return (line number, map) pairs of an EDN text, using the much faster C++ parser.
 
-    Returns None unless the C++ parser supports the text and each map is on its own line.
+    Returns None unless the C++ parser supports the text.
     """
     translated = _core.edn_lines(data)
     if translated is None:
@@ -182,14 +220,14 @@ def _parse_edn_natively(data: bytes) -> list[tuple[int, Any]] | None:
         maps = _json.decode_lines(translated)
     except (ValueError, RecursionError):
         return None
-    starts = (b"{", b"[{", b"({", b"#")
-    lines = [n for n, line in enumerate(data.split(b"\n"), 1) if line.lstrip().startswith(starts)]
-    return list(zip(lines, maps, strict=True)) if len(lines) == len(maps) else None
+    lines = [number for number, line in enumerate(translated.split(b"\n"), 1) if line]
+    return list(zip(lines, maps, strict=True))
 
 
 def _parse_edn(path: Path, data: bytes) -> list[tuple[int, Any]]:
     try:
-        return list(edn.read(normalize_newlines(decode_file_content(path, data))))
+        text = normalize_newlines(decode_file_content(path, data))
+        return list(edn.read(text, scalars.parse_decimal_or_time))
     except edn.EdnError as e:
         raise HistoryError(f"{path}:{e.line}: invalid EDN: {e}") from e
 
@@ -204,7 +242,7 @@ def _parse_json(path: Path, text: str) -> list[tuple[int, Any]]:
     for number, line in enumerate(text.split("\n"), 1):
         try:
             if line and not line.isspace() and not line.startswith(("#", "//")):
-                values.append((number, _json.decode(line)))
+                values.append((number, decode_json(line)))
         except ValueError as e:
             if values:
                 raise HistoryError(f"{path}:{number}: invalid JSON: {e}") from e
@@ -214,6 +252,8 @@ def _parse_json(path: Path, text: str) -> list[tuple[int, Any]]:
     try:
         return list(enumerate(_json.decode_lines(text), 1))
     except ValueError as e:
+        with contextlib.suppress(ValueError):
+            return [(1, decode_json(text))]
         offset = re.search(r"\(byte (\d+)\)", str(e))
         number = 1 + text.encode().count(b"\n", 0, int(offset[1])) if offset else 0
         place = f"{path}:{number}" if number else path
@@ -223,7 +263,7 @@ def _parse_json(path: Path, text: str) -> list[tuple[int, Any]]:
 def _build_source(
     path: Path, values: list[tuple[int, Any]], data: bytes, options: FieldOptions
 ) -> RecordSource:
-    source = RecordSource(path, [], [], [])
+    source = RecordSource(path, [], [], [], scalars.to_value)
     if len(values) == 1:
         values = extract_records(source, values[0][1]) or values
     records, lines = [], []
@@ -237,14 +277,13 @@ def _build_source(
             records.append(record)
             lines.append(line)
     source.records, source.lines = records, lines
-    filled_in = missing_results.fill_in(source)
-    # Converting booleans costs time, so it is skipped for a file that has none.
-    if filled_in or b"true" in data or b"false" in data:
-        source.parse = with_strict_bools
+    missing_results.fill_in(source)
+    porcupine.join_events(source)
     etcd.translate(source)
     if any(name.encode() in data for name in kafka.EXTRA_FIELDS):
         kafka.translate(source)
     flatten_nested_fields(source, options)
+    porcupine.name_operations(source, options)
     return source
 
 

@@ -20,10 +20,11 @@ import msgspec
 
 from harness.errors import HistoryError
 from harness.formats import field_names
+from harness.formats.completions import WRITE_OPERATIONS
 from harness.formats.fields import JEPSEN_EXCEPTION, JEPSEN_FIELDS, SAMPLE_RECORDS, FieldMap
 from harness.formats.history_builder import SORTED_BY_TIME_NOTE, nil_reads_note
 from harness.formats.layout import FieldOptions, Layout, RecordSource
-from harness.formats.records import add_fields_to_layout
+from harness.formats.records import INTERPRETED_OPERATIONS, add_fields_to_layout
 from harness.formats.text import check_line_lengths
 from harness.formats.transactions import parse_plume_transaction
 from harness.history import NEMESIS, Op
@@ -54,6 +55,40 @@ class Dialect(NamedTuple):
     own: bool = False
     edn: bool = False
     sessions: bool = False
+
+
+def _is_plain_field(name: str) -> bool:
+    """Return whether a field is one of Jepsen's, or has a name that implies no role."""
+    if name in (*JEPSEN_FIELDS, JEPSEN_EXCEPTION) or field_names.is_metadata(name):
+        return True
+    return not field_names.recognize_role(name) and not field_names.suggested_role(name)
+
+
+def _translate_edn(text: bytes) -> tuple[str, int] | None:
+    from harness.formats.jepsen import translate_edn_operation
+
+    return translate_edn_operation(text)
+
+
+class ScanRules(NamedTuple):
+    """What the C++ scanner of events accepts. It gives up at the first event that needs more.
+
+    Attributes:
+        own: Whether the harness wrote the history, so that its events have indices.
+        drops_nil: Whether to drop reads that returned nil.
+        keyed: Whether values are [key, value] pairs.
+        is_plain_function: Whether an operation needs no renaming or other interpretation.
+        translate_edn: See `jepsen.translate_edn_operation`.
+    """
+
+    own: bool = False
+    edn: bool = False
+    drops_nil: bool = False
+    keyed: bool = False
+    is_plain_function: Callable[[str], bool] = lambda name: True
+    is_plain_field: Callable[[str], bool] = _is_plain_field
+    is_write: Callable[[str], bool] = WRITE_OPERATIONS.__contains__
+    translate_edn: Callable[[bytes], tuple[str, int] | None] = _translate_edn
 
 
 class LazyHistory(Sequence[Pair], ABC):
@@ -157,10 +192,6 @@ class LazyEventHistory(LazyHistory):
         others = [name for name in others if not field_names.is_metadata(name)]
         if not self or (others and self._fields is None):
             return None
-        if any(
-            field_names.recognize_role(name) or field_names.suggested_role(name) for name in others
-        ):
-            return None
         events: dict[int, bytes] = {}
         for at in range(min(len(self), SAMPLE_RECORDS // 2 if others else 1)):
             call, ret, invoked, ended = self.text.operation(at)
@@ -229,8 +260,8 @@ def decode_columns(parse: Callable[[], dict[str, Any]]) -> Columns | None:
     """Return the columns that the C++ function `parse` builds; None for an unsupported value."""
     try:
         found = parse()
-        columns = Columns(names=found["names"], keys=_decode_values(*found["keys"])[1:])
-        columns.values = _decode_values(*found["values"])
+        columns = Columns(names=found["names"], keys=_decode_values(found["keys"])[1:])
+        columns.values = _decode_values(found["values"])
     except (_core.Unusual, msgspec.DecodeError):
         return None
     for name in ("call", "ret", "key", "f", "shape", "a", "b", "c"):
@@ -255,31 +286,42 @@ class _PairsByIndex(Mapping[int, Pair]):
         return len(self._scanned)
 
 
-def _decode_values(numbers: list[Any], others: Sequence[tuple[int, str]]) -> list[Any]:
-    """Complete the C++ parser's table of distinct values with those that it left undecoded.
-
-    `others` has the index and the JSON text of each such value.
-    """
-    numbers[0] = None
-    for at, text in others:
-        numbers[at] = freeze(with_strict_bools(_json_decoder.decode(text)))
-    return numbers
+def _decode_values(text: bytes) -> list[Any]:
+    """Decode the C++ parser's table of distinct values, which is a JSON array."""
+    values: list[Any] = _json_decoder.decode(text)
+    if {list, dict, bool}.isdisjoint(map(type, values)):
+        return values
+    return [freeze(with_strict_bools(value)) for value in values]
 
 
-def scan(path: Path, dialect: Dialect, *, drops_nil: bool, keyed: bool) -> LazyHistory | None:
-    """Scan a history file with the C++ parser. Return None if it needs the Python reader.
+def scan(
+    path: Path,
+    dialect: Dialect,
+    *,
+    drops_nil: bool,
+    keyed: bool,
+    is_synonym: Callable[[str], bool] = lambda name: False,
+) -> LazyHistory | None:
+    """Scan a history file with the C++ parser. Return None if it needs another reader.
 
     Raises `HistoryError` if the file is unreadable or has an oversized line.
+
+    Args:
+        is_synonym: Whether the caller must rename an operation.
     """
+
+    def is_plain_function(name: str) -> bool:
+        return (dialect.own or name not in INTERPRETED_OPERATIONS) and not is_synonym(name)
+
     data, mapped = map_or_read(path)
     check_line_lengths(path, data)
     try:
         if dialect.sessions:
             return LazySessionHistory(data)
-        text = _core.Text(data, dialect.own, dialect.edn, drops_nil, keyed, mapped)
+        rules = ScanRules(dialect.own, dialect.edn, drops_nil, keyed, is_plain_function)
+        return LazyEventHistory(_core.Text(data, mapped, rules), own=dialect.own)
     except _core.Unusual:
         return None
-    return LazyEventHistory(text, own=dialect.own)
 
 
 def map_or_read(path: Path) -> tuple[Any, bool]:

@@ -14,20 +14,22 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from harness.formats import edn
+from harness.errors import HistoryError
+from harness.formats import edn, scalars
 from harness.formats.fields import is_nemesis
 from harness.formats.history_builder import parse_op_type, parse_process
 from harness.formats.jepsen import all_records
 from harness.formats.jepsen_logs import printed_records
 from harness.formats.layout import Record
 from harness.history import NEMESIS, History
-from harness.history.compressed import read_decompressed
+from harness.history.compressed import CORRUPTION_ERRORS, open_decompressed, read_decompressed
 from harness.history.fault_table import facts_of
 from harness.history.fault_timeline import FaultSpan
 from harness.history.sentences import format_value
 from harness.history.wording import format_grudge
 
 MAX_DETAIL_CHARS: Final = 60
+_BLOCK_BYTES: Final = 1 << 20
 # Jepsen does not mark the events that heal a fault, so they are recognized by conventional names.
 _HEALS_BY_VERB: Final = {
     "stop": ("start", ""), "heal": ("start", ""), "resume": ("pause",),
@@ -46,28 +48,53 @@ def read_faults(
         history: Returns the client operations. It is called only if the events have no timestamps.
         timed: Whether the client operations have kept their timestamps.
     """
-    data = read_decompressed(path)
-    if NEMESIS.encode() not in data:
+    lines = list(_lines_with_nemesis(path))
+    if not lines:
         return []
-    events = _events_on_own_lines(data, syntax) if timed and syntax != "text" else []
+    events = _events_on_own_lines(lines, syntax) if timed and syntax != "text" else []
     if not _have_times(events):
-        records = [*printed_records(path)] if syntax == "text" else all_records(path, data, syntax)
-        events = [each for each in records if is_nemesis(each)]
+        if syntax == "text":
+            records = list(printed_records(path))
+        else:
+            records = all_records(path, read_decompressed(path), syntax)
+        events = [_in_nanoseconds(each) for each in records if is_nemesis(each)]
         if not (timed and _have_times(events)):
             events = list(_timed_by_position(records, history()))
     return _spans(each for each in events if each["process"] is not None)
+
+
+def _in_nanoseconds(event: Record) -> Record:
+    """Return an event with a date or fractional seconds converted like the times of clients."""
+    raw = event.get("time")
+    time = scalars.parse_timestamp(raw)
+    if time is None:
+        return event
+    is_seconds = isinstance(raw, float) or type(time) is not int
+    return {**event, "time": scalars.round_time(time, scalars.SECOND_EXPONENT if is_seconds else 0)}
 
 
 def _have_times(events: Sequence[Record]) -> bool:
     return bool(events) and all(type(each.get("time")) is int for each in events)
 
 
-def _events_on_own_lines(data: bytes, syntax: str) -> list[Record]:
-    """Parse only the lines that mention the nemesis. Return none unless each is one record."""
-    events, end = [], 0
-    while (at := data.find(NEMESIS.encode(), end)) >= 0:
-        end = data.find(b"\n", at) + 1 or len(data)
-        line = data[data.rfind(b"\n", 0, at) + 1 : end].strip(b"[](), \t\r\n")
+def _lines_with_nemesis(path: Path) -> Iterator[bytes]:
+    """Yield the lines that mention the nemesis, without holding the whole file in memory."""
+    try:
+        with open_decompressed(path) as file:
+            while block := file.read(_BLOCK_BYTES) + file.readline():
+                end = 0
+                while (at := block.find(NEMESIS.encode(), end)) >= 0:
+                    end = block.find(b"\n", at) + 1 or len(block)
+                    yield block[block.rfind(b"\n", 0, at) + 1 : end]
+    except (OSError, *CORRUPTION_ERRORS) as e:
+        raise HistoryError(f"cannot read {path}: {e}") from e
+
+
+def _events_on_own_lines(lines: Iterable[bytes], syntax: str) -> list[Record]:
+    """Parse the lines that mention the nemesis. Return no events unless each is one record."""
+    events = []
+    for padded in lines:
+        line = padded.strip(b"[](), \t\r\n")
         try:
             parsed = (
                 edn.read(line.decode()) if syntax == "edn" else [(0, msgspec.json.decode(line))]
@@ -76,7 +103,7 @@ def _events_on_own_lines(data: bytes, syntax: str) -> list[Record]:
         except (ValueError, edn.EdnError):
             return []
         if type(record) is dict and is_nemesis(record):
-            events.append(record)
+            events.append(_in_nanoseconds(record))
     return events
 
 
@@ -147,7 +174,11 @@ def _actions(events: Iterable[Record]) -> list[FaultSpan]:
     return actions
 
 
-def _detail(value: Any) -> str:
+def _detail(contents: Any) -> str:
+    try:
+        value = scalars.to_value(contents)
+    except ValueError:
+        return ""
     match value:
         case None:
             return ""

@@ -7,7 +7,7 @@ from shlex import quote
 from typing import Any, Final, cast
 
 from harness.errors import HistoryError
-from harness.formats import field_names, log_records
+from harness.formats import field_names, log_records, scalars
 from harness.formats.field_names import normalize_word
 from harness.formats.fields import FieldMap
 from harness.formats.history_builder import (
@@ -16,7 +16,7 @@ from harness.formats.history_builder import (
     with_lock_owner,
 )
 from harness.formats.layout import AlternativeMapping, FieldOptions, Record
-from harness.formats.scalars import parse_timestamp
+from harness.formats.scalars import Time
 from harness.history.operations import OpType
 from harness.history.strict_bool import Truth
 from harness.models.signatures import Signature, signature_of
@@ -204,21 +204,33 @@ class Row:
         is_event = fields.has_events and not fields.source.is_table
         return is_event and fields.roles.get("result") == ("returned",)
 
-    def time(self, role: str) -> float | None:
+    def time(self, role: str) -> Time | None:
         """Return a time, in nanoseconds if its unit is known; None if the field is empty."""
         raw = self.value(role)
         if raw is None:
             return None
+        if type(raw) is float:
+            raw = self.record[self.field_of(role)]  # the contents still have all their digits
         if type(raw) is str and self.fields.source.decimal_comma:
             raw = raw.replace(",", ".") if raw.replace(",", "", 1).isdigit() else raw
-        number = parse_timestamp(raw)
+        number = scalars.parse_timestamp(raw)
         if number is None:
             raise self.history_error(
                 f"cannot parse {str(raw)!r} as a time; use a number or an unambiguous date such "
                 "as 2024-05-17 09:30:00.250"
             )
+        if role == "duration" and type(number) is not int:
+            digits = scalars.round_time(number, scalars.DURATION_PLACES)
+            number = scalars.simplify_time(scalars.EXACT.scaleb(digits, -scalars.DURATION_PLACES))
         unit = self.fields.units.get(role)
-        return number if unit is None or self.is_date(role) else round(number * unit)
+        if unit is None or self.is_date(role):
+            return number
+        return scalars.simplify_time(scalars.EXACT.multiply(number, unit))
+
+    def field_of(self, role: str) -> str:
+        """Return the name of the field that supplies the row's value for a role."""
+        names = self.fields.roles[role]
+        return next(name for name in names if self.fields.value(self.record, name) is not None)
 
     def is_date(self, role: str) -> bool:
         raw = self.value(role)

@@ -1,25 +1,32 @@
-"""Reads a large table or JSON file of whole operations without a Python object for each row.
+"""Reads a large table, JSON or EDN file in any layout, without a Python object for each row.
 
 `record_shapes` groups the rows, `record_templates` derives their meaning from the ordinary reader,
-and C++ translates them to events in real-time order, which are scanned like any other history.
+and C++ translates them to operations in real-time order.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
 from harness.errors import HistoryError
-from harness.formats.events import fraction_scale, overlap_warning
+from harness.formats.events import (
+    EventOrder,
+    TimeConflict,
+    choose_event_order,
+    event_error,
+    overlap_warning,
+)
 from harness.formats.history_builder import HistoryBuilder, distinguish_booleans, index_operations
 from harness.formats.layout import Layout, ParsedHistory, ReaderOptions
 from harness.formats.lazy_history import LazyEventHistory
 from harness.formats.record_fields import Row, report_unclear_outcomes
 from harness.formats.record_shapes import ShapedFile
-from harness.formats.record_templates import Example
-from harness.formats.records import JepsenEvent, add_fields_to_layout
+from harness.formats.record_templates import Example, ShapedRow, Template, row_template
+from harness.formats.records import JepsenEvent, add_fields_to_layout, new_builder
 from harness.history import NEMESIS, History, Op
 from harness.history.files import gc_disabled
 from harness.native import _core
@@ -28,71 +35,175 @@ Rename = Callable[[ParsedHistory], None]
 
 
 class LazyRecordHistory(LazyEventHistory):
-    """The events of a file with one record for each operation."""
+    """The operations that C++ has translated from a file's records."""
 
-    def __init__(self, events: bytearray, layout: Layout) -> None:
-        super().__init__(_core.Text(events), own=False)
-        self._events, self._layout = events, layout
+    def __init__(self, translation: _core.Translation, layout: Layout) -> None:
+        super().__init__(_core.Text(translation), own=False)
+        self._translation, self._layout = translation, layout
 
     def layout(self, path: Path) -> Layout:
         return self._layout
 
     def history(self) -> History:
         """Decode all events, for the checkers that need Python objects."""
+        lines = self._translation.json_lines()
         with gc_disabled():
-            events = msgspec.json.Decoder(JepsenEvent).decode_lines(self._events)
+            events = msgspec.json.Decoder(JepsenEvent).decode_lines(lines)
             history = index_operations(
                 [Op(0, e.time, e.type, e.process, e.f, e.value, e.error) for e in events],
                 self.text.is_timed,
             )
-            if b"true" in self._events or b"false" in self._events:
+            if b"true" in lines or b"false" in lines:
                 distinguish_booleans(history)
         return history
 
 
 def scan_records(
-    path: Path, how: ReaderOptions, rename: Rename, *, is_table: bool
+    path: Path, how: ReaderOptions, rename: Rename, suffix: str, *, is_own: bool = False
 ) -> LazyRecordHistory | None:
     """Return the history in a file, or None if it needs the ordinary reader.
 
     That includes every invalid file, so that the ordinary reader reports the first error.
 
     Args:
-        rename: Renames operations in place, given the events of one row of each shape.
+        rename: Renames the operations of a history in place, and adds a note about that.
+        suffix: See `ShapedFile`.
+        is_own: Whether the first line is an event in the native format of the harness.
     """
     try:
         with gc_disabled():
-            events, layout = _translate(ShapedFile(path, how, is_table=is_table), rename)
-            return LazyRecordHistory(events, layout)
+            return LazyRecordHistory(*_translate(path, how, rename, suffix, is_own=is_own))
     except (HistoryError, ValueError, RecursionError):
         return None
 
 
-def _translate(file: ShapedFile, rename: Rename) -> tuple[bytearray, Layout]:
-    fields, source = file.fields, file.fields.source
+def _translate(
+    path: Path, how: ReaderOptions, rename: Rename, suffix: str, *, is_own: bool
+) -> tuple[_core.Translation, Layout]:
+    file = ShapedFile(path, how._replace(nil_is_a_value=True) if is_own else how, suffix)
+    fields = file.fields
     fields.require_roles()
-    records = dict(zip(source.lines, source.records, strict=True))
-    rows, examples = [], {}
-    for shape in file.shapes:
-        row = Row(fields, shape.line, records[shape.line]) if shape.line in records else None
-        if row is not None and row.process != NEMESIS:
-            row.count = shape.rows
-            rows.append(row)
-            examples[shape.line] = Example(file, shape, row)
-    renamed = Layout(keyed=fields.keyed)
-    rename(ParsedHistory(History(op for each in examples.values() for op in each.events), renamed))
-    events, final_reads, overlaps, overlap_count = file.records.events(
-        [examples[s.line].template() if s.line in examples else None for s in file.shapes],
-        fraction_scale(has_unit=bool(fields.units)),
-        allow_lanes=not fields.is_kafka,  # `events` has further rules for overlapping consumers
+    if is_own and not how.options and {*fields.source.names} <= {*Op.__struct_fields__}:
+        raise _core.Unusual("the native format has its own reader")
+    examples = _first_rows(file)
+    rows = [each.row for each in examples if each is not None]
+    templates = _Templates(file, _Renamer(rename, rows))
+    translation = file.records.translate(
+        [each and row_template(file, each) for each in examples], templates.derive
     )
-    builder = HistoryBuilder(source.path)
-    for line, process in overlaps:
-        builder.warn(line, overlap_warning(msgspec.json.decode(process)))
-    builder.omitted_warnings += overlap_count - len(overlaps)
+    builder = new_builder([fields], file.how)
+    _arrange(translation, builder, rows)
+    _report_warnings(translation, builder, templates.derived)
+    builder.nil_reads = translation.nil_reads
     alternatives = report_unclear_outcomes(builder, rows)
     layout = builder.build().layout
-    layout.alternatives, layout.final_reads = alternatives, frozenset(final_reads)
-    layout.notes += renamed.notes
+    layout.alternatives, layout.final_reads = alternatives, frozenset(translation.final_reads)
+    layout.unproven = next(
+        (each.unproven for each in templates.derived if each.unproven), layout.unproven
+    )
+    layout.notes += templates.renamer.notes
     add_fields_to_layout(fields, layout)
-    return events, layout
+    return translation, layout
+
+
+def _first_rows(file: ShapedFile) -> list[ShapedRow | None]:
+    """Return the first row of each shape; None if the shape is not that of a client's record."""
+    source = file.fields.source
+    records = dict(zip(source.lines, source.records, strict=True))
+    found: list[ShapedRow | None] = []
+    for shape in file.shapes:
+        row = Row(file.fields, shape.line, records[shape.line]) if shape.line in records else None
+        if row is None or row.process == NEMESIS:
+            found.append(None)
+        else:
+            row.count = shape.rows
+            found.append(ShapedRow(row, shape))
+    if not any(found):
+        raise _core.Unusual("the file has no operations")
+    return found
+
+
+class _Renamer:
+    """Renames the synonyms in a few events as if they were within the whole history.
+
+    Whether `get` means `read` depends on the other operations and on the types of their values, so
+    each call includes an example of each.
+    """
+
+    def __init__(self, rename: Rename, rows: Sequence[Row]) -> None:
+        self._rename, self._keyed = rename, rows[0].fields.keyed
+        examples = {}
+        for row in rows:
+            if not row.fields.has_events or row.event_type == "invoke":
+                f = row.f or "txn"
+                for value in row.values(f, row.line):
+                    last = value[-1] if type(value) is list and value else None
+                    examples[f, type(value), type(last)] = Op(0, 0, "invoke", 0, f, value)
+        self._examples = list(examples.values())
+        self.notes = self._notes_after_renaming(History())
+
+    def __call__(self, history: History) -> None:
+        if self._notes_after_renaming(history) != self.notes:
+            raise _core.Unusual("the synonyms depend on this operation")
+
+    def _notes_after_renaming(self, history: History) -> list[str]:
+        layout = Layout(keyed=self._keyed)
+        self._rename(ParsedHistory(History([*map(replace, self._examples), *history]), layout))
+        return layout.notes
+
+
+class _Templates:
+    """Derives the templates that C++ requests.
+
+    Attributes:
+        derived: The templates so far, which C++ identifies by their positions.
+    """
+
+    def __init__(self, file: ShapedFile, renamer: _Renamer) -> None:
+        self._file, self.renamer = file, renamer
+        self.derived: list[Template] = []
+
+    def derive(
+        self, texts: Sequence[tuple[int, bytes, int]], relations: Mapping[int, int], is_first: bool
+    ) -> Template:
+        """See `_core.Records.translate`."""
+        file = self._file
+        if len(self.derived) > file.max_shapes:
+            raise _core.Unusual("too many operations are unusual")
+        rows = [
+            ShapedRow(Row(file.fields, line, file.record(text)), file.shapes[shape])
+            for line, text, shape in texts
+        ]
+        may_repeat = is_first and all(each.shape.rows > 1 for each in rows)
+        example = Example(file, rows, relations, self.renamer)
+        self.derived.append(example.template(tries_general=may_repeat))
+        return self.derived[-1]
+
+
+def _arrange(translation: _core.Translation, builder: HistoryBuilder, rows: Sequence[Row]) -> None:
+    """Put the events in real-time order."""
+    fields, order = rows[0].fields, EventOrder.INTERVALS
+    if fields.has_events:
+        conflict = translation.time_conflict()
+        order = choose_event_order(builder, conflict and TimeConflict(*conflict))
+        has_harmless_error = any(row.error != event_error(row) for row in rows)
+        if order is EventOrder.INTERVALS and (fields.is_kafka or has_harmless_error):
+            raise _core.Unusual("the templates apply only to events that keep their order")
+    translation.arrange(order, not fields.has_events, builder.fraction_exponent)
+    if fields.is_kafka and translation.has_lanes:
+        raise _core.Unusual("`events` has further rules for overlapping consumers")
+
+
+def _report_warnings(
+    translation: _core.Translation, builder: HistoryBuilder, templates: Sequence[Template]
+) -> None:
+    """Add the first warnings in the order of the events, and count the others."""
+    omitted = translation.overlap_count + sum(len(each.warnings) for each in templates)
+    for line, template, overlapping_process in translation.warnings:
+        if overlapping_process is None:
+            builder.add_warnings(templates[template].warnings)
+            omitted -= len(templates[template].warnings)
+        else:
+            builder.warn(line, overlap_warning(msgspec.json.decode(overlapping_process)))
+            omitted -= 1
+    builder.omitted_warnings += omitted

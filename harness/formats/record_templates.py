@@ -1,15 +1,21 @@
-"""Derives templates from the ordinary reader, with which C++ turns records into events.
+"""Derives templates from the ordinary reader, with which C++ turns records into operations.
 
-The ordinary reader converts one row of each shape (see `record_shapes`), whose variable cells are
-replaced with unique markers. The positions of the markers in its events give the template. For
+The ordinary reader converts one operation of each shape (see `record_shapes`), whose variable cells
+are replaced with unique markers. The positions of the markers in its events give the template. For
 example, the row `get,KEY,RESULT` completes with `[KEY, RESULT]`. The template must then reproduce
-the events of the original row, and of a copy whose markers are all equal. That fails if the reader
-computes with a cell or compares two cells, and the file is then read row by row.
+the events of the original operation, and of a copy whose markers are all equal. That fails if the
+reader computes with a cell, compares two cells or warns about the operation. The reader then
+converts each operation of that shape by itself.
+
+In a file of events, an operation has two rows. The reader compares their keys and values, so the
+shape includes the `Relation` of each field, and the markers preserve it.
 """
 
 from __future__ import annotations
 
+import contextlib
 import copy
+import enum
 import itertools
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -18,72 +24,124 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from harness.errors import HistoryError
 from harness.formats.completions import is_transaction
-from harness.formats.events import add_operations, start_and_end
+from harness.formats.events import add_events_without_times, add_operations, start_and_end
 from harness.formats.field_names import TIMES
-from harness.formats.history_builder import HistoryBuilder
+from harness.formats.layout import Layout
 from harness.formats.log_records import named
 from harness.formats.record_fields import Row
 from harness.formats.record_shapes import MEMBER_NAMES, Shape, ShapedFile
-from harness.history import Op
+from harness.formats.records import new_builder
+from harness.history import History, Op
+from harness.history.operations import OpType
 from harness.history.strict_bool import with_strict_bools
 from harness.native import _core
 
 _LINE: Final = -1  # the field number that stands for a row's line
 _FIRST_MARKER: Final = 7_391_582_046 * 10**8
 _LONG_LIST: Final = 4  # a shape does not distinguish lengths from here on
+_COMPARED_ROLES: Final = ("key", "value", "expected", "result", "steps")
 _encoder = msgspec.json.Encoder(decimal_format="number")
 
 
+class Cell(NamedTuple):
+    """Identifies a cell of an operation by the number of its field, and by its row."""
+
+    field: int
+    in_completion: bool = False
+
+
+class Relation(enum.IntEnum):
+    """How a completion's cell relates to that of its invocation. C++ has the same numbers."""
+
+    DIFFERS = 0
+    FILLS_NILS = 1  # they differ only where the invocation has nil, as [KEY, 5] and [KEY, nil] do
+    EQUALS = 2
+
+
 class Placeholder(NamedTuple):
-    """Stands for a row's cell in JSON text.
+    """Stands for a cell in JSON text.
 
     Attributes:
-        field: The number of the cell's field.
         in_string: Whether the cell is part of a string, as in a key that joins two fields.
         members: If set, the cell is a list of objects, and each becomes a pair of these members.
     """
 
-    field: int
+    cell: Cell
     in_string: bool = False
     members: Sequence[str] = ()
 
-    def fill(self, cells: Mapping[int, Any]) -> str:
-        cell = cells[self.field]
+    def fill(self, cells: Mapping[Cell, Any]) -> str:
+        contents = cells[self.cell]
         if self.members:
-            cell = [[each.get(name) for name in self.members] for each in cell]
-        return _to_json(str(cell))[1:-1] if self.in_string else _to_json(cell)
+            contents = [[each.get(name) for name in self.members] for each in contents]
+        return _to_json(str(contents))[1:-1] if self.in_string else _to_json(contents)
 
 
 Pattern = Sequence[str | Placeholder]
 
 
 class TimeField(NamedTuple):
-    """The number of a field, and its unit in nanoseconds; 0 if the unit is unknown."""
+    """The number of a field, whose unit is 10**`exponent` nanoseconds if it is known."""
 
     field: int
-    unit: int
+    exponent: int
+    is_duration: bool
+
+
+class RowKind(enum.IntEnum):
+    """What a row records. C++ has the same numbers."""
+
+    OPERATION = 0
+    INVOCATION = 1
+    COMPLETION = 2
+
+
+class RowTemplate(NamedTuple):
+    """How to find the process and the times in the rows of one shape.
+
+    Attributes:
+        start: The start of an operation, or the time of an event.
+        compared: The variable fields whose `Relation` between two events matters.
+    """
+
+    kind: RowKind
+    process: Pattern
+    start: TimeField | None
+    end: TimeField | None
+    compared: Sequence[int]
 
 
 class Template(NamedTuple):
-    """How to turn the rows of one shape into events.
+    """How to turn the operations of one shape into events.
 
     Attributes:
         invocation: An unclosed JSON object with the constant fields of the invocation.
         completion: The same for the completion.
         invoked: The value of the invocation.
         completed: The value of the completion.
+        is_dropped: Whether the operation is an ignored read of nil.
+        is_general: False if the template applies only to the operation that it was derived from.
+        unproven: See `Layout`.
     """
 
-    invocation: str
-    completion: str
-    process: Pattern
-    invoked: Pattern
-    completed: Pattern
-    start: TimeField
-    end: TimeField
-    end_is_duration: bool
-    is_final: bool
+    f: str = ""
+    outcome: OpType = "ok"
+    invocation: str = ""
+    completion: str = ""
+    invoked: Pattern = ()
+    completed: Pattern = ()
+    is_final: bool = False
+    is_dropped: bool = False
+    is_general: bool = True
+    warnings: Sequence[str] = ()
+    unproven: str | None = None
+
+
+class ShapedRow(NamedTuple):
+    row: Row
+    shape: Shape
 
 
 class _Parsed(NamedTuple):
@@ -93,105 +151,242 @@ class _Parsed(NamedTuple):
 
 
 class _Reading(NamedTuple):
-    """The variable cells of a row, by field, and the events that the reader made of the row."""
+    """The variable cells of an operation, and what the reader made of the operation."""
 
-    cells: Mapping[int, Any]
-    invoke: Op
-    done: Op
+    cells: Mapping[Cell, Any]
+    history: History
+    layout: Layout
+
+    @property
+    def invoke(self) -> Op:
+        return self.history[0]
+
+    @property
+    def done(self) -> Op:
+        """The completion; for a pending operation, one of unknown outcome."""
+        return self.history[1] if len(self.history) > 1 else replace(self.invoke, type="info")
+
+    @property
+    def constants(self) -> tuple[str, ...]:
+        """Everything but the values, which a template cannot vary."""
+        return tuple(map(_constant_fields, self.history))
+
+
+def row_template(file: ShapedFile, shaped: ShapedRow) -> RowTemplate:
+    """Return the template for the shape of a row. Raises `HistoryError` or ValueError."""
+    row, names = shaped.row, file.records.names
+    fields = row.fields
+
+    def time_field(role: str) -> TimeField:
+        exponent = len(str(fields.units.get(role, 1))) - 1
+        return TimeField(names.index(row.field_of(role)), exponent, role == "duration")
+
+    process = Example(file, [shaped], {}).process()
+    if not fields.has_events:
+        end = None
+        if start_and_end(row)[1] is not None:
+            end = time_field("duration" if row.value("end") is None else "end")
+        return RowTemplate(RowKind.OPERATION, process, time_field("start"), end, ())
+    kind = RowKind.INVOCATION if row.event_type == "invoke" else RowKind.COMPLETION
+    compared = [name for role in _COMPARED_ROLES for name in fields.roles.get(role, ())]
+    return RowTemplate(
+        kind,
+        process,
+        start=None if row.time("time") is None else time_field("time"),
+        end=None,
+        compared=[names.index(name) for name in compared if name in shaped.shape.variable],
+    )
 
 
 class Example:
-    """The first row of a shape. Raises `HistoryError` or ValueError if it has no template."""
+    """An operation from which a template is derived.
 
-    def __init__(self, file: ShapedFile, shape: Shape, row: Row) -> None:
-        self._file, self._row, self._names = file, row, file.records.names
-        cells = {
-            self._names.index(name): row.fields.value(row.record, name)
-            for role, names in row.fields.roles.items()
-            for name in names
+    Args:
+        rows: Its row, or its invocation and any completion.
+        relations: By the number of a field; a missing field differs.
+        rename: Renames the operations of a history in place.
+    """
+
+    def __init__(
+        self,
+        file: ShapedFile,
+        rows: Sequence[ShapedRow],
+        relations: Mapping[int, int],
+        rename: Callable[[History], None] = lambda history: None,
+    ) -> None:
+        self._file, self._rows, self._rename = file, [each.row for each in rows], rename
+        self._names = names = file.records.names
+        fields = file.fields
+        self._cells: dict[Cell, Any] = {
+            Cell(names.index(name), in_completion=at > 0): fields.value(row.record, name)
+            for at, (row, shape) in enumerate(rows)
+            for role, of_role in fields.roles.items()
+            for name in of_role
             if role not in TIMES and name in shape.variable
-        } | {_LINE: shape.line}
-        self._readings = [
-            self._read({field: self._marker_for(cell, numbers) for field, cell in cells.items()})
-            for numbers in (itertools.count(_FIRST_MARKER), itertools.repeat(_FIRST_MARKER))
-        ] + [self._read(cells)]
+        }
+        self._cells[Cell(_LINE)] = rows[0].row.line
+        # C++ has paired the events by their process.
+        same = [names.index(name) for name in fields.roles.get("process", ())]
+        self._relations = {**relations, **dict.fromkeys(same, Relation.EQUALS)}
 
-    @property
-    def events(self) -> list[Op]:
-        """The events from which the template is derived. They may be changed in place."""
-        return [op for each in self._readings for op in (each.invoke, each.done)]
+    def process(self) -> Pattern:
+        """Return the process of the first row. Raises `HistoryError` or ValueError."""
+        variants = self._variants()
+        rows = [self._with_cells(cells)[0] for cells in variants]
+        absent = [0 if row.fields.has_events else row.line for row in rows]
+        found = [b if a.process is None else a.process for a, b in zip(rows, absent, strict=True)]
+        return self._pattern(variants, found)
 
-    def template(self) -> Template:
-        cells, invoke, done = self._readings[0]
-        if len({_constant_fields(each.done) for each in self._readings}) > 1:
+    def template(self, *, tries_general: bool) -> Template:
+        """Return a template, which is general if possible. Raises `HistoryError` or ValueError."""
+        if tries_general:
+            with contextlib.suppress(HistoryError, ValueError):
+                return self._general_template()
+        reading = self._read({})
+        layout = reading.layout
+        return self._template([reading])._replace(
+            is_general=False, warnings=layout.warnings, unproven=layout.unproven
+        )
+
+    def _general_template(self) -> Template:
+        readings = [self._read(cells) for cells in self._variants()]
+        if any(each.layout.warnings or each.layout.unproven for each in readings):
+            raise _core.Unusual("a message names the line of the operation")
+        if len({each.constants for each in readings}) > 1:
             raise _core.Unusual("the outcome depends on a variable cell")
-        invoked = self._pattern(lambda each: each.invoke.value)
-        completed = self._pattern(lambda each: each.done.value)
-        for part in {*invoked} - {*completed}:
-            if isinstance(part, Placeholder) and is_transaction(cells[part.field]):
-                raise _core.Unusual("each completion must be compared with its invocation")
-        row, end = self._row, "start"
-        if start_and_end(row)[1] is not None:
-            end = "duration" if row.value("end") is None else "end"
-        return Template(
-            _constant_fields(invoke), _constant_fields(done),
-            self._pattern(lambda each: each.invoke.process), invoked, completed,
-            self._time_field("start"), self._time_field(end), end == "duration", row.is_final,
-        )  # fmt: skip
+        template = self._template(readings)
+        completed = {part.cell for part in template.completed if isinstance(part, Placeholder)}
+        for part in template.invoked:
+            if isinstance(part, Placeholder) and part.cell not in completed:
+                self._require_matching_steps(part.cell, completed)
+        return template
 
-    def _time_field(self, role: str) -> TimeField:
-        fields, record = self._row.fields, self._row.record
-        (name,) = (name for name in fields.roles[role] if fields.value(record, name) is not None)
-        return TimeField(self._names.index(name), fields.units.get(role, 0))
+    def _require_matching_steps(self, invoked: Cell, completed: set[Cell]) -> None:
+        """A shape does not include every step, so only a relation shows that the steps match."""
+        is_related = invoked.field in self._relations and Cell(invoked.field, True) in completed
+        has_no_result = len(self._rows) > 1 and not completed
+        if is_transaction(self._cells[invoked]) and not is_related and not has_no_result:
+            raise _core.Unusual("each completion must be compared with its invocation")
+
+    def _template(self, readings: Sequence[_Reading]) -> Template:
+        first = readings[0]
+        if not first.history:
+            return Template(is_dropped=True)
+        variants = [each.cells for each in readings]
+        return Template(
+            f=first.invoke.f,
+            outcome=first.done.type,
+            invocation=_constant_fields(first.invoke),
+            completion=_constant_fields(first.done),
+            invoked=self._pattern(variants, [each.invoke.value for each in readings]),
+            completed=self._pattern(variants, [each.done.value for each in readings]),
+            is_final=bool(first.layout.final_reads),
+        )
+
+    def _variants(self) -> list[dict[Cell, Any]]:
+        """Return the variable cells with unique markers, with equal markers, and unchanged."""
+        unique, equal = itertools.count(_FIRST_MARKER), itertools.repeat(_FIRST_MARKER)
+        return [self._markers(unique), self._markers(equal), self._cells]
+
+    def _markers(self, numbers: Iterator[int]) -> dict[Cell, Any]:
+        markers: dict[Cell, Any] = {}
+        for cell, contents in self._cells.items():
+            invoked = Cell(cell.field)
+            relation = self._relations.get(cell.field) if invoked in markers else None
+            if relation == Relation.EQUALS:
+                markers[cell] = markers[invoked]
+            elif relation == Relation.FILLS_NILS:
+                markers[cell] = self._fill_nils(markers[invoked], contents, numbers)
+            else:
+                markers[cell] = self._marker_for(contents, numbers)
+        return markers
+
+    def _fill_nils(self, marker: Any, completed: Any, numbers: Iterator[int]) -> Any:
+        """Return a marker for a completion, given the marker for its invocation."""
+        if marker is None:
+            return self._mark_if_variable(completed, numbers)
+        if type(marker) is not list:
+            return marker
+        pairs = zip(marker, _lengthened(completed), strict=True)
+        return [self._fill_nils(one, other, numbers) for one, other in pairs]
+
+    def _mark_if_variable(self, part: Any, numbers: Iterator[int]) -> Any:
+        is_digits = type(part) is str and part.isdecimal()
+        varies = type(part) in (list, dict) or is_digits or self._file.is_variable(part)
+        return self._marker_for(part, numbers) if varies else part
 
     def _marker_for(self, value: Any, numbers: Iterator[int]) -> Any:
         """Return another value of the same shape."""
-
-        def mark(part: Any) -> Any:
-            is_digits = type(part) is str and part.isdecimal()
-            varies = type(part) in (list, dict) or is_digits or self._file.is_variable(part)
-            return self._marker_for(part, numbers) if varies else part
-
         if type(value) is list:
-            return [mark(each) for each in (*value, *value[_LONG_LIST - 1 : _LONG_LIST])]
+            return [self._mark_if_variable(each, numbers) for each in _lengthened(value)]
         if type(value) is dict:
-            return {mark(name): mark(each) for name, each in value.items()}
+            return {
+                self._mark_if_variable(name, numbers): self._mark_if_variable(each, numbers)
+                for name, each in value.items()
+            }
+        if type(value) is float:
+            return next(numbers) % 10**12 + 0.5
         return next(numbers) if type(value) is int else f"{next(numbers)}-1"
 
-    def _read(self, cells: Mapping[int, Any]) -> _Reading:
-        """Apply the ordinary reader to the row, with other contents in its variable cells."""
-        fields, parse = copy.copy(self._row.fields), self._row.fields.source.parse
+    def _with_cells(self, cells: Mapping[Cell, Any]) -> list[Row]:
+        """Return the rows with other contents in some cells."""
+        fields, parse = copy.copy(self._file.fields), self._file.fields.source.parse
         fields.source = replace(
             fields.source, parse=lambda cell: cell.value if type(cell) is _Parsed else parse(cell)
         )
-        changes = {self._names[i]: _Parsed(cell) for i, cell in cells.items() if i != _LINE}
-        row = Row(fields, cells[_LINE], self._row.record | changes)
-        builder = HistoryBuilder(
-            fields.source.path, keyed=fields.keyed or fields.has_keys_in_values
-        )
-        add_operations(builder, [[row]])
-        history, layout = builder.build()
-        if row.f == "drain" or len(history) != 2 or layout.warnings or layout.unproven:
-            raise _core.Unusual("the operation needs the other rows")
-        # Keep cached properties, which may have read every record.
-        vars(self._row.fields).update(vars(fields), source=self._row.fields.source)
-        return _Reading(cells, *history)
+        rows = []
+        for at, row in enumerate(self._rows):
+            changes = {
+                self._names[cell.field]: _Parsed(contents)
+                for cell, contents in cells.items()
+                if cell.field != _LINE and cell.in_completion == (at > 0)
+            }
+            line = cells.get(Cell(_LINE, at > 0), row.line)
+            rows.append(Row(fields, line, row.record | changes))
+        return rows
 
-    def _pattern(self, select: Callable[[_Reading], Any]) -> Pattern:
-        marked = self._readings[0]
-        parts = list(_split_at_markers(select(marked), marked.cells))
-        for each in self._readings:
-            text = "".join(p if isinstance(p, str) else p.fill(each.cells) for p in parts)
+    def _read(self, cells: Mapping[Cell, Any]) -> _Reading:
+        """Apply the ordinary reader to the operation, with other contents in some cells."""
+        rows = self._with_cells(cells) if cells else self._rows
+        fields, original = rows[0].fields, self._file.fields
+        if any(row.f == "drain" for row in rows):
+            raise _core.Unusual("the operation needs the other rows")
+        builder = new_builder([fields], self._file.how)
+        if fields.has_events:
+            add_events_without_times(builder, rows)
+        else:
+            add_operations(builder, [rows])
+        history, layout = builder.build()
+        self._rename(history)
+        # Keep cached properties, which may have read every record.
+        vars(original).update(vars(fields), source=original.source)
+        return _Reading(cells, history, layout)
+
+    def _pattern(self, variants: Sequence[Mapping[Cell, Any]], values: Sequence[Any]) -> Pattern:
+        """Return the pattern that gives each of `values` from the cells of its variant."""
+        markers = {
+            cell: marker
+            for cell, marker in variants[0].items()
+            if not cell.in_completion or marker is not variants[0].get(Cell(cell.field))
+        }
+        parts = list(_split_at_markers(values[0], markers))
+        for cells, value in zip(variants, values, strict=True):
+            text = "".join(part if isinstance(part, str) else part.fill(cells) for part in parts)
             # Decoding also rejects the values that JSON cannot hold, such as the EDN map {1 2}.
-            if with_strict_bools(msgspec.json.decode(text)) != select(each):
+            if with_strict_bools(msgspec.json.decode(text)) != value:
                 raise _core.Unusual("the reader transforms a variable cell")
         return parts
 
 
-def _split_at_markers(value: Any, markers: Mapping[int, Any]) -> Iterator[str | Placeholder]:
+def _lengthened(elements: list[Any]) -> list[Any]:
+    """Return a long list with one more element, so that no template can rely on its length."""
+    return [*elements, *elements[_LONG_LIST - 1 : _LONG_LIST]]
+
+
+def _split_at_markers(value: Any, markers: Mapping[Cell, Any]) -> Iterator[str | Placeholder]:
     """Yield the JSON text of a value, with placeholders for the markers in it."""
     text = _to_json(value)
-    found = [Placeholder(field) for field, marker in markers.items() if marker is value]
+    found = [Placeholder(cell) for cell, marker in markers.items() if marker is value]
     found = found or [each for each in _placeholders(markers) if each.fill(markers) == text]
     if len(found) == 1:
         yield found[0]
@@ -208,17 +403,17 @@ def _split_at_markers(value: Any, markers: Mapping[int, Any]) -> Iterator[str | 
             yield from _split_at_markers(element, markers)
         yield "}"
     else:
-        scalars = {str(each): field for field, each in markers.items() if type(each) in (int, str)}
+        scalars = {str(each): cell for cell, each in markers.items() if type(each) in (int, str)}
         for part in re.split(r"(\d{18}(?:-1)?)", text):
             yield Placeholder(scalars[part], in_string=True) if part in scalars else part
 
 
-def _placeholders(markers: Mapping[int, Any]) -> Iterator[Placeholder]:
-    for field, marker in markers.items():
-        yield Placeholder(field)
+def _placeholders(markers: Mapping[Cell, Any]) -> Iterator[Placeholder]:
+    for cell, marker in markers.items():
+        yield Placeholder(cell)
         if type(marker) is list and {*map(type, marker)} == {dict}:
             for members in itertools.permutations(named(marker[0], MEMBER_NAMES), 2):
-                yield Placeholder(field, members=members)
+                yield Placeholder(cell, members=members)
 
 
 def _constant_fields(op: Op) -> str:

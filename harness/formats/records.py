@@ -20,7 +20,6 @@ from harness.formats.fields import FieldMap
 from harness.formats.history_builder import (
     LOCK_OPERATIONS,
     HistoryBuilder,
-    distinguish_booleans,
     index_operations,
     nil_reads_note,
 )
@@ -30,14 +29,14 @@ from harness.formats.record_fields import Row, report_unclear_outcomes
 from harness.history import NEMESIS, History, Op
 from harness.history.files import gc_disabled
 from harness.history.operations import OpType
-from harness.history.strict_bool import with_strict_bools
 
 # A fast path for Jepsen histories that need no special handling. It returns the same result as
 # `events` and `HistoryBuilder`, and falls back to them for unusual or invalid input, so that errors
 # include the line number.
 
 _STEP_NAMES = frozenset(("r", "w", "append"))
-_SLOW_PATH_OPERATIONS = frozenset((*LOCK_OPERATIONS, "drain"))
+# The operations whose values the general reader changes.
+INTERPRETED_OPERATIONS = frozenset((*LOCK_OPERATIONS, "drain"))
 
 
 class JepsenEvent(msgspec.Struct, gc=False):
@@ -63,8 +62,11 @@ def read_fast_path(source: RecordSource, how: ReaderOptions) -> ParsedHistory | 
         return None
     dropped = (len(lines) - sum(op is not None for op in ops)) // 2
     history = index_operations(ops, bool(lines) and lines[-1].time > 0, dropped=dropped > 0)
-    if source.parse is with_strict_bools:
-        distinguish_booleans(history)
+    try:
+        for op in history:
+            op.value = source.parse(op.value)
+    except ValueError:
+        return None
     return ParsedHistory(history, Layout(notes=nil_reads_note(source.path, dropped)))
 
 
@@ -84,7 +86,7 @@ def _convert_events(
             return None
         last = time
         if kind == "invoke":
-            if f in _SLOW_PATH_OPERATIONS or process in in_flight or (
+            if f in INTERPRETED_OPERATIONS or process in in_flight or (
                 type(process) is str and not process.isidentifier()
             ):  # fmt: skip
                 return None
@@ -211,6 +213,21 @@ def mapping_hint(unrecognized: Sequence[str]) -> str:
     return f"; ignored fields: {', '.join(unrecognized)} (map one with --field NAME=ROLE)"
 
 
+def new_builder(maps: Sequence[FieldMap], how: ReaderOptions) -> HistoryBuilder:
+    """Return an empty builder for the records of one file, or of several merged files."""
+    first = maps[0]
+    # Knossos ignores a read of nil. Such reads are kept in a table or a list of whole operations,
+    # which records what the database returned: there a lost write looks like a read of nil.
+    keeps_nil = how.nil_is_a_value or first.source.is_table or not first.has_events
+    return HistoryBuilder(
+        first.source.path,
+        nil_is_a_value=keeps_nil,
+        invoked=first.timed,
+        keyed=first.keyed or first.has_keys_in_values,
+        has_time_unit=any(fields.units for fields in maps),
+    )
+
+
 def _build_history(maps: Sequence[FieldMap], how: ReaderOptions) -> ParsedHistory:
     from harness.formats.events import add_events, add_operations
 
@@ -220,11 +237,7 @@ def _build_history(maps: Sequence[FieldMap], how: ReaderOptions) -> ParsedHistor
         if ordinary is not None:
             return ordinary
     files = [rows for fields in maps if (rows := _client_rows(fields, merged=merged))]
-    # Knossos ignores a read of nil. Such reads are kept in a table or a list of whole operations,
-    # which records what the database returned: there a lost write looks like a read of nil.
-    keeps_nil = how.nil_is_a_value or first.source.is_table or not first.has_events
-    builder = HistoryBuilder(first.source.path, nil_is_a_value=keeps_nil, invoked=first.timed,
-                        keyed=first.keyed or first.has_keys_in_values)  # fmt: skip
+    builder = new_builder(maps, how)
     if merged:
         _check_same_shape(maps)
         _check_same_units(files)

@@ -5,7 +5,8 @@ number as a float. A number that a float cannot hold, such as 1e400, or one with
 more digits than a float has, becomes a `Decimal`: as floats, 1e400 and 1e500 would both be
 infinite.
 
-A timestamp is a number, or a date with a time of day, as databases and logs print it.
+A timestamp is a number, or a date with a time of day, as databases and logs print it. Timestamps
+are exact: a float has only 16 digits, and would merge the nanoseconds of seconds since 1970.
 """
 
 from __future__ import annotations
@@ -15,12 +16,31 @@ import functools
 import math
 import re
 from datetime import UTC, datetime
-from decimal import Decimal, InvalidOperation
+from decimal import ROUND_HALF_UP, Context, Decimal, InvalidOperation
 from typing import Any, Final
+
+from harness.history.strict_bool import with_strict_bools
 
 # Python's default limit on the digits of an integer, which exists because parsing takes quadratic
 # time.
 DIGITS_MAX: Final = 4300
+_FLOAT_DIGITS: Final = 15  # a float distinguishes all numbers with this many digits
+_MAX_TIME_EXPONENT: Final = 400
+# Python's operators round a `Decimal` to 28 digits. This context holds the sum of any two times.
+EXACT: Final = Context(prec=DIGITS_MAX + 3 * _MAX_TIME_EXPONENT, rounding=ROUND_HALF_UP)
+# A duration is usually the difference of two floats. Rounding turns 0.19999999999999998 back into
+# 0.2, so that the operation does not seem to end before the next one starts.
+DURATION_PLACES: Final = 12
+SECOND_EXPONENT: Final = 9  # a second has 10**9 nanoseconds
+
+Time = int | Decimal
+
+
+class RoundedFloat(float):
+    """A number in a record that a float cannot hold exactly, with its text in case it is a time."""
+
+    __slots__ = ("text",)
+    text: str
 
 
 def parse_integer(text: str) -> int:
@@ -42,6 +62,41 @@ def parse_decimal(text: str, *, exact: bool = False) -> float | Decimal:
     except InvalidOperation:
         raise ValueError(f"{abbreviate_number(text)} is not a number") from None
     return number if not math.isinf(number) and Decimal(repr(number)) == whole else whole
+
+
+def parse_decimal_or_time(text: str) -> float | Decimal:
+    """Like `parse_decimal`, but return a `RoundedFloat` if digits are lost. Raises ValueError."""
+    number = parse_decimal(text)
+    is_short = len(text) <= _FLOAT_DIGITS and number != 0
+    if is_short or type(number) is not float or repr(number) == text:
+        return number
+    rounded = RoundedFloat(number)
+    rounded.text = text
+    return rounded
+
+
+def to_value(contents: Any) -> Any:
+    """Return a field of a JSON or EDN record as a value, with plain floats and strict booleans."""
+    kind = type(contents)
+    if kind is int or kind is str:
+        return contents
+    if kind is list:
+        return [to_value(each) for each in contents]
+    if kind is dict:
+        return {to_value(name): to_value(each) for name, each in contents.items()}
+    if kind is NonStandardNumber:
+        raise ValueError(f"{contents.text} is not a valid number in JSON")
+    return float(contents) if kind is RoundedFloat else with_strict_bools(contents)
+
+
+class NonStandardNumber:
+    """NaN or Infinity, which Python writes into JSON. Only an ignored field may contain one."""
+
+    def __init__(self, text: str) -> None:
+        self.text = text
+
+    def __repr__(self) -> str:
+        return self.text
 
 
 def abbreviate_number(text: str) -> str:
@@ -66,23 +121,44 @@ _DAY_FORMATS = ("%Y/%m/%d", "%Y.%m.%d", "%Y-%m-%d", "%d.%m.%Y", "%d %b %Y", "%d 
 _DATE_AND_CLOCK = re.compile(r"(.+?)[ T:_-]+(\d\d?:\d\d(?::\d\d)?) ?([AaPp][Mm])? ?(Z|[+-][\d:]+)?")
 
 
-def parse_timestamp(value: Any) -> float | None:
+def parse_timestamp(value: Any) -> Time | None:
     """Parse a timestamp, or return None if it is invalid.
 
-    Numbers are returned unchanged, and dates are converted to nanoseconds.
+    Numbers keep their value, and dates are converted to nanoseconds. A whole number is an int.
     """
     kind = type(value)
     if kind is int:
         return int(value)
-    if kind is float and math.isfinite(value):
-        return int(value) if value.is_integer() else float(value)
-    if kind is not str:
+    if kind not in (str, float, RoundedFloat, Decimal):
         return None
-    text = value.strip()
+    text = value.text if kind is RoundedFloat else str(value).strip()
+    if len(text) > DIGITS_MAX:
+        return None
     try:
-        return int(text) if text.lstrip("-").isdigit() else parse_timestamp(float(text))
-    except ValueError:
+        number = Decimal(text)
+    except InvalidOperation:
         return _parse_date_ns(text)
+    if not number.is_finite() or abs(number.adjusted()) > _MAX_TIME_EXPONENT:
+        return None
+    return simplify_time(number)
+
+
+def simplify_time(time: Time) -> Time:
+    """Return a time as an int if it is whole."""
+    whole = int(time)
+    return whole if whole == time else time
+
+
+def add_times(first: Time, second: Time) -> Time:
+    """Return the exact sum, which is an int only if both times are."""
+    if type(first) is int and type(second) is int:
+        return first + second
+    return EXACT.add(first, second)
+
+
+def round_time(time: Time | float, exponent: int = 0) -> int:
+    """Return a time multiplied by 10**`exponent`, and rounded half up."""
+    return int(EXACT.to_integral_value(EXACT.scaleb(Decimal(str(time)), exponent)))
 
 
 def _parse_date_ns(text: str) -> int | None:

@@ -21,7 +21,7 @@ import msgspec
 from harness.errors import HistoryError
 from harness.formats import edn, field_names, scalars
 from harness.formats.fields import is_nemesis
-from harness.formats.layout import NO_OPTIONS, FieldOptions, RecordSource
+from harness.formats.layout import NO_OPTIONS, FieldOptions, Record, RecordSource
 from harness.formats.text import HEAD_BYTES, MAX_LINE_BYTES, read_text
 from harness.history.sentences import format_count
 from harness.history.strict_bool import Truth, with_strict_bools
@@ -136,6 +136,12 @@ def source_of_rows(path: Path, rows: Sequence[tuple[int, bytes]], header: Header
     split = _split_rows(path, b"\n".join(text for _, text in rows).decode(), header.delimiter)
     numbered = ((line, texts) for (line, _), (_, texts) in zip(rows, split, strict=True))
     return _build_source(path, header, numbered)
+
+
+def record_of_row(path: Path, text: bytes, header: Header) -> Record:
+    """Return the record in one row of a table. Raises `HistoryError` or ValueError."""
+    ((_, texts),) = _split_rows(path, text.decode(), header.delimiter)
+    return dict(zip(header.columns, texts, strict=False))
 
 
 def _split_rows(path: Path, text: str, delimiter: str) -> Iterator[tuple[int, list[str]]]:

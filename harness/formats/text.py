@@ -9,11 +9,16 @@ from pathlib import Path
 from typing import Final
 
 from harness.errors import HistoryError
+from harness.formats.field_names import HISTORY_FIELDS
 from harness.history.compressed import open_decompressed, read_decompressed
 from harness.inputs import files
 
 MAX_LINE_BYTES: Final = 1 << 25  # a file that is one list of operations is exempt
 HEAD_BYTES: Final = 1 << 16  # The length of the prefix that is used to detect a file's format.
+# Matches up to the bracket of a list of records that is a field of a JSON object or an EDN map.
+LIST_IN_OBJECT: Final = re.compile(
+    rf"""[":](?:{"|".join(HISTORY_FIELDS)})(?:"\s*:)?\s*(?=\[\s*\{{)""".encode()
+)
 
 
 def read_text(path: Path) -> str:
@@ -35,9 +40,10 @@ def check_line_lengths(path: Path, data: bytes | mmap.mmap) -> None:
     """Raise `HistoryError` if a line is longer than `MAX_LINE_BYTES`.
 
     Parsing such a line would take minutes and exhaust the memory. A file that is a single list of
-    operations is exempt.
+    operations is exempt, even within an object.
     """
-    if re.match(rb"\s*[\[(]", data[:HEAD_BYTES]):
+    head = data[:HEAD_BYTES]
+    if re.match(rb"\s*[\[(]", head) or (b"\n" not in head and LIST_IN_OBJECT.search(head)):
         return
     # Any oversized line covers at least one whole chunk of this size.
     for begin in range(0, len(data), MAX_LINE_BYTES // 2):

@@ -526,7 +526,7 @@ def check_logs(rows: list[tuple[int, int, bytes]], options: object) -> bytes:
     """
 
 class Records:
-    """A file with one record for each operation; see `harness.formats.record_shapes`.
+    """A file whose records are operations or events; see `harness.formats.record_shapes`.
 
     The methods raise `Unusual` if the file needs the Python reader.
     """
@@ -535,18 +535,26 @@ class Records:
         self,
         data: Buffer,
         mapped: bool,
-        syntax: object,
         parse_minute: Callable[[bytes, bytes], int],
+        duration_places: int,
     ) -> None: ...
     @property
     def names(self) -> list[str]:
         """The fields of the rows that have been read, by number."""
+    @property
+    def list_end(self) -> int:
+        """The offset after a JSON array of records, once all rows have been read."""
+    def text(self, begin: int, size: int) -> bytes: ...
+    def translate_edn(self, fallback: Callable[[bytes], tuple[str, int] | None]) -> None:
+        """Replace the text with its translation to JSON Lines, which keeps the line numbers."""
+    def set_syntax(self, syntax: object) -> None: ...
     def head(self, count: int) -> list[tuple[int, bytes]]:
         """Return the line and the text of each of the first rows."""
     def classify(
         self,
         uses: Sequence[int],
         words: Sequence[str],
+        stems: Sequence[str],
         is_plain: Callable[[bytes, bool], bool],
         max_shapes: int,
     ) -> tuple[list[tuple[int, list[int]]], list[int], list[tuple[int, bytes]]]:
@@ -555,34 +563,66 @@ class Records:
         Returns (first line, variable fields) for each shape, the number of rows of each shape, and
         the rows that Python must read.
         """
-    def events(
-        self, templates: Sequence[object], fraction_scale: int, allow_lanes: bool
-    ) -> tuple[bytearray, list[int], list[tuple[int, str]], int]:
-        """Fill in the template of each row's shape. A template of None omits the row.
+    def translate(
+        self,
+        by_shape: Sequence[object],
+        derive: Callable[[Sequence[tuple[int, bytes, int]], dict[int, int], bool], object],
+    ) -> Translation:
+        """Join the classified rows into operations, and fill in their templates.
 
-        Returns the events as JSON Lines, the positions of the final reads, (line, process as JSON)
-        for the first operations that overlap another of their process, and the number of overlaps.
+        Args:
+            by_shape: A `RowTemplate` for each shape, or None to omit its rows.
+            derive: Returns a `Template`. It takes (line, text, shape) of each row of an operation,
+                the `Relation` of the fields that do not differ, and whether the operation is the
+                first of its kind.
         """
+
+class Translation:
+    """The operations of a file of records. The properties are set by `arrange`."""
+
+    def time_conflict(self) -> tuple[int | None, int | None, bool] | None:
+        """Return the fields of a `TimeConflict`, or None if the events are in time order."""
+    def arrange(self, order: int, is_relative: bool, fraction_exponent: int) -> None:
+        """Put the events in an `EventOrder`.
+
+        Args:
+            is_relative: Whether times count from the start of the first operation.
+            fraction_exponent: If some time has a fraction, all are multiplied by this power of ten.
+        """
+    @property
+    def final_reads(self) -> list[int]:
+        """The positions of the invocations of final reads."""
+    @property
+    def nil_reads(self) -> int: ...
+    @property
+    def has_lanes(self) -> bool:
+        """Whether an operation was moved to a new process."""
+    @property
+    def overlap_count(self) -> int:
+        """The number of operations that overlap another of their process."""
+    @property
+    def warnings(self) -> list[tuple[int, int, bytes | None]]:
+        """(line, template, process as JSON) of the first overlaps and other warnings, in order.
+
+        The process is None if the warnings are those of the template.
+        """
+    def json_lines(self) -> bytes:
+        """Return the events in Jepsen's layout."""
 
 class Text:
     """A scanned history file. Operations are numbered from 0, in invocation order."""
 
     @overload
-    def __init__(self, events: Buffer) -> None:
-        """Scan the result of `Records.events`, or raise `Unusual`."""
+    def __init__(self, translation: Translation) -> None:
+        """Take the arranged operations of a file of records."""
     @overload
-    def __init__(
-        self, data: Buffer, own: bool, edn: bool, drops_nil: bool, keyed: bool, mapped: bool
-    ) -> None:
-        """Scan `data`, or raise `Unusual`.
+    def __init__(self, data: Buffer, mapped: bool, rules: object) -> None:
+        """Scan events in Jepsen's layout, or raise `Unusual`.
 
         Args:
             data: The contents of the file.
-            own: Whether the harness wrote it.
-            edn: Whether it is EDN rather than JSON.
-            drops_nil: Whether to drop reads that returned nil.
-            keyed: Whether values are [key, value] pairs.
             mapped: Whether `data` is memory-mapped, so that its pages can be released.
+            rules: A `harness.formats.lazy_history.ScanRules`.
         """
     def __len__(self) -> int: ...
     @property
@@ -614,8 +654,7 @@ class Text:
     def columns(self, keyed: bool, primary: bool) -> dict[str, Any]:
         """Return the history's columns as bytes, by name. Raise `Unusual` for unsupported values.
 
-        The entries `keys` and `values` decode the ids in the columns. Each is a pair: a list with
-        the integer for each id, and a list of (id, JSON text) for the non-integers.
+        The entries `keys` and `values` decode the ids in the columns. Each is a JSON array.
         """
 
 class Sessions:

@@ -16,7 +16,6 @@
 #include <stdexcept>
 
 #include "formats/bindings.hpp"
-#include "formats/edn.hpp"
 #include "isolation/bindings.hpp"
 #include "linearizability/containers.hpp"
 #include "linearizability/encoding.hpp"
@@ -322,14 +321,6 @@ NB_MODULE(_core, m) {
   m.def("containers", &check_container_columns, nb::arg("discipline"), nb::arg("call"),
         nb::arg("ret"), nb::arg("key").none(), nb::arg("kind"), nb::arg("value"), nb::arg("keys"),
         "Check queues, stacks or priority queues. Return a result per key, as `check` does.");
-  m.def(
-      "edn_lines",
-      [](nb::bytes text) -> nb::object {
-        auto lines = EdnToJson({text.c_str(), text.size()}, true).translate([](size_t) {});
-        return lines ? nb::object(nb::bytes(lines->text().data(), lines->size())) : nb::none();
-      },
-      nb::arg("text"),
-      "Translate an EDN history to JSON Lines. Return None if it uses unsupported syntax.");
   m.def("letters", &find_distinct_ops, nb::arg("f"), nb::arg("shape"), nb::arg("a"), nb::arg("b"),
         nb::arg("c"), nb::arg("ret"),
         "Number the distinct operations. Return (the id of each row, the first row with each id).");

@@ -25,13 +25,13 @@ def _always_kept(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 
 
 def write_history(path: Path, *ops: tuple) -> Path:
-    """Write a history that contains a float, which makes it eligible for the cache."""
+    """Write a history with a number that only Python reads, so that it is cached."""
     path.parent.mkdir(exist_ok=True)
     path.unlink(missing_ok=True)
     writer = HistoryWriter(path)
     for i, op in enumerate(ops):
         writer.append(Op(i, i, *op))
-    writer.append(Op(len(ops), len(ops), "invoke", "nemesis", "pause", 0.5))
+    writer.append(Op(len(ops), len(ops), "invoke", "nemesis", "pause", 1e200))
     writer.close()
     return path
 

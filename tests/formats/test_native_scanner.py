@@ -86,7 +86,20 @@ def test_scanned_columns_match_the_columns_built_in_python(tmp_path: Path, text:
 
 @pytest.mark.parametrize(
     "value",
-    ["1.5", "01", "[1", "\\u0041", '"\\u0041"', '"\x01"', '{"a":1}]', "nul", "1e3", "", "1}{", "-"],
+    [
+        "1.",
+        "01",
+        "[1",
+        "\\u0041",
+        '"\\ud800"',
+        '"\x01"',
+        '{"a":1}]',
+        "nul",
+        "1e400",
+        "",
+        "1}{",
+        "-",
+    ],
 )
 def test_scanner_declines_unusual_values(tmp_path: Path, value: str) -> None:
     path = tmp_path / "a.jsonl"

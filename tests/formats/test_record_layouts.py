@@ -38,6 +38,25 @@ def event(kind, process, f, value=None, **more):
     return {"type": kind, "process": process, "f": f, "value": value, **more}
 
 
+def test_a_request_may_be_nested_under_call(check):
+    records = [
+        {"client": 1, "call": {"op": "write", "value": 1}, "invoke_ns": 1, "return_ns": 2},
+        {"client": 1, "call": {"op": "write", "value": 2}, "invoke_ns": 3, "return_ns": 4},
+        {"client": 2, "call": {"op": "read"}, "result": 1, "invoke_ns": 5, "return_ns": 6},
+    ]
+    assert check(records)[0] == 1
+    records[2]["invoke_ns"] = 3
+    assert check(records)[0] == 0
+
+
+def test_the_rounding_error_of_a_duration_does_not_order_operations(check):
+    """The second write ends at 0.3, when the read begins."""
+    rows = ["a,write,1,0,0.05", f"a,write,2,0.1,{0.3 - 0.1}", "b,read,1,0.3,0.1"]
+    text = csv_text(*rows, header="client,op,value,start,duration")
+    assert check(text, name="h.csv")[0] == 0
+    assert check(text.replace("1,0.3,", "1,0.300000000001,"), name="h.csv")[0] == 1
+
+
 def test_used_and_ignored_fields_are_listed_on_stderr(tmp_path, capsys):
     path = tmp_path / "h.csv"
     path.write_text(

@@ -1,6 +1,8 @@
 """Large files of records mean the same to the C++ reader as to the Python reader."""
 
+import json
 import random
+import re
 
 import pytest
 from msgspec.structs import replace
@@ -8,8 +10,15 @@ from msgspec.structs import replace
 from harness.checkers.history_files import loading
 from harness.checkers.history_files.check import HistoryFileOptions, HistoryUnderCheck, check_file
 from harness.errors import UsageError
-from harness.formats import fields, record_shapes
+from harness.formats import fields, ignored_fields, lazy_history, record_shapes
 from harness.formats.layout import FieldOptions
+from harness.history.columns import columns_of
+from tests.support.event_files import (
+    exact_clock,
+    register_events,
+    transaction_events,
+    write_events,
+)
 from tests.support.exploration import seeds
 from tests.support.record_files import add_oddity, log_records, register_records, write_records
 
@@ -20,7 +29,7 @@ LOG = HistoryFileOptions(model="log")
 @pytest.fixture(autouse=True)
 def small_files_count_as_large(monkeypatch):
     monkeypatch.setattr(loading, "MIN_SCANNED_RECORD_BYTES", 0)
-    for module in (fields, record_shapes):
+    for module in (fields, ignored_fields, lazy_history, record_shapes):
         monkeypatch.setattr(module, "SAMPLE_RECORDS", 10)
 
 
@@ -30,13 +39,34 @@ def is_scanned(path, how=REGISTER):
     if fast.scanned is None:
         return False
     full = fast.without_shortcuts()
-    assert fast.recorded.history == full.recorded.history
     assert list(map(repr, fast.pairs)) == list(map(repr, full.pairs))
-    assert replace(fast.layout, alternatives=[]) == replace(full.layout, alternatives=[])
+    assert comparable(fast.layout) == comparable(full.layout)
+    keyed = full.layout.keyed
+    if (columns := fast.scanned.columns(keyed=keyed, primary=False)) is not None:
+        assert rows_of(columns) == rows_of(columns_of(full.pairs, independent=keyed))
     certain = {each.reason for each in fast.layout.alternatives if not each.is_provisional}
     possible = {each.reason for each in fast.layout.alternatives}
     assert certain <= {each.reason for each in full.layout.alternatives} <= possible
+    assert fast.recorded.history == full.recorded.history
     return True
+
+
+def rows_of(columns):
+    """Return the contents of the columns. Their tables must not hold any value twice."""
+    assert len(set(columns.values)) == len(columns.values)
+    assert len(set(columns.keys)) == len(columns.keys)
+    return [
+        (columns.call, columns.ret),
+        [columns.keys[key] for key in columns.key],
+        [columns.names[f] for f in columns.f],
+        [columns.value(row) for row in range(len(columns))],
+    ]
+
+
+def comparable(layout):
+    """The scanner of Jepsen's layout lists the fields in another order."""
+    notes = [sorted(re.split("[:;,] ", note)) for note in layout.notes]
+    return replace(layout, alternatives=[], notes=notes)
 
 
 def sequential(**extra):
@@ -82,6 +112,146 @@ def test_an_odd_cell_means_the_same_to_both_readers(tmp_path, seed):
     is_scanned(write_records(rng, tmp_path, records), REGISTER if seed % 4 else LOG)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(40, nightly=1000))
+def test_events_in_every_style_get_the_known_verdict(tmp_path, seed):
+    rng, stale = random.Random(seed), seed % 2 == 1
+    path = write_events(rng, tmp_path, register_events(rng, 80, stale=stale))
+    assert is_scanned(path)
+    assert check_file(path, REGISTER).verdict.valid is (not stale)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(8, nightly=200))
+def test_transactions_in_every_style_are_serializable(tmp_path, seed):
+    rng, how = random.Random(seed), HistoryFileOptions(model="serializable")
+    path = write_events(rng, tmp_path, transaction_events(rng, 50))
+    assert is_scanned(path, how)
+    assert check_file(path, how).verdict.valid is True
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(50, nightly=2000))
+def test_an_odd_cell_of_an_event_means_the_same_to_both_readers(tmp_path, seed):
+    rng = random.Random(seed)
+    events = register_events(rng, 50) if seed % 4 else transaction_events(rng, 30)
+    add_oddity(rng, events)
+    is_scanned(write_events(rng, tmp_path, events))
+
+
+def keyed_events():
+    """Return 100 alternating writes and reads as events with a key field."""
+    events = []
+    for each in sequential(key="a")[:100]:
+        common = {"process": 1, "f": each["op"], "key": "a"}
+        argument = each["value"] if each["op"] == "write" else None
+        events.append({"type": "invoke", **common, "value": argument, "time": each["start"]})
+        events.append({"type": "ok", **common, "value": each["value"], "time": each["end"]})
+    return events
+
+
+@pytest.mark.parametrize(
+    ("at", "change", "warning"),
+    [
+        (121, {"value": 999}, "history.jsonl:122: write completed with 999 instead of 35"),
+        (121, {"time": None}, "history.jsonl:122: this event has no timestamp"),
+        (121, {"time": 3}, "history.jsonl:122: the timestamps of a process go backwards"),
+        (121, {"value": "OK", "cpu": float("nan")}, None),
+    ],
+)
+def test_one_odd_event_does_not_send_the_file_to_python(tmp_path, at, change, warning):
+    events = keyed_events()
+    events[at] |= change
+    path = write_events(random.Random(0), tmp_path, events, "jsonl")
+    assert is_scanned(path)
+    warnings = HistoryUnderCheck(path, REGISTER).layout.warnings
+    assert warning in warnings[0] if warning else not warnings
+
+
+@pytest.mark.parametrize("is_keyed", [False, True])
+def test_a_java_exception_does_not_send_an_edn_file_to_python(tmp_path, is_keyed):
+    events = keyed_events()
+    for event in [] if is_keyed else events:
+        del event["key"]
+    events[121] |= {"type": "info", "error": "closed", "exception": "EXCEPTION"}
+    path = write_events(random.Random(0), tmp_path, events, "edn")
+    exception = '{:data {1 #object[java.net.Socket 0x1f "x"], [2] 1/3}}'
+    path.write_text(path.read_text().replace('"EXCEPTION"', exception))
+    assert is_scanned(path)
+
+
+@pytest.mark.parametrize(
+    ("change", "message"),
+    [
+        ({"key": "b"}, "does not match its invocation: it has key b"),
+        ({"f": "write"}, "completes write, but at line 123 it invoked read"),
+        ({"process": 2}, "which it never invoked"),
+        ({"value": float("nan")}, "NaN is not a valid number in JSON"),
+    ],
+)
+def test_a_late_event_is_refused_with_its_line(tmp_path, change, message):
+    events = keyed_events()
+    events[123] |= change
+    with pytest.raises(UsageError, match=f"history.jsonl:124: .*{message}"):
+        check_file(write_events(random.Random(0), tmp_path, events, "jsonl"), REGISTER)
+
+
+@pytest.mark.parametrize("suffix", ["csv", "jsonl", "edn"])
+@pytest.mark.parametrize("has_events", [False, True])
+@pytest.mark.parametrize("min_scanned_bytes", [0, 1 << 30], ids=["C++", "Python"])
+def test_nanoseconds_order_seconds_since_1970(
+    tmp_path, monkeypatch, suffix, has_events, min_scanned_bytes
+):
+    """As floats, all the times are equal, and the stale read seems concurrent with both writes."""
+    monkeypatch.setattr(loading, "MIN_SCANNED_RECORD_BYTES", min_scanned_bytes)
+    records = []
+    for client, f, value, tick in ((3, "read", 1, 70), (2, "write", 2, 40), (1, "write", 1, 10)):
+        start, end = exact_clock(tick), exact_clock(tick + 10)
+        common = {"process": client, "f": f, "value": value}
+        if has_events:
+            records.append({"type": "invoke", **common, "time": start})
+            records.append({"type": "ok", **common, "time": end})
+        else:
+            records.append({**common, "start": start, "end": end})
+    path = write_events(random.Random(0), tmp_path, records, suffix)
+    assert is_scanned(path) is (min_scanned_bytes == 0)
+    assert check_file(path, REGISTER).verdict.valid is False
+
+
+@pytest.mark.parametrize("model", ["register", "serializable"])
+@pytest.mark.parametrize(
+    ("written", "read", "are_equal"),
+    [
+        ("1.5", "15e-1", True),
+        ("2", "2.0", True),
+        ("0.1", "0.10000000000000001", True),
+        ("0.1", "0.10000000000000002", False),
+        ('"é😀/"', '"\\u00e9\\ud83d\\ude00\\/"', True),
+        ('{"a":1,"b":[2,3,4,5]}', '{"b": [2.0,3,4,5], "a": 1}', True),
+        ('{"a":1}', '{"a":true}', False),
+        ("9007199254740993", "9007199254740993.0", False),
+        ("12345678901234567890", "12345678901234567891", False),
+    ],
+)
+def test_values_are_equal_in_any_spelling(tmp_path, model, written, read, are_equal):
+    path, lines = tmp_path / "history.json", []
+    for f, value in (("write", written), ("read", read)):
+        if model == "serializable":
+            f, value = "txn", f'[["{f[0]}","x",{value}]]'
+        for kind in ("invoke", "ok"):
+            lines.append(f'{{"type":"{kind}","process":0,"f":"{f}","value":{value}}}')
+    path.write_text("\n".join(lines), encoding="utf-8")
+    how = HistoryFileOptions(model=model)
+    assert is_scanned(path, how)
+    assert check_file(path, how).verdict.valid is are_equal
+
+
+def test_the_first_known_field_of_an_object_holds_the_records(tmp_path):
+    path = tmp_path / "history.json"
+    path.write_text(json.dumps({"data": sequential(key="ignored"), "history": sequential()}))
+    assert not HistoryUnderCheck(path, REGISTER).layout.keyed
+
+
 @pytest.mark.parametrize(
     ("change", "message"),
     [
@@ -118,7 +288,7 @@ def test_all_rows_can_rule_out_a_provisional_alternative(tmp_path):
 def test_a_result_is_compared_with_its_argument_in_every_row(tmp_path):
     records = [each | {"op": "contains", "result": [3, True]} for each in sequential()]
     records[150]["value"] = 3
-    assert not is_scanned(write(tmp_path, records), HistoryFileOptions(model="set"))
+    assert is_scanned(write(tmp_path, records), HistoryFileOptions(model="set"))
 
 
 @pytest.mark.parametrize(

@@ -17,6 +17,8 @@ CLOCKS = (
 VALUES = (
     lambda n: n,
     lambda n: -n,
+    lambda n: n / 4,
+    lambda n: 2**62 + n,
     lambda n: f"v{n}",
     lambda n: f"{n * 0x9E3779B1:x}-4a",
     lambda n: f'café, "{n}" \\ x',

@@ -5,12 +5,13 @@ The scanner is a fast C++ reader that gives up on unusual files.
 
 from __future__ import annotations
 
+import contextlib
 import copy
 import dataclasses
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -125,15 +126,18 @@ class _Parser:
 
     @cached_property
     def scanned_records(self) -> LazyRecordHistory | None:
-        """A large table or JSON file of whole operations, read in C++; None for other files."""
-        file, suffix = self._files[0], self._formats[0].suffix
-        if self._ours or not self._formats[0].source or suffix not in (".csv", ".json", ".jsonl"):
+        """A large table, JSON or EDN file that C++ has read by templates; None for other files."""
+        file, form = self._files[0], self._formats[0]
+        if self._ours or not form.source or form.suffix not in (".csv", ".edn", ".json", ".jsonl"):
             return None
         if self._how.merge or not file.is_file() or file.stat().st_size < MIN_SCANNED_RECORD_BYTES:
             return None
+        if may_lack_results(file):
+            return None
         from harness.formats.record_scanner import scan_records
 
-        return scan_records(file, self._reading, self._rename_synonyms, is_table=suffix == ".csv")
+        is_own = form.dialect is not None and form.dialect.own
+        return scan_records(file, self._reading, self._rename_synonyms, form.suffix, is_own=is_own)
 
     def _rename_synonyms(self, parsed: layout.ParsedHistory) -> None:
         history, keyed = parsed.history, parsed.layout.keyed or bool(self._how.independent)
@@ -261,27 +265,31 @@ class HistoryUnderCheck:
             return None
         if not self.can_be_read_again:
             return None  # the C++ reader may give up after it has consumed the pipe
-        found = self._scan_events()
-        if found is None and (found := self._parser.scanned_records) is None:
-            return None
-        try:
-            scanned_layout = Layout() if self.ours else found.layout(self.file)
-        except _core.Unusual:  # a value is nested too deeply for the C++ reader to decode it
-            return None
-        if scanned_layout is None:
-            return None
-        self._parser.layout = scanned_layout
-        return found
+        for read in (self._scan_events, lambda: self._parser.scanned_records):
+            # The C++ reader raises `Unusual` for a value that is nested too deeply.
+            with contextlib.suppress(_core.Unusual):
+                if (found := read()) is None:
+                    continue
+                if scanned_layout := Layout() if self.ours else found.layout(self.file):
+                    self._parser.layout = scanned_layout
+                    return found
+        return None
 
     def _scan_events(self) -> LazyHistory | None:
         how, dialect = self.how, self._formats[0].dialect
         if dialect is None or how.options:
             return None
         drops_nil = not dialect.own and not how.nil_is_a_value
-        found = scan(self.file, dialect, drops_nil=drops_nil, keyed=bool(how.independent))
-        if found is None or self._parser.operation_renames(found.names, has_lists=False):
-            return None
-        return found
+        renames = partial(self._parser.operation_renames, has_lists=False)
+        # Under `all`, the synonyms depend on all the names, which are known only after the scan.
+        found = scan(
+            self.file,
+            dialect,
+            drops_nil=drops_nil,
+            keyed=bool(how.independent),
+            is_synonym=lambda name: how.model != "all" and bool(renames([name])),
+        )
+        return None if found is None or renames(found.names) else found
 
     # --- columns, and their cache
 

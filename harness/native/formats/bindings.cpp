@@ -3,6 +3,7 @@
 #include "formats/bindings.hpp"
 
 #include <nanobind/stl/optional.h>
+#include <nanobind/stl/pair.h>
 #include <nanobind/stl/string.h>
 #include <nanobind/stl/string_view.h>
 #include <nanobind/stl/unique_ptr.h>
@@ -14,6 +15,7 @@
 #include "formats/operations.hpp"
 #include "formats/plume.hpp"
 #include "formats/python_buffer.hpp"
+#include "formats/record_translation.hpp"
 #include "formats/run.hpp"
 #include "formats/text_steps.hpp"
 #include "formats/values.hpp"
@@ -62,65 +64,71 @@ bool may_be_keyed(std::string_view value, bool is_cas) {
 // JSON Lines first, so that one scanner serves both formats.
 class ScannedHistory {
  public:
-  // `own`, `drops_nil` and `keyed` are described at `ReadOptions`. `mapped` is whether `data` is a
+  // `rules` is a `harness.formats.lazy_history.ScanRules`. `mapped` is whether `data` is a
   // memory-mapped file; see `PageReleaser`.
-  ScannedHistory(nb::object data, bool own, bool edn, bool drops_nil, bool keyed, bool mapped)
-      : buffer_(data), text_(buffer_.text()), mapped_(mapped) {
-    if (edn) {
-      EdnToJson translator(text_, own);  // drops `:index` unless the harness wrote the history
-      translator.accept_kafka_keys();
-      auto lines = translator.translate(page_releaser());
-      dropped_index_ = translator.dropped_index;
-      if (!lines) throw UnsupportedInput();
-      json_ = std::move(*lines);
+  ScannedHistory(nb::object data, bool mapped, nb::handle rules)
+      : buffer_(std::in_place, data), text_(buffer_->text()), mapped_(mapped) {
+    auto flag = [&](const char* name) { return nb::cast<bool>(rules.attr(name)); };
+    auto predicate = [&](const char* name) {
+      return [test = nb::object(rules.attr(name))](std::string_view text) {
+        return text.find('\\') == text.npos && nb::cast<bool>(test(text));
+      };
+    };
+    ReadOptions options{flag("own"),
+                        flag("drops_nil"),
+                        flag("keyed"),
+                        predicate("is_plain_field"),
+                        predicate("is_plain_function"),
+                        predicate("is_write")};
+    if (flag("edn")) {
+      // The first events usually show whether the scanner supports the file.
+      constexpr size_t HEAD_BYTES = 1 << 14;
+      TextBuffer head = translate_edn(options.own, rules, HEAD_BYTES);
+      OperationScanner(head.text(), options, [](size_t) {});
+      json_ = translate_edn(options.own, rules, SIZE_MAX);
       text_ = json_.text();
       mapped_ = false;
     }
-    operations_ = std::make_unique<OperationScanner>(text_, ReadOptions{own, drops_nil, keyed},
-                                                     page_releaser());
+    OperationScanner scanner(text_, options, page_releaser());
+    fields_ = scanner.fields();
+    if (dropped_index_ && std::ranges::find(fields_, "index") == fields_.end())
+      fields_.insert(fields_.begin(), "index");
+    operations_ = std::move(scanner);
   }
 
-  // Scans the events that `Records` has generated.
-  explicit ScannedHistory(nb::object events)
-      : buffer_(events), text_(buffer_.text()), mapped_(false) {
-    operations_ =
-        std::make_unique<OperationScanner>(text_, ReadOptions{.generated = true}, page_releaser());
-  }
+  // Takes the operations of translated records.
+  explicit ScannedHistory(nb::object translation)
+      : owner_(translation),
+        translation_(nb::cast<records::Translation*>(translation)),
+        operations_(translation_->operations()) {}
 
-  size_t size() const { return operations_->all.size(); }
-  const std::vector<std::string>& names() const { return operations_->names; }
-
-  // Returns the names of the fields that client events have, including a dropped `:index`.
-  std::vector<std::string> fields() const {
-    std::vector<std::string> found = operations_->fields();
-    if (dropped_index_ && std::ranges::find(found, "index") == found.end())
-      found.insert(found.begin(), "index");
-    return found;
-  }
-  size_t nil_reads() const { return operations_->nil_reads; }
-  bool is_sorted() const { return operations_->sorted; }
-  bool is_timed() const { return operations_->timed; }
+  size_t size() const { return operations_.all.size(); }
+  const std::vector<std::string>& names() const { return operations_.names; }
+  const std::vector<std::string>& fields() const { return fields_; }
+  size_t nil_reads() const { return operations_.nil_reads; }
+  bool is_sorted() const { return operations_.sorted; }
+  bool is_timed() const { return operations_.timed; }
   bool has_transactions(bool grouped) const {
-    for (const Operation& each : operations_->all)
+    for (const Operation& each : operations_.all)
       if (looks_like_transaction(each.value(), grouped)) return true;
     return false;
   }
   bool is_keyed() const {
-    for (const Operation& each : operations_->all)
-      if (!may_be_keyed(each.invoked, operations_->names[each.f] == "cas")) return false;
+    for (const Operation& each : operations_.all)
+      if (!may_be_keyed(each.invoked, operations_.names[each.f] == "cas")) return false;
     return true;
   }
 
   // Returns (call position, return position, invocation event, completion event or None).
   nb::tuple operation(size_t i) const {
-    const Operation& op = operations_->all.at(i);
+    const Operation& op = operations_.all.at(i);
     nb::object end = op.ret < 0 ? nb::none() : nb::object(event_text(op.end_line));
     return nb::make_tuple(op.call, op.ret, event_text(op.line), end);
   }
 
   // Returns the index of the operation invoked at position `call`, or -1.
   int64_t find_by_call(int64_t call) const {
-    auto& all = operations_->all;
+    auto& all = operations_.all;
     auto found = std::lower_bound(all.begin(), all.end(), call,
                                   [](const Operation& op, int64_t c) { return op.call < c; });
     return found == all.end() || found->call != call ? -1 : found - all.begin();
@@ -131,15 +139,17 @@ class ScannedHistory {
   std::unique_ptr<IsolationChecker> transactions(bool grouped, bool timed,
                                                  const std::string& initial) {
     auto read = [&](const std::set<int32_t>& whole) {
-      return JsonStepParser(operations_->all, grouped, initial, whole, page_releaser()).steps();
+      return JsonStepParser(operations_.all, grouped, initial, whole, page_releaser()).steps();
     };
     nb::gil_scoped_release gil;
     return std::make_unique<IsolationChecker>(read, timed, initial.starts_with('['));
   }
 
   nb::bytes check_logs(nb::handle options) const {
-    auto event = [&](size_t at) { return JsonScanner(text_.substr(at)).consume_value(); };
-    return harness::check_logs(operations_->all, names(), event, options);
+    auto event = [&](size_t at) {
+      return translation_ ? "{}" : JsonScanner(text_.substr(at)).consume_value();
+    };
+    return harness::check_logs(operations_.all, names(), event, options);
   }
 
   // Returns the operations that did not fail as columns, by name. With `keyed`, values are [key,
@@ -148,17 +158,33 @@ class ScannedHistory {
   nb::dict columns(bool keyed, bool primary) const;
 
  private:
-  PythonBuffer buffer_;
+  std::optional<PythonBuffer> buffer_;
   TextBuffer json_;  // the translation, if the input is EDN
   std::string_view text_;
-  bool mapped_, dropped_index_ = false;
-  std::unique_ptr<OperationScanner> operations_;
+  bool mapped_ = false, dropped_index_ = false;
+  std::vector<std::string> fields_;  // of client events, including a dropped `:index`
+  nb::object owner_;                 // keeps `translation_` alive
+  records::Translation* translation_ = nullptr;
+  Operations operations_;
 
   PageReleaser page_releaser() const { return {text_, mapped_}; }
 
-  // Returns the JSON text of the event that starts at byte offset `at`.
+  // Drops `:index` unless the harness wrote the history.
+  TextBuffer translate_edn(bool own, nb::handle rules, size_t max_bytes) {
+    EdnToJson translator(text_, own, false, edn_fallback(rules.attr("translate_edn")));
+    translator.accept_kafka_keys();
+    auto lines = translator.translate(page_releaser(), max_bytes);
+    if (!lines) throw UnsupportedInput();
+    dropped_index_ = translator.dropped_index;
+    return std::move(*lines);
+  }
+
+  // Returns the JSON text of the event at an `Operation::line`.
   nb::bytes event_text(size_t at) const {
-    std::string_view text = JsonScanner(text_.substr(at)).consume_value();
+    TextBuffer generated;
+    if (translation_) translation_->add_event(generated, at);
+    std::string_view text =
+        translation_ ? generated.text() : JsonScanner(text_.substr(at)).consume_value();
     return nb::bytes(text.data(), text.size());
   }
 };
@@ -173,50 +199,45 @@ nb::bytes take_as_bytes(std::vector<T>& column) {
 // Assigns dense ids to values for `harness.history.columns`. Id 0 is nil.
 class ValueTable {
  public:
-  ValueTokens values;
-  std::vector<Token> tokens{NIL};
-
   // `expected` is the approximate number of values. A value whose token (its integer encoding) is
   // at most a small multiple of `expected` is looked up in an array instead of the hash table.
-  explicit ValueTable(size_t expected) : small_below_(8 * static_cast<Token>(expected) + 1024) {}
+  explicit ValueTable(size_t expected) : small_below_(8 * static_cast<Token>(expected) + 1024) {
+    texts_.add("[null");
+  }
 
   // Returns the id of the value with the JSON text `text`, and assigns the next id to a new value.
   int32_t id_of(std::string_view text) {
-    Token token = values.token(text);
+    Token token = values_.token(text);
     if (token == NIL) return 0;
     if (token >= 0 && token < small_below_) {
       size_t at = token;
       if (at >= small_.size()) small_.resize(std::max(at + 1, 2 * small_.size()));
-      return small_[at] ? small_[at] : small_[at] = add(token);
+      return small_[at] ? small_[at] : small_[at] = add(text);
     }
-    auto [at, is_new] = others_.emplace(token, 0);
-    return is_new ? at->second = add(token) : at->second;
+    size_t at = large_.id_of({reinterpret_cast<const char*>(&token), sizeof token});
+    if (at == large_ids_.size()) large_ids_.push_back(add(text));
+    return large_ids_[at];
   }
 
-  // Returns the integer value of each id, with 0 for non-integers.
-  nb::list integer_values() const {
-    nb::list found;
-    for (Token token : tokens) found.append(ValueTokens::is_number(token) ? token / 2 : 0);
-    return found;
-  }
-  // Returns (id, JSON text) for each value that is neither nil nor an integer.
-  nb::list non_integer_values() const {
-    nb::list found;
-    for (size_t i = 1; i < tokens.size(); i++)
-      if (!ValueTokens::is_number(tokens[i]))
-        found.append(
-            nb::make_tuple(i, tokens[i] == EMPTY_LIST ? "[]" : values.texts()[tokens[i] / 2]));
-    return found;
+  // Returns the values as a JSON array, by id. Each has the spelling of its first occurrence.
+  nb::bytes finish() {
+    texts_.add(']');
+    return nb::bytes(texts_.text().data(), texts_.size());
   }
 
  private:
+  ValueTokens values_;
   Token small_below_;
-  std::vector<int32_t> small_;  // by token (a value's integer encoding): the value's id
-  std::unordered_map<Token, int32_t> others_;
+  std::vector<int32_t> small_;      // by token (a value's integer encoding): the value's id
+  TextIds large_;                   // numbers the other tokens
+  std::vector<int32_t> large_ids_;  // by that number: the value's id
+  TextBuffer texts_;
+  int32_t count_ = 1;
 
-  int32_t add(Token token) {
-    tokens.push_back(token);
-    return static_cast<int32_t>(tokens.size()) - 1;
+  int32_t add(std::string_view text) {
+    texts_.add(',');
+    texts_.add(text);
+    return count_++;
   }
 };
 
@@ -283,13 +304,13 @@ nb::dict checker_columns(size_t size, GetOperation operation,
   found["shape"] = take_as_bytes(shape);
   for (int i = 0; i < 3; i++) found[nb::str(&"abc"[i], 1)] = take_as_bytes(parts[i]);
   found["names"] = names;
-  found["values"] = nb::make_tuple(values.integer_values(), values.non_integer_values());
-  found["keys"] = nb::make_tuple(keys.integer_values(), keys.non_integer_values());
+  found["values"] = values.finish();
+  found["keys"] = keys.finish();
   return found;
 }
 
 nb::dict ScannedHistory::columns(bool keyed, bool primary) const {
-  auto operation = [&](size_t row) -> const Operation& { return operations_->all[row]; };
+  auto operation = [&](size_t row) -> const Operation& { return operations_.all[row]; };
   return checker_columns(size(), operation, names(), keyed, primary, page_releaser());
 }
 
@@ -391,12 +412,25 @@ class ScannedPlumeHistory {
 
 }  // namespace
 
+EdnToJson::Fallback harness::edn_fallback(nb::object translate) {
+  return [translate](std::string_view text) {
+    using Result = std::optional<std::pair<std::string, size_t>>;
+    return nb::cast<Result>(translate(nb::bytes(text.data(), text.size())));
+  };
+}
+
 void harness::bind_formats(nb::module_& m) {
   nb::exception<UnsupportedInput>(m, "Unusual", PyExc_ValueError);
+  m.def(
+      "edn_lines",
+      [](nb::bytes text) -> nb::object {
+        auto lines = EdnToJson({text.c_str(), text.size()}, true, true).translate([](size_t) {});
+        return lines ? nb::object(nb::bytes(lines->text().data(), lines->size())) : nb::none();
+      },
+      "text"_a);
   nb::class_<ScannedHistory>(m, "Text", "A scanned history file.")
-      .def(nb::init<nb::object, bool, bool, bool, bool, bool>(), "data"_a, "own"_a, "edn"_a,
-           "drops_nil"_a, "keyed"_a, "mapped"_a)
-      .def(nb::init<nb::object>(), "events"_a)
+      .def(nb::init<nb::object, bool, nb::handle>(), "data"_a, "mapped"_a, "rules"_a)
+      .def(nb::init<nb::object>(), "translation"_a)
       .def("__len__", &ScannedHistory::size)
       .def_prop_ro("names", &ScannedHistory::names)
       .def_prop_ro("fields", &ScannedHistory::fields)

@@ -1,16 +1,18 @@
 // Translates an EDN history to JSON Lines, with one line per operation. The operations are the
 // top-level forms, or the elements of a top-level vector.
 //
-// Only the subset of EDN that histories commonly use is supported. For anything else, including
-// malformed input, the result is nullopt. The Python reader then takes over and reports the
-// position of any error.
+// Only the subset of EDN that histories commonly use is supported. Python can translate an
+// operation with other syntax. If it does not, the result is nullopt; the Python reader then takes
+// over and reports the position of any error.
 #pragma once
 #include <algorithm>
 #include <array>
 #include <cstdint>
+#include <functional>
 #include <optional>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "formats/json.hpp"
@@ -22,14 +24,22 @@ namespace harness {
 // :value nil}` becomes `{"f":"read","value":null}`.
 class EdnToJson {
  public:
-  // `indices`: whether to retain the `:index` of operations.
+  // Takes a text that begins with an operation. Returns the operation as JSON and its length in the
+  // text, or nothing.
+  using Fallback = std::function<std::optional<std::pair<std::string, size_t>>(std::string_view)>;
+
+  // - `indices`: whether to retain the `:index` of operations.
+  // - `same_lines`: whether to add empty lines, so that each operation keeps its line number.
   //
   // The output buffer is sized a quarter larger than the input, because the colon of a keyword
   // becomes two quotes.
-  explicit EdnToJson(std::string_view text, bool indices)
+  EdnToJson(std::string_view text, bool indices, bool same_lines, Fallback fallback = {})
       : begin_(text.data()),
         end_(begin_ + text.size()),
+        counted_(begin_),
         indices_(indices),
+        same_lines_(same_lines),
+        fallback_(std::move(fallback)),
         out_(text.size() + text.size() / 4) {}
 
   // Whether any `:index` was dropped from the output.
@@ -43,16 +53,17 @@ class EdnToJson {
   }
 
   // Returns the translation, or nullopt if the text is not supported. `progress` is called with the
-  // number of bytes read so far.
+  // number of bytes read so far. The translation ends early once it has `max_bytes`.
   template <typename Progress>
-  std::optional<TextBuffer> translate(Progress progress) {
+  std::optional<TextBuffer> translate(Progress progress, size_t max_bytes = SIZE_MAX) {
     const char* at = begin_;
-    while ((at = skip_space(at)) != end_) {
+    while ((at = skip_space(at)) != end_ && out_.size() < max_bytes) {
       progress(at - begin_);
       if (*at == '[' || *at == '(') {
         char closing = *at++ == '[' ? ']' : ')';
         while ((at = skip_space(at)) != end_ && *at != closing) {
           if (!(at = translate_operation(at))) return std::nullopt;
+          if (out_.size() >= max_bytes) return std::move(out_);
           progress(at - begin_);
         }
         if (at++ == end_) return std::nullopt;
@@ -65,10 +76,13 @@ class EdnToJson {
 
  private:
   static constexpr int MAX_DEPTH = 200;
-  static constexpr size_t MAX_DIGITS = 18;  // more may not fit into 64 bits
+  static constexpr size_t MAX_FALLBACK_BYTES = 1 << 18;
   const char *begin_, *end_;
-  bool indices_;
+  const char* counted_;        // the end of the input whose lines are counted
+  int64_t missing_lines_ = 0;  // the lines of the counted input, less those of the output
+  bool indices_, same_lines_;
   bool quotes_integer_keys_ = false;
+  Fallback fallback_;
   TextBuffer out_;
 
   // Character classes, as bits. An END character terminates a token. A NAME character is allowed in
@@ -106,11 +120,28 @@ class EdnToJson {
   // or nullptr if the form is not supported.
 
   const char* translate_operation(const char* at) {
+    if (same_lines_) {
+      missing_lines_ += std::count(std::exchange(counted_, at), at, '\n');
+      for (; missing_lines_ > 0; missing_lines_--) out_.add('\n');
+      missing_lines_--;
+    }
     size_t begin = out_.size();
-    if (!(at = translate_value(at, 0)) || out_.text()[begin] != '{')
-      return nullptr;  // an operation is a map
+    const char* end = translate_value(at, 0);
+    if (!end) {
+      out_.truncate(begin);
+      end = translate_in_python(at);
+    }
+    if (!end || out_.text()[begin] != '{') return nullptr;  // an operation is a map
     out_.add('\n');
-    return at;
+    return end;
+  }
+
+  const char* translate_in_python(const char* at) {
+    if (!fallback_) return nullptr;
+    auto found = fallback_(std::string_view(at, end_).substr(0, MAX_FALLBACK_BYTES));
+    if (!found) return nullptr;
+    out_.add(found->first);
+    return at + found->second;
   }
 
   // Tests for keywords and numbers first, and leaves all other forms to `translate_other_value`.
@@ -159,9 +190,9 @@ class EdnToJson {
     if (*at == '"') return translate_string(at);
     if (!quotes_integer_keys_) return nullptr;
     out_.add('"');
-    at = translate_number(at);
+    const char* end = translate_number(at);
     out_.add('"');
-    return at;
+    return end && skip_class(at + 1, DIGIT) == end ? end : nullptr;
   }
 
   const char* translate_list(const char* at, char closing, int depth) {
@@ -193,6 +224,19 @@ class EdnToJson {
     return *at == '#' ? translate_other_value(at, depth) : translate_value(at, depth - 1);
   }
 
+  // Returns whether JSON text has a decimal or a `\u` escape, whose spelling would affect the order
+  // of a set.
+  static bool has_other_spellings(std::string_view json) {
+    bool quoted = false;
+    for (size_t i = 0; i < json.size(); i++) {
+      quoted ^= json[i] == '"';
+      if (json[i] == '\\' && json[++i] == 'u') return true;
+      bool follows_digit = i > 0 && is_digit(json[i - 1]);
+      if (!quoted && follows_digit && (json[i] == '.' || (json[i] | 32) == 'e')) return true;
+    }
+    return false;
+  }
+
   // Sorts the elements, so that equal sets become equal lists.
   const char* translate_set(const char* at, int depth) {
     size_t begin = out_.size();
@@ -200,6 +244,7 @@ class EdnToJson {
     while ((at = skip_space(at)) != end_ && *at != '}') {
       if (!(at = translate_value(at, depth))) return nullptr;
       elements.emplace_back(out_.text().substr(begin));
+      if (has_other_spellings(elements.back())) return nullptr;
       out_.truncate(begin);
     }
     if (at == end_) return nullptr;
@@ -235,10 +280,8 @@ class EdnToJson {
   }
 
   const char* translate_number(const char* at) {
-    const char *digits = at + (*at == '-'), *end = skip_class(digits, DIGIT);
-    if (end == digits || !ends_token(end)) return nullptr;
-    if (static_cast<size_t>(end - at) > MAX_DIGITS || (*digits == '0' && end > digits + 1))
-      return nullptr;
+    const char* end = at + number_size({at, end_});
+    if (end == at || !ends_token(end)) return nullptr;
     copy_to_output(at, end);
     return end;
   }

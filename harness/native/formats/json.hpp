@@ -1,12 +1,12 @@
 // A JSON scanner that returns views into the text and allocates nothing.
 //
-// It supports only the subset of JSON that histories commonly use. For anything else, including
-// malformed input, it throws `UnsupportedInput`. The Python reader then takes over and reports the
-// position of any error.
+// For malformed input, very deep nesting and numbers that may exceed a double, it throws
+// `UnsupportedInput`. The Python reader then takes over and reports the position of any error.
 #pragma once
 #include <algorithm>
 #include <array>
 #include <bit>
+#include <charconv>
 #include <cstdint>
 #include <cstring>
 #include <stdexcept>
@@ -24,6 +24,33 @@ struct UnsupportedInput : std::runtime_error {
 template <size_t N>
 bool equals_literal(std::string_view text, const char (&literal)[N]) {
   return text.size() == N - 1 && !__builtin_memcmp(text.data(), literal, N - 1);
+}
+
+inline bool is_digit(char c) { return c >= '0' && c <= '9'; }
+
+// Returns the length of the number in JSON's syntax with which a text begins. Returns 0 if there is
+// none, or if the number is so long or has such an exponent that it may exceed a double.
+inline size_t number_size(std::string_view text) {
+  constexpr size_t MAX_BYTES = 40, MAX_EXPONENT_DIGITS = 2;
+  size_t at = 0;
+  auto skip = [&](char c) { return at < text.size() && text[at] == c && ++at; };
+  auto skip_digits = [&] {
+    size_t begin = at;
+    while (at < text.size() && is_digit(text[at])) at++;
+    return at - begin;
+  };
+  skip('-');
+  if ((!skip('0') && !skip_digits()) || (skip('.') && !skip_digits())) return 0;
+  if (skip('e') || skip('E')) {
+    if (!skip('+')) skip('-');
+    size_t digits = skip_digits();
+    if (!digits || digits > MAX_EXPONENT_DIGITS) return 0;
+  }
+  return at > MAX_BYTES ? 0 : at;
+}
+
+inline bool is_number(std::string_view text) {
+  return !text.empty() && number_size(text) == text.size();
 }
 
 // A cursor over JSON text. Its methods consume the next token or value and validate it.
@@ -65,9 +92,21 @@ class JsonScanner {
       while (at_ < end_ && is_plain_char(*at_)) at_++;
       if (at_ == end_) throw UnsupportedInput();
       if (*at_ == '"') break;
-      *at_ == '\\' ? consume_escape() : consume_utf8_character();
+      *at_ == '\\' ? void(consume_escape()) : consume_utf8_character();
     }
     return {begin, static_cast<size_t>(at_++ - begin)};
+  }
+
+  // Consumes an escape sequence within a string, and returns its code point.
+  uint32_t consume_escape() {
+    constexpr std::string_view LETTERS = "\"\\/bfnrt", CHARACTERS = "\"\\/\b\f\n\r\t";
+    if (size_t found = end_ - at_ < 2 ? LETTERS.npos : LETTERS.find(at_[1]); found != LETTERS.npos)
+      return at_ += 2, CHARACTERS[found];
+    uint32_t high = consume_code_unit();
+    if (high < 0xd800 || high >= 0xe000) return high;
+    uint32_t low = consume_code_unit();
+    if (high >= 0xdc00 || low < 0xdc00 || low >= 0xe000) throw UnsupportedInput();
+    return 0x10000 + ((high - 0xd800) << 10) + (low - 0xdc00);
   }
 
   // Consumes a list that was already validated as part of an enclosing value, and returns its text.
@@ -207,12 +246,13 @@ class JsonScanner {
     if (!consume(closing)) throw UnsupportedInput();
   }
 
-  // Consumes an escape sequence. Only a few escapes are accepted, so that each character has one
-  // spelling and strings can be compared as raw text.
-  void consume_escape() {
-    if (end_ - at_ < 2 || std::string_view("\"\\nrt").find(at_[1]) == std::string_view::npos)
+  // Consumes `\uXXXX`, and returns its UTF-16 code unit.
+  uint32_t consume_code_unit() {
+    uint32_t unit = 0;
+    if (!consume("\\u") || end_ - at_ < 4 || std::from_chars(at_, at_ + 4, unit, 16).ptr != at_ + 4)
       throw UnsupportedInput();
-    at_ += 2;
+    at_ += 4;
+    return unit;
   }
 
   // Consumes and validates a multi-byte UTF-8 character.
@@ -235,27 +275,14 @@ class JsonScanner {
     at_ += more + 1;
   }
 
-  // Consumes an integer, null, true or false.
+  // Consumes a number, null, true or false.
   void consume_literal() {
-    const char* begin = at_;
-    if (*at_ == '-') at_++;
-    const char* digits = at_;
-    while (at_ < end_ && *at_ >= '0' && *at_ <= '9') at_++;
-    if (at_ > digits) {
-      bool is_number = at_ - digits <= 18 && (*digits != '0' || at_ - digits == 1);
-      if (!is_number || (at_ < end_ && !is_delimiter(*at_)) || (*begin == '-' && *digits == '0'))
-        throw UnsupportedInput();
-      return;
+    if (!consume("null") && !consume("true") && !consume("false")) {
+      size_t size = number_size({at_, end_});
+      if (!size) throw UnsupportedInput();
+      at_ += size;
     }
-    size_t left = end_ - at_;
-    size_t length = *at_ == 'f' ? 5 : 4;
-    std::string_view text(at_, std::min(left, length));
-    if (begin == at_ && (equals_literal(text, "null") || equals_literal(text, "true") ||
-                         equals_literal(text, "false"))) {
-      at_ += length;
-      if (at_ == end_ || is_delimiter(*at_)) return;
-    }
-    throw UnsupportedInput();
+    if (at_ < end_ && !is_delimiter(*at_)) throw UnsupportedInput();
   }
 };
 

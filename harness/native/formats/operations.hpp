@@ -2,6 +2,7 @@
 // views into the text, so each consumer parses only what it needs.
 #pragma once
 #include <algorithm>
+#include <functional>
 #include <string>
 #include <unordered_map>
 #include <utility>
@@ -33,21 +34,28 @@ struct Operation {
 // - `own`: the harness wrote it, so its events have indexes.
 // - `drops_nil`: reads that returned nil are dropped, as in Knossos.
 // - `keyed`: values are [key, value] pairs.
-// - `generated`: the events come from records, which the Python reader has already validated.
+//
+// The Python reader decides which fields and functions need no interpretation, and which functions
+// are writes. Each of these callbacks is called once for a name.
 struct ReadOptions {
-  bool own = false, drops_nil = false, keyed = false, generated = false;
+  bool own = false, drops_nil = false, keyed = false;
+  std::function<bool(std::string_view)> is_plain_field, is_plain_function, is_write;
 };
 
-// Scans a history in JSON Lines, or a JSON array of events, into a list of client operations.
-// Nemesis events are skipped.
-class OperationScanner {
- public:
-  std::vector<Operation> all;      // client operations, in invocation order
+// The client operations of a history.
+struct Operations {
+  std::vector<Operation> all;      // in invocation order
   std::vector<std::string> names;  // function names, by id
   bool timed = false;              // whether events have times
   bool sorted = false;             // whether the times contradicted the line order
   size_t nil_reads = 0;            // reads that returned nil and were dropped
+};
 
+// Scans a history in JSON Lines, or a JSON array of events, into a list of client operations.
+// Nemesis events are skipped. This is the fastest reader, but it supports only Jepsen's layout with
+// whole times. `records.cpp` reads the other layouts.
+class OperationScanner : public Operations {
+ public:
   // `progress` is called with the number of bytes read so far. Throws `UnsupportedInput`.
   template <typename Progress>
   OperationScanner(std::string_view text, ReadOptions dialect, Progress progress)
@@ -93,6 +101,7 @@ class OperationScanner {
   ReadOptions dialect_;
   std::unordered_map<std::string_view, int32_t> processes_;  // process name -> id
   std::vector<int32_t> numeric_process_ids_;  // the same map as an array, for short numeric names
+  std::vector<bool> is_write_;                // by function
   std::vector<int32_t> in_flight_;            // by process: its operation, or -1
   int64_t events_ = 0, last_index_ = -1;
   int64_t last_time_ = 0;
@@ -156,18 +165,16 @@ class OperationScanner {
     standard_fields_ |= event.standard_fields;
     for (std::string_view name : extra_fields_of_event_) {
       if (std::ranges::find(extra_fields_, name) != extra_fields_.end()) continue;
-      if (extra_fields_.size() == MAX_NAMES) throw UnsupportedInput();
+      if (extra_fields_.size() == MAX_NAMES || !dialect_.is_plain_field(name))
+        throw UnsupportedInput();
       extra_fields_.push_back(name);
     }
   }
 
   static int64_t parse_integer(std::string_view text) {
     int64_t found = 0;
-    if (text.starts_with('-')) return -parse_integer(text.substr(1));
-    for (char c : text) {
-      if (c < '0' || c > '9') throw UnsupportedInput();
-      found = 10 * found + (c - '0');
-    }
+    auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), found);
+    if (error != std::errc() || end != text.data() + text.size()) throw UnsupportedInput();
     return found;
   }
 
@@ -194,7 +201,7 @@ class OperationScanner {
         read_field(json, found);
     } while (json.consume(','));
     if (!json.consume('}') || found.type == Type::none || !found.f.starts_with('"') ||
-        !(dialect_.generated ? !found.process.empty() : is_valid_process_name(found.process)))
+        !is_valid_process_name(found.process))
       throw UnsupportedInput();
     return found;
   }
@@ -203,7 +210,7 @@ class OperationScanner {
   // standard field with whitespace before its colon.
   void read_field(JsonScanner& json, Event& found) {
     std::string_view field = json.consume_string();
-    if (!json.consume(':') || equals_literal(field, "returned")) throw UnsupportedInput();
+    if (!json.consume(':')) throw UnsupportedInput();
     extra_fields_of_event_.push_back(field);
     if (equals_literal(field, "time")) found.standard_fields |= TIME;
     if (equals_literal(field, "index") || equals_literal(field, "time")) {
@@ -249,7 +256,11 @@ class OperationScanner {
     bool is_short = text.size() < 6 && text[0] != '"' && text[0] != '-';
     if (!is_short)
       return processes_.emplace(text, static_cast<int32_t>(in_flight_.size())).first->second;
-    size_t number_ = parse_integer(text);
+    size_t number_ = 0;
+    for (char digit : text) {
+      if (!is_digit(digit)) throw UnsupportedInput();
+      number_ = 10 * number_ + (digit - '0');
+    }
     if (number_ >= numeric_process_ids_.size())
       numeric_process_ids_.resize(std::max(number_ + 1, 2 * numeric_process_ids_.size()), -1);
     if (numeric_process_ids_[number_] < 0)
@@ -270,7 +281,9 @@ class OperationScanner {
     text = text.substr(1, text.size() - 2);
     for (size_t i = 0; i < names.size(); i++)
       if (short_strings_equal(names[i], text)) return static_cast<int32_t>(i);
-    if (names.size() == MAX_NAMES) throw UnsupportedInput();
+    if (names.size() == MAX_NAMES || !dialect_.is_plain_function(text)) throw UnsupportedInput();
+    is_write_.resize(names.size());
+    is_write_.push_back(dialect_.is_write(text));
     names.emplace_back(text);
     return static_cast<int32_t>(names.size()) - 1;
   }
@@ -294,8 +307,7 @@ class OperationScanner {
     int32_t process = process_id(event.process), f = function_id(event.f);
     if (process == static_cast<int32_t>(in_flight_.size())) in_flight_.push_back(-1);
     if (event.type != Type::invoke) return complete_operation(process, f, event, at, line);
-    if (in_flight_[process] >= 0 || (needs_validation() && needs_python_reader(names[f])))
-      throw UnsupportedInput();
+    if (in_flight_[process] >= 0) throw UnsupportedInput();
     if (dialect_.keyed && !dialect_.own && names[f] == "cas")
       // Throws for the form [key, old, new], which only the Python reader supports.
       split_key_value(event.value);
@@ -312,13 +324,6 @@ class OperationScanner {
     all.push_back(op);
   }
 
-  bool needs_validation() const { return !dialect_.own && !dialect_.generated; }
-
-  // Returns whether only the Python reader supports a function: lock operations, and queue drains.
-  static bool needs_python_reader(std::string_view name) {
-    return name == "acquire" || name == "release" || name == "drain";
-  }
-
   // Completes the operation that `process` has in flight. `at` is the position in the history.
   void complete_operation(int32_t process, int32_t f, const Event& event, int64_t at, size_t line) {
     int32_t open = std::exchange(in_flight_[process], -1);
@@ -330,11 +335,10 @@ class OperationScanner {
     op.bypasses_primary |= equals_literal(event.role, "\"replica\"");
     if (event.type == Type::ok) {
       op.ended = CompletionType::ok;
-      if (needs_validation()) check_completion(op);
+      if (!dialect_.own) check_completion(op);
     } else if (event.type == Type::fail) {
       op.ended = CompletionType::fail;
-    } else if (!dialect_.generated && names[op.f] != "read" &&
-               op.invoked.find("null") != op.invoked.npos) {
+    } else if (names[op.f] != "read" && op.invoked.find("null") != op.invoked.npos) {
       check_indeterminate(op);
     }
   }
@@ -346,9 +350,7 @@ class OperationScanner {
     bool has_more = op.invoked != op.completed && !equals_literal(op.completed, "null");
     if (op.invoked.starts_with("[["))
       return has_more ? check_steps_match(op.invoked, op.completed) : void();
-    constexpr std::string_view WRITES[] = {"write", "put",     "set",  "append",
-                                           "add",   "enqueue", "push", "insert"};
-    if (has_more || std::ranges::count(WRITES, names[op.f])) throw UnsupportedInput();
+    if (has_more || is_write_[op.f]) throw UnsupportedInput();
   }
 
   // --- checks that a completion matches its invocation, as the Python reader requires

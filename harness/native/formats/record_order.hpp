@@ -1,54 +1,123 @@
-// Orders the invocations and completions of records by time. `add_in_time_order` in
-// `harness.formats.events` explains the rules, and tests compare the two.
+// Orders the invocations and completions of records by time. `harness.formats.events` explains the
+// rules and chooses among them, and tests compare the two readers.
 #pragma once
+#include <utility>
+
 #include "formats/record_times.hpp"
 
 namespace harness::records {
 
+// An operation, which is one row or the rows of two events.
 struct Interval {
+  static constexpr uint32_t PENDING = UINT32_MAX;
   Time start, end;
   size_t values;  // the offset of the invocation's value, which the completion's value follows
-  uint32_t invoked_bytes, completed_bytes, row, process;
+  uint32_t invoked_bytes, completed_bytes;
+  uint32_t first_line, last_line;  // `last_line` is PENDING if the file lacks the completion
+  uint32_t process, form;          // `form` is the number of the template
 };
 
-// Converts times to whole numbers from 0, and sorts the operations. If any time has a fraction,
-// all are multiplied by `fraction_scale`.
-inline void sort_intervals(std::vector<Interval>& ops, int64_t fraction_scale) {
-  if (ops.empty()) throw UnsupportedInput();
-  Time first = ops[0].start;
-  int64_t scale = 1;
-  for (const Interval& op : ops) {
-    if (op.start < first) first = op.start;
-    if (!op.start.is_whole() || !op.end.is_whole()) scale = fraction_scale;
-  }
-  for (Interval& op : ops) {
-    op.start = (op.start - first).scaled(scale);
-    op.end = (op.end - first).scaled(scale);
-  }
+// An event is identified by 2 * operation + whether it is the completion.
+using EventId = uint32_t;
+
+inline Time time_of(const std::vector<Interval>& ops, EventId event) {
+  return event % 2 ? ops[event / 2].end : ops[event / 2].start;
+}
+
+inline uint32_t line_of(const std::vector<Interval>& ops, EventId event) {
+  return event % 2 ? ops[event / 2].last_line : ops[event / 2].first_line;
+}
+
+inline void sort_intervals(std::vector<Interval>& ops) {
   auto less = [](const Interval& a, const Interval& b) {
-    if (a.start.whole() != b.start.whole()) return a.start.whole() < b.start.whole();
-    return a.end.whole() != b.end.whole() ? a.end.whole() < b.end.whole() : a.row < b.row;
+    if (a.start != b.start) return a.start < b.start;
+    if (a.end != b.end) return a.end < b.end;
+    return a.last_line != b.last_line ? a.last_line < b.last_line : a.first_line < b.first_line;
   };
   if (!std::is_sorted(ops.begin(), ops.end(), less)) std::sort(ops.begin(), ops.end(), less);
 }
 
-// Calls `emit(operation, completes, lane)` for each event of sorted operations, in real-time order,
+// Events in the order of their lines, and stably sorted by time.
+class EventOrder {
+ public:
+  std::vector<EventId> by_time;
+  bool has_ambiguous_ties = false;
+  uint32_t first_backward_line = 0;  // where a process's time first decreases
+
+  // `by_line` must not be in time order.
+  EventOrder(const std::vector<Interval>& ops, const std::vector<EventId>& by_line,
+             size_t processes) {
+    std::vector<Timed> events;
+    events.reserve(by_line.size());
+    std::vector<Time> latest(processes);
+    bool increases = false;
+    for (EventId event : by_line) {
+      Timed next{time_of(ops, event), event, 0};
+      if (!events.empty()) {
+        next.run = events.back().run + (next.time < events.back().time);
+        increases |= next.time > events.back().time;
+      }
+      bool is_backward = std::exchange(latest[ops[event / 2].process], next.time) > next.time;
+      if (is_backward && !first_backward_line) first_backward_line = line_of(ops, event);
+      events.push_back(next);
+    }
+    if (!increases) throw UnsupportedInput();  // the file may list the newest event first
+    std::sort(events.begin(), events.end(), [&](const Timed& a, const Timed& b) {
+      return a.time != b.time ? a.time < b.time : line_of(ops, a.event) < line_of(ops, b.event);
+    });
+    find_ambiguous_ties(ops, events);
+    by_time.reserve(events.size());
+    for (const Timed& each : events) by_time.push_back(each.event);
+  }
+
+  // Returns whether each process completes an operation before it invokes the next, in time order.
+  bool alternates(const std::vector<Interval>& ops, size_t processes) const {
+    std::vector<bool> is_busy(processes);
+    for (EventId event : by_time) {
+      auto busy = is_busy[ops[event / 2].process];
+      if (busy != (event % 2 == 1)) return false;
+      busy.flip();
+    }
+    return true;
+  }
+
+ private:
+  struct Timed {
+    Time time;
+    EventId event;
+    uint32_t run;  // numbers the stretches of lines whose times do not decrease
+  };
+
+  void find_ambiguous_ties(const std::vector<Interval>& ops, const std::vector<Timed>& events) {
+    for (size_t begin = 0, end; begin < events.size() && !has_ambiguous_ties; begin = end) {
+      const Timed& first = events[begin];
+      bool mixes_types = false, mixes_processes = false;
+      for (end = begin + 1; end < events.size() && events[end].time == first.time; end++) {
+        mixes_types |= events[end].event % 2 != first.event % 2;
+        mixes_processes |= ops[events[end].event / 2].process != ops[first.event / 2].process;
+      }
+      has_ambiguous_ties = mixes_types && mixes_processes && events[end - 1].run != first.run;
+    }
+  }
+};
+
+// Calls `emit(event, lane)` for each event of sorted operations, in real-time order,
 // and `overlaps(operation)` for an operation that starts while its process is busy.
 template <typename Emit, typename Overlaps>
 void for_each_event(const std::vector<Interval>& ops, size_t processes, Emit emit,
                     Overlaps overlaps) {
-  constexpr int64_t FREE = -1;
-  std::vector<std::vector<int64_t>> lane_ends(processes);
+  constexpr Time FREE = -1;
+  std::vector<std::vector<Time>> lane_ends(processes);
   std::vector<uint32_t> lane_of(ops.size());
-  std::vector<std::pair<int64_t, size_t>> pending;  // a min-heap of (end, operation)
-  std::vector<size_t> tied;                         // events as 2 * operation + completes
+  std::vector<std::pair<Time, size_t>> pending;  // a min-heap of (end, operation)
+  std::vector<EventId> tied;
   for (size_t next = 0; next < ops.size() || !pending.empty();) {
-    int64_t now = next < ops.size() ? ops[next].start.whole() : INT64_MAX;
+    Time now = next < ops.size() ? ops[next].start : pending[0].first;
     if (!pending.empty()) now = std::min(now, pending[0].first);
     tied.clear();
-    for (; next < ops.size() && ops[next].start.whole() == now; next++) {
+    for (; next < ops.size() && ops[next].start == now; next++) {
       tied.push_back(2 * next);
-      pending.emplace_back(ops[next].end.whole(), next);
+      pending.emplace_back(ops[next].end, next);
       std::push_heap(pending.begin(), pending.end(), std::greater());
     }
     for (; !pending.empty() && pending[0].first == now; pending.pop_back()) {
@@ -58,18 +127,18 @@ void for_each_event(const std::vector<Interval>& ops, size_t processes, Emit emi
     auto same_process = [&](size_t e) { return ops[e / 2].process == ops[tied[0] / 2].process; };
     if (tied.size() > 1 && std::ranges::all_of(tied, same_process))
       std::sort(tied.begin(), tied.end());
-    for (size_t event : tied) {
+    for (EventId event : tied) {
       const Interval& op = ops[event / 2];
-      std::vector<int64_t>& ends = lane_ends[op.process];
+      std::vector<Time>& ends = lane_ends[op.process];
       uint32_t& lane = lane_of[event / 2];
       bool completes = event % 2;
       if (!completes) {
-        if (std::ranges::any_of(ends, [&](int64_t end) { return end > now; })) overlaps(op);
+        if (std::ranges::any_of(ends, [&](Time end) { return end > now; })) overlaps(op);
         lane = std::ranges::find(ends, FREE) - ends.begin();
         if (lane == ends.size()) ends.push_back(FREE);
       }
-      ends[lane] = completes ? FREE : op.end.whole();
-      emit(op, completes, lane);
+      ends[lane] = completes ? FREE : op.end;
+      emit(event, lane);
     }
   }
 }

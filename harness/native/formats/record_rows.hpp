@@ -9,44 +9,35 @@
 
 namespace harness::records {
 
-inline bool is_digit(char c) { return c >= '0' && c <= '9'; }
-
-// Returns whether a text is a number in JSON's syntax.
-inline bool is_number(std::string_view text) {
-  size_t at = 0;
-  auto skip = [&](char c) { return at < text.size() && text[at] == c && ++at; };
-  auto skip_digits = [&] {
-    size_t begin = at;
-    while (at < text.size() && is_digit(text[at])) at++;
-    return at > begin;
-  };
-  skip('-');
-  if ((!skip('0') && !skip_digits()) || (skip('.') && !skip_digits())) return false;
-  if (skip('e') || skip('E')) {
-    if (!skip('+')) skip('-');
-    if (!skip_digits()) return false;
-  }
-  return at == text.size();
-}
-
 // The syntax of a file of records.
 struct Syntax {
   char delimiter = 0;  // 0 for JSON
   size_t header_line = 0;
   std::vector<std::string> names;   // by field; reading JSON adds the names that it finds
   std::vector<std::string> nested;  // objects whose members are fields, such as `Input.Key`
+  // The offsets of an array of records within a JSON object, or 0. Reading sets `list_end`.
+  size_t list_begin = 0, list_end = 0;
 };
 
-// A cursor over the rows of a file.
-class RowReader {
- public:
+struct Row {
   // By field: JSON text, or a table's cell without quotes and padding. Absent cells have no data.
   std::vector<std::string_view> cells;
   std::string_view text;  // the whole row
   size_t line = 0;        // in a JSON array, the position of the row instead
 
+  std::string_view cell(size_t field) const {
+    return field < cells.size() ? cells[field] : std::string_view();
+  }
+};
+
+// A cursor over the rows of a file. The cells that were in quotes are valid until it moves.
+class RowReader : public Row {
+ public:
   RowReader(std::string_view file, Syntax& syntax)
-      : syntax_(syntax), at_(file.data()), end_(file.data() + file.size()) {
+      : syntax_(syntax),
+        begin_(file.data()),
+        at_(begin_ + std::min(syntax.list_begin, file.size())),
+        end_(begin_ + file.size()) {
     is_array_ = !syntax.delimiter && consume('[');
   }
 
@@ -60,14 +51,10 @@ class RowReader {
     return false;
   }
 
-  std::string_view cell(size_t field) const {
-    return field < cells.size() ? cells[field] : std::string_view();
-  }
-
  private:
   static constexpr size_t MAX_FIELDS = 200, MAX_QUOTED_BYTES = 1 << 24;
   Syntax& syntax_;
-  const char *at_, *end_;
+  const char *begin_, *at_, *end_;
   size_t next_line_ = 1, next_field_ = 0;
   bool is_array_ = false;
   std::deque<std::string> unquoted_;  // by field; a deque, because `cells` points into it
@@ -111,22 +98,33 @@ class RowReader {
   }
 
   void skip_space() {
-    for (; at_ < end_ && (*at_ == ' ' || *at_ == '\n' || *at_ == '\r' || *at_ == '\t'); at_++)
-      next_line_ += *at_ == '\n';
+    const char* at = at_;
+    if (at < end_ && *at == ' ') at++;
+    for (; at < end_ && *at <= ' ' && (*at == ' ' || *at == '\n' || *at == '\r' || *at == '\t');
+         at++)
+      next_line_ += *at == '\n';
+    at_ = at;
   }
   bool consume(char c) { return skip(c) || (skip_space(), skip(c)); }
   void expect(char c) {
     if (!consume(c)) throw UnsupportedInput();
   }
 
+  bool is_at_comment() const {
+    std::string_view rest(at_, end_);
+    return (rest.starts_with('#') || rest.starts_with("//")) && (at_ == begin_ || at_[-1] == '\n');
+  }
+
   bool next_object() {
     if (is_array_ && line && !consume(',')) {
       expect(']');
+      syntax_.list_end = at_ - begin_;
       skip_space();
-      if (at_ < end_) throw UnsupportedInput();
+      if (at_ < end_ && !syntax_.list_begin) throw UnsupportedInput();
       return false;
     }
-    skip_space();
+    for (skip_space(); !is_array_ && is_at_comment(); skip_space())
+      at_ = std::find(at_, end_, '\n');
     if (!is_array_ && at_ == end_) return false;
     if (!is_array_ && line == next_line_) throw UnsupportedInput();
     line = is_array_ ? line + 1 : next_line_;
@@ -144,20 +142,38 @@ class RowReader {
     if (consume('}')) return;
     std::string dotted;
     do {
-      std::string_view name = read_string();
-      if (!parent.empty()) name = dotted.assign(parent).append(".").append(name);
-      expect(':');
       skip_space();
-      size_t field = field_named(name);
+      size_t field = next_field_;
+      if (!parent.empty() || !skip_expected_name()) {
+        std::string_view name = read_string();
+        if (!parent.empty()) name = dotted.assign(parent).append(".").append(name);
+        expect(':');
+        field = field_named(name);
+      }
+      skip_space();
       if (cells[field].data()) throw UnsupportedInput();
-      if (at_ < end_ && *at_ == '{' && std::ranges::count(syntax_.nested, name)) {
+      if (at_ < end_ && *at_ == '{' && std::ranges::count(syntax_.nested, syntax_.names[field])) {
         cells[field] = "{}";
-        read_members(name);
+        read_members(std::string(syntax_.names[field]));
       } else {
         cells[field] = read_value();
       }
     } while (consume(','));
     expect('}');
+  }
+
+  // Consumes `"NAME":` if NAME is the next field. Most rows have the same fields in the same order.
+  bool skip_expected_name() {
+    if (next_field_ >= syntax_.names.size()) return false;
+    std::string_view name = syntax_.names[next_field_];
+    const char* at = at_;
+    if (static_cast<size_t>(end_ - at) < name.size() + 3 || *at++ != '"') return false;
+    for (char c : name)
+      if (*at++ != c) return false;
+    if (at[0] != '"' || at[1] != ':') return false;
+    at_ = at + 2;
+    next_field_++;
+    return true;
   }
 
   size_t field_named(std::string_view name) {
@@ -176,29 +192,37 @@ class RowReader {
   // Returns the text between the quotes of a string.
   std::string_view read_string() {
     expect('"');
-    const char *begin = at_, *at = at_;
-    while (at < end_ && *at != '"') at += *at == '\\' && at + 1 < end_ ? 2 : 1;
-    if (at == end_) throw UnsupportedInput();
+    const char *begin = at_, *at = end_of_string(at_);
     at_ = at + 1;
     return {begin, at};
   }
 
   // Finds the end of a value. `CellShapes` validates it, or leaves that to Python.
   std::string_view read_value() {
-    const char* begin = at_;
-    while (at_ < end_ && is_digit(*at_)) at_++;
-    for (size_t depth = 0; at_ < end_;) {
-      char c = *at_;
-      if (!depth && (c == ',' || c == '}' || c == ']' || c <= ' ')) break;
+    const char *begin = at_, *at = at_;
+    while (at < end_ && is_digit(*at)) at++;
+    for (size_t depth = 0; at < end_;) {
+      char c = *at++;
+      if (!depth && (c == ',' || c == '}' || c == ']' || c <= ' ')) {
+        at--;
+        break;
+      }
       if (c == '"') {
-        read_string();
+        at = end_of_string(at) + 1;
         if (!depth) break;
       } else {
         depth += (c == '[' || c == '{') - (c == ']' || c == '}');
-        at_++;
       }
     }
-    return {begin, at_};
+    at_ = at;
+    return {begin, at};
+  }
+
+  // Returns the closing quote of a string, given the start of its contents.
+  const char* end_of_string(const char* at) const {
+    while (at < end_ && *at != '"') at += *at == '\\' && at + 1 < end_ ? 2 : 1;
+    if (at == end_) throw UnsupportedInput();
+    return at;
   }
 };
 

@@ -39,6 +39,8 @@ inline Hash hash_word(std::string_view text) {
 // never make a text an error message, so such texts can share one call of Python.
 inline Hash hash_without_ids(std::string_view text) {
   Hash hash = 0;
+  for (size_t at = text.find("\\u"); at != text.npos; at = text.find("\\u", at + 1))
+    hash = mix(hash, hash_text(text.substr(at, 6)));  // these digits are not an id
   for (size_t begin = 0, end; begin < text.size(); begin = end + 1) {
     bool has_digit = false, is_hexadecimal = true;
     for (end = begin; end < text.size(); end++) {
@@ -55,7 +57,7 @@ inline Hash hash_without_ids(std::string_view text) {
 }
 
 // How a field is used. `harness.formats.record_shapes.Use` describes the members.
-enum class Use { word, data, key, process, time, metadata, unrecognized };
+enum class Use { word, data, key, process, time, duration, metadata, unrecognized };
 
 struct CellShape {
   Hash hash;
@@ -67,9 +69,10 @@ class CellShapes {
   // Takes a string and whether it is JSON text. Returns whether it is nothing but data.
   using IsPlain = std::function<bool(std::string_view, bool)>;
 
-  // `words` are literals in any field.
-  CellShapes(const std::vector<std::string>& words, IsPlain is_plain)
-      : is_plain_(std::move(is_plain)) {
+  // `words` are literals in any field. An identifier is plain unless it contains one of `stems`.
+  CellShapes(const std::vector<std::string>& words, std::vector<std::string> stems,
+             IsPlain is_plain)
+      : is_plain_(std::move(is_plain)), stems_(std::move(stems)) {
     for (const std::string& word : words) {
       words_.insert(hash_word(word));
       if (is_number(word)) numbers_.push_back(word);
@@ -83,11 +86,14 @@ class CellShapes {
     if (is_number(cell)) return of_number(cell, use);
     if (cell[0] != '[' && cell[0] != '{') return of_text(cell, is_json, use);
     if (use == Use::key || use == Use::process) return literal(cell);
+    if (use >= Use::metadata)  // only an empty collection differs from the others
+      return cell.size() > 2 && is_valid_json(cell) ? CellShape{LIST} : literal(cell);
     try {
       JsonScanner json(cell);
       Hash found = of_value(json, 0);
       return json.is_done() ? CellShape{found} : literal(cell);
     } catch (const UnsupportedInput&) {
+      elements_.clear();
       return literal(cell);
     }
   }
@@ -95,37 +101,82 @@ class CellShapes {
  private:
   enum : Hash { INTEGER = 1, REAL, TEXT, LIST, OBJECT };
   static constexpr size_t MAX_DEPTH = 20, MAX_TEXTS = 1 << 17;
+  static constexpr size_t MIN_IDENTIFIER_CHARS = 6;
   IsPlain is_plain_;
+  std::vector<std::string> stems_;
   std::unordered_set<Hash> words_;
   std::vector<std::string> numbers_;
   std::unordered_map<Hash, bool> plain_texts_;
   std::vector<Hash> elements_;  // a stack of the distinct shapes in each open collection
+  std::string letters_;
+
+  static bool is_valid_json(std::string_view cell) {
+    try {
+      return JsonScanner(cell).consume_value().size() == cell.size();
+    } catch (const UnsupportedInput&) {
+      return false;
+    }
+  }
+
+  // Returns whether a table's cell may be a number that is too long or too large for `is_number`.
+  static bool may_be_number(std::string_view cell) {
+    if (cell.starts_with('-')) cell.remove_prefix(1);
+    if (cell.empty() || !is_digit(cell[0])) return false;
+    if (cell.size() > 1 && cell[0] == '0' && is_digit(cell[1])) return false;  // 007 is a string
+    size_t exponent = cell.find_first_not_of("0123456789.");
+    if (exponent == cell.npos) return std::ranges::count(cell, '.') <= 1;
+    return (cell[exponent] | 32) == 'e' &&
+           cell.find_first_not_of("0123456789+-", exponent + 1) == cell.npos;
+  }
 
   CellShape of_number(std::string_view cell, Use use) const {
     for (const std::string& number : numbers_)
       if (number[0] == cell[0] && number == cell) return literal(cell);
     std::string_view digits = cell.substr(cell[0] == '-');
     bool is_whole = std::ranges::all_of(digits, [](char c) { return is_digit(c); });
-    if (is_whole && digits.size() <= 18 && digits[0] != '0') return {INTEGER};
+    if (is_whole && digits[0] != '0') return {INTEGER};
+    // The spelling of a decimal matters in a key: 1.10 is not 1.1.
+    if (use == Use::key || use == Use::process) return literal(cell);
     size_t nonzero = digits.find_first_not_of("0.");
-    bool is_ordinary = nonzero != digits.npos && is_digit(digits[nonzero]) && cell.size() < 40;
-    return use >= Use::metadata && is_ordinary ? CellShape{REAL} : literal(cell);
+    return nonzero != digits.npos && is_digit(digits[nonzero]) ? CellShape{REAL} : literal(cell);
   }
 
   CellShape of_text(std::string_view cell, bool is_json, Use use) {
     if (is_json != (cell[0] == '"') || words_.contains(hash_word(cell))) return literal(cell);
     std::string_view text = is_json ? cell.substr(1, cell.size() - 2) : cell;
     size_t digits = 0, hexadecimal = 0;
+    bool is_ascii = true;
     for (char c : text) {
       digits += is_digit(c);
       hexadecimal += ((c | 32) >= 'a' && (c | 32) <= 'f') || c == '-';
+      is_ascii &= c >= ' ' && c <= '~';
     }
-    if (use == Use::process && digits == text.size()) return literal(cell);  // "3" is process 3
-    if (digits && digits + hexadecimal == text.size()) return {TEXT};        // such as a UUID
+    // Processes are compared as text, but "3" is process 3, and an escape is another spelling.
+    if (use == Use::process && (digits == text.size() || (is_json && cell.find('\\') != cell.npos)))
+      return literal(cell);
+    if (!is_json && may_be_number(cell)) return literal(cell);
+    if (digits && digits + hexadecimal == text.size()) return {TEXT};  // such as a UUID
+    if (use == Use::metadata && (is_json ? is_valid_json(cell) : is_ascii)) return {TEXT};
     if (plain_texts_.size() == MAX_TEXTS) plain_texts_.clear();
     auto [found, is_new] = plain_texts_.try_emplace(hash_without_ids(cell));
-    if (is_new) found->second = is_plain_(cell, is_json);
-    return found->second ? CellShape{TEXT} : literal(cell);
+    if (is_new) found->second = is_plain_identifier(text) || is_plain_(cell, is_json);
+    if (found->second) return {TEXT};
+    // In an ignored field, messages that differ only in their numbers are the same evidence.
+    return use >= Use::metadata ? CellShape{found->first} : literal(cell);
+  }
+
+  // Recognizes random ids and payloads, each of which would otherwise cost a call of Python.
+  bool is_plain_identifier(std::string_view text) {
+    letters_.clear();
+    for (char c : text) {
+      if (is_digit(c) || ((c | 32) >= 'a' && (c | 32) <= 'z'))
+        letters_ += static_cast<char>(c | 32);
+      else if (std::string_view("_-+/=").find(c) == std::string_view::npos)
+        return false;
+    }
+    if (letters_.size() < MIN_IDENTIFIER_CHARS) return false;
+    return std::ranges::none_of(
+        stems_, [&](const std::string& stem) { return letters_.find(stem) != letters_.npos; });
   }
 
   // The shape of a collection is its length up to 4, the shapes of its first two elements, and the
@@ -154,6 +205,35 @@ class CellShapes {
     return mix(mix(shape, others), std::min<size_t>(count, 4));
   }
 };
+
+// How the cell of a completion relates to the same field of its invocation.
+// `harness.formats.record_templates.Relation` describes the members.
+enum class Relation { differs, fills_nils, equals };
+
+// Consumes a value of each scanner. Returns whether the second differs only where the first is nil.
+inline bool fills_nils(JsonScanner& first, JsonScanner& second) {
+  first.skip_space();
+  second.skip_space();
+  if (first.peek() != '[' || second.peek() != '[') {
+    std::string_view one = first.consume_value(), other = second.consume_value();
+    return equals_literal(one, "null") || one == other;
+  }
+  first.consume('[');
+  second.consume('[');
+  for (;; first.consume(','), second.consume(',')) {
+    bool first_ends = first.consume(']'), second_ends = second.consume(']');
+    if (first_ends || second_ends) return first_ends && second_ends;
+    if (!fills_nils(first, second)) return false;
+  }
+}
+
+// Both cells must be variable, and therefore valid.
+inline Relation relation_of(std::string_view invoked, std::string_view completed) {
+  if (invoked == completed) return Relation::equals;
+  if (!invoked.starts_with('[') || !completed.starts_with('[')) return Relation::differs;
+  JsonScanner first(invoked), second(completed);
+  return fills_nils(first, second) ? Relation::fills_nils : Relation::differs;
+}
 
 // Selects the rows that show whether an unrecognized field could matter: its first values in rows
 // of each shape, and successive rows of a key or process in which it changes, or does not change.

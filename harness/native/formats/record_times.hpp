@@ -1,7 +1,5 @@
-// Parses the times of records, with the same arithmetic as `Row.time` in Python.
+// Parses the times of records exactly. `harness.formats.times` describes the rules.
 #pragma once
-#include <cmath>
-#include <cstdlib>
 #include <functional>
 #include <optional>
 #include <unordered_map>
@@ -10,44 +8,42 @@
 
 namespace harness::records {
 
-// A non-negative int or float of Python. Nanoseconds since 1970 do not fit in a double.
-class Time {
- public:
-  Time() = default;
-  explicit Time(int64_t whole) : bits_(whole) {}
-  explicit Time(double real) : bits_(~std::bit_cast<int64_t>(real)) {}
+// A non-negative fixed-point number. All times of a file have the same number of decimal places.
+using Time = __int128;
 
-  bool is_whole() const { return bits_ >= 0; }
-  int64_t whole() const { return bits_; }
+constexpr int MAX_TIME_DIGITS = 37;  // the sum of two times still fits
+constexpr auto POWERS_OF_TEN = [] {
+  std::array<Time, MAX_TIME_DIGITS + 1> powers{1};
+  for (size_t i = 1; i < powers.size(); i++) powers[i] = 10 * powers[i - 1];
+  return powers;
+}();
 
-  bool operator<(Time other) const {
-    return is_whole() && other.is_whole() ? bits_ < other.bits_ : real() < other.real();
-  }
-  Time operator+(Time other) const {
-    if (!is_whole() || !other.is_whole()) return Time(real() + other.real());
-    if (bits_ > INT64_MAX - other.bits_) throw UnsupportedInput();
-    return Time(bits_ + other.bits_);
-  }
-  Time operator-(Time earlier) const {
-    if (!is_whole() || !earlier.is_whole()) return Time(real() - earlier.real());
-    return Time(bits_ - earlier.bits_);
-  }
-  // Returns the product, rounded to a whole number.
-  Time scaled(int64_t factor) const {
-    int64_t product;
-    if (is_whole() && !__builtin_mul_overflow(bits_, factor, &product)) return Time(product);
-    double rounded = std::nearbyint(real() * static_cast<double>(factor));
-    if (rounded >= 9e18) throw UnsupportedInput();
-    return Time(static_cast<int64_t>(rounded));
-  }
+// Returns a time multiplied by 10^`exponent`, and rounded half up.
+inline Time shifted(Time time, int exponent) {
+  if (exponent < -MAX_TIME_DIGITS) return 0;
+  if (exponent < 0) return (time + POWERS_OF_TEN[-exponent] / 2) / POWERS_OF_TEN[-exponent];
+  if (exponent > MAX_TIME_DIGITS || time >= POWERS_OF_TEN[MAX_TIME_DIGITS - exponent])
+    throw UnsupportedInput();
+  return time * POWERS_OF_TEN[exponent];
+}
 
- private:
-  int64_t bits_ = 0;  // a whole number, or the inverted bits of a double
+// A number as `digits` / 10^`places`, with as few places as possible.
+struct Decimal {
+  Time digits = 0;
+  int places = 0;
 
-  double real() const {
-    if (bits_ > int64_t{1} << 53) throw UnsupportedInput();
-    return is_whole() ? static_cast<double>(bits_) : std::bit_cast<double>(~bits_);
+  void round_to(int max_places) {
+    if (places <= max_places) return;
+    digits = shifted(digits, max_places - places);
+    for (places = max_places; places > 0 && digits % 10 == 0; places--) digits /= 10;
   }
+};
+
+// The field of a time, with its unit as a power of ten of nanoseconds.
+struct TimeField {
+  int field = -1;  // -1 if the row has no such time
+  int exponent = 0;
+  bool is_duration = false;
 };
 
 // Parses numbers, and the seconds of dates. Python parses the rest of a date, once for each minute.
@@ -57,26 +53,35 @@ class TimeParser {
   // Takes the text before and after a date's seconds. Returns nanoseconds, or -1 if it is invalid.
   using ParseMinute = std::function<int64_t(std::string_view, std::string_view)>;
 
-  TimeParser(char delimiter, ParseMinute parse_minute)
-      : delimiter_(delimiter), parse_minute_(std::move(parse_minute)) {}
+  int places = 0;             // of every `Time`; final once `form` has seen all cells
+  bool has_fraction = false;  // whether `parse` has seen a number that is not whole
 
-  Form form(std::string_view cell) {
-    return is_numeric(cell) ? NUMBER : parse_date(cell) ? DATE : OTHER;
+  TimeParser(char delimiter, int duration_places, ParseMinute parse_minute)
+      : delimiter_(delimiter),
+        duration_places_(duration_places),
+        parse_minute_(std::move(parse_minute)) {}
+
+  Form form(std::string_view cell, bool is_duration) {
+    std::optional<Decimal> number = parse_number(cell, is_duration);
+    if (number) places = std::max(places, number->places);
+    return number ? NUMBER : parse_date(cell) ? DATE : OTHER;
   }
 
-  // `unit` is the unit of a number in nanoseconds, or 0 if it is unknown.
-  Time parse(std::string_view cell, int64_t unit) {
-    if (is_numeric(cell)) {
-      Time found = parse_number(unquote(cell));
-      return unit ? found.scaled(unit) : found;
+  Time parse(const Row& row, const TimeField& from) {
+    if (from.field < 0) return 0;
+    std::string_view cell = row.cell(from.field);
+    if (std::optional<Decimal> number = parse_number(cell, from.is_duration)) {
+      has_fraction |= number->places > 0;
+      return shifted(number->digits, places - number->places + from.exponent);
     }
-    if (auto date = parse_date(cell)) return *date;
+    if (auto date = parse_date(cell)) return shifted(*date, places);
     throw UnsupportedInput();
   }
 
  private:
-  static constexpr size_t MAX_NUMBER_BYTES = 40, MAX_MINUTES = 1 << 16;
+  static constexpr size_t MAX_MINUTES = 1 << 16;
   char delimiter_;
+  int duration_places_;
   ParseMinute parse_minute_;
   std::unordered_map<std::string, int64_t> minutes_;
   std::string before_, after_;  // the text around the seconds of the previous date
@@ -86,37 +91,45 @@ class TimeParser {
     return !delimiter_ && cell.starts_with('"') ? cell.substr(1, cell.size() - 2) : cell;
   }
 
-  bool is_numeric(std::string_view cell) const {
+  // Parses a JSON number, or else digits with at most one decimal point, which may be in quotes.
+  std::optional<Decimal> parse_number(std::string_view cell, bool is_duration) const {
     std::string_view text = unquote(cell);
-    if (text.empty() || !is_digit(text[0]) || text.size() >= MAX_NUMBER_BYTES) return false;
-    if (is_number(cell)) return true;
-    if (!delimiter_ && text.size() == cell.size()) return false;
-    int points = 0;
-    for (char c : text) {
-      bool is_point = c == '.' || (c == ',' && delimiter_ && delimiter_ != ',');
-      if (is_point ? ++points > 1 : !is_digit(c)) return false;
+    if (text.empty() || !is_digit(text[0]) || text.size() > MAX_TIME_DIGITS) return {};
+    size_t at = 0;
+    auto skip_digits = [&] {
+      while (at < text.size() && is_digit(text[at])) at++;
+      return at;
+    };
+    std::string_view whole = text.substr(0, skip_digits()), fraction;
+    bool has_decimal_comma = delimiter_ && delimiter_ != ',';
+    if (at < text.size() && (text[at] == '.' || (text[at] == ',' && has_decimal_comma))) {
+      size_t begin = ++at;
+      fraction = text.substr(begin, skip_digits() - begin);
     }
-    return true;
+    bool has_exponent = at < text.size(), is_bare_json = !delimiter_ && text.size() == cell.size();
+    if ((has_exponent || is_bare_json) && !is_number(cell)) return {};
+    while (fraction.ends_with('0')) fraction.remove_suffix(1);
+    Decimal found{to_integer(whole) * POWERS_OF_TEN[fraction.size()] + to_integer(fraction),
+                  static_cast<int>(fraction.size())};
+    if (has_exponent) apply_exponent(found, text.substr(at + 1));
+    if (is_duration) found.round_to(duration_places_);
+    return found;
   }
 
-  static Time parse_number(std::string_view text) {
-    uint64_t digits = 0;
-    size_t at = 0;
-    for (; at < text.size() && is_digit(text[at]); at++) digits = 10 * digits + (text[at] - '0');
-    if (at > 19 || digits > INT64_MAX) throw UnsupportedInput();
-    if (at == text.size()) return Time(static_cast<int64_t>(digits));
-    double divisor = 1;
-    if (text[at] == '.' || text[at] == ',')
-      for (at++; at < text.size() && is_digit(text[at]); at++, divisor *= 10)
-        digits = 10 * digits + (text[at] - '0');
-    double real = static_cast<double>(digits) / divisor;  // correctly rounded if both are exact
-    if (at < text.size() || at > 19 || digits >> 53) {
-      char copy[MAX_NUMBER_BYTES] = {}, *end;
-      std::ranges::replace_copy(text, copy, ',', '.');
-      real = std::strtod(copy, &end);
-      if (*end) throw UnsupportedInput();
-    }
-    return real == std::floor(real) ? Time(real).scaled(1) : Time(real);
+  static Time to_integer(std::string_view digits) {
+    constexpr size_t WORD_DIGITS = 19;  // arithmetic on 64 bits is faster
+    uint64_t first = 0;
+    for (char digit : digits.substr(0, WORD_DIGITS)) first = 10 * first + (digit - '0');
+    Time found = first;
+    for (size_t i = WORD_DIGITS; i < digits.size(); i++) found = 10 * found + (digits[i] - '0');
+    return found;
+  }
+
+  static void apply_exponent(Decimal& number, std::string_view text) {
+    int exponent = to_integer(text.substr(!is_digit(text[0])));
+    number.places += text[0] == '-' ? exponent : -exponent;
+    if (number.places < 0) number = {shifted(number.digits, -number.places), 0};
+    for (; number.places > 0 && number.digits % 10 == 0; number.places--) number.digits /= 10;
   }
 
   std::optional<Time> parse_date(std::string_view cell) {
@@ -140,7 +153,7 @@ class TimeParser {
       minute_ = found->second;
     }
     if (minute_ < 0) return {};
-    return Time(minute_) + Time(nanos);
+    return Time{minute_} + nanos;
   }
 };
 

@@ -1,15 +1,12 @@
-// The Python binding of the reader for files with one record per operation. `_core.pyi` describes
-// it, and `harness.formats.record_shapes` explains the method.
+// The Python binding of the reader for tables, and for JSON and EDN in any layout. `_core.pyi`
+// describes it, and `harness.formats.record_shapes` explains the method.
 #include <nanobind/stl/string.h>
+#include <nanobind/stl/unique_ptr.h>
 #include <nanobind/stl/vector.h>
-
-#include <charconv>
 
 #include "formats/bindings.hpp"
 #include "formats/python_buffer.hpp"
-#include "formats/record_order.hpp"
-#include "formats/record_shapes.hpp"
-#include "formats/text_buffer.hpp"
+#include "formats/record_translator.hpp"
 
 namespace harness::records {
 
@@ -22,163 +19,106 @@ T attribute(nb::handle owner, const char* name) {
   return nb::cast<T>(owner.attr(name));
 }
 
-static void add_number(TextBuffer& out, int64_t number) {
-  char digits[24] = {};
-  out.add({digits, std::to_chars(digits, std::end(digits), number).ptr}, sizeof digits);
+static Pattern to_pattern(nb::handle parts) {
+  Pattern found;
+  for (nb::handle part : parts) {
+    if (nb::isinstance<nb::str>(part)) {
+      found.texts.back() += nb::cast<std::string>(part);
+      continue;
+    }
+    nb::object cell = part.attr("cell");
+    found.placeholders.push_back(
+        {attribute<int>(cell, "field"), attribute<bool>(cell, "in_completion"),
+         attribute<bool>(part, "in_string"), attribute<std::vector<std::string>>(part, "members")});
+    found.texts.emplace_back();
+  }
+  return found;
 }
 
-// Appends JSON text without its whitespace.
-static void add_compact(TextBuffer& out, std::string_view json) {
-  bool quoted = false, escaped = false;
-  for (char c : json) {
-    quoted ^= c == '"' && !escaped;
-    escaped = c == '\\' && !escaped;
-    if (quoted || c > ' ') out.add(c);
-  }
+static TimeField to_time_field(nb::handle from) {
+  if (from.is_none()) return {};
+  return {attribute<int>(from, "field"), attribute<int>(from, "exponent"),
+          attribute<bool>(from, "is_duration")};
 }
 
-// A copy of `harness.formats.record_templates.Placeholder`.
-class Placeholder {
- public:
-  explicit Placeholder(nb::handle from)
-      : field_(attribute<int>(from, "field")),
-        in_string_(attribute<bool>(from, "in_string")),
-        members_(attribute<std::vector<std::string>>(from, "members")) {}
+static std::optional<RowTemplate> to_row_template(nb::handle from) {
+  if (from.is_none()) return {};
+  return RowTemplate{RowTemplate::Kind(attribute<int>(from, "kind")),
+                     to_pattern(from.attr("process")), to_time_field(from.attr("start")),
+                     to_time_field(from.attr("end"))};
+}
 
-  // Appends a row's cell as JSON. `CellShapes` has validated the cell.
-  void fill(TextBuffer& out, const RowReader& row, bool is_json) const {
-    if (field_ < 0) return add_number(out, row.line);
-    std::string_view cell = row.cell(field_);
-    if (!members_.empty()) return add_pairs(out, cell);
-    if (cell.starts_with('[') || cell.starts_with('{')) return add_compact(out, cell);
-    if (in_string_ && cell.starts_with('"')) return out.add(cell.substr(1, cell.size() - 2));
-    if (is_json || is_number(cell)) return out.add(cell);
-    if (!in_string_) out.add('"');
-    for (char c : cell) {
-      if (c == '"' || c == '\\') out.add('\\');
-      out.add(c);
-    }
-    if (!in_string_) out.add('"');
-  }
-
- private:
-  int field_;
-  bool in_string_;
-  std::vector<std::string> members_;
-
-  void add_pairs(TextBuffer& out, std::string_view objects) const {
-    JsonScanner json(objects);
-    for (char separator = '['; json.consume(separator); separator = ',') {
-      std::string_view pair[2];
-      for (char before = '{'; json.consume(before); before = ',') {
-        size_t at = std::ranges::find(members_, json.consume_string()) - members_.begin();
-        json.consume(':');
-        std::string_view value = json.consume_value();
-        if (at < 2) pair[at] = value;
-      }
-      if (!json.consume('}') || pair[0].empty() || pair[1].empty()) throw UnsupportedInput();
-      out.add(separator);
-      for (int i = 0; i < 2; i++) {
-        out.add(i ? ',' : '[');
-        add_compact(out, pair[i]);
-      }
-      out.add(']');
-    }
-    out.add(']');
-  }
-};
-
-// JSON text with placeholders for the cells of a row.
-class Pattern {
- public:
-  explicit Pattern(nb::handle parts) {
-    for (nb::handle part : parts) {
-      if (nb::isinstance<nb::str>(part)) {
-        texts_.back() += nb::cast<std::string>(part);
-      } else {
-        placeholders_.emplace_back(part);
-        texts_.emplace_back();
-      }
-    }
-  }
-
-  // Appends the text for a row, and returns its size.
-  uint32_t fill(TextBuffer& out, const RowReader& row, bool is_json) const {
-    size_t before = out.size();
-    for (size_t i = 0; i < texts_.size(); i++) {
-      if (!texts_[i].empty()) out.add(texts_[i]);
-      if (i < placeholders_.size()) placeholders_[i].fill(out, row, is_json);
-    }
-    if (out.size() - before > UINT32_MAX) throw UnsupportedInput();
-    return out.size() - before;
-  }
-
- private:
-  std::vector<std::string> texts_{""};
-  std::vector<Placeholder> placeholders_;  // between the texts
-};
-
-// A copy of `harness.formats.record_templates.Template`.
-struct Template {
-  struct TimeField {
-    size_t field;
-    int64_t unit;
-    explicit TimeField(nb::handle from)
-        : field(attribute<size_t>(from, "field")), unit(attribute<int64_t>(from, "unit")) {}
-  };
-  Pattern process, invoked, completed;
-  std::string invocation, completion;
-  TimeField start, end;
-  bool end_is_duration, is_final;
-
-  explicit Template(nb::handle from)
-      : process(from.attr("process")),
-        invoked(from.attr("invoked")),
-        completed(from.attr("completed")),
-        invocation(attribute<std::string>(from, "invocation")),
-        completion(attribute<std::string>(from, "completion")),
-        start(from.attr("start")),
-        end(from.attr("end")),
-        end_is_duration(attribute<bool>(from, "end_is_duration")),
-        is_final(attribute<bool>(from, "is_final")) {}
-};
+static Template to_template(nb::handle from) {
+  auto outcome = attribute<std::string>(from, "outcome");
+  return {attribute<std::string>(from, "f"),
+          attribute<std::string>(from, "invocation"),
+          attribute<std::string>(from, "completion"),
+          outcome == "ok"     ? CompletionType::ok
+          : outcome == "fail" ? CompletionType::fail
+                              : CompletionType::info,
+          to_pattern(from.attr("invoked")),
+          to_pattern(from.attr("completed")),
+          attribute<bool>(from, "is_final"),
+          attribute<bool>(from, "is_dropped"),
+          attribute<bool>(from, "is_general"),
+          nb::len(attribute<nb::object>(from, "warnings")) > 0};
+}
 
 class Records {
  public:
-  Records(nb::object data, bool mapped, nb::handle syntax, nb::object parse_minute)
+  Records(nb::object data, bool mapped, nb::object parse_minute, int duration_places)
       : buffer_(data),
+        text_(buffer_.text()),
         mapped_(mapped),
-        syntax_{attribute<std::string>(syntax, "delimiter")[0],
-                attribute<size_t>(syntax, "header_line"),
-                attribute<std::vector<std::string>>(syntax, "names"),
-                attribute<std::vector<std::string>>(syntax, "nested")},
-        times_(syntax_.delimiter, [parse_minute](std::string_view before, std::string_view after) {
-          return nb::cast<int64_t>(parse_minute(to_bytes(before), to_bytes(after)));
-        }) {}
+        parse_minute_(parse_minute),
+        duration_places_(duration_places) {}
 
   const std::vector<std::string>& names() const { return syntax_.names; }
+  size_t list_end() const { return syntax_.list_end; }
+  nb::bytes text(size_t begin, size_t size) const { return to_bytes(text_.substr(begin, size)); }
+
+  void translate_edn(nb::object fallback) {
+    EdnToJson translator(text_, true, true, edn_fallback(fallback));
+    auto lines = translator.translate(PageReleaser(text_, mapped_));
+    if (!lines) throw UnsupportedInput();
+    json_ = std::move(*lines);
+    text_ = json_.text();
+    mapped_ = false;
+  }
+
+  void set_syntax(nb::handle from) {
+    syntax_ = {attribute<std::string>(from, "delimiter")[0], attribute<size_t>(from, "header_line"),
+               attribute<std::vector<std::string>>(from, "names"),
+               attribute<std::vector<std::string>>(from, "nested"),
+               attribute<size_t>(from, "list_begin")};
+  }
 
   nb::list head(size_t count) {
     nb::list found;
-    for (RowReader row(buffer_.text(), syntax_); count-- && row.next();)
+    for (RowReader row(text_, syntax_); count-- && row.next();)
       found.append(nb::make_tuple(row.line, to_bytes(row.text)));
     return found;
   }
 
   nb::tuple classify(std::vector<int> uses, const std::vector<std::string>& words,
-                     nb::handle is_plain, size_t max_shapes) {
-    CellShapes cells(words, [&](std::string_view text, bool is_json) {
+                     const std::vector<std::string>& stems, nb::handle is_plain,
+                     size_t max_shapes) {
+    CellShapes cells(words, stems, [&](std::string_view text, bool is_json) {
       return nb::cast<bool>(is_plain(to_bytes(text), is_json));
     });
+    times_.emplace(syntax_.delimiter, duration_places_,
+                   [this](std::string_view before, std::string_view after) {
+                     return nb::cast<int64_t>(parse_minute_(to_bytes(before), to_bytes(after)));
+                   });
     std::unordered_map<Hash, uint32_t> ids;
     std::vector<FieldEvidence> evidence(uses.size());
     bool has_unrecognized = std::ranges::count(uses, static_cast<int>(Use::unrecognized));
-    std::vector<std::string_view> texts;
+    std::deque<std::pair<size_t, std::string_view>> texts;  // of the rows in `selected`
     std::vector<bool> selected;
     std::vector<int> variable, counts;
     nb::list shapes, examples;
-    rows_.clear();
-    for_each_row([&](const RowReader& row) {
+    shape_of_row_.clear();
+    for_each_row([&](const Row& row) {
       if (uses.size() < row.cells.size()) uses.resize(row.cells.size());
       Hash shape = shape_of(row, uses, cells, variable);
       auto [id, is_new] = ids.try_emplace(shape, ids.size());
@@ -186,8 +126,9 @@ class Records {
       if (is_new) shapes.append(nb::make_tuple(row.line, variable));
       if (is_new) counts.push_back(0);
       counts[id->second]++;
-      rows_.push_back({static_cast<uint32_t>(row.line), id->second});
-      texts.push_back(row.text);
+      shape_of_row_.push_back(id->second);
+      if (!is_new && !has_unrecognized) return;
+      texts.emplace_back(row.line, row.text);
       selected.push_back(is_new);
       if (!has_unrecognized) return;
       Hash key = hash_of(row, uses, Use::key), process = hash_of(row, uses, Use::process);
@@ -196,68 +137,55 @@ class Records {
           evidence[i].add(selected, hash_word(row.cell(i)), shape, key, process);
     });
     for (size_t i = 0; i < texts.size(); i++)
-      if (selected[i]) examples.append(nb::make_tuple(rows_[i].line, to_bytes(texts[i])));
+      if (selected[i]) examples.append(nb::make_tuple(texts[i].first, to_bytes(texts[i].second)));
     return nb::make_tuple(shapes, counts, examples);
   }
 
-  nb::tuple events(nb::handle by_shape, int64_t fraction_scale, bool allow_lanes) {
-    std::vector<std::unique_ptr<Template>> templates;
-    for (nb::handle each : by_shape)
-      templates.push_back(each.is_none() ? nullptr : std::make_unique<Template>(each));
-    TextBuffer values, out;
-    std::vector<std::string> processes;
-    std::vector<Interval> ops = read_intervals(templates, values, processes);
-    sort_intervals(ops, fraction_scale);
-    nb::bytearray text;
-    nb::list finals, overlaps;
-    size_t position = 0, overlap_count = 0;
-    auto emit = [&](const Interval& op, bool completes, uint32_t lane) {
-      const Template& from = *templates[rows_[op.row].shape];
-      if (lane && !allow_lanes) throw UnsupportedInput();
-      if (out.size() > 1 << 16) move_text(out, text);
-      if (from.is_final && !completes) finals.append(position);
-      position++;
-      out.add(completes ? from.completion : from.invocation);
-      out.add(",\"time\":");
-      add_number(out, (completes ? op.end : op.start).whole());
-      out.add(",\"process\":");
-      add_process(out, processes[op.process], lane);
-      std::string_view value =
-          values.text().substr(op.values + (completes ? op.invoked_bytes : 0),
-                               completes ? op.completed_bytes : op.invoked_bytes);
-      if (!equals_literal(value, "null")) out.add(",\"value\":"), out.add(value);
-      out.add("}\n");
+  std::unique_ptr<Translation> translate(nb::handle by_shape, nb::handle derive) {
+    std::vector<ShapeInfo> shapes;
+    for (nb::handle each : by_shape) {
+      shapes.push_back({to_row_template(each), {}});
+      if (!each.is_none()) shapes.back().compared = attribute<std::vector<int>>(each, "compared");
+    }
+    auto derive_template = [&](const Translator::Request& request) {
+      nb::list rows;
+      for (const ShapedRow* each : {request.first, request.last})
+        if (each)
+          rows.append(nb::make_tuple(each->row.line, to_bytes(each->row.text), each->shape));
+      nb::dict relations;
+      for (auto [field, relation] : request.relations)
+        relations[nb::int_(field)] = static_cast<int>(relation);
+      return to_template(derive(rows, relations, request.is_first));
     };
-    for_each_event(ops, processes.size(), emit, [&](const Interval& op) {
-      if (overlap_count++ < MAX_OVERLAPS)
-        overlaps.append(nb::make_tuple(rows_[op.row].line, processes[op.process]));
-    });
-    move_text(out, text);
-    return nb::make_tuple(text, finals, overlaps, overlap_count);
+    Translator translator(std::move(shapes), times_.value(), !syntax_.delimiter, derive_template,
+                          shape_of_row_.size());
+    size_t number = 0;
+    for_each_row([&](const Row& row) { translator.add({row, shape_of_row_.at(number++)}); });
+    return translator.finish();
   }
 
  private:
-  static constexpr size_t MAX_OVERLAPS = 10;  // further overlaps are only counted
-  struct Row {
-    uint32_t line, shape;
-  };
   PythonBuffer buffer_;
+  TextBuffer json_;  // the translation, if the input is EDN
+  std::string_view text_;
   bool mapped_;
+  nb::object parse_minute_;
+  int duration_places_;
   Syntax syntax_;
-  TimeParser times_;
-  std::vector<Row> rows_;
+  std::optional<TimeParser> times_;
+  std::vector<uint32_t> shape_of_row_;
 
   template <typename Take>
   void for_each_row(Take take) {
-    PageReleaser release_pages(buffer_.text(), mapped_);
-    for (RowReader row(buffer_.text(), syntax_); row.next();) {
+    PageReleaser release_pages(text_, mapped_);
+    for (RowReader row(text_, syntax_); row.next();) {
       take(row);
-      release_pages(row.text.data() - buffer_.text().data());
+      release_pages(row.text.data() - text_.data());
     }
   }
 
   // Returns the shape of a row, and sets `variable` to the fields that are not literals.
-  Hash shape_of(const RowReader& row, const std::vector<int>& uses, CellShapes& cells,
+  Hash shape_of(const Row& row, const std::vector<int>& uses, CellShapes& cells,
                 std::vector<int>& variable) {
     Hash shape = 0;
     variable.clear();
@@ -265,10 +193,11 @@ class Records {
       std::string_view cell = row.cells[i];
       if (!cell.data()) continue;
       Use use = Use(uses[i]);
+      bool is_time = use == Use::time || use == Use::duration;
       CellShape found;
-      if (use != Use::word && use != Use::time)
+      if (use != Use::word && !is_time)
         found = cells.of(cell, !syntax_.delimiter, use);
-      else if (Hash form = use == Use::time ? times_.form(cell) : TimeParser::OTHER)
+      else if (Hash form = is_time ? times_->form(cell, use == Use::duration) : TimeParser::OTHER)
         found = {form};
       else
         found = CellShapes::literal(cell);
@@ -278,7 +207,7 @@ class Records {
     return shape;
   }
 
-  static Hash hash_of(const RowReader& row, const std::vector<int>& uses, Use use) {
+  static Hash hash_of(const Row& row, const std::vector<int>& uses, Use use) {
     Hash found = 0;
     for (size_t i = 0; i < row.cells.size(); i++) {
       std::string_view cell = row.cells[i];
@@ -287,53 +216,39 @@ class Records {
     }
     return found;
   }
-
-  std::vector<Interval> read_intervals(const std::vector<std::unique_ptr<Template>>& templates,
-                                       TextBuffer& values, std::vector<std::string>& processes) {
-    std::vector<Interval> ops;
-    ops.reserve(rows_.size());
-    std::unordered_map<std::string, int64_t> process_ids;
-    TextBuffer name;
-    bool is_json = !syntax_.delimiter;
-    uint32_t number = 0;
-    for_each_row([&](const RowReader& row) {
-      Interval op;
-      op.row = number++;
-      const Template* from = templates.at(rows_.at(op.row).shape).get();
-      if (!from) return;
-      op.start = times_.parse(row.cell(from->start.field), from->start.unit);
-      op.end = times_.parse(row.cell(from->end.field), from->end.unit);
-      if (from->end_is_duration) op.end = op.start + op.end;
-      if (op.end < op.start) throw UnsupportedInput();
-      name.truncate(0);
-      from->process.fill(name, row, is_json);
-      auto [id, is_new] = process_ids.try_emplace(std::string(name.text()), processes.size());
-      if (is_new) processes.push_back(id->first);
-      op.process = id->second;
-      op.values = values.size();
-      op.invoked_bytes = from->invoked.fill(values, row, is_json);
-      op.completed_bytes = from->completed.fill(values, row, is_json);
-      ops.push_back(op);
-    });
-    return ops;
-  }
-
-  static void add_process(TextBuffer& out, std::string_view name, uint32_t lane) {
-    if (!lane) return out.add(name);
-    out.add('"');
-    out.add(name.starts_with('"') ? name.substr(1, name.size() - 2) : name);
-    out.add('/');
-    add_number(out, lane);
-    out.add('"');
-  }
-
-  static void move_text(TextBuffer& from, nb::bytearray& to) {
-    size_t size = to.size();
-    if (PyByteArray_Resize(to.ptr(), size + from.size())) nb::raise_python_error();
-    std::memcpy(PyByteArray_AsString(to.ptr()) + size, from.text().data(), from.size());
-    from.truncate(0);
-  }
 };
+
+// Returns the arguments of `harness.formats.events.TimeConflict`, or None.
+static nb::object time_conflict(Translation& found) {
+  const EventOrder* order = found.time_order();
+  if (!order) return nb::none();
+  // The events were paired in line order. The time order may pair them differently.
+  bool may_be_sorted = order->first_backward_line && !found.first_untimed_line;
+  if (may_be_sorted && order->alternates(found.ops, found.processes.size()))
+    throw UnsupportedInput();
+  auto line_or_none = [](uint32_t line) { return line ? nb::cast(line) : nb::none(); };
+  return nb::make_tuple(line_or_none(found.first_untimed_line),
+                        line_or_none(order->first_backward_line), order->has_ambiguous_ties);
+}
+
+static nb::list warnings(const Translation& found) {
+  nb::list all;
+  for (const auto& [op, is_overlap] : found.warnings) {
+    uint32_t line = op.last_line == Interval::PENDING ? op.first_line : op.last_line;
+    nb::object process = to_bytes(found.processes.text(op.process));
+    all.append(nb::make_tuple(line, op.form, is_overlap ? process : nb::none()));
+  }
+  return all;
+}
+
+static nb::bytes json_lines(const Translation& found) {
+  TextBuffer out;
+  for (EventId event : found.events) {
+    found.add_event(out, event);
+    out.add('\n');
+  }
+  return to_bytes(out.text());
+}
 
 }  // namespace harness::records
 
@@ -341,11 +256,31 @@ void harness::bind_records(nanobind::module_& m) {
   namespace nb = nanobind;
   using namespace nb::literals;
   using records::Records;
-  nb::class_<Records>(m, "Records", "A file with one record for each operation.")
-      .def(nb::init<nb::object, bool, nb::handle, nb::object>(), "data"_a, "mapped"_a, "syntax"_a,
-           "parse_minute"_a)
+  using records::Translation;
+  nb::class_<Records>(m, "Records", "A file whose records are operations or events.")
+      .def(nb::init<nb::object, bool, nb::object, int>(), "data"_a, "mapped"_a, "parse_minute"_a,
+           "duration_places"_a)
       .def_prop_ro("names", &Records::names)
+      .def_prop_ro("list_end", &Records::list_end)
+      .def("text", &Records::text, "begin"_a, "size"_a)
+      .def("translate_edn", &Records::translate_edn, "fallback"_a)
+      .def("set_syntax", &Records::set_syntax, "syntax"_a)
       .def("head", &Records::head, "count"_a)
-      .def("classify", &Records::classify, "uses"_a, "words"_a, "is_plain"_a, "max_shapes"_a)
-      .def("events", &Records::events, "templates"_a, "fraction_scale"_a, "allow_lanes"_a);
+      .def("classify", &Records::classify, "uses"_a, "words"_a, "stems"_a, "is_plain"_a,
+           "max_shapes"_a)
+      .def("translate", &Records::translate, "by_shape"_a, "derive"_a);
+  nb::class_<Translation>(m, "Translation", "The operations of a file of records.")
+      .def("time_conflict", &records::time_conflict)
+      .def(
+          "arrange",
+          [](Translation& self, int order, bool is_relative, int fraction_exponent) {
+            self.arrange(Translation::Order(order), is_relative, fraction_exponent);
+          },
+          "order"_a, "is_relative"_a, "fraction_exponent"_a)
+      .def_ro("final_reads", &Translation::final_reads)
+      .def_ro("overlap_count", &Translation::overlap_count)
+      .def_ro("nil_reads", &Translation::nil_reads)
+      .def_ro("has_lanes", &Translation::has_lanes)
+      .def_prop_ro("warnings", &records::warnings)
+      .def("json_lines", &records::json_lines);
 }

@@ -38,6 +38,7 @@ class JsonStepParser {
       recorded_.steps.end();
       progress(each.line);
     }
+    recorded_.check(!has_ranges_ || !values_.has_unordered_numbers);
   }
 
   Steps steps() { return recorded_.take(); }
@@ -87,10 +88,12 @@ class JsonStepParser {
   StepsBuilder recorded_;
   JsonScanner json_{""};
   std::vector<Token> list_;
+  bool has_ranges_ = false;
 
   // Consumes the range of a query, which is [low, high] or null. Returns false if it is malformed.
   bool read_range(TokenRange& found) {
     if (!json_.consume('[')) return value() == NIL;
+    has_ranges_ = true;
     found.low = value();
     if (!json_.consume(',')) return false;
     found.high = value();

@@ -163,6 +163,7 @@ struct Logs {
   // In `kafka`, the keys 1 and "1" are the same, because polls return them in JSON objects.
   Log& log(Json key) {
     expect(!is_nil(key) && !is_list(key) && !is_object(key), "an integer or a string as the key");
+    key = canonical(key);
     Log*& found = by_key_[is_kafka ? unquoted(key) : key];
     if (!found) {
       found = &all.emplace_back();
@@ -171,10 +172,12 @@ struct Logs {
     return *found;
   }
 
-  // Returns the same text for equal values. Strings and integers have only one spelling.
+  // Returns the same text for equal values. Integers, and strings without escapes, have only one
+  // spelling.
   Json canonical(Json text) {
     auto is_digit = [](char c) { return c == '-' || (c >= '0' && c <= '9'); };
-    if (text.starts_with('"') || std::all_of(text.begin(), text.end(), is_digit)) return text;
+    bool is_plain_string = text.starts_with('"') && text.find('\\') == text.npos;
+    if (is_plain_string || std::all_of(text.begin(), text.end(), is_digit)) return text;
     std::string& found = normalized_[text];
     if (found.empty()) found = normalize(text);
     return found;

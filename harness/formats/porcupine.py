@@ -1,0 +1,91 @@
+"""Interprets the JSON that Go programs write for Porcupine's types `Operation` and `Event`."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from harness.errors import HistoryError
+from harness.formats.field_names import normalize_word, split_name
+from harness.formats.layout import FieldOptions, Record, RecordSource
+
+NEVER_RETURNED: Final = -1  # the return time of a pending operation
+# The key-value store in Porcupine's tests and in MIT 6.5840 numbers its operations.
+_KEY_VALUE_FIELDS: Final = {"Input.Op", "Input.Key", "Input.Value", "Output.Value"}
+_KEY_VALUE_OPERATIONS: Final = {"0": "get", "1": "put", "2": "append"}
+_EVENT_FIELDS: Final = {"kind", "value", "id"}
+_OPTIONAL_EVENT_FIELDS: Final = {"clientid", "metadata"}
+# `EventKind` is a bool in Go, but some programs write a number or a word.
+_IS_RETURN: Final = {
+    **dict.fromkeys(("false", "0", "call"), False),
+    **dict.fromkeys(("true", "1", "return"), True),
+}
+
+
+def join_events(source: RecordSource) -> None:
+    """Replace Porcupine's events with one record for each operation, in place.
+
+    The list is in real-time order, so positions serve as times. `Id` links a return to its call.
+    Records in any other format are left unchanged. Raises `HistoryError`.
+    """
+    first = source.records[0] if source.records else {}
+    names = {"".join(split_name(str(name))): name for name in first}
+    if not _EVENT_FIELDS <= names.keys() <= _EVENT_FIELDS | _OPTIONAL_EVENT_FIELDS:
+        return
+    if normalize_word(first[names["kind"]]) not in _IS_RETURN:
+        return
+    # Porcupine needs no client ids, so many programs leave them all at 0.
+    client = names.get("clientid", "")
+    has_clients = len({str(event.get(client)) for event in source.records}) > 1
+    operations: list[Record] = []
+    lines: list[int] = []
+    pending: dict[str, Record] = {}
+    for position, (line, event) in enumerate(zip(source.lines, source.records, strict=True)):
+        kind, event_id = event.get(names["kind"]), repr(event.get(names["id"]))
+        is_return = _IS_RETURN.get(normalize_word(kind))
+        if problem := _pairing_problem(kind, is_return, event_id, event_id in pending):
+            raise HistoryError(f"{source.path}:{line}: {problem}")
+        value = event.get(names["value"])
+        if is_return:
+            pending.pop(event_id).update(Output=value, Return=position)
+            continue
+        operation = {"ClientId": event.get(client)} if has_clients else {}
+        operation.update(Input=value, Call=position, Return=NEVER_RETURNED)
+        pending[event_id] = operation
+        operations.append(operation)
+        lines.append(line)
+    source.records, source.lines = operations, lines
+    source.notes.append(
+        "Porcupine's call and return events are joined by their id; the Value of a call is read "
+        "as Input, and that of a return as Output"
+    )
+
+
+def _pairing_problem(kind: Any, is_return: bool | None, event_id: str, is_pending: bool) -> str:
+    if is_return is None:
+        return f"the event has the kind {kind!r}; expected false for a call or true for a return"
+    if is_return and not is_pending:
+        return f"the return with the id {event_id} has no preceding call"
+    if is_pending and not is_return:
+        return f"a second call has the id {event_id}, but the first has not returned"
+    return ""
+
+
+def name_operations(source: RecordSource, options: FieldOptions) -> None:
+    """Name the operation codes of Porcupine's key-value store, if the flat records have them."""
+    if not _KEY_VALUE_FIELDS.issubset(source.names) or not all(map(_has_opcode, source.records)):
+        return
+    source.operations = _KEY_VALUE_OPERATIONS
+    if not options.operations:
+        source.notes.append(
+            "operation codes 0, 1 and 2 are interpreted as get, put and append, as in Porcupine"
+        )
+
+
+def _has_opcode(record: Record) -> bool:
+    """Return whether a record is consistent with Porcupine's operation codes.
+
+    A get (0) has no input value, and a put (1) or append (2) has no output value.
+    """
+    number = str(record.get("Input.Op"))
+    unused = "Input.Value" if number == "0" else "Output.Value"
+    return number in _KEY_VALUE_OPERATIONS and not record.get(unused)
