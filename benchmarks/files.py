@@ -1,13 +1,14 @@
 """Measure the CPU time and memory of `harness check` on large history files.
 
-    python benchmarks/files.py [--operations 1000000] [--transactions 2400000] [--rounds 3]
+    python benchmarks/files.py [--operations 1000000] [--transactions 2400000]
+                               [--only PATTERN] [--rounds 3]
     python benchmarks/files.py --awdit PROGRAM --porcupine SOURCE [--operations 1000000]
                                [--only PATTERN] [--rounds 3]
 
-Checks run sequentially, each in a new process. Register histories, with and without a stale read,
-are checked as JSON Lines and EDN, and then with one record for each operation. No check uses the
-cache. List-append transactions come from `isolation.py`; 2,400,000 take 1 GB as JSON Lines. Needs
-`.[bench]`.
+Checks run sequentially, each in a new process and without the cache. Each shape of a file
+(`file_shapes.py`) and each kind of violation (`violations.py`) alternates with valid plain events,
+and its line shows the ratios of the medians. List-append transactions come from `isolation.py`;
+2,400,000 take 1 GB as JSON Lines. Needs `.[bench]`.
 
 With `--awdit` or `--porcupine`, whole processes of the harness alternate with those of the peer,
 and each line shows the medians and the peer's CPU time divided by that of the harness.
@@ -22,9 +23,7 @@ and each line shows the medians and the peer's CPU time divided by that of the h
 from __future__ import annotations
 
 import argparse
-import csv
 import itertools
-import json
 import os
 import re
 import statistics
@@ -32,17 +31,18 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator, Sequence
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple
 
+import file_shapes
 import isolation
+import violations
+from file_shapes import FUNCTION_NAMES
 from histories import NEVER_COMPLETED, READ, RegisterHistory, generate_register_history
 from peer import Porcupine, write_porcupine_history
 
 from harness.history import Op, encode
 
-FUNCTION_NAMES = ("read", "write", "cas")
 HARNESS = Path(sys.executable).with_name("harness")
 # The harness's name for each of AWDIT's isolation levels.
 AWDIT_LEVELS = {
@@ -74,60 +74,6 @@ def history_events(history: RegisterHistory) -> Iterator[Op]:
     return (op for op in found if op is not None)
 
 
-def format_edn(op: Op) -> bytes:
-    """Return an event of an operation as Jepsen writes it."""
-    value = "nil" if op.value is None else op.value
-    return (
-        f"{{:type :{op.type}, :f :{op.f}, :value {value}, :time {op.time}, "
-        f":process {op.process}, :index {op.index}}}\n"
-    ).encode()
-
-
-def write_register_history(path: Path, operations: int, stale_at: float | None) -> None:
-    """Write a register history as EDN or JSON Lines, depending on the file's suffix."""
-    with path.open("wb") as file:
-        for op in history_events(generate_register_history(operations, 20, stale_at=stale_at)):
-            file.write(format_edn(op) if path.suffix == ".edn" else encode(op) + b"\n")
-
-
-def history_records(history: RegisterHistory, detailed: bool) -> Iterator[dict[str, object]]:
-    """Yield a record for each operation.
-
-    Detailed records are grouped by client, and have dates, a key, a status and two unused fields.
-    """
-
-    def time(position: int) -> int | str:
-        if not detailed:
-            return position * 1000
-        return datetime.fromtimestamp(1.7e9 + position / 1000, UTC).isoformat()
-
-    rows = zip(history.process.tolist(), history.call.tolist(), history.ret.tolist(),
-               history.f.tolist(), history.a.tolist(), strict=True)  # fmt: skip
-    for process, call, ret, f, a in sorted(rows) if detailed else rows:
-        record = {
-            "client": process,
-            "op": FUNCTION_NAMES[f],
-            "value": None if a < 0 else a,
-            "start": time(call),
-            "end": None if ret == NEVER_COMPLETED else time(ret),
-        }
-        if detailed:
-            record |= {"key": "user:1", "status": "ok", "host": f"n{process % 3}", "id": call}
-        yield record
-
-
-def write_register_records(path: Path, operations: int, detailed: bool) -> None:
-    """Write the valid history of `write_register_history` as CSV, JSON Lines or a JSON array."""
-    records = list(history_records(generate_register_history(operations, 20), detailed))
-    with path.open("w", newline="") as file:
-        if path.suffix == ".csv":
-            csv.writer(file).writerows([records[0], *(record.values() for record in records)])
-        elif path.suffix == ".json":
-            file.write(json.dumps(records))
-        else:
-            file.writelines(f"{json.dumps(record)}\n" for record in records)
-
-
 def time_process(
     command: Sequence[str | Path], expected: int = 0, begins: str = ""
 ) -> tuple[float, float]:
@@ -157,6 +103,54 @@ def print_check_cost(name: str, path: Path, model: str, expected: int, rounds: i
     took, memory = medians([time_process(command, expected) for _ in range(rounds)])
     print(f"{name}, {path.stat().st_size / 1e6:.0f} MB: {took:.2f} s, {memory:.0f} MB of memory",
           flush=True)  # fmt: skip
+
+
+def print_cost_ratios(
+    name: str, arguments: Sequence[str | Path], plain: Sequence[str | Path], code: int, rounds: int
+) -> None:
+    """Print the cost of a check with exit code `code`, and its ratios to that of a plain file."""
+    costs, plain_costs = [], []
+    for _ in range(rounds):
+        plain_costs.append(time_process([HARNESS, "check", *plain]))
+        costs.append(time_process([HARNESS, "check", *arguments], code))
+    (took, memory), (plain_took, plain_memory) = medians(costs), medians(plain_costs)
+    print(
+        f"{name}: {took:.2f} s, {memory:.0f} MB; {took / plain_took:.1f} times the CPU and "
+        f"{memory / plain_memory:.1f} times the memory of plain events",
+        flush=True,
+    )
+
+
+def compare_shapes(args: argparse.Namespace, folder: Path) -> None:
+    plain_path = folder / "plain.jsonl"
+    plain: list[str | Path] = [*file_shapes.PLAIN.check_arguments, plain_path]
+    for number, shape in enumerate(file_shapes.SHAPES, 1):
+        name, path = f"{shape.name}, {shape.suffix}", folder / f"history.{shape.suffix}"
+        if not re.search(args.only, name):
+            continue
+        if not plain_path.exists():
+            isolation.run_in_subprocess(file_shapes.write_shape, plain_path, 0, args.operations)
+        isolation.run_in_subprocess(file_shapes.write_shape, path, number, args.operations)
+        print_cost_ratios(name, [*shape.check_arguments, path], plain, 0, args.rounds)
+
+
+def compare_violations(args: argparse.Namespace, folder: Path) -> None:
+    def write(path: Path, violation: violations.Violation, keys: int) -> None:
+        isolation.run_in_subprocess(
+            violations.write_violation, path, violation, args.operations, keys
+        )
+
+    for keys, violation in itertools.product(violations.KEY_COUNTS, violations.VIOLATIONS):
+        name = f"{violation.name}, {keys:,} {'keys' if keys > 1 else 'key'}"
+        if not re.search(args.only, name):
+            continue
+        plain_path, path = folder / f"valid-{keys}.jsonl", folder / "history.jsonl"
+        if not plain_path.exists():
+            write(plain_path, violations.VALID, keys)
+        write(path, violation, keys)
+        plain: list[str | Path] = [*violations.check_arguments(violations.VALID, keys), plain_path]
+        arguments: list[str | Path] = [*violations.check_arguments(violation, keys), path]
+        print_cost_ratios(name, arguments, plain, 1, args.rounds)
 
 
 class Comparison(NamedTuple):
@@ -241,17 +235,8 @@ def main() -> None:
         if args.awdit or args.porcupine:
             compare_with_peers(args, Path(folder))
             return
-        for about, stale_at in (("valid", None), ("one stale read", 0.9)):
-            for suffix in ("jsonl", "edn"):
-                path = Path(folder, f"history.{suffix}")
-                isolation.run_in_subprocess(write_register_history, path, args.operations, stale_at)
-                name = f"{args.operations:,} operations in {suffix}, {about}"
-                print_check_cost(name, path, "register", 0 if stale_at is None else 1, args.rounds)
-        for detailed, suffix in itertools.product((False, True), ("csv", "jsonl", "json")):
-            path = Path(folder, f"records.{suffix}")
-            isolation.run_in_subprocess(write_register_records, path, args.operations, detailed)
-            name = f"{args.operations:,} {'detailed ' * detailed}records in {suffix}"
-            print_check_cost(name, path, "register", 0, args.rounds)
+        compare_shapes(args, Path(folder))
+        compare_violations(args, Path(folder))
         if args.transactions:
             path = Path(folder, "transactions.jsonl")
             isolation.run_in_subprocess(

@@ -26,7 +26,7 @@ QUICK_ARGUMENTS = {
     "command_costs.py": ["--size", "300"],
     "command_errors.py": ["--runs", "1", "--seconds", "1"],
     "drivers.py": ["--driver", "redis-py", "--target", "redis", "--fault", "reset"],
-    "files.py": ["--operations", "100000", "--rounds", "1"],
+    "files.py": ["--operations", "10000", "--rounds", "1"],
     "grid.py": ["--longest", "1000"],
     "growth.py": ["--longest", "1000", "--out"],
     "isolation.py": ["--most", "1000", "--only", "append s"],
