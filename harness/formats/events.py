@@ -20,6 +20,7 @@ from typing import Any, Final, NamedTuple
 
 from harness.errors import HistoryError
 from harness.formats.completions import is_transaction
+from harness.formats.float_durations import FloatDurations
 from harness.formats.history_builder import (
     SORTED_BY_TIME_NOTE,
     HistoryBuilder,
@@ -463,14 +464,15 @@ _OUTCOME_BY_END_COMMAND: Final[dict[str, OpType]] = {
 def add_operations(assembly: HistoryBuilder, files: Sequence[Sequence[Row]]) -> None:
     """Add records that are whole operations, ordered by start and end time if present."""
     fields = files[0][0].fields
+    durations = FloatDurations([row for rows in files for row in rows])
     found: list[Interval] = []
     for rows in files:
         ordered = rows if fields.timed else _in_session_order(assembly, rows)
         steps = "transaction" in fields.roles
         found += (
-            _group_into_transactions(ordered)
+            _group_into_transactions(ordered, durations)
             if steps
-            else [_parse_operation(row) for row in ordered]
+            else [_parse_operation(row, durations) for row in ordered]
         )
     if fields.timed:
         add_in_time_order(assembly, _relative_to_first(found), is_kafka=fields.is_kafka)
@@ -490,7 +492,7 @@ def _in_session_order(builder: HistoryBuilder, rows: Sequence[Row]) -> list[Row]
     return ordered
 
 
-def _parse_operation(row: Row) -> Interval:
+def _parse_operation(row: Row, durations: FloatDurations) -> Interval:
     # Without a process field, only timestamps order the operations.
     process = row.line if row.process is None else row.process
     argument = row.argument()
@@ -504,8 +506,10 @@ def _parse_operation(row: Row) -> Interval:
         outcome = "info"  # without an end time, the operation may take effect at any later time
     if outcome != "ok" and row.fields.is_log:
         value = argument  # the operation returned no position and no records
-    return Interval(row.line, process, f, argument, value, start, start if end is None else end,
-                    outcome, row.error, row.is_final)  # fmt: skip
+    end = start if end is None else durations.end_of(row, end)
+    return Interval(
+        row.line, process, f, argument, value, start, end, outcome, row.error, row.is_final
+    )
 
 
 def start_and_end(row: Row) -> tuple[Time, Time | None]:
@@ -531,7 +535,7 @@ def start_and_end(row: Row) -> tuple[Time, Time | None]:
     return start, end
 
 
-def _group_into_transactions(rows: Sequence[Row]) -> list[Interval]:
+def _group_into_transactions(rows: Sequence[Row], durations: FloatDurations) -> list[Interval]:
     """Group rows, one per step, into transactions in the order of their first rows."""
     found: dict[Any, list[Row]] = {}
     reuses: Counter[Any] = Counter()  # a session may use an id again after its commit
@@ -547,17 +551,17 @@ def _group_into_transactions(rows: Sequence[Row]) -> list[Interval]:
             reuses[txn_key] += 1
         found.setdefault((txn_key, reuses[txn_key]), []).append(row)
     commits = any(row.f == "commit" for row in rows)
-    return [_combine_steps(steps, commits=commits) for steps in found.values()]
+    return [_combine_steps(steps, durations, commits=commits) for steps in found.values()]
 
 
-def _combine_steps(rows: Sequence[Row], *, commits: bool) -> Interval:
+def _combine_steps(rows: Sequence[Row], durations: FloatDurations, *, commits: bool) -> Interval:
     """Combine rows, one per step, into a transaction.
 
     Args:
         commits: Whether the file marks committed transactions with a commit row.
     """
     invoked, completed = [], []
-    steps = [_parse_operation(row) for row in rows]
+    steps = [_parse_operation(row, durations) for row in rows]
     for row, step in zip(rows, steps, strict=True):
         if step.f not in _OUTCOME_BY_END_COMMAND and step.f not in _BEGIN_COMMANDS:
             name = row.step_name(step.f)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import math
 import re
 import reprlib
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -19,7 +20,16 @@ from typing import Any
 import msgspec
 
 from harness.errors import HistoryError
-from harness.formats import edn, etcd, field_names, kafka, missing_results, porcupine, scalars
+from harness.formats import (
+    edn,
+    etcd,
+    field_names,
+    kafka,
+    log_records,
+    missing_results,
+    porcupine,
+    scalars,
+)
 from harness.formats.fields import JEPSEN_EXCEPTION, SAMPLE_RECORDS, is_nemesis
 from harness.formats.layout import NO_OPTIONS, FieldOptions, Record, RecordSource
 from harness.formats.text import check_line_lengths, decode_file_content, normalize_newlines
@@ -194,6 +204,8 @@ def _exact_json(contents: Any) -> msgspec.Raw | None:
     """Return the JSON that decodes to the contents of a field; None if there is none."""
     if type(contents) is scalars.RoundedFloat:
         return msgspec.Raw(str(Decimal(contents.text)))
+    if type(contents) is float and not math.isfinite(contents):
+        return msgspec.Raw(json.dumps(contents))  # only an ignored field may have it
     value = scalars.to_value(contents)
     try:
         text = msgspec.json.encode(value)
@@ -205,7 +217,12 @@ def _exact_json(contents: Any) -> msgspec.Raw | None:
 def _is_only_displayed(name: str, used: Collection[str]) -> bool:
     if name in kafka.EXTRA_FIELDS or any(word.startswith(name.lower()) for word in used):
         return False
-    return name in ("error", JEPSEN_EXCEPTION) or field_names.is_metadata(name)
+    if name in ("error", JEPSEN_EXCEPTION):
+        return True
+    holds_fields = name.lower() in field_names.REQUESTS | field_names.RESPONSES
+    has_log_role = any(log_records.named([name], names) for names in log_records.ROLES.values())
+    has_role = field_names.recognize_role(name) or field_names.suggested_role(name)
+    return not (holds_fields or has_log_role or has_role or name in field_names.HISTORY_FIELDS)
 
 
 def _parse_edn_natively(data: bytes) -> list[tuple[int, Any]] | None:

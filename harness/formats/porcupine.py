@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from itertools import chain
 from typing import Any, Final
 
 from harness.errors import HistoryError
-from harness.formats.field_names import normalize_word, split_name
+from harness.formats.field_names import normalize_word, recognize_role, split_name
 from harness.formats.layout import FieldOptions, Record, RecordSource
 
 NEVER_RETURNED: Final = -1  # the return time of a pending operation
@@ -16,7 +18,7 @@ _EVENT_FIELDS: Final = {"kind", "value", "id"}
 _OPTIONAL_EVENT_FIELDS: Final = {"clientid", "metadata"}
 # `EventKind` is a bool in Go, but some programs write a number or a word.
 _IS_RETURN: Final = {
-    **dict.fromkeys(("false", "0", "call"), False),
+    **dict.fromkeys(("", "false", "0", "call"), False),  # Go's `omitempty` omits false
     **dict.fromkeys(("true", "1", "return"), True),
 }
 
@@ -27,37 +29,68 @@ def join_events(source: RecordSource) -> None:
     The list is in real-time order, so positions serve as times. `Id` links a return to its call.
     Records in any other format are left unchanged. Raises `HistoryError`.
     """
-    first = source.records[0] if source.records else {}
-    names = {"".join(split_name(str(name))): name for name in first}
-    if not _EVENT_FIELDS <= names.keys() <= _EVENT_FIELDS | _OPTIONAL_EVENT_FIELDS:
+    names = _event_fields(source.records)
+    if names is None:
         return
-    if normalize_word(first[names["kind"]]) not in _IS_RETURN:
-        return
-    # Porcupine needs no client ids, so many programs leave them all at 0.
-    client = names.get("clientid", "")
-    has_clients = len({str(event.get(client)) for event in source.records}) > 1
     operations: list[Record] = []
     lines: list[int] = []
     pending: dict[str, Record] = {}
+    has_overlaps = False
     for position, (line, event) in enumerate(zip(source.lines, source.records, strict=True)):
-        kind, event_id = event.get(names["kind"]), repr(event.get(names["id"]))
+        others = dict(event)  # such as an error, which the reader of records uses or reports
+        kind, value = others.pop(names["kind"], None), others.pop(names["value"], None)
+        event_id = repr(others.pop(names["id"], 0))
+        client = others.pop(names.get("clientid", ""), 0)
         is_return = _IS_RETURN.get(normalize_word(kind))
         if problem := _pairing_problem(kind, is_return, event_id, event_id in pending):
             raise HistoryError(f"{source.path}:{line}: {problem}")
-        value = event.get(names["value"])
         if is_return:
-            pending.pop(event_id).update(Output=value, Return=position)
+            stated = {name: each for name, each in others.items() if each is not None}
+            pending.pop(event_id).update(stated, Output=value, Return=position)
             continue
-        operation = {"ClientId": event.get(client)} if has_clients else {}
-        operation.update(Input=value, Call=position, Return=NEVER_RETURNED)
-        pending[event_id] = operation
-        operations.append(operation)
+        has_overlaps = has_overlaps or bool(pending)
+        pending[event_id] = {
+            "ClientId": client,
+            "Input": value,
+            "Call": position,
+            "Return": NEVER_RETURNED,
+            **others,
+        }
+        operations.append(pending[event_id])
         lines.append(line)
     source.records, source.lines = operations, lines
     source.notes.append(
         "Porcupine's call and return events are joined by their id; the Value of a call is read "
         "as Input, and that of a return as Output"
     )
+    # Porcupine needs no client ids, so many programs leave them all at 0.
+    if has_overlaps and len({str(each["ClientId"]) for each in operations}) == 1:
+        for operation in operations:
+            del operation["ClientId"]
+        source.notes.append(
+            "the events do not distinguish clients, so each operation has a client of its own, "
+            "which is numbered by the position of its call"
+        )
+
+
+def _event_fields(records: Sequence[Record]) -> dict[str, str] | None:
+    """Return the field names by their lower-case spelling, if records are Porcupine's events."""
+    found = dict.fromkeys(chain.from_iterable(records))
+    names = {"".join(split_name(str(name))): name for name in found}
+    if not names.keys() >= _EVENT_FIELDS:
+        return None
+    kinds = [record.get(names["kind"]) for record in records]
+    types = {type(kind) for kind in kinds} - {type(None)}
+    roles = {known.role for name in found if (known := recognize_role(str(name)))}
+    if not roles.isdisjoint(("start", "end")):
+        return None  # the records are whole operations, and a numeric kind is their code
+    if types == {bool} or (types == {int} and "f" not in roles):
+        return names
+    # Ordinary events have such words too, but their values are not objects that name an operation.
+    has_only_its_fields = names.keys() <= _EVENT_FIELDS | _OPTIONAL_EVENT_FIELDS
+    has_only_its_words = all(normalize_word(kind) in _IS_RETURN for kind in kinds)
+    has_input = type(records[0].get(names["value"])) is dict
+    return names if has_only_its_fields and has_only_its_words and has_input else None
 
 
 def _pairing_problem(kind: Any, is_return: bool | None, event_id: str, is_pending: bool) -> str:

@@ -206,6 +206,19 @@ class Row:
 
     def time(self, role: str) -> Time | None:
         """Return a time, in nanoseconds if its unit is known; None if the field is empty."""
+        number = self.recorded_time(role)
+        if number is None:
+            return None
+        if role == "duration" and type(number) is not int:
+            digits = scalars.round_time(number, scalars.DURATION_PLACES)
+            number = scalars.simplify_time(scalars.EXACT.scaleb(digits, -scalars.DURATION_PLACES))
+        unit = self.fields.units.get(role)
+        if unit is None or self.is_date(role):
+            return number
+        return scalars.simplify_time(scalars.EXACT.multiply(number, unit))
+
+    def recorded_time(self, role: str) -> Time | None:
+        """Return a time in the unit of its field; None if the field is empty."""
         raw = self.value(role)
         if raw is None:
             return None
@@ -219,13 +232,7 @@ class Row:
                 f"cannot parse {str(raw)!r} as a time; use a number or an unambiguous date such "
                 "as 2024-05-17 09:30:00.250"
             )
-        if role == "duration" and type(number) is not int:
-            digits = scalars.round_time(number, scalars.DURATION_PLACES)
-            number = scalars.simplify_time(scalars.EXACT.scaleb(digits, -scalars.DURATION_PLACES))
-        unit = self.fields.units.get(role)
-        if unit is None or self.is_date(role):
-            return number
-        return scalars.simplify_time(scalars.EXACT.multiply(number, unit))
+        return number
 
     def field_of(self, role: str) -> str:
         """Return the name of the field that supplies the row's value for a role."""

@@ -37,6 +37,23 @@ def test_the_order_of_events_decides(tmp_path, events, valid):
     assert check(tmp_path, events).verdict.valid is valid
 
 
+def test_the_other_fields_of_a_return_count(tmp_path):
+    events = [call(0, 1, "a"), reply(0), call(1, 0), reply(1, ""), call(2, 0), reply(2, "a")]
+    assert check(tmp_path, events).verdict.valid is False
+    events[1]["Error"] = "timeout"
+    assert check(tmp_path, events).verdict.valid is True
+
+
+@pytest.mark.parametrize("kinds", [(False, True), ("call", "return"), ("call", "ok")])
+def test_a_single_client_keeps_its_session(tmp_path, kinds):
+    steps = ([["append", "x", 1]], [["append", "x", 1]], [["r", "x", None]], [["r", "x", []]])
+    events = [
+        {"kind": kinds[n % 2], "id": n // 2, "client_id": 1, "value": value}
+        for n, value in enumerate(steps)
+    ]
+    assert check(tmp_path, events, "strong-session-serializable").verdict.valid is False
+
+
 def test_inputs_may_have_names_and_outputs_may_be_plain_values(tmp_path):
     events = [
         {"kind": "call", "id": 0, "value": {"op": "write", "value": 1}},
@@ -54,7 +71,6 @@ def test_inputs_may_have_names_and_outputs_may_be_plain_values(tmp_path):
     [
         (reply(7), "the return with the id 7 has no preceding call"),
         (call(0, 0), "a second call has the id 0"),
-        (reply(0) | {"Kind": 2}, "the event has the kind 2"),
     ],
 )
 def test_events_that_do_not_pair_up_are_refused(tmp_path, second, message):

@@ -54,7 +54,7 @@ def test_the_rounding_error_of_a_duration_does_not_order_operations(check):
     rows = ["a,write,1,0,0.05", f"a,write,2,0.1,{0.3 - 0.1}", "b,read,1,0.3,0.1"]
     text = csv_text(*rows, header="client,op,value,start,duration")
     assert check(text, name="h.csv")[0] == 0
-    assert check(text.replace("1,0.3,", "1,0.300000000001,"), name="h.csv")[0] == 1
+    assert check(text.replace("1,0.3,", "1,0.30000000001,"), name="h.csv")[0] == 1
 
 
 def test_used_and_ignored_fields_are_listed_on_stderr(tmp_path, capsys):

@@ -3,6 +3,7 @@
 import json
 import random
 import re
+from itertools import pairwise
 
 import pytest
 from msgspec.structs import replace
@@ -174,6 +175,7 @@ def test_a_java_exception_does_not_send_an_edn_file_to_python(tmp_path, is_keyed
     for event in [] if is_keyed else events:
         del event["key"]
     events[121] |= {"type": "info", "error": "closed", "exception": "EXCEPTION"}
+    events[140] |= {"cpu": float("nan")}
     path = write_events(random.Random(0), tmp_path, events, "edn")
     exception = '{:data {1 #object[java.net.Socket 0x1f "x"], [2] 1/3}}'
     path.write_text(path.read_text().replace('"EXCEPTION"', exception))
@@ -216,6 +218,22 @@ def test_nanoseconds_order_seconds_since_1970(
     path = write_events(random.Random(0), tmp_path, records, suffix)
     assert is_scanned(path) is (min_scanned_bytes == 0)
     assert check_file(path, REGISTER).verdict.valid is False
+
+
+@pytest.mark.parametrize("clock", [0.1, 5.0, 259200.0, 1715938200.0])
+@pytest.mark.parametrize("names", [("start", "duration", 1), ("start_s", "latency_ms", 1000)])
+def test_a_difference_of_floats_ends_where_the_next_operation_starts(tmp_path, clock, names):
+    rng, (start, duration, scale), records = random.Random(clock), names, []
+    for record in sequential():
+        later = clock + rng.random() / 100
+        del record["start"], record["end"]
+        records.append(record | {start: clock, duration: (later - clock) * scale})
+        clock = later
+    path = write(tmp_path, records)
+    assert is_scanned(path)
+    pairs = HistoryUnderCheck(path, REGISTER).pairs
+    assert {pair.invoke.process for pair in pairs} == {1}  # no overlap needs another process
+    assert all(one.done.time == other.invoke.time for one, other in pairwise(pairs))
 
 
 @pytest.mark.parametrize("model", ["register", "serializable"])

@@ -13,6 +13,7 @@ CLOCKS = (
     lambda ms: 1715990398 * 10**9 + ms * 10**6,
     lambda ms: (_EPOCH + timedelta(milliseconds=ms)).isoformat(),
     lambda ms: f"{_EPOCH + timedelta(milliseconds=ms):%d %b %Y %I:%M:%S,%f %p}",
+    lambda ms: f"{_EPOCH + timedelta(milliseconds=ms):%F %T.%f %z} UTC m=+{ms / 1000}",
 )
 VALUES = (
     lambda n: n,

@@ -1,23 +1,10 @@
 // Fills in the templates that `harness.formats.record_templates` derives from the Python reader.
 #pragma once
-#include <charconv>
-
 #include "formats/operations.hpp"
 #include "formats/record_times.hpp"
 #include "formats/text_buffer.hpp"
 
 namespace harness::records {
-
-inline void add_number(TextBuffer& out, Time number) {
-  constexpr int WORD_DIGITS = 18;
-  char digits[24] = {};
-  if (number <= INT64_MAX)
-    return out.add({digits, std::to_chars(digits, std::end(digits), int64_t(number)).ptr});
-  constexpr Time WORD = POWERS_OF_TEN[WORD_DIGITS];
-  add_number(out, number / WORD);
-  std::to_chars(digits, std::end(digits), int64_t(WORD + number % WORD));  // keeps leading zeros
-  out.add({digits + 1, WORD_DIGITS});
-}
 
 // Appends JSON text without its whitespace.
 inline void add_compact(TextBuffer& out, std::string_view json) {

@@ -1,10 +1,14 @@
-// Parses the times of records exactly. `harness.formats.times` describes the rules.
+// Parses the times of records exactly. `Row.time` in Python has the same rules.
 #pragma once
+#include <charconv>
+#include <cmath>
+#include <cstdlib>
 #include <functional>
 #include <optional>
 #include <unordered_map>
 
 #include "formats/record_rows.hpp"
+#include "formats/text_buffer.hpp"
 
 namespace harness::records {
 
@@ -25,6 +29,17 @@ inline Time shifted(Time time, int exponent) {
   if (exponent > MAX_TIME_DIGITS || time >= POWERS_OF_TEN[MAX_TIME_DIGITS - exponent])
     throw UnsupportedInput();
   return time * POWERS_OF_TEN[exponent];
+}
+
+inline void add_number(TextBuffer& out, Time number) {
+  constexpr int WORD_DIGITS = 18;
+  char digits[24] = {};
+  if (number <= INT64_MAX)
+    return out.add({digits, std::to_chars(digits, std::end(digits), int64_t(number)).ptr});
+  constexpr Time WORD = POWERS_OF_TEN[WORD_DIGITS];
+  add_number(out, number / WORD);
+  std::to_chars(digits, std::end(digits), int64_t(WORD + number % WORD));  // keeps leading zeros
+  out.add({digits + 1, WORD_DIGITS});
 }
 
 // A number as `digits` / 10^`places`, with as few places as possible.
@@ -53,8 +68,9 @@ class TimeParser {
   // Takes the text before and after a date's seconds. Returns nanoseconds, or -1 if it is invalid.
   using ParseMinute = std::function<int64_t(std::string_view, std::string_view)>;
 
-  int places = 0;             // of every `Time`; final once `form` has seen all cells
-  bool has_fraction = false;  // whether `parse` has seen a number that is not whole
+  int places = 0;                    // of every `Time`; final once `form` has seen all cells
+  bool has_fraction = false;         // whether `parse` has seen a number that is not whole
+  bool has_float_durations = false;  // whether `form` has seen a duration that must be rounded
 
   TimeParser(char delimiter, int duration_places, ParseMinute parse_minute)
       : delimiter_(delimiter),
@@ -62,7 +78,11 @@ class TimeParser {
         parse_minute_(std::move(parse_minute)) {}
 
   Form form(std::string_view cell, bool is_duration) {
-    std::optional<Decimal> number = parse_number(cell, is_duration);
+    std::optional<Decimal> number = parse_number(cell);
+    if (number && is_duration) {
+      has_float_durations |= number->places > duration_places_;
+      number->round_to(duration_places_);
+    }
     if (number) places = std::max(places, number->places);
     return number ? NUMBER : parse_date(cell) ? DATE : OTHER;
   }
@@ -70,12 +90,25 @@ class TimeParser {
   Time parse(const Row& row, const TimeField& from) {
     if (from.field < 0) return 0;
     std::string_view cell = row.cell(from.field);
-    if (std::optional<Decimal> number = parse_number(cell, from.is_duration)) {
+    if (std::optional<Decimal> number = parse_number(cell)) {
+      if (from.is_duration) number->round_to(duration_places_);
       has_fraction |= number->places > 0;
       return shifted(number->digits, places - number->places + from.exponent);
     }
     if (auto date = parse_date(cell)) return shifted(*date, places);
     throw UnsupportedInput();
+  }
+
+  // Returns the double that is nearest to a number times 10^`exponent`; NaN for a date.
+  double as_float(std::string_view cell, int exponent) const {
+    std::optional<Decimal> number = parse_number(cell);
+    if (!number) return NAN;
+    TextBuffer text(64);
+    add_number(text, number->digits);
+    text.add('e');
+    add_number(text, exponent - number->places);
+    text.add('\0');
+    return std::strtod(text.text().data(), nullptr);
   }
 
  private:
@@ -92,7 +125,7 @@ class TimeParser {
   }
 
   // Parses a JSON number, or else digits with at most one decimal point, which may be in quotes.
-  std::optional<Decimal> parse_number(std::string_view cell, bool is_duration) const {
+  std::optional<Decimal> parse_number(std::string_view cell) const {
     std::string_view text = unquote(cell);
     if (text.empty() || !is_digit(text[0]) || text.size() > MAX_TIME_DIGITS) return {};
     size_t at = 0;
@@ -112,7 +145,6 @@ class TimeParser {
     Decimal found{to_integer(whole) * POWERS_OF_TEN[fraction.size()] + to_integer(fraction),
                   static_cast<int>(fraction.size())};
     if (has_exponent) apply_exponent(found, text.substr(at + 1));
-    if (is_duration) found.round_to(duration_places_);
     return found;
   }
 
@@ -144,9 +176,14 @@ class TimeParser {
     int64_t nanos = (10 * (text[seconds] - '0') + text[seconds + 1] - '0') * weight;
     if ((peek(at) == '.' || peek(at) == ',') && is_digit(peek(at + 1)))
       for (at++; is_digit(peek(at)); at++) nanos += (weight /= 10) * (text[at] - '0');
-    if (text.substr(0, seconds) != before_ || text.substr(at) != after_) {
+    std::string_view after = text.substr(at);
+    // Go appends a reading of the monotonic clock, which differs in every row.
+    size_t monotonic = after.find(" m=");
+    if (monotonic != after.npos && after.rfind(' ') == monotonic && monotonic + 4 < after.size())
+      after = after.substr(0, monotonic + 4);
+    if (text.substr(0, seconds) != before_ || after != after_) {
       before_ = text.substr(0, seconds);
-      after_ = text.substr(at);
+      after_ = after;
       if (minutes_.size() == MAX_MINUTES) minutes_.clear();
       auto [found, is_new] = minutes_.try_emplace(before_ + "00" + after_);
       if (is_new) found->second = parse_minute_(before_, after_);

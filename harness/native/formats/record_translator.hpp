@@ -53,6 +53,7 @@ class Translator {
   std::unique_ptr<Translation> finish() {
     for (const std::unique_ptr<Invocation>& pending : in_flight_)
       if (pending) fill(out_->ops[pending->operation], {pending->row, pending->shape}, nullptr);
+    move_ends_to_equal_floats();
     out_->places = times_.places;
     out_->has_fraction = times_.has_fraction;
     return std::move(out_);
@@ -75,6 +76,10 @@ class Translator {
   std::vector<std::unique_ptr<Invocation>> in_flight_, unused_;  // `in_flight_` is by process
   TextBuffer name_;
   Request request_;
+  struct Floats {
+    double start, end;  // NaN if the time was not a float
+  };
+  std::vector<Floats> floats_;  // by operation, if the durations are differences of floats
 
   Interval& start(const Row& row, uint32_t process, Time time) {
     Interval& op = out_->ops.emplace_back();
@@ -91,7 +96,36 @@ class Translator {
     op.last_line = each.row.line;
     if (end.field >= 0) op.end = times_.parse(each.row, end) + (end.is_duration ? time : 0);
     if (op.end < op.start) throw UnsupportedInput();
+    if (times_.has_float_durations) add_floats(each.row, *shapes_[each.shape].row);
     fill(op, each, nullptr);
+  }
+
+  void add_floats(const Row& row, const RowTemplate& form) {
+    constexpr double MAX_EXACT = 0x1p53;
+    double began = times_.as_float(row.cell(form.start.field), 0), ended = NAN;
+    if (began >= MAX_EXACT) began = NAN;
+    if (form.end.is_duration) {
+      int exponent = form.end.exponent - form.start.exponent;
+      ended = began + times_.as_float(row.cell(form.end.field), exponent);
+    }
+    floats_.push_back({began, ended});
+  }
+
+  // `harness.formats.float_durations` explains this.
+  void move_ends_to_equal_floats() {
+    std::vector<Interval>& ops = out_->ops;
+    std::vector<uint32_t> by_start;
+    for (size_t i = 0; i < floats_.size(); i++)
+      if (!std::isnan(floats_[i].start)) by_start.push_back(i);
+    std::sort(by_start.begin(), by_start.end(),
+              [&](uint32_t a, uint32_t b) { return ops[a].start < ops[b].start; });
+    for (size_t i = 0; i < floats_.size(); i++) {
+      double end = floats_[i].end;
+      auto later = std::partition_point(by_start.begin(), by_start.end(),
+                                        [&](uint32_t each) { return floats_[each].start <= end; });
+      if (later != by_start.begin() && floats_[later[-1]].start == end)
+        ops[i].end = ops[later[-1]].start;
+    }
   }
 
   void invoke(const ShapedRow& each, uint32_t process, Time time) {
