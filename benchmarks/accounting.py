@@ -116,10 +116,21 @@ def record(run: Run, folder: Path, imports: Path | None, args: argparse.Namespac
     else:
         application += [f"NODE_PATH={imports}", "node", program.file]
     command = [
-        *([args.harness.absolute()] if args.harness else HARNESS), "run", "--target", run.target,
-        *TARGETS[run.target].options, *program.options.split(), "--plan", "plan.json",
-        "--seed", str(run.seed), "--time-limit", "60", "--application", shlex.join(application),
-    ]  # fmt: skip
+        *([args.harness.absolute()] if args.harness else HARNESS),
+        "run",
+        "--target",
+        run.target,
+        *TARGETS[run.target].options,
+        *program.options.split(),
+        "--plan",
+        "plan.json",
+        "--seed",
+        str(run.seed),
+        "--time-limit",
+        "60",
+        "--application",
+        shlex.join(application),
+    ]
     with (folder / "output.txt").open("w") as output:
         process = subprocess.Popen(command, cwd=folder, stdout=output, stderr=output)
         return wait_for_resource_usage(process)[0]

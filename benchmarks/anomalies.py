@@ -35,13 +35,14 @@ ANOMALIES: dict[str, tuple[str, list[list[tuple[str, bool | int]]]]] = {
         [[("a", False), ("b", False), ("a", 1)], [("a", False), ("b", False), ("b", 1)]],
     ),
     "circular information flow": (
-        "read-committed", [[("a", 1), ("b", True)], [("b", 1), ("a", True)]],
+        "read-committed",
+        [[("a", 1), ("b", True)], [("b", 1), ("a", True)]],
     ),
     "long fork": (
         "snapshot-isolation",
         [[("a", 1)], [("b", 1)], [("a", True), ("b", False)], [("a", False), ("b", True)]],
     ),
-}  # fmt: skip
+}
 
 
 def anomaly_events(transactions: list[list[tuple[str, bool | int]]], writes: str) -> list[Any]:
@@ -104,9 +105,12 @@ def main() -> None:
                     )
                     steps = len(verdict.evidence.get("cycle", ()))
                     cycle = f"cycle of {steps}" if steps else "no cycle"
-                    print(f"{writes:7} {count:8,} {name:26} at {share:4.1%} {level:19} "
-                          f"{verdict.valid!s:8} {anomaly_names:28} {cycle:10} {took:7.3f} s, "
-                          f"valid {valid_s:7.3f} s", flush=True)  # fmt: skip
+                    print(
+                        f"{writes:7} {count:8,} {name:26} at {share:4.1%} {level:19} "
+                        f"{verdict.valid!s:8} {anomaly_names:28} {cycle:10} {took:7.3f} s, "
+                        f"valid {valid_s:7.3f} s",
+                        flush=True,
+                    )
 
 
 if __name__ == "__main__":

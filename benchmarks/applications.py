@@ -43,11 +43,18 @@ FAILOVER_ROW = "{:<14}{:>7}{:>10}{:>14}{:>9}{:>13}{:>9}{:>9}{:>7}{:>6}"
 
 def random_request(rng: random.Random, number: int) -> bytes:
     user = rng.randrange(USERS)
-    arguments = rng.choice((
-        f"SET session:{user} token{number}", f"GET session:{user}", f"GET session:{user}",
-        f"HSET cart:{user} item{number % 5} {number}", f"HGET cart:{user} item{number % 5}",
-        f"INCR views:{user % 500}", f"RPUSH jobs:{user % 50} {number}", f"LPOP jobs:{user % 50}",
-    )).split()  # fmt: skip
+    arguments = rng.choice(
+        (
+            f"SET session:{user} token{number}",
+            f"GET session:{user}",
+            f"GET session:{user}",
+            f"HSET cart:{user} item{number % 5} {number}",
+            f"HGET cart:{user} item{number % 5}",
+            f"INCR views:{user % 500}",
+            f"RPUSH jobs:{user % 50} {number}",
+            f"LPOP jobs:{user % 50}",
+        )
+    ).split()
     return (f"*{len(arguments)}\r\n" + "".join(f"${len(w)}\r\n{w}\r\n" for w in arguments)).encode()
 
 
@@ -99,16 +106,30 @@ def measure_harness_overhead(commands: int, connections: int, folder: Path) -> N
     program = [sys.executable, __file__, "--commands", str(commands)]
     program += ["--connections", str(connections), "--shop", str(shop_cpu_file)]
     run = subprocess.Popen(
-        [*HARNESS, "run", "--target", "redis", "--nodes", "1", "--quiet",
-         "--results", str(folder), "--application", shlex.join(program)],
+        [
+            *HARNESS,
+            "run",
+            "--target",
+            "redis",
+            "--nodes",
+            "1",
+            "--quiet",
+            "--results",
+            str(folder),
+            "--application",
+            shlex.join(program),
+        ],
         stdout=subprocess.DEVNULL,
-    )  # fmt: skip
+    )
     total_s, peak_mb = wait_for_resource_usage(run)
     if run.returncode:
         sys.exit(f"the run with {connections} connections ended with exit code {run.returncode}")
     added_s = total_s - float(shop_cpu_file.read_text()) - server_s
-    print(f"{commands:>10,}{connections:>13}{server_s:>10.2f}{added_s:>9.1f}"
-          f"{added_s / server_s:>7.1f}{peak_mb:>6.0f}", flush=True)  # fmt: skip
+    print(
+        f"{commands:>10,}{connections:>13}{server_s:>10.2f}{added_s:>9.1f}"
+        f"{added_s / server_s:>7.1f}{peak_mb:>6.0f}",
+        flush=True,
+    )
 
 
 def record_library(program: Path, seconds: int, factor: int, folder: Path, *, lossy: bool) -> None:
@@ -150,11 +171,17 @@ def measure_failover_check(name: str, programs: Path, seconds: int, factor: int)
         checks = json.loads((folder / "latest/results.json").read_text())["claims"]
         violations = checks["kept-writes"]["evidence"].get("violations_by_id", {})
         row = FAILOVER_ROW.format(
-            name, factor, fault, ledger["acknowledged"], ledger["missing_count"],
+            name,
+            factor,
+            fault,
+            ledger["acknowledged"],
+            ledger["missing_count"],
             violations.get("application-write-lost", 0),
             ("valid", "invalid", "unknown")[check.returncode],
-            f"{cpu_s[fault]:.1f}", f"{cpu_s[fault] / cpu_s['none']:.1f}", f"{peak_mb:.0f}",
-        )  # fmt: skip
+            f"{cpu_s[fault]:.1f}",
+            f"{cpu_s[fault] / cpu_s['none']:.1f}",
+            f"{peak_mb:.0f}",
+        )
         print(row, flush=True)
 
 
@@ -164,8 +191,20 @@ def measure_libraries(args: argparse.Namespace, folder: Path) -> None:
     # Node.js prefers the nearest node_modules to NODE_PATH, so the programs must leave the project.
     programs = shutil.copytree(PROGRAMS, folder / "programs")
     (programs / "node_modules").symlink_to(modules)
-    print(FAILOVER_ROW.format("library", "factor", "fault", "acknowledged", "missing",
-                              "lost writes", "verdict", "check s", "ratio", "MB"))  # fmt: skip
+    print(
+        FAILOVER_ROW.format(
+            "library",
+            "factor",
+            "fault",
+            "acknowledged",
+            "missing",
+            "lost writes",
+            "verdict",
+            "check s",
+            "ratio",
+            "MB",
+        )
+    )
     for name in args.failover or LIBRARY_PROGRAMS:
         for factor in args.rate_factor:
             measure_failover_check(name, programs, args.seconds, factor)

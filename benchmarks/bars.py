@@ -108,10 +108,27 @@ def server_cpu_time(
     """Return the CPU seconds that a server's processes spend on a run of redis-benchmark."""
     before = sum(process_cpu_seconds(each.pid) for each in processes)
     subprocess.run(
-        ["redis-benchmark", "-p", str(port), "-c", "50", "-P", str(depth),
-         "-n", str(requests), "-d", "100", "-r", "10000", "-t", command, "--csv"],
-        capture_output=True, check=True,
-    )  # fmt: skip
+        [
+            "redis-benchmark",
+            "-p",
+            str(port),
+            "-c",
+            "50",
+            "-P",
+            str(depth),
+            "-n",
+            str(requests),
+            "-d",
+            "100",
+            "-r",
+            "10000",
+            "-t",
+            command,
+            "--csv",
+        ],
+        capture_output=True,
+        check=True,
+    )
     return sum(process_cpu_seconds(each.pid) for each in processes) - before
 
 

@@ -107,12 +107,26 @@ def run_report(
     program = shlex.join([*interpreter, report.program, *version.arguments])
     done = subprocess.run(
         [
-            sys.executable, "-m", "harness", "run", *shlex.split(report.options), *DURABLE,
-            "--driver" if report.driver else "--application", program, "--application-must-pass",
-            "--plan", "plan.json", "--seed", str(seed),
+            sys.executable,
+            "-m",
+            "harness",
+            "run",
+            *shlex.split(report.options),
+            *DURABLE,
+            "--driver" if report.driver else "--application",
+            program,
+            "--application-must-pass",
+            "--plan",
+            "plan.json",
+            "--seed",
+            str(seed),
         ],
-        cwd=folder, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False,
-    )  # fmt: skip
+        cwd=folder,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        check=False,
+    )
     (folder / "output.txt").write_text(done.stdout)
     if done.returncode not in (0, 1):
         return Outcome(done.returncode, {}, done.stdout)

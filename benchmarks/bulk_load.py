@@ -115,9 +115,12 @@ def measure(shard: LoadedShard, keys: int, loads: int) -> bool:
         starts = range(0, keys, PIPELINE_COMMANDS)
         took = [shard.write(range(n, min(n + PIPELINE_COMMANDS, keys))) for n in starts]
         lag = shard.position(shard.primary) - shard.position(shard.replica)
-        print(f"load {load}: {sum(took):.1f} s, slowest pipeline {max(took):.2f} s, replica "
-              f"{max(lag, 0):,} entries behind, log {shard.disk_mb('az1')} MB, "
-              f"{shard.elections() - elections} failovers", flush=True)  # fmt: skip
+        print(
+            f"load {load}: {sum(took):.1f} s, slowest pipeline {max(took):.2f} s, replica "
+            f"{max(lag, 0):,} entries behind, log {shard.disk_mb('az1')} MB, "
+            f"{shard.elections() - elections} failovers",
+            flush=True,
+        )
     starts_forever = itertools.cycle(range(0, keys, 500))
 
     def write_and_find_snapshot() -> bool:

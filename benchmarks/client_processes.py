@@ -53,9 +53,14 @@ def _own_and_child_cpu_times() -> tuple[float, float]:
 
 def measure_throughput(processes: int | None, seconds: float) -> str:
     """Run a workload and describe its throughput. None runs the clients in the harness."""
-    spec = Spec(workload="counter", nodes=1, rate=0, time_limit_s=seconds,
-                concurrency=CLIENTS_PER_PROCESS * (processes or 1),
-                client_processes=processes)  # fmt: skip
+    spec = Spec(
+        workload="counter",
+        nodes=1,
+        rate=0,
+        time_limit_s=seconds,
+        concurrency=CLIENTS_PER_PROCESS * (processes or 1),
+        client_processes=processes,
+    )
     meter = CpuTimeListener()
     with tempfile.TemporaryDirectory() as folder:
         pipeline.execute(spec, Run(Path(folder) / "run"), listeners=[meter])

@@ -92,9 +92,13 @@ def main() -> None:
         if folder is None:
             folder = plan_run(test, "commands")
             spec = Spec(
-                target=TARGETS[args.env], environment=args.env, workload="commands",
-                nemesis="none", time_limit_s=args.seconds, seed=seed,
-            )  # fmt: skip
+                target=TARGETS[args.env],
+                environment=args.env,
+                workload="commands",
+                nemesis="none",
+                time_limit_s=args.seconds,
+                seed=seed,
+            )
             pipeline.execute(spec, folder)
         checked = pipeline.judge(folder)
         server = checked.record.target.version

@@ -61,16 +61,28 @@ def history_events(history: RegisterHistory) -> Iterator[Op]:
     found: list[Op | None] = [None] * (2 * len(history))
     keyed = bool(history.key.any())
     for process, call, ret, key, f, a in zip(
-        history.process.tolist(), history.call.tolist(), history.ret.tolist(), history.key.tolist(),
-        history.f.tolist(), history.a.tolist(), strict=True,
-    ):  # fmt: skip
+        history.process.tolist(),
+        history.call.tolist(),
+        history.ret.tolist(),
+        history.key.tolist(),
+        history.f.tolist(),
+        history.a.tolist(),
+        strict=True,
+    ):
         value = None if a < 0 else a
         argument = None if f == READ else value
-        found[call] = Op(call, call * 1000, "invoke", process, FUNCTION_NAMES[f],
-                         [key, argument] if keyed else argument)  # fmt: skip
+        found[call] = Op(
+            call,
+            call * 1000,
+            "invoke",
+            process,
+            FUNCTION_NAMES[f],
+            [key, argument] if keyed else argument,
+        )
         if ret != NEVER_COMPLETED:
-            found[ret] = Op(ret, ret * 1000, "ok", process, FUNCTION_NAMES[f],
-                            [key, value] if keyed else value)  # fmt: skip
+            found[ret] = Op(
+                ret, ret * 1000, "ok", process, FUNCTION_NAMES[f], [key, value] if keyed else value
+            )
     return (op for op in found if op is not None)
 
 
@@ -101,8 +113,10 @@ def print_check_cost(name: str, path: Path, model: str, expected: int, rounds: i
     """Print the median CPU time and memory of checking a file, with exit code `expected`."""
     command: list[str | Path] = [HARNESS, "check", "--model", model, path]
     took, memory = medians([time_process(command, expected) for _ in range(rounds)])
-    print(f"{name}, {path.stat().st_size / 1e6:.0f} MB: {took:.2f} s, {memory:.0f} MB of memory",
-          flush=True)  # fmt: skip
+    print(
+        f"{name}, {path.stat().st_size / 1e6:.0f} MB: {took:.2f} s, {memory:.0f} MB of memory",
+        flush=True,
+    )
 
 
 def print_cost_ratios(
@@ -208,8 +222,11 @@ def print_comparison(comparison: Comparison, rounds: int) -> None:
         ours.append(time_process([HARNESS, "check", *comparison.arguments]))
         peer.append(time_process(comparison.peer, begins=comparison.valid))
     (our_s, our_mb), (peer_s, peer_mb) = medians(ours), medians(peer)
-    print(f"{comparison.name}: harness {our_s:.3f} s, {our_mb:.0f} MB; peer {peer_s:.3f} s, "
-          f"{peer_mb:.0f} MB; ratio {peer_s / our_s:.2f}", flush=True)  # fmt: skip
+    print(
+        f"{comparison.name}: harness {our_s:.3f} s, {our_mb:.0f} MB; peer {peer_s:.3f} s, "
+        f"{peer_mb:.0f} MB; ratio {peer_s / our_s:.2f}",
+        flush=True,
+    )
 
 
 def compare_with_peers(args: argparse.Namespace, folder: Path) -> None:

@@ -58,8 +58,11 @@ def main() -> None:
                 if peer and len(porcupine_seconds) == LENGTHS.index(n):
                     took = peer.check(history).seconds
                     porcupine_seconds |= {n: took} if took else {}
-                print(f"{values} c{c} {n:,}: {result.seconds * 1e3:.2f} ms, {result.mb:.0f} MB, "
-                      f"Porcupine {porcupine_seconds.get(n, '-')} s", flush=True)  # fmt: skip
+                print(
+                    f"{values} c{c} {n:,}: {result.seconds * 1e3:.2f} ms, {result.mb:.0f} MB, "
+                    f"Porcupine {porcupine_seconds.get(n, '-')} s",
+                    flush=True,
+                )
             axis.plot(
                 list(harness_seconds),
                 list(harness_seconds.values()),
@@ -89,8 +92,14 @@ def main() -> None:
         axis.grid(alpha=0.3)
         axis.legend(fontsize=8, frameon=False)
     axes[0].set_ylabel("seconds of a check")
-    figure.text(0.5, 0.005, "×: the next length took more than 20 s or 8 GB; with 20 clients and "
-                "more that is already the first one", ha="center", fontsize=9)  # fmt: skip
+    figure.text(
+        0.5,
+        0.005,
+        "×: the next length took more than 20 s or 8 GB; with 20 clients and "
+        "more that is already the first one",
+        ha="center",
+        fontsize=9,
+    )
     figure.tight_layout(rect=(0, 0.03, 1, 1))
     figure.savefig(args.out, metadata={"Date": None})
 

@@ -175,9 +175,12 @@ def generate_container_history(
             heappush(contents, values[i]) if goes_next == "least" else contents.append(values[i])
         elif contents:
             values[i] = (
-                heappop(contents) if goes_next == "least"
-                else contents.popleft() if goes_next == "first" else contents.pop()
-            )  # fmt: skip
+                heappop(contents)
+                if goes_next == "least"
+                else contents.popleft()
+                if goes_next == "first"
+                else contents.pop()
+            )
     value = np.array(values, np.int64)
     valid = swapped_at is None
     if swapped_at is not None:

@@ -171,8 +171,9 @@ def measure_isolation_check(path: Path, writes: str, level: str, *, objects: boo
 def measure_awdit(program: str, path: Path, level: str) -> CheckCost:
     """Measure AWDIT, using GNU time so that this process's memory is not counted."""
     command = [program, "check", "--stack-size", "4096", "--isolation", level, str(path)]
-    done = subprocess.run(["time", "-f", "%M", *command], capture_output=True, text=True,
-                          check=False)  # fmt: skip
+    done = subprocess.run(
+        ["time", "-f", "%M", *command], capture_output=True, text=True, check=False
+    )
     took = re.search(r"Done checking: (\d+)ms", done.stdout)
     if took is None or "Inconsistent" in done.stdout:
         raise SystemExit(f"AWDIT, exit code {done.returncode}: {done.stdout[-200:]}")

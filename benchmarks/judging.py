@@ -79,10 +79,17 @@ def main() -> None:
             folder = Run(runs[0]) if runs else None
             if folder is None:
                 spec = Spec(
-                    target=TARGETS[args.env], environment=args.env, workload=workload,
-                    nemesis="none", nodes=1, concurrency=n, rate=0.0,
-                    time_limit_s=args.seconds, timeout_s=10.0, seed=1,
-                )  # fmt: skip
+                    target=TARGETS[args.env],
+                    environment=args.env,
+                    workload=workload,
+                    nemesis="none",
+                    nodes=1,
+                    concurrency=n,
+                    rate=0.0,
+                    time_limit_s=args.seconds,
+                    timeout_s=10.0,
+                    seed=1,
+                )
                 folder = plan_run(test, workload)
                 with spawn_context.Pool(1) as pool:
                     pool.apply(record_run, (folder, spec))

@@ -58,8 +58,15 @@ class BenchmarkCase:
     quick: bool = True
 
 
-def register_case(name: str, goal_ms: float | None, porcupine_s: float | None, n: int, clients: int,
-         threads: int = 1, **more: Any) -> BenchmarkCase:  # fmt: skip
+def register_case(
+    name: str,
+    goal_ms: float | None,
+    porcupine_s: float | None,
+    n: int,
+    clients: int,
+    threads: int = 1,
+    **more: Any,
+) -> BenchmarkCase:
     return BenchmarkCase(
         name,
         lambda: generate_register_history(n, clients, **more),
@@ -70,8 +77,9 @@ def register_case(name: str, goal_ms: float | None, porcupine_s: float | None, n
     )
 
 
-def container_case(name: str, goal_ms: float | None, n: int, clients: int, goes_next: str,
-              **more: Any) -> BenchmarkCase:  # fmt: skip
+def container_case(
+    name: str, goal_ms: float | None, n: int, clients: int, goes_next: str, **more: Any
+) -> BenchmarkCase:
     return BenchmarkCase(
         name,
         lambda: generate_container_history(n, clients, goes_next, **more),
@@ -186,9 +194,24 @@ def prepare_check(
     requires, installs, states = encode_transitions(history)
     key = as_native_column(history.key, np.int32) if history.key.max() else None
     return lambda: _core.check(
-        call, ret, key, None, requires, installs, states, True, None, None, None,
-        configurations, 4 << 30, None, True, False, threads,
-    )[1]  # fmt: skip
+        call,
+        ret,
+        key,
+        None,
+        requires,
+        installs,
+        states,
+        True,
+        None,
+        None,
+        None,
+        configurations,
+        4 << 30,
+        None,
+        True,
+        False,
+        threads,
+    )[1]
 
 
 def measure_check(
@@ -210,8 +233,9 @@ def measure_check(
         result = check()
         took.append(time.perf_counter() - began)
     how = ", ".join(sorted({r[1] for r in result}))
-    return CheckMeasurement(min(r[0] for r in result), how, statistics.median(took), mb,
-                    sum(r[3] for r in result))  # fmt: skip
+    return CheckMeasurement(
+        min(r[0] for r in result), how, statistics.median(took), mb, sum(r[3] for r in result)
+    )
 
 
 def _proc_status_mb(name: str) -> float:
@@ -230,8 +254,10 @@ def main() -> None:
     parser.add_argument("--porcupine", type=Path, help="folder of Porcupine's source")
     args = parser.parse_args()
     peer = Porcupine(args.porcupine) if args.porcupine else None
-    print(f"{'':42}{'operations':>11}{'verdict':>9}{'ms':>9}{'goal':>7}{'MB':>7}{'Porcupine s':>13}"
-          f"{'ratio':>9}  how")  # fmt: skip
+    print(
+        f"{'':42}{'operations':>11}{'verdict':>9}{'ms':>9}{'goal':>7}{'MB':>7}{'Porcupine s':>13}"
+        f"{'ratio':>9}  how"
+    )
     for c in CASES:
         if (args.quick and not c.quick) or args.only not in c.name:
             continue
@@ -251,9 +277,12 @@ def main() -> None:
             seconds, mark = None, "*"
         porcupine = f"{seconds:.3g}{mark}" if seconds else f"> 20{mark}"
         ratio = f"{(seconds or 20) / result.seconds:,.0f}"
-        print(f"{c.name:42}{len(history):>11,}{verdict_name:>9}{result.seconds * 1e3:>9.2f}"
-              f"{c.goal_ms if c.goal_ms else '':>7}{result.mb:>7.0f}{porcupine:>13}"
-              f"{ratio if seconds else '> ' + ratio:>9}  {result.how}", flush=True)  # fmt: skip
+        print(
+            f"{c.name:42}{len(history):>11,}{verdict_name:>9}{result.seconds * 1e3:>9.2f}"
+            f"{c.goal_ms if c.goal_ms else '':>7}{result.mb:>7.0f}{porcupine:>13}"
+            f"{ratio if seconds else '> ' + ratio:>9}  {result.how}",
+            flush=True,
+        )
 
 
 if __name__ == "__main__":

@@ -43,9 +43,13 @@ def simulate_job(case: tuple[int, str]) -> Outcome:
     """Simulate and check the job for a (seed, bug)."""
     seed, bug = case
     spec = Spec(
-        target="memorydb", workload="register", environment="simulated", nemesis="partition",
-        seed=seed, bug=None if bug == NO_BUG else bug,
-    )  # fmt: skip
+        target="memorydb",
+        workload="register",
+        environment="simulated",
+        nemesis="partition",
+        seed=seed,
+        bug=None if bug == NO_BUG else bug,
+    )
     with tempfile.TemporaryDirectory() as folder:
         run = Run(Path(folder) / "run")
         try:

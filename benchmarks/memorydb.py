@@ -44,11 +44,30 @@ def run_redis_benchmark(
 ) -> float:
     """Run redis-benchmark and return requests per second."""
     done = subprocess.run(
-        ["redis-benchmark", "-h", "127.0.0.1", "-p", str(port), "-c", str(clients),
-         "-P", str(pipeline), "-n", str(requests), "-d", "100", "-r", str(KEYS),
-         "-t", test, "--csv"],
-        capture_output=True, text=True, check=True,
-    )  # fmt: skip
+        [
+            "redis-benchmark",
+            "-h",
+            "127.0.0.1",
+            "-p",
+            str(port),
+            "-c",
+            str(clients),
+            "-P",
+            str(pipeline),
+            "-n",
+            str(requests),
+            "-d",
+            "100",
+            "-r",
+            str(KEYS),
+            "-t",
+            test,
+            "--csv",
+        ],
+        capture_output=True,
+        text=True,
+        check=True,
+    )
     rows = list(csv.reader(done.stdout.splitlines()))
     return float(rows[-1][1])
 
@@ -139,8 +158,10 @@ def compare_throughput(folder: Path, args: argparse.Namespace) -> None:
                     statistics.median(r[name][i] / r["redis"][i] for r in rounds) for i in (0, 1)
                 )
                 parts = "".join(f"{each:>6.1f}" for each in us)
-                print(f"{test.upper()} -P {pipeline:<3}{name:14}{rate:>9,.0f}{rate_ratio:>7.2f}"
-                      f"{total:>7.1f}{cpu_ratio:>7.2f}  {parts}")  # fmt: skip
+                print(
+                    f"{test.upper()} -P {pipeline:<3}{name:14}{rate:>9,.0f}{rate_ratio:>7.2f}"
+                    f"{total:>7.1f}{cpu_ratio:>7.2f}  {parts}"
+                )
 
 
 async def median_latency_ms(connection: Any, *commands: tuple[Any, ...]) -> float:

@@ -119,9 +119,11 @@ async def measure_migration(
     during = [s for s in clients.timings if began <= s.at < finished]
     p99 = [percentile([s.took for s in seen if s.write], 0.99) for seen in (before, during)]
     worst = max(s.took for s in during)
-    print(f"{name:10}{finished - began:8.2f}{len(before) / (BASELINE_S - 1):14.0f}"
-          f"{len(during) / (finished - began):14.0f}{1000 * p99[0]:12.1f}{1000 * p99[1]:12.1f}"
-          f"{1000 * worst:12.1f}{max(50, 5000 * p99[0]):10.1f}")  # fmt: skip
+    print(
+        f"{name:10}{finished - began:8.2f}{len(before) / (BASELINE_S - 1):14.0f}"
+        f"{len(during) / (finished - began):14.0f}{1000 * p99[0]:12.1f}{1000 * p99[1]:12.1f}"
+        f"{1000 * worst:12.1f}{max(50, 5000 * p99[0]):10.1f}"
+    )
 
 
 def percentile(values: Sequence[float], part: float) -> float:
@@ -137,9 +139,19 @@ async def poll_until(ask: Callable[[], Awaitable[Any]], done: Callable[[Any], bo
 def start_valkey(port: int, folder: Path) -> subprocess.Popen[bytes]:
     folder.mkdir()
     return subprocess.Popen(
-        [find_server("valkey"), "--port", str(port), "--cluster-enabled", "yes", "--save", "",
-         "--dir", str(folder)], stdout=subprocess.DEVNULL,
-    )  # fmt: skip
+        [
+            find_server("valkey"),
+            "--port",
+            str(port),
+            "--cluster-enabled",
+            "yes",
+            "--save",
+            "",
+            "--dir",
+            str(folder),
+        ],
+        stdout=subprocess.DEVNULL,
+    )
 
 
 async def measure_memorydb(folder: Path, count: int) -> None:
@@ -205,8 +217,10 @@ def main() -> None:
     parser = argparse.ArgumentParser()
     parser.add_argument("--keys", type=int, default=10_000)
     count = parser.parse_args().keys
-    print(f"{'':10}{'move s':>8}{'before rq/s':>14}{'during rq/s':>14}{'p99 before':>12}"
-          f"{'p99 during':>12}{'longest ms':>12}{'bound ms':>10}")  # fmt: skip
+    print(
+        f"{'':10}{'move s':>8}{'before rq/s':>14}{'during rq/s':>14}{'p99 before':>12}"
+        f"{'p99 during':>12}{'longest ms':>12}{'bound ms':>10}"
+    )
     for side in (measure_memorydb, measure_valkey):
         with tempfile.TemporaryDirectory() as folder:
             asyncio.run(side(Path(folder), count))

@@ -57,9 +57,13 @@ class Porcupine:
             "module driver\n\ngo 1.16\n\nrequire github.com/anishathalye/porcupine v0.0.0\n\n"
             f"replace github.com/anishathalye/porcupine => {source.resolve()}\n"
         )
-        built = subprocess.run([go, "build", "-o", "driver", "."], cwd=work, text=True,
-                               capture_output=True, env={**os.environ, "GOFLAGS": "-mod=mod",
-                                                         "GOPROXY": "off"})  # fmt: skip
+        built = subprocess.run(
+            [go, "build", "-o", "driver", "."],
+            cwd=work,
+            text=True,
+            capture_output=True,
+            env={**os.environ, "GOFLAGS": "-mod=mod", "GOPROXY": "off"},
+        )
         if built.returncode:
             raise SystemExit(f"can't build Porcupine's driver: {built.stderr}")
         self._driver = work / "driver"
@@ -71,8 +75,12 @@ class Porcupine:
     def check(self, history: RegisterHistory, threads: int = 1) -> PorcupineResult:
         path = self._driver.with_name("history")
         write_porcupine_history(path, history)
-        process = subprocess.Popen(self.command(path), text=True, stdout=subprocess.PIPE,
-                                   env={**os.environ, "GOMAXPROCS": str(threads)})  # fmt: skip
+        process = subprocess.Popen(
+            self.command(path),
+            text=True,
+            stdout=subprocess.PIPE,
+            env={**os.environ, "GOMAXPROCS": str(threads)},
+        )
         peak_mb = 0.0
         until = time.monotonic() + 3 * TIME_LIMIT_S  # reading the file takes time, too
         while process.poll() is None:
@@ -95,8 +103,13 @@ class Porcupine:
 def write_porcupine_history(path: Path, history: RegisterHistory) -> None:
     """Write a history in the driver's format, which porcupine/main.go describes."""
     ret = np.where(history.ret == NEVER_COMPLETED, -1, history.ret)
-    np.savetxt(path, np.column_stack([history.call, ret, history.key, history.f, history.a,
-                                      history.b, history.swapped]), fmt="%d")  # fmt: skip
+    np.savetxt(
+        path,
+        np.column_stack(
+            [history.call, ret, history.key, history.f, history.a, history.b, history.swapped]
+        ),
+        fmt="%d",
+    )
 
 
 def _resident_mb(pid: int) -> float:

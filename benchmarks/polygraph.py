@@ -48,8 +48,9 @@ class Polygraph:
                     self._successors[writer].add(t)
                     self._readers.setdefault((key, writer), []).append(t)
         # Pairs of writers of the same key whose order is undecided.
-        self._undecided = [(key, a, b) for key, group in self._writers.items()
-                      for a, b in combinations(group, 2)]  # fmt: skip
+        self._undecided = [
+            (key, a, b) for key, group in self._writers.items() for a, b in combinations(group, 2)
+        ]
 
     def is_serializable(self) -> bool:
         """Return whether some order of the writes makes the dependency graph acyclic."""

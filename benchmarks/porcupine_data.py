@@ -32,10 +32,20 @@ from harness.models.text import Text
 from harness.native import _core
 
 PORCUPINE_RECORDED_US = {
-    "c01-bad": 46, "c01-ok": 71, "c10-bad": 248, "c10-ok": 359, "c50-bad": 20_100,
-    "c50-ok": 156_000, "etcd_002": 207_000, "etcd_007": 167_000, "etcd_057": 59_000,
-    "etcd_099": 58_000, "etcd_075": 18_200, "etcd_040": 10_300, "etcd_080": 9_200,
-}  # fmt: skip
+    "c01-bad": 46,
+    "c01-ok": 71,
+    "c10-bad": 248,
+    "c10-ok": 359,
+    "c50-bad": 20_100,
+    "c50-ok": 156_000,
+    "etcd_002": 207_000,
+    "etcd_007": 167_000,
+    "etcd_057": 59_000,
+    "etcd_099": 58_000,
+    "etcd_075": 18_200,
+    "etcd_040": 10_300,
+    "etcd_080": 9_200,
+}
 ETCD_MEDIAN_US = 75
 
 
@@ -114,12 +124,16 @@ def main() -> None:
                 f"in {seconds * 1e3:.1f} ms {summary}"
             )
     if etcd:
-        print(f"{len(etcd)} logs of etcd: {sum(etcd) / 1e3:.2f} ms together, median "
-              f"{statistics.median(etcd):.1f} us, max {max(etcd):.0f}; Porcupine's median "
-              f"{ETCD_MEDIAN_US}* us")  # fmt: skip
+        print(
+            f"{len(etcd)} logs of etcd: {sum(etcd) / 1e3:.2f} ms together, median "
+            f"{statistics.median(etcd):.1f} us, max {max(etcd):.0f}; Porcupine's median "
+            f"{ETCD_MEDIAN_US}* us"
+        )
     mean = math.exp(statistics.fmean(math.log(r) for r in ratios))
-    print(f"geometric mean of the ratios: {mean:.1f} (logs without a recorded figure are "
-          "compared with the median); * recorded")  # fmt: skip
+    print(
+        f"geometric mean of the ratios: {mean:.1f} (logs without a recorded figure are "
+        "compared with the median); * recorded"
+    )
 
 
 if __name__ == "__main__":

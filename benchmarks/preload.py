@@ -24,8 +24,12 @@ from harness.environments.preload.control import DATA, library_path
 from harness.redis.binaries import find_server
 
 # Each case has a command, a pipeline depth and an appendfsync policy.
-CASES = [("GET", 1, "everysec"), ("SET", 1, "everysec"), ("SET", 16, "everysec"),
-         ("SET", 1, "always")]  # fmt: skip
+CASES = [
+    ("GET", 1, "everysec"),
+    ("SET", 1, "everysec"),
+    ("SET", 16, "everysec"),
+    ("SET", 1, "always"),
+]
 
 
 @contextlib.contextmanager
@@ -33,8 +37,19 @@ def run_redis_server(*, preloaded: bool) -> Iterator[redis.Redis]:
     with tempfile.TemporaryDirectory() as folder, contextlib.closing(PortReservations()) as ports:
         port = ports.take()
         env = {DATA: folder, "LD_PRELOAD": str(library_path())} if preloaded else {}
-        argv = [str(find_server("redis")), "--port", str(port), "--bind", "127.0.0.1", "--save", "",
-                "--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"]  # fmt: skip
+        argv = [
+            str(find_server("redis")),
+            "--port",
+            str(port),
+            "--bind",
+            "127.0.0.1",
+            "--save",
+            "",
+            "--appendonly",
+            "yes",
+            "--auto-aof-rewrite-percentage",
+            "0",
+        ]
         with subprocess.Popen(
             argv, cwd=folder, env=os.environ | env, stdout=subprocess.DEVNULL
         ) as process:
@@ -62,8 +77,20 @@ def measure_case(
     command, pipeline_depth, appendfsync = case
     client.config_set("appendfsync", appendfsync)
     port, before = client.connection_pool.connection_kwargs["port"], server_cpu_s()
-    argv = ["redis-benchmark", "-h", "127.0.0.1", "-p", str(port), "-t", command, "--csv",
-            "-n", str(requests * min(pipeline_depth, 4)), "-P", str(pipeline_depth)]  # fmt: skip
+    argv = [
+        "redis-benchmark",
+        "-h",
+        "127.0.0.1",
+        "-p",
+        str(port),
+        "-t",
+        command,
+        "--csv",
+        "-n",
+        str(requests * min(pipeline_depth, 4)),
+        "-P",
+        str(pipeline_depth),
+    ]
     output = subprocess.run(argv, capture_output=True, text=True, check=True).stdout
     return float(output.splitlines()[-1].split(",")[1].strip('"')), server_cpu_s() - before
 

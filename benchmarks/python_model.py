@@ -68,8 +68,11 @@ def compare(about: str, history: RegisterHistory, in_python: Model, rounds: int)
             seconds.append(time.process_time() - began)
             assert outcome.valid is history.valid, outcome
     python_ms, built_in_ms = (statistics.median(seconds) * 1e3 for seconds in took)
-    print(f"{len(rows):,} operations, {about}: in Python {python_ms:.1f} ms, built in "
-          f"{built_in_ms:.1f} ms, ratio {python_ms / built_in_ms:.2f}", flush=True)  # fmt: skip
+    print(
+        f"{len(rows):,} operations, {about}: in Python {python_ms:.1f} ms, built in "
+        f"{built_in_ms:.1f} ms, ratio {python_ms / built_in_ms:.2f}",
+        flush=True,
+    )
 
 
 def main() -> None:

@@ -42,8 +42,10 @@ def print_recording_overhead(env: LocalEnvironment, rounds: int, seconds: float)
         "link": env.address("n1", seen_from=env.client_hosts[0])[1],
         "recorded": env.public_address("n1")[1],
     }
-    print(f"{'':14}{'link µs/op':>12}{'recorded':>10}{'ratio':>7}{'more µs':>9}{'bar':>6}"
-          f"{'link/s':>10}{'recorded/s':>12}{'MB':>6}")  # fmt: skip
+    print(
+        f"{'':14}{'link µs/op':>12}{'recorded':>10}{'ratio':>7}{'more µs':>9}{'bar':>6}"
+        f"{'link/s':>10}{'recorded/s':>12}{'MB':>6}"
+    )
     for pipeline, bar in MAX_OVERHEAD_US.items():
         count = int(
             run_redis_benchmark(ports["link"], "set", pipeline, CALIBRATION_REQUESTS) * seconds
@@ -57,9 +59,11 @@ def print_recording_overhead(env: LocalEnvironment, rounds: int, seconds: float)
                 cpu[name].append((total_cpu_seconds([pid]) - before) / count * 1e6)
         link, recorded = (statistics.median(cpu[name]) for name in ports)
         rates = [statistics.median(rate[name]) for name in ports]
-        print(f"SET -c 50 -P {pipeline:<3}{link:>10.2f}{recorded:>10.2f}{recorded / link:>7.2f}"
-              f"{recorded - link:>9.2f}{bar:>6}{rates[0]:>10,.0f}{rates[1]:>12,.0f}"
-              f"{resident_memory_mb(pid):>6.0f}")  # fmt: skip
+        print(
+            f"SET -c 50 -P {pipeline:<3}{link:>10.2f}{recorded:>10.2f}{recorded / link:>7.2f}"
+            f"{recorded - link:>9.2f}{bar:>6}{rates[0]:>10,.0f}{rates[1]:>12,.0f}"
+            f"{resident_memory_mb(pid):>6.0f}"
+        )
 
 
 async def main() -> None:

@@ -61,8 +61,9 @@ class LocalShard:
 
     def start_snapshotter(self, every: int | None = 1000) -> None:
         interval = () if every is None else ("--every", str(every))
-        self._start_process("snapshotter", "s1", "127.0.0.1:1", "--snapshots", self.snapshot_folder,
-                    *interval)  # fmt: skip
+        self._start_process(
+            "snapshotter", "s1", "127.0.0.1:1", "--snapshots", self.snapshot_folder, *interval
+        )
 
     @property
     def snapshot_folder(self) -> str:
@@ -125,13 +126,17 @@ def main() -> None:
             took = time.monotonic() - began
             size = found[-1].stat().st_size >> 20
             print(f"{keys:,} keys of {VALUE_BYTES} bytes, in a log of {keys:,} entries")
-            print(f"snapshot             {took:6.1f} s   {shard.peak_memory_mb('s1'):6,} MB   "
-                  f"{size} MB in the store")  # fmt: skip
+            print(
+                f"snapshot             {took:6.1f} s   {shard.peak_memory_mb('s1'):6,} MB   "
+                f"{size} MB in the store"
+            )
             shard.kill("s1")
             shard.write_keys(keys, tail)
             shard.kill("n1")
-            for what, more in (("snapshot and tail", ("--snapshots", shard.snapshot_folder)),
-                               ("the whole log", ())):  # fmt: skip
+            for what, more in (
+                ("snapshot and tail", ("--snapshots", shard.snapshot_folder)),
+                ("the whole log", ()),
+            ):
                 took = shard.start_node(*more)
                 assert shard.keys() == keys + tail
                 print(

@@ -114,10 +114,12 @@ def write_run_folder(folder: Path, count: int) -> None:
     """Write the folder of a run with `count` operations."""
     folder.mkdir()
     record = RunRecord(
-        spec=Spec(target="redis", workload="register", nemesis="none"), command="", started="",
+        spec=Spec(target="redis", workload="register", nemesis="none"),
+        command="",
+        started="",
         target=TargetInfo(target="redis", version="7"),
         environment=EnvironmentInfo(environment="local"),
-    )  # fmt: skip
+    )
     (folder / "test.json").write_bytes(msgspec.json.encode(record))
     writer = HistoryWriter(folder / "history.jsonl")
     for op in generate_history(count):
@@ -149,8 +151,14 @@ def measure_in_browser(page: Path) -> dict[str, float]:
     """Open a report in Chromium and perform the user actions; return their timings."""
     options = webdriver.ChromeOptions()
     options.binary_location = str(shutil.which("chromium"))
-    for argument in ("headless=new", "no-sandbox", "disable-gpu", "disable-dev-shm-usage",
-                     "disable-background-networking", "window-size=1280,900"):  # fmt: skip
+    for argument in (
+        "headless=new",
+        "no-sandbox",
+        "disable-gpu",
+        "disable-dev-shm-usage",
+        "disable-background-networking",
+        "window-size=1280,900",
+    ):
         options.add_argument(f"--{argument}")
     options.set_capability("goog:loggingPrefs", {"performance": "ALL"})
     traced = {"traceCategories": "toplevel,blink.user_timing", "enableNetwork": False}

@@ -132,9 +132,13 @@ def main() -> None:
             target = MemoryDB(env, TargetOptions(timeout_s=5.0))
 
             async def run_scenario(
-                env: Any = env, target: Any = target, play: Any = play, how: str = how,
-                what: str = what, bound: float = bound,
-            ) -> None:  # fmt: skip
+                env: Any = env,
+                target: Any = target,
+                play: Any = play,
+                how: str = how,
+                what: str = what,
+                bound: float = bound,
+            ) -> None:
                 await env.open()
                 await target.start()
                 print_percentiles(what, await play(env, target, how, rounds), bound)

@@ -41,10 +41,29 @@ async def measure_write_rate(shards: int, pipeline: int, requests: int) -> float
             cluster = ["--cluster"] if shards > 1 else []
             done = await asyncio.to_thread(
                 subprocess.run,
-                ["redis-benchmark", *cluster, "-p", str(port), "-c", "50", "-P", str(pipeline),
-                 "-n", str(requests), "-d", "100", "-r", "10000", "-t", "set", "--csv"],
-                capture_output=True, text=True, check=True,
-            )  # fmt: skip
+                [
+                    "redis-benchmark",
+                    *cluster,
+                    "-p",
+                    str(port),
+                    "-c",
+                    "50",
+                    "-P",
+                    str(pipeline),
+                    "-n",
+                    str(requests),
+                    "-d",
+                    "100",
+                    "-r",
+                    "10000",
+                    "-t",
+                    "set",
+                    "--csv",
+                ],
+                capture_output=True,
+                text=True,
+                check=True,
+            )
         finally:
             await target.close()
             await env.close()

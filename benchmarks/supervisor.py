@@ -47,9 +47,14 @@ def measure_cpu_s(requests: int, *, supervised: bool) -> float:
         port = ports.take()
         client, peer = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{ports.take()}"
         argv = [str(supervisor_path()), folder] if supervised else []
-        argv += ["etcd", f"--listen-client-urls={client}", f"--advertise-client-urls={client}",
-                 f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}",
-                 f"--initial-cluster=default={peer}"]  # fmt: skip
+        argv += [
+            "etcd",
+            f"--listen-client-urls={client}",
+            f"--advertise-client-urls={client}",
+            f"--listen-peer-urls={peer}",
+            f"--initial-advertise-peer-urls={peer}",
+            f"--initial-cluster=default={peer}",
+        ]
         with subprocess.Popen(argv, cwd=folder, stderr=subprocess.DEVNULL) as server:
             try:
                 send_puts(server, port, requests)

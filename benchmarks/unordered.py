@@ -162,8 +162,11 @@ def measure_checker(shape: WorkloadShape, level: str, seeds: int) -> None:
         decided += verdict.valid != "unknown"
         correct += verdict.valid is True
     grew = (resource.getrusage(resource.RUSAGE_SELF).ru_maxrss - before) // 1024
-    print(f"{shape.name:18} {level:20} {correct:3} of {seeds} right, {seeds - decided} undecided "
-          f"{slowest:7.2f} s {grew:5} MB", flush=True)  # fmt: skip
+    print(
+        f"{shape.name:18} {level:20} {correct:3} of {seeds} right, {seeds - decided} undecided "
+        f"{slowest:7.2f} s {grew:5} MB",
+        flush=True,
+    )
 
 
 def measure_solver(shape: WorkloadShape, seeds: int) -> None:
@@ -184,8 +187,11 @@ def measure_solver(shape: WorkloadShape, seeds: int) -> None:
             undecided += 1
         signal.setitimer(signal.ITIMER_PROF, 0)
         slowest = max(slowest, time.process_time() - began)
-    print(f"{shape.name:18} {SOLVER_ROW_NAME:20} {correct:3} of {seeds} right, {undecided} "
-          f"undecided {slowest:7.2f} s", flush=True)  # fmt: skip
+    print(
+        f"{shape.name:18} {SOLVER_ROW_NAME:20} {correct:3} of {seeds} right, {undecided} "
+        f"undecided {slowest:7.2f} s",
+        flush=True,
+    )
 
 
 def main() -> None:

@@ -92,9 +92,14 @@ def _run_harness(item: pytest.Item, options: Mapping[str, Any]) -> None:
     # The marker module replaces itself with `harness run`, which inherits the lifeline.
     with _load_harness_module("lifeline.py").Lifeline() as lifeline:
         process = subprocess.run(
-            [*args, "--json"], cwd=config.rootpath, capture_output=True, text=True, check=False,
-            env=lifeline.environment(env), pass_fds=[lifeline.descriptor],
-        )  # fmt: skip
+            [*args, "--json"],
+            cwd=config.rootpath,
+            capture_output=True,
+            text=True,
+            check=False,
+            env=lifeline.environment(env),
+            pass_fds=[lifeline.descriptor],
+        )
     runs: list[Mapping[str, Any]] = [json.loads(line) for line in process.stdout.splitlines()]
     runs = [run for run in runs if "report" in run]  # only a run with a report has a verdict
     for run in runs:

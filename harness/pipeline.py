@@ -72,9 +72,15 @@ def run(
     with redacted_afterwards(folder, ignored=(HarnessError, *WORKLOAD_MISMATCH_ERRORS)):
         try:
             execute(
-                spec, folder, plan=plan, password=password, say=say, trace=trace,
-                listeners=listeners, phases=phases,
-            )  # fmt: skip
+                spec,
+                folder,
+                plan=plan,
+                password=password,
+                say=say,
+                trace=trace,
+                listeners=listeners,
+                phases=phases,
+            )
         except KeyboardInterrupt:
             if folder.history.exists():
                 with contextlib.suppress(HarnessError, *WORKLOAD_MISMATCH_ERRORS):

@@ -117,9 +117,13 @@ def no_variable_is_set() -> Iterator[None]:
 # the firewall and network namespaces, or an expensive fixture.
 MACHINE = "machine"
 XDIST_GROUP_BY_FIXTURE = {
-    "namespaces": MACHINE, "running_engine": MACHINE, "ssh": MACHINE, "built": "built",
-    "browser": "browser", "running_kubernetes": "kubernetes",
-}  # fmt: skip
+    "namespaces": MACHINE,
+    "running_engine": MACHINE,
+    "ssh": MACHINE,
+    "built": "built",
+    "browser": "browser",
+    "running_kubernetes": "kubernetes",
+}
 # A test module that imports one of these names uses randomly generated input.
 GENERATED_INPUT_NAMES = {
     "exploration",
@@ -271,8 +275,14 @@ def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[webdriver.Chro
     options = webdriver.ChromeOptions()
     options.binary_location = str(chromium)
     profile = tmp_path_factory.mktemp("profile")
-    for argument in ("headless=new", "no-sandbox", "disable-gpu", "disable-dev-shm-usage",
-                     "disable-background-networking", f"user-data-dir={profile}"):  # fmt: skip
+    for argument in (
+        "headless=new",
+        "no-sandbox",
+        "disable-gpu",
+        "disable-dev-shm-usage",
+        "disable-background-networking",
+        f"user-data-dir={profile}",
+    ):
         options.add_argument(f"--{argument}")
     options.set_capability("goog:loggingPrefs", {"browser": "ALL", "performance": "ALL"})
     chrome = webdriver.Chrome(options, webdriver.ChromeService(str(driver)))

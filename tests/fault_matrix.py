@@ -31,9 +31,21 @@ from tests.support.hosts import ssh_hosts
 
 MAX_PARALLEL_ENVIRONMENTS = 3
 NODES = 4  # the minimum for a majorities-ring partition
-FAULTS = ("partition-one", "partition-primary", "partition-halves", "partition-minority",
-          "partition-ring", "partition-bridge", "partition-one-way", "partition-client", "slow",
-          "lossy", "kill", "pause", "restart")  # fmt: skip
+FAULTS = (
+    "partition-one",
+    "partition-primary",
+    "partition-halves",
+    "partition-minority",
+    "partition-ring",
+    "partition-bridge",
+    "partition-one-way",
+    "partition-client",
+    "slow",
+    "lossy",
+    "kill",
+    "pause",
+    "restart",
+)
 LOG_FAULTS = ("partition-log", "partition-acks", "partition-az")
 SECRETS = {"HARNESS_LOG_SECRET": "secret of the log", "HARNESS_PASSWORD": "password"}
 DURABLE_OPTIONS = ("--option", "appendonly=yes", "--option", "appendfsync=always")
@@ -85,10 +97,25 @@ def measure_fault(setup: EnvironmentSetup, target: str, fault: str, folder: Path
         *(DURABLE_OPTIONS if setup.durable and target != "memorydb" else ()),
     ]
     argv = [
-        *setup.prefix, sys.executable, "-m", "harness", "run", "--target", target,
-        "--nemesis", fault, "--time-limit", "8", "--interval", "0.8", "--seed", "1",
-        "--results", str(folder / "results" / setup.name.replace(" ", "-")), *options,
-    ]  # fmt: skip
+        *setup.prefix,
+        sys.executable,
+        "-m",
+        "harness",
+        "run",
+        "--target",
+        target,
+        "--nemesis",
+        fault,
+        "--time-limit",
+        "8",
+        "--interval",
+        "0.8",
+        "--seed",
+        "1",
+        "--results",
+        str(folder / "results" / setup.name.replace(" ", "-")),
+        *options,
+    ]
     env = {**os.environ, **setup.env, **(SECRETS if target == "memorydb" else {})}
     done = subprocess.run(argv, capture_output=True, text=True, env=env, check=False, timeout=200)
     print(setup.name, target, fault, done.returncode, done.stderr.strip()[-200:], file=sys.stderr)
@@ -129,8 +156,19 @@ def start_compose_project(engine: Engine, target: str) -> str:
         )
         return project
     binary = find_server(target)
-    server = [str(binary), "--protected-mode", "no", "--repl-diskless-sync-delay", "0",
-              "--appendonly", "yes", "--appendfsync", "always", "--dir", "/tmp"]  # fmt: skip
+    server = [
+        str(binary),
+        "--protected-mode",
+        "no",
+        "--repl-diskless-sync-delay",
+        "0",
+        "--appendonly",
+        "yes",
+        "--appendfsync",
+        "always",
+        "--dir",
+        "/tmp",
+    ]
     services = {"a1": server}
     for i in range(2, NODES + 1):
         services[f"a{i}"] = [*server, "--replicaof", "a1", "6379"]
@@ -145,11 +183,31 @@ def memorydb_commands(nodes: int) -> dict[str, Sequence[str]]:
     known = [word for i in range(1, nodes + 1) for word in ("--node", f"n{i}=n{i}:6379")]
     services: dict[str, Sequence[str]] = {}
     for i in (1, 2, 3):
-        services[f"az{i}"] = [*start, "az", "--name", f"az{i}", "--listen", "0.0.0.0:7000",
-                              "--dir", "/tmp/data", "--create", *azs]  # fmt: skip
+        services[f"az{i}"] = [
+            *start,
+            "az",
+            "--name",
+            f"az{i}",
+            "--listen",
+            "0.0.0.0:7000",
+            "--dir",
+            "/tmp/data",
+            "--create",
+            *azs,
+        ]
     for i in range(1, nodes + 1):
-        services[f"n{i}"] = [*start, "node", "--name", f"n{i}", "--listen", "0.0.0.0:6379",
-                             "--dir", "/tmp/data", *known, *azs]  # fmt: skip
+        services[f"n{i}"] = [
+            *start,
+            "node",
+            "--name",
+            f"n{i}",
+            "--listen",
+            "0.0.0.0:6379",
+            "--dir",
+            "/tmp/data",
+            *known,
+            *azs,
+        ]
     return services
 
 

@@ -159,12 +159,23 @@ class SourceTreeCopy:
         }
         if measured:
             env["COVERAGE_PROCESS_START"] = str(self.folder / "settings")
-        argv = [self.folder / "venv/bin/python", "-m", "pytest", "-p", "tests.support.observed",
-                "-p", "no:cacheprovider", "--continue-on-collection-errors", "-q",
-                "--dist=loadgroup", *options]  # fmt: skip
+        argv = [
+            self.folder / "venv/bin/python",
+            "-m",
+            "pytest",
+            "-p",
+            "tests.support.observed",
+            "-p",
+            "no:cacheprovider",
+            "--continue-on-collection-errors",
+            "-q",
+            "--dist=loadgroup",
+            *options,
+        ]
         with self.log.open("wb") as log:
-            process = subprocess.Popen(argv, cwd=self.tree, env=env, stdout=log, stderr=log,
-                                       start_new_session=True)  # fmt: skip
+            process = subprocess.Popen(
+                argv, cwd=self.tree, env=env, stdout=log, stderr=log, start_new_session=True
+            )
             size, since = 0, time.monotonic()
             while process.poll() is None:
                 time.sleep(0.05)
@@ -211,8 +222,15 @@ class LineCoverage:
                 measured=True,
             )
             shutil.copy(copy.log, folder / "log of all tests")
-            combine = [sys.executable, "-m", "coverage", "combine", "--quiet",
-                       f"--rcfile={folder}/settings", folder / "coverage"]  # fmt: skip
+            combine = [
+                sys.executable,
+                "-m",
+                "coverage",
+                "combine",
+                "--quiet",
+                f"--rcfile={folder}/settings",
+                folder / "coverage",
+            ]
             subprocess.run(combine, check=True)
             passed = {
                 test: took for test, (outcome, took) in outcomes.items() if outcome == "passed"

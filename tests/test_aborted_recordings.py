@@ -53,9 +53,12 @@ def test_long_values_are_removed_after_a_failed_execution(tmp_path, monkeypatch,
         "import os, redis; redis.from_url(os.environ['REDIS_URL']).append('k', 'secret' * 50)"
     )
     spec = Spec(
-        target="redis", nodes=1, application=f"{sys.executable} {program}", time_limit_s=60,
+        target="redis",
+        nodes=1,
+        application=f"{sys.executable} {program}",
+        time_limit_s=60,
         keep_values=keep_values,
-    )  # fmt: skip
+    )
     folder = plan_run(tmp_path / "results", "failed")
     with pytest.raises(EnvironmentFailed, match="cannot heal"):
         pipeline.run(spec, folder)

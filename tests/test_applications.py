@@ -128,11 +128,16 @@ SECRET = 'pa"ss\\w0rd é&/ %25<'
 @pytest.mark.parametrize(
     "printed",
     [
-        SECRET, repr(SECRET), json.dumps(SECRET), json.dumps(SECRET, ensure_ascii=False),
-        json.dumps(SECRET).replace("/", "\\/").replace("<", "\\u003C"), quote(SECRET, safe=""),
-        quote(SECRET, safe="/&<").lower(), quote_plus(SECRET),
+        SECRET,
+        repr(SECRET),
+        json.dumps(SECRET),
+        json.dumps(SECRET, ensure_ascii=False),
+        json.dumps(SECRET).replace("/", "\\/").replace("<", "\\u003C"),
+        quote(SECRET, safe=""),
+        quote(SECRET, safe="/&<").lower(),
+        quote_plus(SECRET),
     ],
-)  # fmt: skip
+)
 def test_password_is_redacted_in_every_escaped_form(printed: str) -> None:
     assert Redactor(SECRET).redact_text(f"to {printed}!").strip("to !'\"") == "(redacted)"
     assert Redactor(None).redact_text(printed) == printed
@@ -160,9 +165,11 @@ def test_log_never_contains_the_password_while_the_program_runs(tmp_path: Path) 
 
     async def main() -> set[str]:
         application = Program(
-            f"{sys.executable} {tmp_path / 'app.py'} {tmp_path / 'seen'}", log,
-            {"REDIS_PASSWORD": "s3cret"}, guard,
-        )  # fmt: skip
+            f"{sys.executable} {tmp_path / 'app.py'} {tmp_path / 'seen'}",
+            log,
+            {"REDIS_PASSWORD": "s3cret"},
+            guard,
+        )
         seen = set()
         async with application.started(), asyncio.timeout(60):
             while (text := log.read_text()).count("\n") < 3:
@@ -204,9 +211,12 @@ def test_placeholders_in_application_variables_are_expanded() -> None:
     stub = StubDeployment()
     found = variables(stub, stub, {"CACHE": "{url}/1", "AT": "{host} {port} {{}}"})
     assert found == {
-        "REDIS_URL": "redis://127.0.0.1:7000", "REDIS_HOST": "127.0.0.1", "REDIS_PORT": "7000",
-        "CACHE": "redis://127.0.0.1:7000/1", "AT": "127.0.0.1 7000 {}",
-    }  # fmt: skip
+        "REDIS_URL": "redis://127.0.0.1:7000",
+        "REDIS_HOST": "127.0.0.1",
+        "REDIS_PORT": "7000",
+        "CACHE": "redis://127.0.0.1:7000/1",
+        "AT": "127.0.0.1 7000 {}",
+    }
     for text in ("{sentinels}", "{", "{0}", "{port.x}"):
         with pytest.raises(UsageError, match="available placeholders"):
             variables(stub, stub, {"CACHE": text})
@@ -238,17 +248,24 @@ def test_buffered_events_are_merged_with_later_recorded_events(tmp_path: Path) -
 @pytest.mark.parametrize(
     ("ended", "expected_reason"),
     [
-        (ApplicationEnded(code=1, runs=1, failed=1, seconds=3.5, output=["a", "b", "1 failed"]),
-         "the application ended with exit code 1 after 3.5 s: b | 1 failed"),
-        (ApplicationEnded(code=0, runs=9, stopped=True, seconds=60), (
-            "0 of 9 runs of the application failed in 60 s"
-        )),
-        (ApplicationEnded(code=-9, runs=9, failed=2, stopped=True, seconds=60),
-         "2 of 9 runs of the application failed in 60 s, the first with signal SIGKILL"),
-        (ApplicationEnded(stopped=True, seconds=600),
-         "the application was still running after 600 s and was stopped"),
+        (
+            ApplicationEnded(code=1, runs=1, failed=1, seconds=3.5, output=["a", "b", "1 failed"]),
+            "the application ended with exit code 1 after 3.5 s: b | 1 failed",
+        ),
+        (
+            ApplicationEnded(code=0, runs=9, stopped=True, seconds=60),
+            ("0 of 9 runs of the application failed in 60 s"),
+        ),
+        (
+            ApplicationEnded(code=-9, runs=9, failed=2, stopped=True, seconds=60),
+            "2 of 9 runs of the application failed in 60 s, the first with signal SIGKILL",
+        ),
+        (
+            ApplicationEnded(stopped=True, seconds=600),
+            "the application was still running after 600 s and was stopped",
+        ),
     ],
-)  # fmt: skip
+)
 def test_application_exit_status_is_reported_but_not_checked(
     ended: ApplicationEnded, expected_reason: str
 ) -> None:

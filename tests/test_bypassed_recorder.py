@@ -64,9 +64,12 @@ def test_a_run_that_cannot_detect_direct_writes_is_unknown(tmp_path):
     program = tmp_path / "app.py"
     program.write_text(APPLICATION.format(command="ACL SETUSER default -command"))
     spec = Spec(
-        target="redis", nodes=1, without=("MONITOR",), application=f"{sys.executable} {program}",
+        target="redis",
+        nodes=1,
+        without=("MONITOR",),
+        application=f"{sys.executable} {program}",
         time_limit_s=60,
-    )  # fmt: skip
+    )
     results = pipeline.run(spec, plan_run(tmp_path / "results", "bypass"))
     assert results.valid == "unknown"
     assert any(Reason.BLIND_SPOT in check.reasons for check in results.claims.values())
@@ -116,9 +119,12 @@ def test_a_direct_write_after_a_restart_is_detected(
     monkeypatch.setattr(observer, "_copy_monitor_output", copy_late)
     monkeypatch.setattr(bypass, "POLL_INTERVAL_S", 600)
     spec = Spec(
-        target=target, nodes=1, without=without, application=f"{sys.executable} {program}",
+        target=target,
+        nodes=1,
+        without=without,
+        application=f"{sys.executable} {program}",
         time_limit_s=60,
-    )  # fmt: skip
+    )
     kill = PlannedFault(at_s=0.5, fault="kill", arguments={"victim": "primary"}, until_s=1)
     plan = Plan(faults=(kill,))
     results = pipeline.run(spec, plan_run(tmp_path / "results", "bypass"), plan=plan)

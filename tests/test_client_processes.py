@@ -39,8 +39,18 @@ def read_client_operations(folder: Path) -> list:
 @pytest.mark.parametrize("workload", [w if w == "register" else soak(w) for w in WORKLOADS])
 def test_the_reference_is_valid_through_a_failover(tmp_path: Path, workload: str) -> None:
     plan = plan_file(tmp_path, PlannedFault(at_s=2, fault="failover", until_s=3))
-    result = harness(tmp_path, "--target", "memorydb", "--workload", workload, "--plan", plan,
-                  "--time-limit", "5", *THREE_PROCESS_FLAGS)  # fmt: skip
+    result = harness(
+        tmp_path,
+        "--target",
+        "memorydb",
+        "--workload",
+        workload,
+        "--plan",
+        plan,
+        "--time-limit",
+        "5",
+        *THREE_PROCESS_FLAGS,
+    )
     assert result.code == 0, result.out + result.err
     operations = read_client_operations(result.folder)
     assert {op.process % 16 for op in operations} == set(range(16))
@@ -59,8 +69,18 @@ def test_the_reference_is_valid_through_a_failover(tmp_path: Path, workload: str
     ids=["redis", "cluster"],
 )
 def test_lost_writes_are_found(tmp_path: Path, target: str, faults, seconds: str) -> None:
-    result = harness(tmp_path, "--target", target, "--workload", "set", "--time-limit", seconds,
-                  "--plan", plan_file(tmp_path, *faults), *THREE_PROCESS_FLAGS)  # fmt: skip
+    result = harness(
+        tmp_path,
+        "--target",
+        target,
+        "--workload",
+        "set",
+        "--time-limit",
+        seconds,
+        "--plan",
+        plan_file(tmp_path, *faults),
+        *THREE_PROCESS_FLAGS,
+    )
     assert result.code == 1, result.out + result.err
     assert result.results["claims"]["set"]["valid"] is False, result.out + result.err
 
@@ -68,8 +88,22 @@ def test_lost_writes_are_found(tmp_path: Path, target: str, faults, seconds: str
 @pytest.mark.real
 def test_every_process_continues_until_the_outage_ends(tmp_path: Path) -> None:
     plan = plan_file(tmp_path, PlannedFault(at_s=1, fault="kill", until_s=3))
-    result = harness(tmp_path, "--target", "redis", "--nodes", "1", "--workload", "set", "--rate",
-                     "200", "--time-limit", "3", "--plan", plan, *THREE_PROCESS_FLAGS)  # fmt: skip
+    result = harness(
+        tmp_path,
+        "--target",
+        "redis",
+        "--nodes",
+        "1",
+        "--workload",
+        "set",
+        "--rate",
+        "200",
+        "--time-limit",
+        "3",
+        "--plan",
+        plan,
+        *THREE_PROCESS_FLAGS,
+    )
     added = [op for op in read_client_operations(result.folder) if (op.f, op.type) == ("add", "ok")]
     late = {op.value[0] // KEY_OFFSET for op in added if op.time > 3e9}
     assert late == {0, 1, 2}, result.out + result.err

@@ -43,8 +43,12 @@ def run_without_redis(folder: Path, **runs: str) -> dict[str, harness.Run]:
     ]
     done = subprocess.run(
         [sys.executable, "-c", WITHOUT_REDIS, *lines],
-        cwd=EXAMPLE.parent, capture_output=True, text=True, timeout=120, check=False,
-    )  # fmt: skip
+        cwd=EXAMPLE.parent,
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+    )
     assert done.returncode == 0, done.stderr
     return {name: harness.Run(folder / name / "latest") for name in runs}
 
@@ -93,8 +97,12 @@ def test_the_other_commands_work_without_redis(simulated: dict[str, harness.Run]
     lines = ["--help", "run --help", "list", f"check '{run}'", f"report '{run}'", "demo"]
     done = subprocess.run(  # in a folder from which the database's class cannot be imported
         [sys.executable, "-c", WITHOUT_REDIS, *lines],
-        cwd=run, capture_output=True, text=True, timeout=120, check=False,
-    )  # fmt: skip
+        cwd=run,
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+    )
     # The script stops at the first failure, which must be `demo`, a command of the Redis plug-in.
     assert "harness: cannot load the command 'demo'" in done.stderr, done.stderr
     assert "list-append" in done.stdout
@@ -106,10 +114,11 @@ def test_store_without_resp_is_valid_on_real_processes(tmp_path: Path) -> None:
     grudge = {"n1": ["n2", "n3"], "n2": ["n1"], "n3": ["n1"]}
     plan = plan_file(
         tmp_path,
-        PlannedFault(at_s=0.5, fault="partition", until_s=1.5,
-                     arguments={"kind": "one", "grudge": grudge}),
+        PlannedFault(
+            at_s=0.5, fault="partition", until_s=1.5, arguments={"kind": "one", "grudge": grudge}
+        ),
         PlannedFault(at_s=2.0, fault="kill", until_s=2.5, arguments={"victim": "n2"}),
-    )  # fmt: skip
+    )
     flags = f"--env local --workload list-append --plan '{plan}' --time-limit 4 --rate 100"
     assert_valid_under_faults(run_without_redis(tmp_path, real=f"{flags} --timeout 2")["real"])
 

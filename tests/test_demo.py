@@ -180,8 +180,16 @@ def test_a_script_that_fails_keeps_its_transcript(
 
 @pytest.mark.system
 def test_replies_are_html_escaped_on_the_page(outcomes: list[Outcome], tmp_path: Path) -> None:
-    command = Command(client="B", node="n1", text="GET A", operation=0, sent=0, sent_ns=0, ended=1,
-                      reply="<i>&</i>" * 20)  # fmt: skip
+    command = Command(
+        client="B",
+        node="n1",
+        text="GET A",
+        operation=0,
+        sent=0,
+        sent_ns=0,
+        ended=1,
+        reply="<i>&</i>" * 20,
+    )
     first = outcomes[0]
     odd = Outcome(first.side, first.run, Transcript([command]), "<i>", first.results)
     write_page(tmp_path / "demo.html", [odd, *outcomes[1:]])

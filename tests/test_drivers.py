@@ -63,9 +63,13 @@ def test_correct_driver_is_valid(workload: str, nothing_left: Path) -> None:
     assert results.valid is True, results.why
     assert results.claims["driver"].evidence["calls"] > 300
     assert results.claims["callers"].evidence == {
-        "longest_s": 0, "never": [], "errors": {}, "client": "Redis(host, port)",
-        "longest_outage_at_least_s": 0, "longest_outage_at_most_s": 0,
-    }  # fmt: skip
+        "longest_s": 0,
+        "never": [],
+        "errors": {},
+        "client": "Redis(host, port)",
+        "longest_outage_at_least_s": 0,
+        "longest_outage_at_most_s": 0,
+    }
 
 
 @pytest.mark.real
@@ -142,9 +146,13 @@ def test_driver_finds_the_new_primary_after_a_failover(
 ) -> None:
     kill = PlannedFault(at_s=0.5, fault="kill", arguments={"victim": "primary"}, until_s=6)
     results = run_with_driver(
-        nothing_left, "redis-py", target="sentinel", plan=Plan(faults=(kill,)), rate=50,
+        nothing_left,
+        "redis-py",
+        target="sentinel",
+        plan=Plan(faults=(kill,)),
+        rate=50,
         options=one_failover,
-    )  # fmt: skip
+    )
     evidence = results.claims["callers"].evidence
     assert evidence["never"] == []
     assert evidence["client"].startswith("Sentinel(sentinels, socket_timeout=0.1)")
@@ -176,9 +184,15 @@ def send_to_driver(
     skip_unless_available(shutil.which(BUILT_IN[driver][0]), f"no {BUILT_IN[driver][0]} on PATH")
     env = {name: text for name, text in os.environ.items() if not name.startswith("REDIS_")}
     done = subprocess.run(
-        BUILT_IN[driver], cwd=folder, env=env | variables, capture_output=True, text=True,
-        input="".join(json.dumps(line) + "\n" for line in lines), check=False, timeout=60,
-    )  # fmt: skip
+        BUILT_IN[driver],
+        cwd=folder,
+        env=env | variables,
+        capture_output=True,
+        text=True,
+        input="".join(json.dumps(line) + "\n" for line in lines),
+        check=False,
+        timeout=60,
+    )
     return [json.loads(line) for line in done.stdout.splitlines()], done.stderr
 
 
@@ -197,8 +211,9 @@ def test_driver_package_is_loaded_from_the_working_directory(tmp_path: Path) -> 
     url = "redis://127.0.0.1:1"
     replies, errors = send_to_driver("ioredis", tmp_path, REDIS_URL=url)
     assert (replies, errors.strip()) == (
-        [], "the package ioredis is not installed in this folder; run `npm install ioredis`"
-    )  # fmt: skip
+        [],
+        "the package ioredis is not installed in this folder; run `npm install ioredis`",
+    )
     (tmp_path / "node_modules" / "ioredis").mkdir(parents=True)
     (tmp_path / "node_modules" / "ioredis" / "index.js").write_text(FAKE_IOREDIS)
     requests = [{"id": 1, "key": "k", "command": ["GET", "k"]}, {"id": 2, "command": ["FAIL"]}]

@@ -41,8 +41,20 @@ EXAMPLES = Path(__file__).with_name("extensions")
 
 
 def run_redis_model(results: Path, *arguments: str) -> int:
-    return run_command(["run", "--target", "redis-model", "--time-limit", "3", "--rate", "100",
-                        "--results", str(results), *arguments])  # fmt: skip
+    return run_command(
+        [
+            "run",
+            "--target",
+            "redis-model",
+            "--time-limit",
+            "3",
+            "--rate",
+            "100",
+            "--results",
+            str(results),
+            *arguments,
+        ]
+    )
 
 
 def run_example(results: Path, arguments: str) -> Results:
@@ -256,8 +268,18 @@ def test_a_search_removes_faults_from_a_failing_plan(tmp_path: Path) -> None:
 def test_report_data_can_be_rendered_as_plain_text(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    arguments = ("--env", "simulated", "--workload", "wait", "--seed", "1", "--time-limit", "4",
-             "--plan", plan_file(tmp_path, *LOSSY_FAILOVER.faults))  # fmt: skip
+    arguments = (
+        "--env",
+        "simulated",
+        "--workload",
+        "wait",
+        "--seed",
+        "1",
+        "--time-limit",
+        "4",
+        "--plan",
+        plan_file(tmp_path, *LOSSY_FAILOVER.faults),
+    )
     assert run_redis_model(tmp_path, *arguments) == 1
     capsys.readouterr()
     checked = pipeline.judge(Run(tmp_path / "latest"))
@@ -296,9 +318,25 @@ def test_operations_and_faults_are_routed_to_the_right_simulated_shard(tmp_path:
         '[{"at_s": 1, "fault": "failover", "arguments": {"to": "replica 1 of s2"}, "until_s": 2},'
         ' {"at_s": 3, "fault": "pause", "arguments": {"victim": "replica 1 of s1"}, "until_s": 4}]'
     )
-    arguments = ("run", "--target", "tests.extensions.two_shards:TwoModels", "--env", "simulated",
-             "--nodes", "4", "--workload", "set", "--seed", "3", "--time-limit", "8",
-             "--rate", "300", "--results", str(tmp_path))  # fmt: skip
+    arguments = (
+        "run",
+        "--target",
+        "tests.extensions.two_shards:TwoModels",
+        "--env",
+        "simulated",
+        "--nodes",
+        "4",
+        "--workload",
+        "set",
+        "--seed",
+        "3",
+        "--time-limit",
+        "8",
+        "--rate",
+        "300",
+        "--results",
+        str(tmp_path),
+    )
     run_command([*arguments, "--plan", str(plan)])
     run = Run((tmp_path / "latest").resolve())
     assert nodes_by_shard(run) == {"s1": {"n1"}, "s2": {"n3", "n4"}}
@@ -312,8 +350,14 @@ def test_operations_and_faults_are_routed_to_the_right_simulated_shard(tmp_path:
 
 
 def test_planned_faults_use_shard_qualified_roles(tmp_path: Path) -> None:
-    spec = Spec(target="tests.extensions.two_shards:TwoModels", environment="simulated", nodes=4,
-                nemesis="partition,kill", workload="set", time_limit_s=60.0)  # fmt: skip
+    spec = Spec(
+        target="tests.extensions.two_shards:TwoModels",
+        environment="simulated",
+        nodes=4,
+        nemesis="partition,kill",
+        workload="set",
+        time_limit_s=60.0,
+    )
     victims: set[str] = set()
     for seed in range(10):
         for fault in assemble(msgspec.structs.replace(spec, seed=seed), tmp_path).plan.faults:
@@ -329,10 +373,28 @@ def test_two_redis_servers_with_half_of_the_slots_each(tmp_path: Path) -> None:
     require_server_binary("redis-7.0")
     pause = PlannedFault(at_s=0.5, fault="pause", until_s=2, arguments={"victim": "n4"})
     code = run_command(
-        ["run", "--target", "tests.extensions.two_shards:TwoServers", "--nodes", "4",
-         "--workload", "set", "--plan", plan_file(tmp_path, pause), "--time-limit", "8",
-         "--env", "simulated", "--seed", "1", "--rate", "200", "--results", str(tmp_path)]
-    )  # fmt: skip
+        [
+            "run",
+            "--target",
+            "tests.extensions.two_shards:TwoServers",
+            "--nodes",
+            "4",
+            "--workload",
+            "set",
+            "--plan",
+            plan_file(tmp_path, pause),
+            "--time-limit",
+            "8",
+            "--env",
+            "simulated",
+            "--seed",
+            "1",
+            "--rate",
+            "200",
+            "--results",
+            str(tmp_path),
+        ]
+    )
     assert code == 0
     assert nodes_by_shard(Run(tmp_path / "latest")) == {"s1": {"n1"}, "s2": {"n3"}}
 
@@ -341,10 +403,29 @@ def test_two_redis_servers_with_half_of_the_slots_each(tmp_path: Path) -> None:
 @pytest.mark.parametrize("nemesis", ["kill", soak("pause"), soak("partition-client,pause-lease")])
 def test_reference_is_valid_on_a_custom_log(tmp_path: Path, nemesis: str) -> None:
     """With a custom transaction log, MemoryDB nodes fail over and the `log-audit` check passes."""
-    arguments = ("run", "--target", "tests.extensions.memory_log:MemoryLogDB", "--env", "simulated",
-             "--option", "snapshots=0", "--workload", "register", "--nemesis", nemesis,
-             "--seed", "4", "--time-limit", "10", "--rate", "50", "--keys", "20",
-             "--results", str(tmp_path))  # fmt: skip
+    arguments = (
+        "run",
+        "--target",
+        "tests.extensions.memory_log:MemoryLogDB",
+        "--env",
+        "simulated",
+        "--option",
+        "snapshots=0",
+        "--workload",
+        "register",
+        "--nemesis",
+        nemesis,
+        "--seed",
+        "4",
+        "--time-limit",
+        "10",
+        "--rate",
+        "50",
+        "--keys",
+        "20",
+        "--results",
+        str(tmp_path),
+    )
     assert run_command(list(arguments)) == 0
     run = Run((tmp_path / "latest").resolve())
     results = pipeline.judge(run).results
@@ -363,11 +444,26 @@ def test_reference_is_valid_with_an_engine_in_another_process(
     monkeypatch.setenv("PYTHONPATH", str(Path(__file__).resolve().parents[1]))
     kill = PlannedFault(at_s=1, fault="kill", until_s=4, arguments={"victim": "primary"})
     code = run_command(
-        ["run", "--target", "tests.extensions.remote_engine:RemoteEngineDB",
-         "--workload", "tests.extensions.remote_engine:GetAndSet", "--option", "snapshots=0",
-         "--plan", plan_file(nothing_left, kill), "--time-limit", "6", "--rate", "100",
-         "--overtime", "60", "--results", str(nothing_left)]
-    )  # fmt: skip
+        [
+            "run",
+            "--target",
+            "tests.extensions.remote_engine:RemoteEngineDB",
+            "--workload",
+            "tests.extensions.remote_engine:GetAndSet",
+            "--option",
+            "snapshots=0",
+            "--plan",
+            plan_file(nothing_left, kill),
+            "--time-limit",
+            "6",
+            "--rate",
+            "100",
+            "--overtime",
+            "60",
+            "--results",
+            str(nothing_left),
+        ]
+    )
     checked = pipeline.judge(Run(nothing_left / "latest"))
     assert code == 0, checked.results.why
     ended = [e.what for e in checked.recorded.events.of(FaultEnded)]

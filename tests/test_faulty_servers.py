@@ -20,8 +20,19 @@ from tests.support.exploration import seeds, soak
 
 pytestmark = pytest.mark.system
 
-WRITING_WORKLOADS = ("register", "wait", "set", "counter", "queue", "lock", "ttl", "rw-register",
-           "list-append", "bank", "replica-reads")  # fmt: skip
+WRITING_WORKLOADS = (
+    "register",
+    "wait",
+    "set",
+    "counter",
+    "queue",
+    "lock",
+    "ttl",
+    "rw-register",
+    "list-append",
+    "bank",
+    "replica-reads",
+)
 # The workloads that read back the values that they wrote.
 READ_BACK_WORKLOADS = tuple(w for w in WRITING_WORKLOADS if w not in ("counter", "lock"))
 # For each defect and workload, the checks of which at least one must fail. An empty set means only
@@ -118,8 +129,14 @@ def run_and_check(
     seed: int = 1,
     plan: Plan | None = None,
 ) -> Results:
-    spec = Spec(target=target, environment="simulated", workload=workload, time_limit_s=seconds,
-                rate=200, seed=seed)  # fmt: skip
+    spec = Spec(
+        target=target,
+        environment="simulated",
+        workload=workload,
+        time_limit_s=seconds,
+        rate=200,
+        seed=seed,
+    )
     run = plan_run(folder / "results", spec.directory_name)
     execute(spec, run, plan=plan)
     return pipeline.judge(run).results
@@ -169,10 +186,14 @@ def test_a_replica_with_a_different_string_is_found(tmp_path: Path, seed: int) -
 
     By then, generated commands may have overwritten or deleted every string that differed.
     """
-    plan = Plan(operations=(
-        PlannedOperation(at_s=0, client=0, f="write", value=[0, [["SET", "h:{0}0", "a"], None]]),
-        PlannedOperation(at_s=0, client=0, f="read", value=[0, [["GET", "h:{0}0"], None]]),
-    ))  # fmt: skip
+    plan = Plan(
+        operations=(
+            PlannedOperation(
+                at_s=0, client=0, f="write", value=[0, [["SET", "h:{0}0", "a"], None]]
+            ),
+            PlannedOperation(at_s=0, client=0, f="read", value=[0, [["GET", "h:{0}0"], None]]),
+        )
+    )
     for engine, valid in (("FaultyEngine", True), ("Diverges", False)):
         target = f"tests.extensions.faulty_engines:Target{engine}"
         run = run_and_check(tmp_path, target, "commands", 0.5, seed=seed, plan=plan)
@@ -181,10 +202,14 @@ def test_a_replica_with_a_different_string_is_found(tmp_path: Path, seed: int) -
 
 def test_an_incomplete_intersection_is_found(tmp_path: Path) -> None:
     """A short run seldom intersects sets with a common element, so the commands are scripted."""
-    plan = Plan(operations=(
-        PlannedOperation(at_s=0, client=0, f="write", value=[0, [["SADD", "h:{0}0", "a"], None]]),
-        PlannedOperation(at_s=0, client=0, f="read", value=[0, [["SINTER", "h:{0}0"], None]]),
-    ))  # fmt: skip
+    plan = Plan(
+        operations=(
+            PlannedOperation(
+                at_s=0, client=0, f="write", value=[0, [["SADD", "h:{0}0", "a"], None]]
+            ),
+            PlannedOperation(at_s=0, client=0, f="read", value=[0, [["SINTER", "h:{0}0"], None]]),
+        )
+    )
     for engine, violated in (("FaultyEngine", False), ("Intersects", True)):
         target = f"tests.extensions.faulty_engines:Target{engine}"
         claim = run_and_check(tmp_path, target, "commands", 0.5, plan=plan).claims["linearizable"]

@@ -42,10 +42,17 @@ def read_keys(
         run: Any = SimpleNamespace(
             workload=SimpleNamespace(final=lambda: final_reads(KEYS)),
             clients=SimpleNamespace(begin_final_reads=lambda: None, of=lambda worker: client),
-            env=SimpleNamespace(simulated=simulated), spec=Spec(seed=1, concurrency=3),
-            begin=lambda *phase: None, note=lambda event: None, now=lambda: loop.now_ns,
-            recorder=recorder, faults=[], nemesis=None, probes=None, next_process=0,
-        )  # fmt: skip
+            env=SimpleNamespace(simulated=simulated),
+            spec=Spec(seed=1, concurrency=3),
+            begin=lambda *phase: None,
+            note=lambda event: None,
+            now=lambda: loop.now_ns,
+            recorder=recorder,
+            faults=[],
+            nemesis=None,
+            probes=None,
+            next_process=0,
+        )
         began = loop.time()
         await run_final_reads(run)
         recorder.close()

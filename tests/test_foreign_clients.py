@@ -115,8 +115,13 @@ def run_application(
     foreign clients.
     """
     (folder / "app.py").write_text(application)
-    spec = Spec(addresses=f"127.0.0.1:{port}", time_limit_s=60, seed=1,
-                application=f"{sys.executable} {folder / 'app.py'}", **options)  # fmt: skip
+    spec = Spec(
+        addresses=f"127.0.0.1:{port}",
+        time_limit_s=60,
+        seed=1,
+        application=f"{sys.executable} {folder / 'app.py'}",
+        **options,
+    )
     planned_run = plan_run(folder / "results", "others")
     results = pipeline.run(spec, planned_run)
     (seen,) = Recorded(read_history(planned_run.history)[0]).events.of(kind)

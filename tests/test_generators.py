@@ -73,8 +73,9 @@ def test_time_limit_starts_when_it_is_first_polled() -> None:
 
 @pytest.mark.slow
 def test_stagger_keeps_a_rate_on_average() -> None:
-    ops = invocations(simulate(TimeLimit(rate(1000, forever("a")), 10 * NANOS), workers=5,
-                               limit=50_000))  # fmt: skip
+    ops = invocations(
+        simulate(TimeLimit(rate(1000, forever("a")), 10 * NANOS), workers=5, limit=50_000)
+    )
     assert 9_000 < len(ops) < 11_000
     gaps = [b.time - a.time for a, b in itertools.pairwise(ops)]
     assert len(set(gaps)) > 100, "the gaps must be random"
@@ -153,8 +154,7 @@ def test_mix_choices_of_a_worker_do_not_depend_on_other_workers() -> None:
 
 def test_until_ok_tries_until_the_first_success() -> None:
     outcomes = iter(["fail", "info", "fail", "ok", "ok", "ok"])
-    ops = simulate(UntilOk(forever("a")), workers=1,
-                   rule=lambda op: (10, next(outcomes)))  # type: ignore[arg-type, return-value]  # fmt: skip
+    ops = simulate(UntilOk(forever("a")), workers=1, rule=lambda op: (10, next(outcomes)))  # type: ignore[arg-type, return-value]
     assert [op.type for op in ops if op.type != "invoke"] == ["fail", "info", "fail", "ok"]
 
 
@@ -194,8 +194,14 @@ def test_delayed_generator_does_not_delay_the_others() -> None:
     )
     ops = invocations(simulate(parts, workers=2))
     assert [(op.f, op.time) for op in ops] == [
-        ("late", 0), ("now", 0), ("now", 10), ("now", 20), ("now", 30), ("now", 40),
-        ("late", 1000)]  # fmt: skip
+        ("late", 0),
+        ("now", 0),
+        ("now", 10),
+        ("now", 20),
+        ("now", 30),
+        ("now", 40),
+        ("late", 1000),
+    ]
 
 
 @pytest.mark.parametrize("percent", [0, 20, 50, 79, 100])
@@ -220,8 +226,7 @@ def test_cycle_of_an_empty_generator_is_empty() -> None:
 
 
 def test_a_process_is_retired_after_an_unknown_outcome() -> None:
-    ops = invocations(simulate(Limit(forever("a"), 4), workers=1,
-                               rule=lambda op: (10, "info")))  # fmt: skip
+    ops = invocations(simulate(Limit(forever("a"), 4), workers=1, rule=lambda op: (10, "info")))
     assert [op.process for op in ops] == [0, 1, 2, 3]
 
 

@@ -26,8 +26,10 @@ def operation_lines(
 
     The completion repeats `argument` if there is no `result`.
     """
-    return [("invoke", process, f, argument),
-            (type, process, f, argument if result is None else result)]  # fmt: skip
+    return [
+        ("invoke", process, f, argument),
+        (type, process, f, argument if result is None else result),
+    ]
 
 
 def phase_marker(f: str) -> list[Line]:
@@ -174,8 +176,13 @@ def check_run_folder(
     """
     folder.mkdir(exist_ok=True)
     spec = Spec(target="redis", workload=workload, nemesis="none", seed=1)
-    run_record = RunRecord(spec=spec, command="", target=TargetInfo(target="redis", version="x"),
-                      environment=EnvironmentInfo(environment="local"), **record)  # fmt: skip
+    run_record = RunRecord(
+        spec=spec,
+        command="",
+        target=TargetInfo(target="redis", version="x"),
+        environment=EnvironmentInfo(environment="local"),
+        **record,
+    )
     (folder / "test.json").write_bytes(msgspec.json.encode(run_record))
     writer = HistoryWriter(folder / "history.jsonl")
     for i, (type, process, f, value) in enumerate(lines):

@@ -50,11 +50,17 @@ def test_scripted_operations_detect_an_incorrect_reply(
 
 def is_found_by_a_generated_run(folder: Path, scenario: BugScenario, seed: int) -> bool:
     spec = Spec(
-        target="memorydb", environment="simulated", workload=scenario.workload, seed=seed,
-        time_limit_s=3, rate=150.0, concurrency=20, options=OPTIONS,
+        target="memorydb",
+        environment="simulated",
+        workload=scenario.workload,
+        seed=seed,
+        time_limit_s=3,
+        rate=150.0,
+        concurrency=20,
+        options=OPTIONS,
         nemesis=",".join(each.fault for each in scenario.faults) or "none",
         interval_s=0.8 if scenario.faults else None,
-    )  # fmt: skip
+    )
     run = plan_run(folder, spec.directory_name)
     with pytest.MonkeyPatch.context() as patch:
         scenario.inject(patch)

@@ -51,9 +51,15 @@ def interpret(generator: Generator, clients: list[ScriptedInvoker], **options) -
         loop = asyncio.get_running_loop()
         start = loop.time()
         await Interpreter(
-            generator, len(clients), clients.__getitem__, nemesis, record=history.append,
-            now=lambda: int((loop.time() - start) * 1e9), stream=partial(stream, 0), **options,
-        ).run()  # fmt: skip
+            generator,
+            len(clients),
+            clients.__getitem__,
+            nemesis,
+            record=history.append,
+            now=lambda: int((loop.time() - start) * 1e9),
+            stream=partial(stream, 0),
+            **options,
+        ).run()
 
     asyncio.run(main())
     return history
@@ -140,13 +146,21 @@ def test_a_client_that_crashes_is_replaced_and_its_process_retired() -> None:
 
     async def main() -> None:
         await Interpreter(
-            reads(3), 1, new_client, ScriptedInvoker(complete_ok), record=history.append,
-            now=lambda: 0, stream=partial(stream, 0),
-        ).run()  # fmt: skip
+            reads(3),
+            1,
+            new_client,
+            ScriptedInvoker(complete_ok),
+            record=history.append,
+            now=lambda: 0,
+            stream=partial(stream, 0),
+        ).run()
 
     asyncio.run(main())
     assert [(op.process, op.type) for op in history if op.type != "invoke"] == [
-        (0, "info"), (1, "ok"), (1, "ok")]  # fmt: skip
+        (0, "info"),
+        (1, "ok"),
+        (1, "ok"),
+    ]
     assert "unclassified: the client crashed: " in str(history[1].error)
     assert "KeyError" in str(history[1].error)
     assert [client.closed for client in clients] == [True, True]

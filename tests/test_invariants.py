@@ -57,8 +57,15 @@ def breaks(monkeypatch: pytest.MonkeyPatch):
 
 
 def run_simulation(folder: Path, **options) -> pipeline.CheckedRun:
-    spec = Spec(target="memorydb", environment="simulated", workload="set", seed=1, rate=50,
-                time_limit_s=3, **options)  # fmt: skip
+    spec = Spec(
+        target="memorydb",
+        environment="simulated",
+        workload="set",
+        seed=1,
+        rate=50,
+        time_limit_s=3,
+        **options,
+    )
     pipeline.run(spec, Run(folder))
     return pipeline.judge(Run(folder))
 

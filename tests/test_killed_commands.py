@@ -137,9 +137,19 @@ def kill_run(workspace: Workspace) -> None:
 
 def kill_run_with_application(workspace: Workspace) -> None:
     command = workspace.start(
-        *HARNESS, "run", "--nodes", "2", "--nemesis", "pause", "--interval", "1", "--rest", "0",
-        "--application", "sh -c 'redis-cli -u $REDIS_URL set a 1; sleep 600 & sleep 600'",
-    )  # fmt: skip
+        *HARNESS,
+        "run",
+        "--nodes",
+        "2",
+        "--nemesis",
+        "pause",
+        "--interval",
+        "1",
+        "--rest",
+        "0",
+        "--application",
+        "sh -c 'redis-cli -u $REDIS_URL set a 1; sleep 600 & sleep 600'",
+    )
     workspace.kill_when(command, workspace.has_paused_process)
 
 
@@ -181,10 +191,21 @@ def kill_shrink(workspace: Workspace) -> None:
     (workspace.folder / "plan.json").write_text(json.dumps(plan))
     workspace.fault.open_gate()
     workspace.run(
-        "run", "--workload", "set", "--nodes", "1", "--time-limit", "2", "--beyond-tolerance",
-        "--plan", "plan.json", "--fault-command", gated_fault.NAME, workspace.fault.commands,
+        "run",
+        "--workload",
+        "set",
+        "--nodes",
+        "1",
+        "--time-limit",
+        "2",
+        "--beyond-tolerance",
+        "--plan",
+        "plan.json",
+        "--fault-command",
+        gated_fault.NAME,
+        workspace.fault.commands,
         code=1,
-    )  # fmt: skip
+    )
     workspace.fault.reset()
     workspace.end_during_gated_fault(workspace.start(*HARNESS, "shrink", "results/latest"), kill)
 

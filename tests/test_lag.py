@@ -34,12 +34,20 @@ def test_lag_of_a_partitioned_replica_is_recorded(
 ) -> None:
     binary = str(require_server_binary("redis-7.0")) if target == "redis" else None
     spec = Spec(
-        target=target, environment=environment, workload="set", time_limit_s=3, seed=1, rate=200,
+        target=target,
+        environment=environment,
+        workload="set",
+        time_limit_s=3,
+        seed=1,
+        rate=200,
         binary=binary,
-    )  # fmt: skip
+    )
     run = plan_run(tmp_path, spec.directory_name)
-    grudge = {"replica 1": ["primary", "replica 2"], "primary": ["replica 1"],
-              "replica 2": ["replica 1"]}  # fmt: skip
+    grudge = {
+        "replica 1": ["primary", "replica 2"],
+        "primary": ["replica 1"],
+        "replica 2": ["replica 1"],
+    }
     isolate = PlannedFault(
         at_s=0.5, fault="partition", arguments={"kind": "one", "grudge": grudge}, until_s=2.5
     )

@@ -40,9 +40,12 @@ except KeyboardInterrupt:
 def start_child(lifeline: Lifeline, before: str = "") -> subprocess.Popen[str]:
     return subprocess.Popen(
         [sys.executable, "-c", CHILD.format(before=before, code=INTERRUPTED)],
-        stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
-        env=lifeline.environment(os.environ), pass_fds=[lifeline.descriptor],
-    )  # fmt: skip
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        env=lifeline.environment(os.environ),
+        pass_fds=[lifeline.descriptor],
+    )
 
 
 def test_interrupt_before_the_start_is_not_lost() -> None:

@@ -61,12 +61,34 @@ def test_the_failover_and_its_lost_writes_are_counted(tmp_path, kind, failover, 
     folder = tmp_path / "service"
     with managed_service(folder, kind, FAILOVERS[failover], MISSING[missing]) as service:
         code = subprocess.call(
-            [*HARNESS, "run", "--target", target, "--nodes", ",".join(service.addresses), "--tls",
-             "--user", "harness", "--password-command", "cat service/token", "--for", "15",
-             "--fault-command", "provider", f"request={REQUEST}", "--nemesis", "provider",
-             "--timeout", "5", "--application", f"{sys.executable} app.py"],
-            cwd=tmp_path, env=os.environ | service.variables, stdin=subprocess.DEVNULL,
-        )  # fmt: skip
+            [
+                *HARNESS,
+                "run",
+                "--target",
+                target,
+                "--nodes",
+                ",".join(service.addresses),
+                "--tls",
+                "--user",
+                "harness",
+                "--password-command",
+                "cat service/token",
+                "--for",
+                "15",
+                "--fault-command",
+                "provider",
+                f"request={REQUEST}",
+                "--nemesis",
+                "provider",
+                "--timeout",
+                "5",
+                "--application",
+                f"{sys.executable} app.py",
+            ],
+            cwd=tmp_path,
+            env=os.environ | service.variables,
+            stdin=subprocess.DEVNULL,
+        )
     results = json.loads((tmp_path / "results/latest/results.json").read_text())
     lost = service.lost.intersection(map(int, (tmp_path / "acknowledged").read_text().split()))
     assert (code, service.requests) == (int(failover == "lossy"), 1)

@@ -74,10 +74,15 @@ def run_guide(
                     text = text.replace('target = "cluster"', 'target = "redis"')
                 (folder / name).write_text(text)
         done = subprocess.run(
-            [*HARNESS, "run", *arguments.split(), *SHORT_RUN], cwd=folder, text=True,
-            env=os.environ | service.variables, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT, check=False,
-        )  # fmt: skip
+            [*HARNESS, "run", *arguments.split(), *SHORT_RUN],
+            cwd=folder,
+            text=True,
+            env=os.environ | service.variables,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            check=False,
+        )
         print(done.stdout)
     files = [path.read_bytes() for path in (folder / "results").rglob("*") if path.is_file()]
     for token in service.tokens:

@@ -19,8 +19,10 @@ from harness.testing.options import spec_from_options
     ("options", "spec"),
     [
         ({}, Spec()),
-        ({"time_limit": "2m", "interval": "500ms", "timeout": 1},
-         Spec(time_limit_s=120, interval_s=0.5, timeout_s=1)),
+        (
+            {"time_limit": "2m", "interval": "500ms", "timeout": 1},
+            Spec(time_limit_s=120, interval_s=0.5, timeout_s=1),
+        ),
         ({"time_limit_s": 3, "max_p99": "50ms"}, Spec(time_limit_s=3, max_p99_s=0.05)),
         ({"nodes": 4, "concurrency": "2n", "rate": "1k"}, Spec(nodes=4, concurrency=8, rate=1000)),
         ({"nodes": "db1,db2:7000"}, Spec(addresses="db1:6379,db2:7000", environment="external")),
@@ -33,7 +35,7 @@ from harness.testing.options import spec_from_options
         ({"hosts": "a, b", "upload": True}, Spec(place=Place(hosts="a,b", upload=True))),
         ({"compose_project": "shop"}, Spec(place=Place(compose_project="shop"))),
     ],
-)  # fmt: skip
+)
 def test_arguments_have_the_names_of_options_or_fields(options: dict[str, Any], spec: Spec) -> None:
     assert spec_from_options(options) == (spec, None)
 

@@ -138,9 +138,15 @@ def test_an_isolated_pair_loses_the_writes_that_one_replica_confirmed(
 ) -> None:
     faults = fault("partition", 1, 3, kind="pair"), fault("failover", 2, 3, to="replica 2")
     checked = simulate(
-        tmp_path, *faults, target="redis-model", workload="set", write_concern=concern,
-        time_limit_s=5.0, rate=50.0, seed=1,
-    )  # fmt: skip
+        tmp_path,
+        *faults,
+        target="redis-model",
+        workload="set",
+        write_concern=concern,
+        time_limit_s=5.0,
+        rate=50.0,
+        seed=1,
+    )
     assert checked.results.claims["set"].valid is is_durable
 
 

@@ -184,10 +184,16 @@ def run_with_expiry(folder, *options):
             f"'CLIENT KILL TYPE normal' | redis-cli -h 127.0.0.1 -p {port} >/dev/null\n"
         )
         result = harness(
-            folder, "--nodes", f"127.0.0.1:{port}", *plan_options(folder, plan, 3),
-            "--fault-command", "expire", fault, *options,
+            folder,
+            "--nodes",
+            f"127.0.0.1:{port}",
+            *plan_options(folder, plan, 3),
+            "--fault-command",
+            "expire",
+            fault,
+            *options,
             env={"HARNESS_PASSWORD": f"{TOKEN}1"},
-        )  # fmt: skip
+        )
     assert result.folder, result.err
     assert SECRET not in result.out + result.err
     files = [each for each in result.folder.rglob("*") if each.is_file()]

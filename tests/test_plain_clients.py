@@ -134,10 +134,17 @@ class ListTransactions(RegisterTransactions):
 class Store(harness.Database):
     name = "store"
     clients = {
-        "register": Registers, "rw-register": RegisterTransactions, "list-append": ListTransactions,
-        "set": Sets, "counter": Counters, "bank": Banks, "lock": Locks, "queue": Lists,
-        "sessions": Lists, "replica-reads": Lists,
-    }  # fmt: skip
+        "register": Registers,
+        "rw-register": RegisterTransactions,
+        "list-append": ListTransactions,
+        "set": Sets,
+        "counter": Counters,
+        "bank": Banks,
+        "lock": Locks,
+        "queue": Lists,
+        "sessions": Lists,
+        "replica-reads": Lists,
+    }
 
     def process(self, node: str) -> harness.ProcessSpec:
         async def main(host: Any) -> None:
@@ -182,9 +189,13 @@ OWN_WORKLOADS = [f"{__name__}:Subclassed", f"{__name__}:Minimal"]
 
 def make_spec(target: str = "Store", **fields: Any) -> harness.Spec:
     return harness.Spec(
-        target=f"{__name__}:{target}", environment="simulated", time_limit_s=1, rate=300, seed=1,
+        target=f"{__name__}:{target}",
+        environment="simulated",
+        time_limit_s=1,
+        rate=300,
+        seed=1,
         **fields,
-    )  # fmt: skip
+    )
 
 
 def verdict_from_files(spec: harness.Spec, folder: Path) -> harness.Results:

@@ -128,9 +128,27 @@ def test_faults_that_do_not_fit_are_printed(
         for s in range(50)
         if assemble_with_all_faults("redis-model", s, tmp_path, time_limit_s=6.0).plan.no_room
     )
-    run_command(["run", "--target", "redis-model", "--env", "simulated", "--nemesis", "all",
-                 "--seed", str(seed), "--time-limit", "6", "--rate", "20", "--keys", "0",
-                 "--results", str(tmp_path)])  # fmt: skip
+    run_command(
+        [
+            "run",
+            "--target",
+            "redis-model",
+            "--env",
+            "simulated",
+            "--nemesis",
+            "all",
+            "--seed",
+            str(seed),
+            "--time-limit",
+            "6",
+            "--rate",
+            "20",
+            "--keys",
+            "0",
+            "--results",
+            str(tmp_path),
+        ]
+    )
     out = capsys.readouterr().out
     record = Run(tmp_path / "latest").read_record()
     assert record.no_room
@@ -139,8 +157,9 @@ def test_faults_that_do_not_fit_are_printed(
 
 
 def test_named_faults_share_every_cycle(tmp_path: Path) -> None:
-    spec = Spec(target="redis-model", environment="simulated", nemesis="failover,partition",
-                time_limit_s=20)  # fmt: skip
+    spec = Spec(
+        target="redis-model", environment="simulated", nemesis="failover,partition", time_limit_s=20
+    )
     plan = assemble(spec, tmp_path).plan
     names = [fault.fault for fault in plan.faults]
     assert names == ["partition", "failover"] * (len(names) // 2)
@@ -151,8 +170,13 @@ def test_named_faults_share_every_cycle(tmp_path: Path) -> None:
 
 def test_a_short_simulation_with_an_interval_has_several_cycles(tmp_path: Path) -> None:
     def plan(environment: str) -> tuple[PlannedFault, ...]:
-        spec = Spec(target="memorydb", environment=environment, nemesis="slow,kill",
-                    time_limit_s=6, interval_s=0.5)  # fmt: skip
+        spec = Spec(
+            target="memorydb",
+            environment=environment,
+            nemesis="slow,kill",
+            time_limit_s=6,
+            interval_s=0.5,
+        )
         return assemble(spec, tmp_path).plan.faults
 
     slow, kill = plan("local")
@@ -164,8 +188,14 @@ def test_a_short_simulation_with_an_interval_has_several_cycles(tmp_path: Path) 
 
 def test_without_a_rest_each_cycle_begins_when_the_last_one_ends(tmp_path: Path) -> None:
     def rests(**options) -> list[float]:
-        spec = Spec(target="memorydb", environment="simulated", nemesis="partition-azs",
-                    time_limit_s=20, interval_s=0.5, **options)  # fmt: skip
+        spec = Spec(
+            target="memorydb",
+            environment="simulated",
+            nemesis="partition-azs",
+            time_limit_s=20,
+            interval_s=0.5,
+            **options,
+        )
         return [b.at_s - a.until_s for a, b in pairwise(assemble(spec, tmp_path).plan.faults)]
 
     assert set(rests(rest_s=0)) == {0}
@@ -207,10 +237,22 @@ def test_nemesis_all_picks_as_many_kinds_as_fit_in_30_s(tmp_path: Path) -> None:
         assert len(plan.kinds) >= 7
         chosen_kinds.update(plan.kinds)
     assert chosen_kinds == {
-        "partition", "slow", "reset", "kill", "pause", "restart", "wipe", "damage", "pause-lease",
-        "pause-and-kill", "cut-and-kill", "split-and-kill", "upgrade", "failover",
+        "partition",
+        "slow",
+        "reset",
+        "kill",
+        "pause",
+        "restart",
+        "wipe",
+        "damage",
+        "pause-lease",
+        "pause-and-kill",
+        "cut-and-kill",
+        "split-and-kill",
+        "upgrade",
+        "failover",
         "membership",
-    }  # fmt: skip
+    }
 
 
 # --- Hand-written plans
@@ -225,9 +267,13 @@ def plan_from_file(tmp_path: Path, plan: object, **spec) -> Plan:
 
 
 def test_omitted_fault_arguments_are_generated(tmp_path: Path) -> None:
-    plan = plan_from_file(tmp_path, [{"at_s": 2, "fault": "slow", "until_s": 3,
-                                      "arguments": {"victim": "az2"}},
-                                     {"at_s": 1, "fault": "kill", "until_s": 4}])  # fmt: skip
+    plan = plan_from_file(
+        tmp_path,
+        [
+            {"at_s": 2, "fault": "slow", "until_s": 3, "arguments": {"victim": "az2"}},
+            {"at_s": 1, "fault": "kill", "until_s": 4},
+        ],
+    )
     kill, slow = plan.faults
     assert (kill.fault, slow.fault) == ("kill", "slow")
     assert kill.arguments["victim"]
@@ -237,8 +283,10 @@ def test_omitted_fault_arguments_are_generated(tmp_path: Path) -> None:
 
 def test_a_fault_of_one_millisecond_is_accepted_at_any_time(tmp_path: Path) -> None:
     """A storm plans such faults, and a replay validates the plan again."""
-    plan = [PlannedFault(at_s=ms / 1000, fault="reset", arguments={}, until_s=(ms + 1) / 1000)
-            for ms in range(8990, 9000)]  # fmt: skip
+    plan = [
+        PlannedFault(at_s=ms / 1000, fault="reset", arguments={}, until_s=(ms + 1) / 1000)
+        for ms in range(8990, 9000)
+    ]
     (file := tmp_path / "plan.json").write_bytes(msgspec.json.encode(plan))
     spec = Spec(target="memorydb", environment="simulated", plan=str(file))
     assert len(assemble(spec, tmp_path).plan.faults) == len(plan)
@@ -303,9 +351,23 @@ def test_fault_that_the_target_does_not_support_is_rejected(tmp_path: Path) -> N
 def test_edited_plan_is_executed_unchanged_and_replays(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    arguments = ["run", "--target", "redis-model", "--env", "simulated", "--workload", "set",
-             "--time-limit", "9", "--rate", "30", "--seed", "3",
-             "--results", str(tmp_path / "results")]  # fmt: skip
+    arguments = [
+        "run",
+        "--target",
+        "redis-model",
+        "--env",
+        "simulated",
+        "--workload",
+        "set",
+        "--time-limit",
+        "9",
+        "--rate",
+        "30",
+        "--seed",
+        "3",
+        "--results",
+        str(tmp_path / "results"),
+    ]
     assert run_command([*arguments, "--nemesis", "partition,pause"]) in (0, 2)
     first = Run(tmp_path / "results" / "latest").read_record()
     edited = [fault for fault in first.plan if fault.fault == "pause"][:1]
@@ -341,22 +403,32 @@ def test_a_fault_that_was_delayed_past_the_end_is_recorded_as_skipped(tmp_path: 
 
     A partition prevents that for the whole run, which delays the next fault.
     """
-    spec = Spec(target="memorydb", environment="simulated", workload="set", time_limit_s=6,
-                rate=50, beyond_tolerance=True)  # fmt: skip
+    spec = Spec(
+        target="memorydb",
+        environment="simulated",
+        workload="set",
+        time_limit_s=6,
+        rate=50,
+        beyond_tolerance=True,
+    )
     azs = ["az1", "az2", "az3"]
     grudge = {az: [other for other in azs if other != az] for az in azs}
-    plan = Plan(faults=(
-        PlannedFault(at_s=0.5, fault="wipe", until_s=1, arguments={"number": 1}),
-        PlannedFault(at_s=2, fault="kill", until_s=3, arguments={"victim": "n2"}),
-    ))  # fmt: skip
-    partition = PlannedFault(at_s=0.2, fault="partition", until_s=5.9,
-                       arguments={"kind": "az", "grudge": grudge})  # fmt: skip
+    plan = Plan(
+        faults=(
+            PlannedFault(at_s=0.5, fault="wipe", until_s=1, arguments={"number": 1}),
+            PlannedFault(at_s=2, fault="kill", until_s=3, arguments={"victim": "n2"}),
+        )
+    )
+    partition = PlannedFault(
+        at_s=0.2, fault="partition", until_s=5.9, arguments={"kind": "az", "grudge": grudge}
+    )
     run = plan_run(tmp_path, spec.directory_name)
     pipeline.execute(spec, run, plan=Plan(faults=(partition, *plan.faults)))
     checked = pipeline.judge(run)
     skipped = [e.what for e in checked.recorded.events.of(FaultBegan) if e.what.skipped]
     assert [(what.fault, what.skipped) for what in skipped] == [
-        ("kill", "the time limit was reached before it began")]  # fmt: skip
+        ("kill", "the time limit was reached before it began")
+    ]
     assert checked.results.valid == "unknown"
     assert Reason.INEFFECTIVE_FAULTS in checked.results.claims["coverage"].reasons
     assert "kill had no effect (0 injected, 1 skipped)" in checked.results.why
@@ -364,8 +436,15 @@ def test_a_fault_that_was_delayed_past_the_end_is_recorded_as_skipped(tmp_path: 
 
 @pytest.mark.system
 def test_requested_fault_that_does_not_fit_makes_the_run_unknown(tmp_path: Path) -> None:
-    spec = Spec(target="memorydb", environment="simulated", workload="set", interval_s=2.5,
-                nemesis="kill,partition", time_limit_s=3, rate=40)  # fmt: skip
+    spec = Spec(
+        target="memorydb",
+        environment="simulated",
+        workload="set",
+        interval_s=2.5,
+        nemesis="kill,partition",
+        time_limit_s=3,
+        rate=40,
+    )
     run = plan_run(tmp_path, spec.directory_name)
     pipeline.execute(spec, run)
     checked = pipeline.judge(run)
@@ -379,8 +458,10 @@ def test_plan_passed_through_the_python_api_is_validated(tmp_path: Path) -> None
     spec = Spec(target="redis-model", environment="simulated")
     plan = Plan(faults=(PlannedFault(fault="kill", at_s=1, until_s=2),))
     assert assemble(spec, tmp_path, plan=plan).plan.faults[0].arguments["victim"]
-    for wrong in (PlannedFault(fault="kill", at_s=3, until_s=2),
-                  PlannedFault(fault="wipe", at_s=1, until_s=2)):  # fmt: skip
+    for wrong in (
+        PlannedFault(fault="kill", at_s=3, until_s=2),
+        PlannedFault(fault="wipe", at_s=1, until_s=2),
+    ):
         with pytest.raises(UsageError, match="the plan, fault 1"):
             assemble(spec, tmp_path, plan=Plan(faults=(wrong,)))
 
@@ -433,23 +514,34 @@ def test_generated_plan_passes_validation_unchanged(
     for seed in seeds(2, 20):
         for options in ({}, {"interval_s": 0.05, "time_limit_s": 9.0}, {"time_limit_s": 3.0}):
             assembled = assemble_with_all_faults(target, seed, tmp_path, nodes=nodes, **options)
-            again = msgspec.json.decode(msgspec.json.encode(assembled.plan.faults),
-                                        type=list[PlannedFault])  # fmt: skip
+            again = msgspec.json.decode(
+                msgspec.json.encode(assembled.plan.faults), type=list[PlannedFault]
+            )
             assert complete(again, assembled.spec, assembled.system).faults == assembled.plan.faults
 
 
 @pytest.mark.parametrize("nemesis", ["all", "kill"])
 def test_a_tiny_interval_is_raised_to_ten_milliseconds(tmp_path: Path, nemesis: str) -> None:
-    spec = Spec(target="redis-model", environment="simulated", nemesis=nemesis, time_limit_s=9,
-                interval_s=1e-9)  # fmt: skip
+    spec = Spec(
+        target="redis-model",
+        environment="simulated",
+        nemesis=nemesis,
+        time_limit_s=9,
+        interval_s=1e-9,
+    )
     assembled = assemble(spec, tmp_path)
     assert 200 < len(assembled.plan.faults) < 2000
     assert complete(assembled.plan.faults, spec, assembled.system).faults == assembled.plan.faults
 
 
 def test_an_interval_beyond_the_time_limit_is_refused(tmp_path: Path) -> None:
-    spec = Spec(target="redis-model", environment="simulated", nemesis="kill", time_limit_s=10,
-                interval_s=60)  # fmt: skip
+    spec = Spec(
+        target="redis-model",
+        environment="simulated",
+        nemesis="kill",
+        time_limit_s=10,
+        interval_s=60,
+    )
     with pytest.raises(UsageError, match="increase --time-limit or decrease --interval"):
         assemble(spec, tmp_path)
 

@@ -60,10 +60,14 @@ def test_ordinary_text_is_unchanged(text: str) -> None:
 
 @pytest.mark.parametrize(
     ("text", "shown"),
-    [("1\nvalid", r"1\nvalid"), ("\x1b]0;title\x07", r"\x1b]0;title\x07"),
-     ("\u202eabc", r"\u202eabc"),
-     (os.fsdecode(b"caf\xe9"), r"caf\xe9"), ("\t\x7f\x9b", r"\t\x7f\x9b")],
-)  # fmt: skip
+    [
+        ("1\nvalid", r"1\nvalid"),
+        ("\x1b]0;title\x07", r"\x1b]0;title\x07"),
+        ("\u202eabc", r"\u202eabc"),
+        (os.fsdecode(b"caf\xe9"), r"caf\xe9"),
+        ("\t\x7f\x9b", r"\t\x7f\x9b"),
+    ],
+)
 def test_invisible_characters_are_escaped(text: str, shown: str) -> None:
     assert escape_unprintable(text) == shown
 
@@ -101,16 +105,27 @@ def test_pages_make_bidi_marks_visible(tmp_path: Path) -> None:
     assert page == "<b>a\\u202e&lt;\n\\x1b</b>"
 
 
-RAW_PRINT_FUNCTIONS = ("print", "click.echo", "click.secho", "click.style", "sys.stdout.write",
-            "sys.stderr.write")  # fmt: skip
+RAW_PRINT_FUNCTIONS = (
+    "print",
+    "click.echo",
+    "click.secho",
+    "click.style",
+    "sys.stdout.write",
+    "sys.stderr.write",
+)
 
 
 def test_source_prints_only_through_echo() -> None:
     """Messages between the processes of the harness are exempt."""
-    exempt_files = {"harness/host.py", "harness/environments/fault_proxy/server.py",
-            "harness/environments/guard.py", "harness/environments/embedded.py",
-            "harness/__main__.py", "harness/printing.py",
-                "harness/environments/network/delay_line.py"}  # fmt: skip
+    exempt_files = {
+        "harness/host.py",
+        "harness/environments/fault_proxy/server.py",
+        "harness/environments/guard.py",
+        "harness/environments/embedded.py",
+        "harness/__main__.py",
+        "harness/printing.py",
+        "harness/environments/network/delay_line.py",
+    }
     # implements the progress line and the output stream
     output_files = {"harness/cli/output/text.py"}
     for path in [*ROOT.glob("harness/**/*.py"), *ROOT.glob("targets/**/*.py")]:
@@ -142,9 +157,13 @@ def run_on_terminal(program: str, folder: Path, **env: str) -> str:
     controller, terminal = pty.openpty()
     argv = [sys.executable, "-c", program]
     process = subprocess.Popen(
-        argv, stdin=terminal, stdout=terminal, stderr=terminal, cwd=folder,
+        argv,
+        stdin=terminal,
+        stdout=terminal,
+        stderr=terminal,
+        cwd=folder,
         env={**os.environ, "TERM": "xterm", "COLUMNS": "80", **env},
-    )  # fmt: skip
+    )
     os.close(terminal)
     written = b""
     while select.select([controller], [], [], 60)[0]:

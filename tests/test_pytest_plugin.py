@@ -24,9 +24,12 @@ def test_plugin_reports_verdicts_and_usage_errors_in_a_sample_project(
     shutil.copy(SAMPLE, tmp_path / "test_database.py")
     (tmp_path / "pytest.ini").write_text("[pytest]\naddopts = --strict-markers\n")
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", *options], cwd=tmp_path, capture_output=True, text=True,
+        [sys.executable, "-m", "pytest", *options],
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
         check=False,
-    )  # fmt: skip
+    )
     assert re.search(r"4 failed, 3 passed.* 1 error", done.stdout), done.stdout + done.stderr
     assert "--workload was passed 2 times: pass it once" in done.stdout
     assert "harness takes only keyword arguments, such as target=" in done.stdout
@@ -42,9 +45,12 @@ def test_plugin_reports_verdicts_and_usage_errors_in_a_sample_project(
 
 def run_pytest(folder: Path, *options: str) -> str:
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", *options], cwd=folder, capture_output=True, text=True,
+        [sys.executable, "-m", "pytest", *options],
+        cwd=folder,
+        capture_output=True,
+        text=True,
         check=False,
-    )  # fmt: skip
+    )
     return done.stdout + done.stderr
 
 

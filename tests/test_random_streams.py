@@ -34,10 +34,14 @@ TIME_LIMIT_S = 4.0
 # A partition that affects clients, so that replies differ, and a kill.
 GRUDGE = {"c1": ["primary"], "primary": ["c1"]}
 FAULTS = (
-    PlannedFault(at_s=0.5, fault="partition-client", until_s=1.6,
-                 arguments={"kind": "client", "grudge": GRUDGE}),
+    PlannedFault(
+        at_s=0.5,
+        fault="partition-client",
+        until_s=1.6,
+        arguments={"kind": "client", "grudge": GRUDGE},
+    ),
     PlannedFault(at_s=1.0, fault="kill", arguments={"victim": "primary"}, until_s=1.5),
-)  # fmt: skip
+)
 
 # For each workload, a function that extracts the randomly chosen part of an invocation.
 EXTRACT_RANDOM_CHOICE: dict[str, Callable[[Op], Any]] = {
@@ -61,10 +65,15 @@ def choices_by_client(
 ) -> list[list[Any]]:
     """Return the random choices of each client until the faults were healed."""
     spec = Spec(
-        target="memorydb", environment="simulated", workload=workload, seed=seed,
-        concurrency=clients, time_limit_s=TIME_LIMIT_S, rate=250.0,
+        target="memorydb",
+        environment="simulated",
+        workload=workload,
+        seed=seed,
+        concurrency=clients,
+        time_limit_s=TIME_LIMIT_S,
+        rate=250.0,
         keys=20 if workload == "register" else None,
-    )  # fmt: skip
+    )
     run = plan_run(folder, spec.directory_name)
     pipeline.execute(spec, run, plan=Plan(faults=FAULTS[:faults]))
     recorded = Recorded(read_history(run.history)[0])

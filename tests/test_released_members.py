@@ -44,8 +44,15 @@ def test_engine_plain_returns_only_strings_without_a_ttl() -> None:
 @pytest.mark.system
 def test_reference_calls_spec_for_every_process_start(tmp_path) -> None:
     STARTED.clear()
-    spec = harness.Spec(target=f"{__name__}:Observed", environment="simulated", nemesis="kill",
-                        time_limit_s=6, interval_s=1, rate=20, seed=1)  # fmt: skip
+    spec = harness.Spec(
+        target=f"{__name__}:Observed",
+        environment="simulated",
+        nemesis="kill",
+        time_limit_s=6,
+        interval_s=1,
+        rate=20,
+        seed=1,
+    )
     harness.run(spec, harness.Run(tmp_path / "run"))
     assert {"n1", "az1", "snapshotter", "objects"} <= set(STARTED)
     assert len(STARTED) > len(set(STARTED)), "a killed process is started again"

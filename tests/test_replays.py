@@ -94,10 +94,27 @@ def test_a_seed_gives_the_same_run_twice_and_other_seeds_give_other_runs(tmp_pat
 
 def run_from_command_line(tmp_path: Path, *options: str) -> Path:
     code = run_command(
-        ["run", "--target", "redis-model", "--env", "simulated", "--workload", "set",
-         "--nemesis", "partition", "--time-limit", "2", "--rate", "50", "--seed", "7",
-         "--results", str(tmp_path / "results"), *options]
-    )  # fmt: skip
+        [
+            "run",
+            "--target",
+            "redis-model",
+            "--env",
+            "simulated",
+            "--workload",
+            "set",
+            "--nemesis",
+            "partition",
+            "--time-limit",
+            "2",
+            "--rate",
+            "50",
+            "--seed",
+            "7",
+            "--results",
+            str(tmp_path / "results"),
+            *options,
+        ]
+    )
     assert code in (0, 2)
     return tmp_path / "results" / "latest"
 
@@ -198,8 +215,15 @@ def test_a_run_that_ended_in_a_livelock_replays(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     run = Run(tmp_path / "run")
-    run_spec = Spec(target="tests.test_replays:Hangs", environment="simulated", nemesis="kill",
-              time_limit_s=12, rate=20, workload="set", nodes=1)  # fmt: skip
+    run_spec = Spec(
+        target="tests.test_replays:Hangs",
+        environment="simulated",
+        nemesis="kill",
+        time_limit_s=12,
+        rate=20,
+        workload="set",
+        nodes=1,
+    )
     with pytest.raises(EnvironmentFailed, match="the harness received no event"):
         execute(run_spec, run)
     assert run_command(["replay", str(run.path)]) == 0
@@ -261,8 +285,15 @@ def test_replay_reports_that_the_code_has_changed(tmp_path: Path, capsys) -> Non
 def test_a_trace_contains_messages_disks_roles_and_faults(tmp_path: Path) -> None:
     run = run_from_command_line(tmp_path, "--trace", "--option", "appendonly=yes")
     trace = (run / "trace.log").read_text()
-    for what in (" disk n1 append ", " disk n1 fsync ", " role: primary", " role: replica of n1",
-                 " cut ", " data ", "clients begin: 0 s of the history"):  # fmt: skip
+    for what in (
+        " disk n1 append ",
+        " disk n1 fsync ",
+        " role: primary",
+        " role: replica of n1",
+        " cut ",
+        " data ",
+        "clients begin: 0 s of the history",
+    ):
         assert what in trace, what
     times = [float(line.split()[0]) for line in trace.splitlines()]
     assert times == sorted(times)

@@ -175,9 +175,8 @@ def test_redis_6_replica_may_expire_a_key_later_but_not_earlier() -> None:
 
 @pytest.mark.parametrize(
     "command",
-    ["ROLE", "TYPE", "PEXPIRETIME", "GET", "LRANGE", "HGETALL", "XINFO", "HPEXPIRETIME",
-     "TIME"],
-)  # fmt: skip
+    ["ROLE", "TYPE", "PEXPIRETIME", "GET", "LRANGE", "HGETALL", "XINFO", "HPEXPIRETIME", "TIME"],
+)
 def test_nodes_that_deny_access_are_not_compared(command: str) -> None:
     for refusing in (0, 1):
         nodes = primary(), replica()

@@ -42,8 +42,13 @@ from tests.support.scripted_runs import fault
 
 SERVERS = ("redis-7.0", "valkey-9.1", "redis-6.2")
 # The server on which `make test-all` runs each workload. The other pairs run nightly.
-SAMPLE = {"register": "redis-7.0", "wait": "valkey-9.1", "replica-reads": "valkey-9.1",
-          "set": "valkey-9.1", "counter": "redis-7.0"}  # fmt: skip
+SAMPLE = {
+    "register": "redis-7.0",
+    "wait": "valkey-9.1",
+    "replica-reads": "valkey-9.1",
+    "set": "valkey-9.1",
+    "counter": "redis-7.0",
+}
 
 
 @pytest.mark.parametrize(
@@ -59,9 +64,13 @@ def test_without_faults_every_workload_is_valid(
     nothing_left: Path, environment: str, any_server: Path, workload: str
 ) -> None:
     results, folder = run_and_check(
-        nothing_left, environment=environment, workload=workload, time_limit_s=2, overtime_s=60,
+        nothing_left,
+        environment=environment,
+        workload=workload,
+        time_limit_s=2,
+        overtime_s=60,
         binary=str(any_server),
-    )  # fmt: skip
+    )
     assert results.valid is True, results.why
     assert results.claims["coverage"].evidence["unclassified_errors"] == 0
     assert all(len(line) < 4096 for line in folder.history.read_bytes().splitlines())
@@ -73,8 +82,14 @@ def test_wait_with_partition_and_failover_finds_the_anomaly(
 ) -> None:
     # The workload retires a key at 2 s. After a later failover, no write can hide that key's loss.
     plan = Plan(faults=(fault("partition-primary", 0.5, 3), fault("failover", 2.2, 3)))
-    results, _ = run_and_check(nothing_left, workload="wait", plan=plan, time_limit_s=4,
-                               environment="simulated", binary=str(any_server))  # fmt: skip
+    results, _ = run_and_check(
+        nothing_left,
+        workload="wait",
+        plan=plan,
+        time_limit_s=4,
+        environment="simulated",
+        binary=str(any_server),
+    )
     assert results.valid is False, results.why
     assert results.exit_code == 1
     assert results.claims["coverage"].valid is True, results.claims["coverage"].why
@@ -122,10 +137,12 @@ def test_stale_replica_reads_are_measured_without_violating_linearizability(
 def test_values_read_and_then_lost_are_reported(nothing_left: Path, redis_server: Path) -> None:
     # n2 keeps following the primary, so it serves values that n3 lacks when it is promoted.
     isolate = {"kind": "one", "grudge": {"n3": ["n1", "n2"], "n1": ["n3"], "n2": ["n3"]}}
-    plan = Plan(faults=(
-        PlannedFault(at_s=0.5, fault="partition", arguments=isolate, until_s=2.5),
-        PlannedFault(at_s=1.5, fault="failover", arguments={"to": "n3"}, until_s=2.5),
-    ))  # fmt: skip
+    plan = Plan(
+        faults=(
+            PlannedFault(at_s=0.5, fault="partition", arguments=isolate, until_s=2.5),
+            PlannedFault(at_s=1.5, fault="failover", arguments={"to": "n3"}, until_s=2.5),
+        )
+    )
     results, _ = run_and_check(
         nothing_left, environment="simulated", workload="replica-reads", plan=plan, time_limit_s=4
     )
@@ -262,8 +279,14 @@ def test_external_servers_are_tested_with_a_password_and_left_clean(
                     node, "ACL", "SETUSER", "tester", "on", ">secret", "~*", "+@all"
                 )
             nodes = ",".join("{}:{}".format(*env.control_address(n)) for n in env.nodes)
-            spec = Spec(environment="external", addresses=nodes, nodes=2, workload="replica-reads",
-                        time_limit_s=2, username="tester")  # fmt: skip
+            spec = Spec(
+                environment="external",
+                addresses=nodes,
+                nodes=2,
+                workload="replica-reads",
+                time_limit_s=2,
+                username="tester",
+            )
             planned_run = plan_run(nothing_left / "results", spec.directory_name)
             await asyncio.to_thread(execute, spec, planned_run, password="secret")
             results = pipeline.judge(planned_run).results
@@ -280,8 +303,12 @@ def test_external_servers_are_tested_with_a_password_and_left_clean(
 def test_external_servers_are_reached_over_tls(nothing_left: Path) -> None:
     cert, key = certificate(nothing_left)
     port = PortReservations().take()
-    options = {"tls-port": str(port), "tls-cert-file": str(cert), "tls-key-file": str(key),
-               "tls-auth-clients": "no"}  # fmt: skip
+    options = {
+        "tls-port": str(port),
+        "tls-cert-file": str(cert),
+        "tls-key-file": str(key),
+        "tls-auth-clients": "no",
+    }
 
     async def main() -> None:
         env = LocalEnvironment(EnvironmentOptions(nodes=1, run_dir=nothing_left))
@@ -290,8 +317,14 @@ def test_external_servers_are_reached_over_tls(nothing_left: Path) -> None:
         try:
             await env.open()
             await target.start()
-            spec_fields = {"environment": "external", "addresses": f"127.0.0.1:{port}", "nodes": 1,
-                     "tls": True, "time_limit_s": 1, "overtime_s": 60}  # fmt: skip
+            spec_fields = {
+                "environment": "external",
+                "addresses": f"127.0.0.1:{port}",
+                "nodes": 1,
+                "tls": True,
+                "time_limit_s": 1,
+                "overtime_s": 60,
+            }
             with_ca = Spec(**spec_fields, tls_ca=str(cert))
             planned_run = plan_run(nothing_left / "results", with_ca.directory_name)
             await asyncio.to_thread(execute, with_ca, planned_run)

@@ -161,9 +161,14 @@ def test_child_process_searches_user_files_last(tmp_path: Path) -> None:
     env = {**os.environ, "PYTHONPATH": str(tmp_path)}
     for module, printed in (("mine", "found"), ("harness.environments.guard", "")):
         done = subprocess.run(
-            python_command(module, str(tmp_path / "journal")), cwd=tmp_path, env=env, text=True,
-            capture_output=True, check=False, stdin=subprocess.DEVNULL,
-        )  # fmt: skip
+            python_command(module, str(tmp_path / "journal")),
+            cwd=tmp_path,
+            env=env,
+            text=True,
+            capture_output=True,
+            check=False,
+            stdin=subprocess.DEVNULL,
+        )
         assert (done.returncode, done.stdout.strip()) == (0, printed), done.stderr
 
 

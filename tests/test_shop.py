@@ -57,9 +57,11 @@ async def lose_all_orders(run: RunContext) -> None:
         known = {"REDIS_SENTINELS": format_server_addresses([env.public_address(sentinel)])}
         log = run.folder.path / "logs" / "application.log"
         shop = Program(
-            run.spec.application, log, variables(env, run.target, known),
+            run.spec.application,
+            log,
+            variables(env, run.target, known),
             lambda pid, guard: env.guard_group(pid, guard=guard),
-        )  # fmt: skip
+        )
         await shop.run()
         while old in run.target.topology().primaries:
             await asyncio.sleep(0.05)
@@ -107,10 +109,12 @@ def test_memorydb_keeps_every_order(tmp_path: Path, monkeypatch) -> None:
 
     Its client library resends a transaction when the reply is lost.
     """
-    plan = Plan(faults=(
-        PlannedFault(at_s=1, fault="partition-primary", until_s=3),
-        PlannedFault(at_s=2, fault="kill", arguments={"victim": "primary"}, until_s=3),
-    ))  # fmt: skip
+    plan = Plan(
+        faults=(
+            PlannedFault(at_s=1, fault="partition-primary", until_s=3),
+            PlannedFault(at_s=2, fault="kill", arguments={"victim": "primary"}, until_s=3),
+        )
+    )
     results, _ = run_shop(tmp_path, monkeypatch, 5, seed=1, target="memorydb", plan=plan)
     assert results.valid is True, results.why
     evidence = results.claims["application"].evidence

@@ -117,9 +117,20 @@ def test_lost_writes_and_stale_reads_are_found(tmp_path: Path, seed: int) -> Non
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize(
     "fault",
-    ["slow", "lossy", "clock-drift", "clock-jump", "kill", "pause", "restart", "power",
-     "power-all", "partition-client", "partition-one-way"],
-)  # fmt: skip
+    [
+        "slow",
+        "lossy",
+        "clock-drift",
+        "clock-jump",
+        "kill",
+        "pause",
+        "restart",
+        "power",
+        "power-all",
+        "partition-client",
+        "partition-one-way",
+    ],
+)
 def test_every_fault_has_an_effect_and_a_durable_primary_loses_nothing(
     tmp_path: Path, fault: str, seed: int
 ) -> None:
@@ -137,10 +148,12 @@ def test_every_fault_has_an_effect_and_a_durable_primary_loses_nothing(
 @pytest.mark.system
 def test_clock_faults_do_not_undo_each_other(tmp_path: Path) -> None:
     victim = {"victim": "primary"}
-    plan = Plan(faults=(
-        PlannedFault(at_s=0.5, fault="clock-drift", until_s=2, arguments=victim),
-        PlannedFault(at_s=1, fault="clock-jump", until_s=2, arguments=victim | {"ms": 5000}),
-    ))  # fmt: skip
+    plan = Plan(
+        faults=(
+            PlannedFault(at_s=0.5, fault="clock-drift", until_s=2, arguments=victim),
+            PlannedFault(at_s=1, fault="clock-jump", until_s=2, arguments=victim | {"ms": 5000}),
+        )
+    )
     results, folder = run_and_check(tmp_path, workload="ttl", plan=plan, time_limit_s=4)
     assert results.valid is True, results.why
     events = Recorded(read_history(folder.history)[0]).events
@@ -202,8 +215,9 @@ def test_node_that_crashes_makes_the_run_unknown(tmp_path: Path) -> None:
 
     sys.modules["fragile"] = type(sys)("fragile")
     sys.modules["fragile"].Fragile = Fragile  # type: ignore[attr-defined]
-    spec = Spec(target="fragile:Fragile", environment="simulated", workload="set",
-                time_limit_s=4, rate=50)  # fmt: skip
+    spec = Spec(
+        target="fragile:Fragile", environment="simulated", workload="set", time_limit_s=4, rate=50
+    )
     planned_run = plan_run(tmp_path, spec.directory_name)
     execute(spec, planned_run)
     results = pipeline.judge(planned_run).results
@@ -231,8 +245,10 @@ def test_external_programs_cannot_run_among_simulated_models(tmp_path: Path) -> 
 def test_options_that_the_model_does_not_know_are_refused(tmp_path: Path) -> None:
     def usage_error(**spec_fields) -> str:
         with pytest.raises(UsageError) as e:
-            execute(Spec(target="redis-model", environment="simulated", **spec_fields),
-                    Run(tmp_path / "run"))  # fmt: skip
+            execute(
+                Spec(target="redis-model", environment="simulated", **spec_fields),
+                Run(tmp_path / "run"),
+            )
         return str(e.value)
 
     assert "--option maxmemory: unknown option for redis-model" in usage_error(
@@ -267,8 +283,9 @@ def test_usage_error_is_reported_in_one_line(words, reason, tmp_path, capsys) ->
 
 def test_fault_that_the_local_environment_lacks_is_rejected(tmp_path, capsys) -> None:
     expected = "inject packet loss (supported by: docker, docker-attached, netns, "
-    code = run_command(["run", "--target", "redis-model", "--nemesis", "lossy",
-                        "--results", str(tmp_path / "r")])  # fmt: skip
+    code = run_command(
+        ["run", "--target", "redis-model", "--nemesis", "lossy", "--results", str(tmp_path / "r")]
+    )
     assert code == 254
     assert expected in capsys.readouterr().err
 
@@ -282,8 +299,9 @@ def test_trace_is_refused_outside_of_simulated_runs(tmp_path, capsys) -> None:
 
 
 def randomized_spec(seed: int, **spec_fields) -> Spec:
-    return resolved(Spec(target="redis-model", environment="simulated", nemesis="all", seed=seed,
-                         **spec_fields))  # fmt: skip
+    return resolved(
+        Spec(target="redis-model", environment="simulated", nemesis="all", seed=seed, **spec_fields)
+    )
 
 
 def planned_fault_kinds(seed: int, tmp_path: Path, **spec_fields) -> list[str]:

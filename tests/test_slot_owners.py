@@ -58,8 +58,13 @@ def test_late_slot_migration_is_not_blamed_on_the_servers() -> None:
         clock.return_value += 10**10  # the query takes 10 s, as it might on a busy machine
         return found
 
-    target = Mock(spec=HarnessDrivenMigration, unfinished_moves=moves, moves_under_way=slow_query,
-                  owners=cluster.owners, topology=cluster.topology)  # fmt: skip
+    target = Mock(
+        spec=HarnessDrivenMigration,
+        unfinished_moves=moves,
+        moves_under_way=slow_query,
+        owners=cluster.owners,
+        topology=cluster.topology,
+    )
     seen = asyncio.run(wait_for_slot_agreement(target, ["n1"], [], clock))
     assert seen.moving == seen.by_hand == []
     assert seen.after_ms > 40_000

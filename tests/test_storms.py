@@ -68,8 +68,15 @@ def test_a_storm_has_no_cycles_to_draw_or_to_rest_between(given: dict) -> None:
 @pytest.mark.parametrize("nemesis", ["wipe-behind,power-all", soak("wipe,partition-az,kill")])
 def test_wiped_az_is_readmitted_during_a_storm(tmp_path: Path, nemesis: str, seed: int) -> None:
     with collect_marks() as reached:
-        run = run_and_check(tmp_path, nemesis=nemesis, storm=True, interval_s=1.5, time_limit_s=15,
-                     rate=20, seed=seed)  # fmt: skip
+        run = run_and_check(
+            tmp_path,
+            nemesis=nemesis,
+            storm=True,
+            interval_s=1.5,
+            time_limit_s=15,
+            rate=20,
+            seed=seed,
+        )
     assert "a wiped AZ was readmitted" in reached
     ends = [ended for _, ended in run.recorded.events.faults() if ended is not None]
     assert len(ends) > 5
@@ -135,11 +142,20 @@ def test_reversing_partition_exposes_a_lease_timed_from_the_reply(
     takeover, with any jitter.
     """
     deaf_ms, lease_ms, backoff_ms = 140, 600, 620
-    planned = PlannedFault(at_s=0.3, fault="partition-turn", until_s=1.8,
-                           arguments={"victim": "primary", "deaf_ms": deaf_ms})  # fmt: skip
+    planned = PlannedFault(
+        at_s=0.3,
+        fault="partition-turn",
+        until_s=1.8,
+        arguments={"victim": "primary", "deaf_ms": deaf_ms},
+    )
     options = {"lease-ms": str(lease_ms), "backoff-ms": str(backoff_ms), "drift-percent": "0"}
-    spec_fields = {"plan": plan_file(tmp_path, planned), "time_limit_s": 1.8, "seed": seed,
-             "options": options, "rate": 200}  # fmt: skip
+    spec_fields = {
+        "plan": plan_file(tmp_path, planned),
+        "time_limit_s": 1.8,
+        "seed": seed,
+        "options": options,
+        "rate": 200,
+    }
     turn_at_the_next_renewal(monkeypatch)
     correct = run_and_check(tmp_path, **spec_fields)
     assert correct.results.valid is True, correct.results.why
@@ -170,10 +186,15 @@ def test_reversing_partition_exposes_a_lease_timed_from_the_reply(
 def test_wiped_az_that_votes_immediately_causes_data_loss(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
-    wipe = PlannedFault(at_s=0.3, fault="wipe-behind", until_s=2,
-                        arguments={"number": 2, "behind_ms": 450})  # fmt: skip
-    spec_fields = {"plan": plan_file(tmp_path, wipe), "time_limit_s": 3, "seed": seed,
-             "options": {"lease-ms": "200", "backoff-ms": "350", "snapshots": "60"}}  # fmt: skip
+    wipe = PlannedFault(
+        at_s=0.3, fault="wipe-behind", until_s=2, arguments={"number": 2, "behind_ms": 450}
+    )
+    spec_fields = {
+        "plan": plan_file(tmp_path, wipe),
+        "time_limit_s": 3,
+        "seed": seed,
+        "options": {"lease-ms": "200", "backoff-ms": "350", "snapshots": "60"},
+    }
     assert run_and_check(tmp_path, **spec_fields).results.valid is True
     make = Store._create_empty
     monkeypatch.setattr(Store, "_create_empty", lambda store, create: make(store, True))

@@ -66,10 +66,20 @@ def servers(
         for name in ("valid", "other_host", "expired"):
             port, key_pair = ports.take(), getattr(ca, name).key_pair
             process = redis_process(
-                binary, tmp_path_factory.mktemp(name), ports.take(), "--tls-port", str(port),
-                "--tls-cert-file", key_pair, "--tls-key-file", key_pair,
-                "--tls-ca-cert-file", ca.root.file, "--replica-announce-ip", "announced",
-            )  # fmt: skip
+                binary,
+                tmp_path_factory.mktemp(name),
+                ports.take(),
+                "--tls-port",
+                str(port),
+                "--tls-cert-file",
+                key_pair,
+                "--tls-key-file",
+                key_pair,
+                "--tls-ca-cert-file",
+                ca.root.file,
+                "--replica-announce-ip",
+                "announced",
+            )
             stack.callback(process.stop)
             addresses[name] = LOOPBACK, port
         yield addresses

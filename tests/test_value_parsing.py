@@ -13,11 +13,22 @@ from harness.inputs.quantities import parse_byte_size, parse_duration_s, parse_q
 @pytest.mark.parametrize(
     ("text", "found"),
     [
-        ("30", 30), ("30s", 30), ("30 s", 30), ("500ms", 0.5), ("3ms", 0.003), ("2m", 120),
-        ("1.5h", 5400), ("1m30s", 90), (".5", 0.5), ("1e3", 1000), ("100us", 0.0001),
-        ("2 Min", 120), (7, 7), (0.1, 0.1),
+        ("30", 30),
+        ("30s", 30),
+        ("30 s", 30),
+        ("500ms", 0.5),
+        ("3ms", 0.003),
+        ("2m", 120),
+        ("1.5h", 5400),
+        ("1m30s", 90),
+        (".5", 0.5),
+        ("1e3", 1000),
+        ("100us", 0.0001),
+        ("2 Min", 120),
+        (7, 7),
+        (0.1, 0.1),
     ],
-)  # fmt: skip
+)
 def test_duration_accepts_units_and_defaults_to_seconds(text: str | float, found: float) -> None:
     assert parse_duration_s(text, "--x") == found
 

@@ -52,9 +52,10 @@ def test_violation_kind_stored_without_an_id_is_mapped_to_an_id(kind: str, id: s
 def test_advice_takes_its_options_from_the_record_and_not_from_its_text() -> None:
     sentence = Suggestion("Unlike --option a=1, {options} helps.", {"save": "60 1"})
     stored = replace(
-        make_run_record(options={"save": "0"}), remedies=[str(sentence)],
+        make_run_record(options={"save": "0"}),
+        remedies=[str(sentence)],
         suggested_options={str(sentence): options_of(sentence)},
-    )  # fmt: skip
+    )
     claims = {"set": Verdict(valid=False, why="")}
     first, *_ = advice(stored, Results(valid=False, why="", expect="valid", claims=claims))
     assert re.findall(r"--option ('.*?'|\S+)", first.command) == ["'save=60 1'"]

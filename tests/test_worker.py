@@ -28,8 +28,14 @@ class RejectedError(Exception):
     pass
 
 
-def make_worker(kind: type[Client], name: str = "register", *, primary: str | None = "n1",
-              leaderless: bool = False, number: int = 0) -> Worker:  # fmt: skip
+def make_worker(
+    kind: type[Client],
+    name: str = "register",
+    *,
+    primary: str | None = "n1",
+    leaderless: bool = False,
+    number: int = 0,
+) -> Worker:
     options = WorkloadOptions(nodes=NODES, concurrency=3)
     workload = load("harness.workloads", name)(options)
     database = SimpleNamespace(
@@ -40,10 +46,12 @@ def make_worker(kind: type[Client], name: str = "register", *, primary: str | No
         topology=lambda: Topology((Shard(nodes=NODES, primary=primary),)),
     )
     return Worker(
-        database, workload,
-        WorkerOptions(host="c1", timeout_s=1.0, keys_of=workload.keys_of, number=number,
-                      leaderless=leaderless),
-    )  # fmt: skip
+        database,
+        workload,
+        WorkerOptions(
+            host="c1", timeout_s=1.0, keys_of=workload.keys_of, number=number, leaderless=leaderless
+        ),
+    )
 
 
 def perform(worker: Worker, *calls: tuple[str, Any]) -> list[Op]:
@@ -75,9 +83,13 @@ def client_class_returning(result: Callable[[Op], Any]) -> type[Client]:
 
 ACCEPTING_CLIENT = client_class_returning(lambda op: op.completed("ok"))
 ERRORS = [
-    OSError("reset"), KeyError("port"), TimeoutError(), SystemExit(3), asyncio.CancelledError(),
+    OSError("reset"),
+    KeyError("port"),
+    TimeoutError(),
+    SystemExit(3),
+    asyncio.CancelledError(),
     WrongReply("get", 1, "text"),
-]  # fmt: skip
+]
 
 
 @pytest.mark.parametrize("error", [*ERRORS, RejectedError()], ids=repr)
@@ -134,11 +146,19 @@ def test_a_client_is_reused_until_it_raises_and_is_closed_once() -> None:
 @pytest.mark.parametrize(
     ("call", "value"),
     [
-        (READ, 5), (READ, [8, 5]), (READ, [7, "5"]), (READ, [7, object()]), (WRITE, [7, 2]),
-        (CAS, [7, True]), (CAS, [7, [1, 2, "1"]]), (TXN, [7, []]), (TXN, TXN[1]),
-        (TXN, [7, [["r", 0, ["1"]], ["append", 0, 1]]]), (TXN, TXN[1][1]),
+        (READ, 5),
+        (READ, [8, 5]),
+        (READ, [7, "5"]),
+        (READ, [7, object()]),
+        (WRITE, [7, 2]),
+        (CAS, [7, True]),
+        (CAS, [7, [1, 2, "1"]]),
+        (TXN, [7, []]),
+        (TXN, TXN[1]),
+        (TXN, [7, [["r", 0, ["1"]], ["append", 0, 1]]]),
+        (TXN, TXN[1][1]),
     ],
-)  # fmt: skip
+)
 def test_a_malformed_result_is_an_error_of_the_client(call: tuple[str, Any], value: Any) -> None:
     kind = client_class_returning(lambda op: op.completed("ok", value=value))
     with pytest.raises(TypeError, match=r"Mine\.invoke\(\)"):
@@ -175,9 +195,12 @@ def test_workers_spread_over_the_nodes_only_if_the_database_is_leaderless() -> N
 
 @pytest.mark.parametrize(
     ("name", "kinds"),
-    [("register", {"read", "write", "cas"}), ("list-append", {"read", "txn"}),
-     ("rw-register", {"read", "txn"})],
-)  # fmt: skip
+    [
+        ("register", {"read", "write", "cas"}),
+        ("list-append", {"read", "txn"}),
+        ("rw-register", {"read", "txn"}),
+    ],
+)
 def test_a_neutral_workload_generates_only_its_documented_operations(
     name: str, kinds: set[str]
 ) -> None:

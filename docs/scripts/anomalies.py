@@ -96,8 +96,10 @@ class AnomalyExample(NamedTuple):
         pairs = {pair.invoke.index: pair for pair in self.history().pairs()}
         last = self.operations[-1]
         edges = [edge for its in witnesses(self.verdict().evidence) for edge in its.edges]
-        its = [bars.operation(pairs[operation.call], stuck=operation is last and not edges)
-               for operation in self.operations]  # fmt: skip
+        its = [
+            bars.operation(pairs[operation.call], stuck=operation is last and not edges)
+            for operation in self.operations
+        ]
         style = picture.style_of(its, timed=False)
         parts = filter(
             None, [picture.draw_horizontal(its, [], style), cycle.ring(edges, its, style)]

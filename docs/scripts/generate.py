@@ -130,18 +130,28 @@ def workloads_table() -> str:
 
 
 def isolation_levels_table() -> str:
-    heads = ("level", "guarantee", "forbids cycles of", "implies", "source",
-             "weakest level to forbid", "strongest level to allow")  # fmt: skip
+    heads = (
+        "level",
+        "guarantee",
+        "forbids cycles of",
+        "implies",
+        "source",
+        "weakest level to forbid",
+        "strongest level to allow",
+    )
     return markdown_table(heads, anomalies.levels())
 
 
 def targets() -> str:
     found, _ = find_deployments()
     rows = [
-        [f"`{n}`", (load("harness.targets", n).__doc__ or "").split("\n\n")[0],
-         ", ".join(e.name for _, e in found.get(n, ())) or "all except simulated"]
+        [
+            f"`{n}`",
+            (load("harness.targets", n).__doc__ or "").split("\n\n")[0],
+            ", ".join(e.name for _, e in found.get(n, ())) or "all except simulated",
+        ]
         for n in names("harness.targets")
-    ]  # fmt: skip
+    ]
     return markdown_table(("target", "what it is", "environments"), rows)
 
 

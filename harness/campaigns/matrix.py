@@ -75,9 +75,12 @@ class Matrix(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         """Yield a matrix for each combination of target, workload and faults."""
         for cell in msgspec.structs.replace(self, seeds=1).cells():
             yield msgspec.structs.replace(
-                self, targets=(cell.target,), workloads=(cell.workload,), nemeses=(cell.nemesis,),
+                self,
+                targets=(cell.target,),
+                workloads=(cell.workload,),
+                nemeses=(cell.nemesis,),
                 options=tuple(cell.options),
-            )  # fmt: skip
+            )
 
     def without_passwords(self) -> Matrix:
         """Return a copy without the login passwords."""
@@ -194,9 +197,16 @@ class Cell(NamedTuple):
     def arguments(self) -> list[str]:
         """The arguments of `harness run`."""
         return [
-            "--target", self.target, "--workload", self.workload, "--nemesis", self.nemesis,
-            "--seed", str(self.seed), *self.options,
-        ]  # fmt: skip
+            "--target",
+            self.target,
+            "--workload",
+            self.workload,
+            "--nemesis",
+            self.nemesis,
+            "--seed",
+            str(self.seed),
+            *self.options,
+        ]
 
     def argv(self, results: Path) -> list[str]:
         return python_command(

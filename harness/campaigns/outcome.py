@@ -207,10 +207,14 @@ def run_one(spec: Spec, folder: Path, fixed: Collection[str] | None = None) -> O
         except HarnessError as e:  # for example, the target does not start
             outcome = Outcome(spec=spec, verdict=UNKNOWN, error=str(e))
     return msgspec.structs.replace(
-        outcome, spec=spec, reached=sorted(reached), folder=str(folder),
-        cpu_s=round(cpu_time() - began_cpu, 2), wall_s=round(time.monotonic() - began, 2),
+        outcome,
+        spec=spec,
+        reached=sorted(reached),
+        folder=str(folder),
+        cpu_s=round(cpu_time() - began_cpu, 2),
+        wall_s=round(time.monotonic() - began, 2),
         unused_commands=watch.unused,
-    )  # fmt: skip
+    )
 
 
 def outcome_of(judged: CheckedRun, fixed: Collection[str] | None = None) -> Outcome:

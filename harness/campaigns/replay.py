@@ -139,9 +139,13 @@ def _first_trace_difference(run: Run, replayed: Run, folder: Path) -> Difference
     command = python_command("harness.campaigns.replay", str(run.path), str(third.path))
     with Lifeline() as lifeline:
         process = subprocess.run(
-            command, capture_output=True, text=True, check=False,
-            env=lifeline.environment(os.environ), pass_fds=[lifeline.descriptor],
-        )  # fmt: skip
+            command,
+            capture_output=True,
+            text=True,
+            check=False,
+            env=lifeline.environment(os.environ),
+            pass_fds=[lifeline.descriptor],
+        )
     if process.returncode != 0:
         raise EnvironmentFailed(f"the run could not be replayed: {process.stderr.strip()[-300:]}")
     return first_difference("trace of two replays", replayed.trace, third.trace)

@@ -252,9 +252,14 @@ def run_process(
         _cancellable(lifeline),
     ):
         with subprocess.Popen(
-            argv, stdout=stdout, stderr=subprocess.PIPE, text=True, start_new_session=True,
-            env=lifeline.environment(env), pass_fds=[lifeline.descriptor],
-        ) as process:  # fmt: skip
+            argv,
+            stdout=stdout,
+            stderr=subprocess.PIPE,
+            text=True,
+            start_new_session=True,
+            env=lifeline.environment(env),
+            pass_fds=[lifeline.descriptor],
+        ) as process:
             for line in process.stderr or ():
                 lines.append(line)
                 if on_stderr is not None:
@@ -307,9 +312,11 @@ class _Worker:
             self._process = subprocess.Popen(
                 python_command(__name__, str(child_end.fileno())),
                 pass_fds=[child_end.fileno(), self.lifeline.descriptor],
-                stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, start_new_session=True,
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.DEVNULL,
+                start_new_session=True,
                 env=self.lifeline.environment(with_users_path()),
-            )  # fmt: skip
+            )
 
     def call(self, function: Callable[..., T], *args: Any) -> T:
         """Call a function in the child process, and return its result or raise its exception.

@@ -45,7 +45,7 @@ __all__ = [
     "process_of",
     "seconds",
     "violation_count",
-]  # fmt: skip
+]
 
 MAX_DETAILED_FINDINGS = 20  # violations stored in detail; the rest are only counted
 MAX_CANDIDATES = 1_000  # violations held in memory before the less clear ones are discarded
@@ -239,9 +239,15 @@ class Findings:
             finding.wrong = None if wrong is None else wrong.invoke.index
             noun = fields.get("noun", type.noun)
             all_fields = fields | {
-                "key": key, "on": subject(noun, finding.keys), "nodes": finding.nodes, "time": time,
-                "value": value, "first": first, "wrong": wrong, "cause": cause,
-            }  # fmt: skip
+                "key": key,
+                "on": subject(noun, finding.keys),
+                "nodes": finding.nodes,
+                "time": time,
+                "value": value,
+                "first": first,
+                "wrong": wrong,
+                "cause": cause,
+            }
             prefix = "" if key is None else f"{noun} {key_label(key)}: "
             finding.sentence = prefix + render(type.sentence, all_fields)
             finding.heading = render(type.heading, all_fields)

@@ -33,8 +33,13 @@ NAME_OPTION = click.option(
         ),
     },
 )
-@click.argument("words", nargs=-1, required=True, metavar="FAULT [NODE] [ARGUMENT=VALUE]…",
-                shell_complete=name_completer("harness.faults"))  # fmt: skip
+@click.argument(
+    "words",
+    nargs=-1,
+    required=True,
+    metavar="FAULT [NODE] [ARGUMENT=VALUE]…",
+    shell_complete=name_completer("harness.faults"),
+)
 @click.option(
     "--for",
     "for_s",

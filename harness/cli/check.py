@@ -428,16 +428,26 @@ class _BatchChecker:
             except HistoryError as e:
                 raise UsageError(str(e)) from e
             self._add_to_report(name, verdict, found.recorded, orders(found))
-        results = Results(valid=verdict.valid, why=verdict.why, expect="valid",
-                          claims={how.model: verdict}, warnings=list(found.warnings))  # fmt: skip
+        results = Results(
+            valid=verdict.valid,
+            why=verdict.why,
+            expect="valid",
+            claims={how.model: verdict},
+            warnings=list(found.warnings),
+        )
         lines += explanation_lines(verdict) if self._explain else []
         if verdict.valid is False and (self._explain or self._report is not None):
             from harness.checkers.history_files.imported_faults import fault_lines, load_faults
 
             load_faults(subject)
             lines += fault_lines(subject, verdict) if self._explain else []
-        row = Row(file=name, results=results, operations=found.operations, explanation=lines,
-                  notes=subject.known_layout.notes)  # fmt: skip
+        row = Row(
+            file=name,
+            results=results,
+            operations=found.operations,
+            explanation=lines,
+            notes=subject.known_layout.notes,
+        )
         return self._rule.apply(row, None)
 
     def _add_to_report(

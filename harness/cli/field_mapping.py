@@ -35,15 +35,34 @@ def _parse_mappings(
 def mapping_options(command: _Command) -> _Command:
     """Add --field, --operation and --outcome to a command; `field_options` collects them."""
     for flag, name, metavar, about in (
-        ("--outcome", "outcomes", "WORD=OUTCOME",
-         "Map a status or event type in the file to ok, fail, info or invoke, such as 200=ok."),
-        ("--operation", "operations", "WORD=OPERATION",
-         "Map an operation name in the file to an operation of the model, such as fetch=read."),
-        ("--field", "fields", "NAME=ROLE",
-         f"Assign a role to a column or field of the file, such as account=key. Roles: {_ROLES}."),
-    ):  # fmt: skip
-        add = click.option(flag, name, metavar=metavar, multiple=True, callback=_parse_mappings,
-                           help=f"{about} Can be repeated.")  # fmt: skip
+        (
+            "--outcome",
+            "outcomes",
+            "WORD=OUTCOME",
+            "Map a status or event type in the file to ok, fail, info or invoke, such as 200=ok.",
+        ),
+        (
+            "--operation",
+            "operations",
+            "WORD=OPERATION",
+            "Map an operation name in the file to an operation of the model, such as fetch=read.",
+        ),
+        (
+            "--field",
+            "fields",
+            "NAME=ROLE",
+            "Assign a role to a column or field of the file, such as account=key. "
+            f"Roles: {_ROLES}.",
+        ),
+    ):
+        add = click.option(
+            flag,
+            name,
+            metavar=metavar,
+            multiple=True,
+            callback=_parse_mappings,
+            help=f"{about} Can be repeated.",
+        )
         command = add(command)
     return command
 

@@ -47,9 +47,20 @@ DEFAULT_FILE: Final = "test.toml"
 MATRIX_AXES: Final = ("target", "workload", "nemesis")
 # The parameters of `harness run` that cannot differ between the runs of a matrix.
 WHOLE_MATRIX_OPTIONS: Final = frozenset(
-    {"seed", "test_count", "repeat", "results_dir", "form", "junit", "summary", "baseline",
-     "allow_unknown", "verbose", "until_invalid"}
-)  # fmt: skip
+    {
+        "seed",
+        "test_count",
+        "repeat",
+        "results_dir",
+        "form",
+        "junit",
+        "summary",
+        "baseline",
+        "allow_unknown",
+        "verbose",
+        "until_invalid",
+    }
+)
 VARIANTS: Final = "variants"
 TABLES: Final = (*COMMANDS, FAULTS, VARIANTS)
 RELATIVE_TO_FILE: Final = ("--config", "--sentinel-config", "--acl-file")

@@ -37,9 +37,13 @@ def wrap_help_text(text: str, width: int, first: str = "", others: str | None = 
     # The NUL character keeps `[default:` on the same line as its value.
     glued = with_installed_pages(" ".join(text.split())).replace("[default: ", "[default:\0")
     lines = textwrap.wrap(
-        glued, width, initial_indent=first, subsequent_indent=first if others is None else others,
-        break_long_words=False, break_on_hyphens=False,
-    )  # fmt: skip
+        glued,
+        width,
+        initial_indent=first,
+        subsequent_indent=first if others is None else others,
+        break_long_words=False,
+        break_on_hyphens=False,
+    )
     return [line.replace("[default:\0", "[default: ") for line in lines]
 
 
@@ -73,9 +77,13 @@ def _print_short_help(ctx: click.Context, option: click.Parameter, wanted: bool)
 
 
 _SHORT_HELP: Final = click.Option(
-    ["-h"], is_flag=True, is_eager=True, expose_value=False, callback=_print_short_help,
+    ["-h"],
+    is_flag=True,
+    is_eager=True,
+    expose_value=False,
+    callback=_print_short_help,
     help="Show a one-screen summary.",
-)  # fmt: skip
+)
 
 
 class GroupedHelp(click.Command):

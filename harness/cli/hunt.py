@@ -158,11 +158,13 @@ def command(
         hunt_options = _hunt_options(**params)
         state = HuntState(
             asked=msgspec.structs.replace(
-                hunt_options, until_invalid=until_invalid, shrinks=not no_shrink,
+                hunt_options,
+                until_invalid=until_invalid,
+                shrinks=not no_shrink,
                 baseline=[] if baseline is None else read_baseline(baseline),
                 **budget or {"for_s": DEFAULT_BUDGET_S},
             )
-        )  # fmt: skip
+        )
     # The generator refines this for real servers, whose limits depend on their version.
     if state.asked.simulated and (code := hunt_config_of(state.asked.spec.target).unsimulated):
         state.asked = msgspec.structs.replace(state.asked, unsimulated=code.name)

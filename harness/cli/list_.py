@@ -141,9 +141,13 @@ def _supported_workloads(target: str, deployments: Sequence[Deployment]) -> Iter
         for database, env in deployments:
             with contextlib.suppress(UsageError):
                 workload = resolving.make_workload(
-                    spec, env.nodes, database.describe(), promises=database.features.promises,
-                    owned=isinstance(env, CanStart), protocol=protocol,
-                )  # fmt: skip
+                    spec,
+                    env.nodes,
+                    database.describe(),
+                    promises=database.features.promises,
+                    owned=isinstance(env, CanStart),
+                    protocol=protocol,
+                )
                 rules.check_workload(spec, workload, database)
                 yield name
 

@@ -736,9 +736,14 @@ def _execute_run(
     try:
         with LiveLine(quiet=outputs.form != "text") as line, Interrupts(line.interrupted) as ctrl_c:
             results = pipeline.run(
-                spec, folder, password=password, say=line, trace=trace,
-                listeners=[ctrl_c.listen, show_hint], before_checking=ctrl_c.before_checking,
-            )  # fmt: skip
+                spec,
+                folder,
+                password=password,
+                say=line,
+                trace=trace,
+                listeners=[ctrl_c.listen, show_hint],
+                before_checking=ctrl_c.before_checking,
+            )
     except KeyboardInterrupt as e:
         # Only a complete run can be valid, so Ctrl-C must have come while its servers were
         # stopping.

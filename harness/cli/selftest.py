@@ -141,6 +141,5 @@ def markdown_row(result: SearchResult) -> str:
     why = ", ".join(result.claims) or " ".join(result.error.split())
     if result.accused:
         why = f"invalid for a reason other than the bug: {result.command}"
-    cells = (f"`{result.bug}`", found, why, result.runs, result.unknown, result.cpu_s,
-             result.hits)  # fmt: skip
+    cells = (f"`{result.bug}`", found, why, result.runs, result.unknown, result.cpu_s, result.hits)
     return f"| {' | '.join(map(str, cells))} |"

@@ -81,9 +81,14 @@ def check(
         # a new `Budget` restarts the time limit
         budget = Budget(budget.configurations, budget.bytes, budget.seconds)
     return linearizability.check(
-        history, model, independent=independent, budget=budget, witnesses=witnesses,
-        of_reads=of_reads, observe_differed=observe_differed,
-    )  # fmt: skip
+        history,
+        model,
+        independent=independent,
+        budget=budget,
+        witnesses=witnesses,
+        of_reads=of_reads,
+        observe_differed=observe_differed,
+    )
 
 
 class Linearizable(linearizability.Linearizable):

@@ -135,11 +135,16 @@ def contradictions(results: Results, recorded: Recorded) -> list[dict[str, Any]]
     """
     surroundings = TableBuilder(recorded)
     return [
-        {**witness.as_json(), "claim": name, "rows": surroundings.rows(
-            [(recorded.by_index[each["index"]], label(each)) for each in witness.shown])}
+        {
+            **witness.as_json(),
+            "claim": name,
+            "rows": surroundings.rows(
+                [(recorded.by_index[each["index"]], label(each)) for each in witness.shown]
+            ),
+        }
         for name, claim in results.claims.items()
         for witness in witnesses(claim.evidence)
-    ]  # fmt: skip
+    ]
 
 
 def marks(recorded: Recorded) -> list[Mark]:

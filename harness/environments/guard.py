@@ -229,9 +229,13 @@ def _run_command(argv: Sequence[str]) -> str | None:
         # starts.
         with _open_output_file() as output:
             done = subprocess.run(
-                argv, stdout=output, stderr=output, stdin=subprocess.DEVNULL,
-                timeout=COMMAND_TIMEOUT_S, check=False,
-            )  # fmt: skip
+                argv,
+                stdout=output,
+                stderr=output,
+                stdin=subprocess.DEVNULL,
+                timeout=COMMAND_TIMEOUT_S,
+                check=False,
+            )
             if done.returncode == 0:
                 return None
             output.seek(0)

@@ -191,9 +191,10 @@ def remove_abandoned_namespaces() -> list[str]:
     """
     removed: list[str] = []
     numbers = {
-        int(found[1]) for path in Path("/run/netns").glob("harness*-*")
+        int(found[1])
+        for path in Path("/run/netns").glob("harness*-*")
         if (found := re.fullmatch(r"harness(\d+)-.*", path.name))
-    }  # fmt: skip
+    }
     for number in sorted(numbers):
         lock = os.open(_lock_dir() / str(number), os.O_RDWR | os.O_CREAT, 0o600)
         try:

@@ -155,8 +155,18 @@ def save(history: Path, how: list[Any], columns: Columns, layout: Layout) -> Non
         if not _is_private_to_user(cache_folder()):
             return
         checksum = _checksum(history)
-        stored = _CacheEntry(VERSION, checksum, [*how, _parser_hash()], len(columns), numbers,
-                         list(columns.keys), columns.names, values, differed, layout)  # fmt: skip
+        stored = _CacheEntry(
+            VERSION,
+            checksum,
+            [*how, _parser_hash()],
+            len(columns),
+            numbers,
+            list(columns.keys),
+            columns.names,
+            values,
+            differed,
+            layout,
+        )
         body = msgspec.msgpack.encode(stored)
         write_whole(_cache_file(checksum), _CRC.calc(body).to_bytes(8, "little") + body)
         _delete_oldest()

@@ -22,9 +22,11 @@ def translate(source: RecordSource) -> None:
     Records in any other format are left unchanged. Raises `HistoryError`.
     """
     request = source.records[0].get("Input") if source.records else None
-    if type(request) is not dict or "Type" not in request or request.keys().isdisjoint(
-        ("Txn", "Range")
-    ):  # fmt: skip
+    if (
+        type(request) is not dict
+        or "Type" not in request
+        or request.keys().isdisjoint(("Txn", "Range"))
+    ):
         return
     translator = _Translator()
     found = []
@@ -82,8 +84,12 @@ class _Translator:
         elif request["Type"].startswith("lease"):
             self.unchecked.add("leases")
         for steps in filter(None, branches):
-            yield {"ClientId": record["ClientId"], "Call": record["Call"], "steps": steps,
-                   "Return": record.get("Return") if known else None}  # fmt: skip
+            yield {
+                "ClientId": record["ClientId"],
+                "Call": record["Call"],
+                "steps": steps,
+                "Return": record.get("Return") if known else None,
+            }
 
     def _operation_steps(self, operation: Record, result: Record | None) -> list[list[Any]]:
         kind = operation["Type"].removesuffix("-operation")

@@ -439,15 +439,32 @@ def _pair_into_intervals(events: Sequence[_Event]) -> list[Interval]:
                     f"process {process} invokes an operation while its previous operation is still "
                     "in flight"
                 )
-            pending[process] = Interval(row.line, process, f or "txn", value, value, event.time,
-                                        event.time, "info", final=row.is_final)  # fmt: skip
+            pending[process] = Interval(
+                row.line,
+                process,
+                f or "txn",
+                value,
+                value,
+                event.time,
+                event.time,
+                "info",
+                final=row.is_final,
+            )
         elif op is None or f not in (None, op.f):
             raise row.history_error(
                 f"process {process} completes {f or 'txn'}, which it did not invoke"
             )
         else:
-            found.append(op._replace(line=row.line, value=value, end=event.time, outcome=event.kind,
-                                     error=row.error, final=op.final or row.is_final))  # fmt: skip
+            found.append(
+                op._replace(
+                    line=row.line,
+                    value=value,
+                    end=event.time,
+                    outcome=event.kind,
+                    error=row.error,
+                    final=op.final or row.is_final,
+                )
+            )
     return [*found, *pending.values()]
 
 
@@ -574,9 +591,13 @@ def _combine_steps(rows: Sequence[Row], durations: FloatDurations, *, commits: b
     unknown = "info" in outcomes or "info" in last or not last
     outcome: OpType = "fail" if "fail" in outcomes else "info" if unknown else "ok"
     return steps[0]._replace(
-        f="txn", asked=invoked, value=completed, outcome=outcome,
-        start=min(step.start for step in steps), end=max(step.end for step in steps),
-    )  # fmt: skip
+        f="txn",
+        asked=invoked,
+        value=completed,
+        outcome=outcome,
+        start=min(step.start for step in steps),
+        end=max(step.end for step in steps),
+    )
 
 
 def _relative_to_first(found: Sequence[Interval]) -> list[Interval]:

@@ -46,8 +46,17 @@ _SUFFIXES: Final = {
     "id": ("process", "key", "transaction"),
     **dict.fromkeys(("at", "time", "ts", "timestamp"), ("start", "end")),
 }
-_UNITS_NS: Final = {"ns": 1, "us": 10**3, "ms": 10**6, "s": 10**9, "nanos": 1, "micros": 10**3,
-                    "millis": 10**6, "sec": 10**9, "seconds": 10**9}  # fmt: skip
+_UNITS_NS: Final = {
+    "ns": 1,
+    "us": 10**3,
+    "ms": 10**6,
+    "s": 10**9,
+    "nanos": 1,
+    "micros": 10**3,
+    "millis": 10**6,
+    "sec": 10**9,
+    "seconds": 10**9,
+}
 
 # The names under which a JSON or EDN document may hold its list of records.
 HISTORY_FIELDS: Final = (
@@ -65,8 +74,13 @@ REQUESTS: Final = frozenset(
 )
 RESPONSES: Final = frozenset({"output", "response", "result", "reply", "return"})
 _IN_REQUEST: Final = {"f": "f", "type": "f", "key": "key", "value": "value", "expected": "expected"}
-_IN_RESPONSE: Final = {"value": "result", "result": "result", "status": "status", "type": "status",
-                       "error": "error"}  # fmt: skip
+_IN_RESPONSE: Final = {
+    "value": "result",
+    "result": "result",
+    "status": "status",
+    "type": "status",
+    "error": "error",
+}
 
 # Fields that describe where or how an operation ran, and cannot affect the verdict.
 METADATA: Final = frozenset({

@@ -235,9 +235,9 @@ class _IgnoredField:
         reads = [
             (op, value, self._read_result(op))
             for op, value in zip(self._operations, self.values, strict=True)
-            if op.f not in WRITE_OPERATIONS and (op.first is not op.last or not self._fields.timed
-                                        or not self._fields.has_events)
-        ]  # fmt: skip
+            if op.f not in WRITE_OPERATIONS
+            and (op.first is not op.last or not self._fields.timed or not self._fields.has_events)
+        ]
         names_with_results = {
             op.f for op, _, seen in reads if next(_scalars_in(seen), None) is not None
         }
@@ -323,8 +323,10 @@ class _IgnoredField:
         if any(op.f not in field_names.STEPS for op in self._operations):
             return False
         # The steps of a transaction are consecutive within their process.
-        steps = sorted(zip(self._values_of_role("process"), map(str, self.values), strict=True),
-                       key=lambda step: str(step[0]))  # fmt: skip
+        steps = sorted(
+            zip(self._values_of_role("process"), map(str, self.values), strict=True),
+            key=lambda step: str(step[0]),
+        )
         groups = [step for step, _ in groupby(steps)]
         return len(groups) == len(set(groups)) < len(steps) and len(self.distinct) > 1
 

@@ -123,9 +123,12 @@ def printed_records(path: Path) -> Iterator[Record]:
             except HistoryError:
                 value = text
             yield {
-                "time": _nanoseconds(time), "process": parse_process(process), "type": kind,
-                "f": f.removeprefix(":"), "value": value,
-            }  # fmt: skip
+                "time": _nanoseconds(time),
+                "process": parse_process(process),
+                "type": kind,
+                "f": f.removeprefix(":"),
+                "value": value,
+            }
 
 
 class PrintedSuccess(NamedTuple):

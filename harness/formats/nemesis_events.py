@@ -32,9 +32,13 @@ MAX_DETAIL_CHARS: Final = 60
 _BLOCK_BYTES: Final = 1 << 20
 # Jepsen does not mark the events that heal a fault, so they are recognized by conventional names.
 _HEALS_BY_VERB: Final = {
-    "stop": ("start", ""), "heal": ("start", ""), "resume": ("pause",),
-    "start": ("kill",), "restart": ("kill",), "reset": ("bump", "strobe"),
-}  # fmt: skip
+    "stop": ("start", ""),
+    "heal": ("start", ""),
+    "resume": ("pause",),
+    "start": ("kill",),
+    "restart": ("kill",),
+    "reset": ("bump", "strobe"),
+}
 _VERBS: Final = frozenset(_HEALS_BY_VERB).union(*_HEALS_BY_VERB.values())
 
 

@@ -34,10 +34,22 @@ from harness.native import _core
 # A shape costs Python as much as ten rows, so files with many shapes are read row by row.
 MIN_SHAPE_LIMIT: Final = 200
 BYTES_PER_SHAPE: Final = 1000
-_LITERAL_WORDS: Final = frozenset({
-    *field_names.OUTCOMES, *field_names.BOOLEANS, *field_names.INVOCATIONS, *field_names.STEPS,
-    *tables.NIL, NEMESIS, "select", "send", "poll", log_records.ONLY_KEY, "0", "-1",
-})  # fmt: skip
+_LITERAL_WORDS: Final = frozenset(
+    {
+        *field_names.OUTCOMES,
+        *field_names.BOOLEANS,
+        *field_names.INVOCATIONS,
+        *field_names.STEPS,
+        *tables.NIL,
+        NEMESIS,
+        "select",
+        "send",
+        "poll",
+        log_records.ONLY_KEY,
+        "0",
+        "-1",
+    }
+)
 # The members of objects that the reader looks for, as in a polled {"offset": 3, "value": 7}.
 MEMBER_NAMES: Final = [name for names in log_records.ROLES.values() for name in names]
 # C++ takes a text for data if it has only letters and digits, at least six, and none of these.

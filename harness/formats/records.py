@@ -86,9 +86,11 @@ def _convert_events(
             return None
         last = time
         if kind == "invoke":
-            if f in INTERPRETED_OPERATIONS or process in in_flight or (
-                type(process) is str and not process.isidentifier()
-            ):  # fmt: skip
+            if (
+                f in INTERPRETED_OPERATIONS
+                or process in in_flight
+                or (type(process) is str and not process.isidentifier())
+            ):
                 return None
             if keyed and (type(value) is not list or len(value) != 2 or value[1] is None):
                 if f != "read":

@@ -114,9 +114,23 @@ _UTC_SUFFIX = re.compile(r"\s*(UTC|GMT)\Z")
 _FRACTION = re.compile(r"(:\d\d)[.,](\d+)")
 # Go prints a zone's name after its offset, and then a reading of the monotonic clock.
 _GO_SUFFIX = re.compile(r"(?<=[+-]\d{4}) [A-Z]+( m=\S+)?\Z")
-_DAY_FORMATS = ("%Y/%m/%d", "%Y.%m.%d", "%Y-%m-%d", "%d.%m.%Y", "%d %b %Y", "%d %B %Y", "%d-%b-%Y",
-         "%d/%b/%Y", "%b %d %Y", "%B %d %Y", "%a %d %b %Y", "%d/%m/%Y", "%m/%d/%Y", "%d-%m-%Y",
-         "%m-%d-%Y")  # fmt: skip
+_DAY_FORMATS = (
+    "%Y/%m/%d",
+    "%Y.%m.%d",
+    "%Y-%m-%d",
+    "%d.%m.%Y",
+    "%d %b %Y",
+    "%d %B %Y",
+    "%d-%b-%Y",
+    "%d/%b/%Y",
+    "%b %d %Y",
+    "%B %d %Y",
+    "%a %d %b %Y",
+    "%d/%m/%Y",
+    "%m/%d/%Y",
+    "%d-%m-%Y",
+    "%m-%d-%Y",
+)
 _DATE_AND_CLOCK = re.compile(r"(.+?)[ T:_-]+(\d\d?:\d\d(?::\d\d)?) ?([AaPp][Mm])? ?(Z|[+-][\d:]+)?")
 
 

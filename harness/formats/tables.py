@@ -177,8 +177,9 @@ def _build_source(
         for column, name in zip(columns, header.names, strict=True)
         if name.strip() or any(record.get(column, "").strip() for record in records)
     ]
-    return RecordSource(path, records, lines, used, parse_cell, is_table=True,
-                  decimal_comma=header.delimiter != ",")  # fmt: skip
+    return RecordSource(
+        path, records, lines, used, parse_cell, is_table=True, decimal_comma=header.delimiter != ","
+    )
 
 
 def find_header(text: str, options: FieldOptions = NO_OPTIONS) -> Header:

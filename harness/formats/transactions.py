@@ -140,8 +140,12 @@ def parse_plume_transaction(
 
 def _build_history(transactions: list[tuple[int, OpType, list[Step]]]) -> History:
     """Build a history from (session, outcome, steps) tuples."""
-    written = {key for _, _, steps in transactions for what, key, value in steps
-               if what == "w" and value in ("0", 0)}  # fmt: skip
+    written = {
+        key
+        for _, _, steps in transactions
+        for what, key, value in steps
+        if what == "w" and value in ("0", 0)
+    }
     history = History()
     for session, outcome, steps in transactions:
         if not steps:

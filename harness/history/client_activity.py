@@ -178,9 +178,16 @@ class QueueActivity(msgspec.Struct, frozen=True, kw_only=True):
 #   cleared     it was deleted with its key at `until`, unless an unanswered pop had taken it
 #   recovered   a client received it from the destination of a move whose reply never arrived
 Fate = Literal[
-    "dropped", "stranded", "vanished", "skipped", "duplicated", "missing", "deleted", "cleared",
+    "dropped",
+    "stranded",
+    "vanished",
+    "skipped",
+    "duplicated",
+    "missing",
+    "deleted",
+    "cleared",
     "recovered",
-]  # fmt: skip
+]
 
 
 class ItemIncident(msgspec.Struct, frozen=True, kw_only=True):

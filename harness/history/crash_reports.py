@@ -25,8 +25,13 @@ LOG_TAIL_LINES: Final = 3
 # Signals that indicate a crash, by their Linux numbers. SIGBUS is also listed under its number on
 # this machine, because that number differs between platforms.
 FATAL_SIGNALS: Final = {
-    4: "SIGILL", 6: "SIGABRT", 7: "SIGBUS", 8: "SIGFPE", 11: "SIGSEGV", signal.SIGBUS: "SIGBUS",
-}  # fmt: skip
+    4: "SIGILL",
+    6: "SIGABRT",
+    7: "SIGBUS",
+    8: "SIGFPE",
+    11: "SIGSEGV",
+    signal.SIGBUS: "SIGBUS",
+}
 # Signals that stop a process from outside, and therefore do not indicate a crash.
 _STOP_SIGNALS: Final = (
     signal.SIGHUP,
@@ -36,9 +41,12 @@ _STOP_SIGNALS: Final = (
     signal.SIGTERM,
 )
 _SIGNALS_BY_SHELL_MESSAGE: Final = {
-    "Illegal instruction": 4, "Aborted": 6, "Bus error": 7, "Floating point exception": 8,
+    "Illegal instruction": 4,
+    "Aborted": 6,
+    "Bus error": 7,
+    "Floating point exception": 8,
     "Segmentation fault": 11,
-}  # fmt: skip
+}
 
 # The log line prefix of Redis and Valkey (pid, role, time, level), or of the simulator (time,
 # process).
@@ -185,13 +193,16 @@ def find_crashes(
     others = {r[2]: r for r in reports if fatal_report is None or r[2] != fatal_report[2]}
     return [
         Crashed(
-            process=process, kind=kind, cause=cause, fatal=report is fatal_report,
+            process=process,
+            kind=kind,
+            cause=cause,
+            fatal=report is fatal_report,
             quote=_quote(" ".join(lines[at : at + 1])),
         )
         for report in [*others.values(), *([fatal_report] if fatal_report else [])][-MAX_CRASHES:]
         for at, kind, cause in [report]
         if not _is_resource_shortage(lines, at, cause)
-    ]  # fmt: skip
+    ]
 
 
 def failed_start_reason(log: Sequence[str], code: int) -> str | None:

@@ -18,9 +18,12 @@ CONTINUED: Final = "continued"  # the comparison of a copy's later behaviour wit
 # Commands that differ only in these affixes share their code, and therefore their bugs.
 _VARIANTS: Final = (
     (r"^B(?=[LRZ])|_RO$|BYMEMBER|REV|(?<!RE)STORE$|P(?=EXPIRE|TTL|SETEX)|(?<=EXPIRE)AT", ""),
-    (r"^R(?=POP$|PUSH)", "L"), ("POPMAX", "POPMIN"), ("GEORADIUS", "GEOSEARCH"),
-    ("SUBSTR", "GETRANGE"), ("^ZRANGEBY.*", "ZRANGE"),
-)  # fmt: skip
+    (r"^R(?=POP$|PUSH)", "L"),
+    ("POPMAX", "POPMIN"),
+    ("GEORADIUS", "GEOSEARCH"),
+    ("SUBSTR", "GETRANGE"),
+    ("^ZRANGEBY.*", "ZRANGE"),
+)
 
 
 def command_family(name: str) -> str:

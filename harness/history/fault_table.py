@@ -28,9 +28,22 @@ class Row(NamedTuple):
 _MEMORY: Final = ("memory",)
 _FILES: Final = ("disks", "memory")
 _SHAPES: Final = (
-    "acks", "az", "azs", "bridge", "bus", "halves", "log", "minority", "one", "one-way",
-    "primaries", "primary", "replicas", "ring", "turn",
-)  # fmt: skip
+    "acks",
+    "az",
+    "azs",
+    "bridge",
+    "bus",
+    "halves",
+    "log",
+    "minority",
+    "one",
+    "one-way",
+    "primaries",
+    "primary",
+    "replicas",
+    "ring",
+    "turn",
+)
 BUILT_IN: Final[Mapping[str, Row]] = {
     "ambush": Row("deferred lasting"),
     "buggify": Row("deferred hands-over momentary", _MEMORY),

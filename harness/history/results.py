@@ -79,10 +79,15 @@ class Verdict(msgspec.Struct, kw_only=True):
         """Return the result that counts if the user names this check."""
         result = self.strict or self
         return msgspec.structs.replace(
-            self, valid=result.valid, why=result.why, judged=not self.of_application,
-            headline=result.headline, reasons=result.reasons, strict=None,
+            self,
+            valid=result.valid,
+            why=result.why,
+            judged=not self.of_application,
+            headline=result.headline,
+            reasons=result.reasons,
+            strict=None,
             evidence=self.evidence | result.evidence,
-        )  # fmt: skip
+        )
 
     def assert_valid(self) -> None:
         """Raise `AssertionError` if the result is invalid or unknown. `"unknown"` is truthy."""

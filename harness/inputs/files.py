@@ -45,8 +45,11 @@ def parse_nested(parse: Callable[[Any], Any], text: str | bytes) -> Any:
     with contextlib.suppress(RecursionError):
         level = [data := parse(text)]
         for _ in range(MAX_NESTING):
-            contents = (each.values() if isinstance(each, dict) else each for each in level
-                        if isinstance(each, dict | list))  # fmt: skip
+            contents = (
+                each.values() if isinstance(each, dict) else each
+                for each in level
+                if isinstance(each, dict | list)
+            )
             if not (level := [item for each in contents for item in each]):
                 return data
     raise ValueError(f"values are nested more than {MAX_NESTING} levels deep")

@@ -146,9 +146,12 @@ def _run(command: str, earlier: Sequence[str]) -> str:
 def _execute(command: str) -> tuple[int, bytes, bytes]:
     """Return the exit code, stdout and stderr. An unfinished command is killed with its group."""
     with subprocess.Popen(
-        ["/bin/sh", "-c", command], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE, start_new_session=True,
-    ) as process:  # fmt: skip
+        ["/bin/sh", "-c", command],
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        start_new_session=True,
+    ) as process:
 
         def kill() -> None:
             with contextlib.suppress(OSError):

@@ -12,16 +12,24 @@ MAX_LISTED: Final = 10  # a longer catalogue is left to `harness list`
 # By kind of name: our names, each with the names that other tools use for it.
 SYNONYMS: Final[Mapping[str, Mapping[str, str]]] = {
     "command": {
-        "run": "test", "matrix": "test-all", "check": "analyze analyse verify", "hunt": "fuzz",
-        "shrink": "minimize", "serve": "web",
+        "run": "test",
+        "matrix": "test-all",
+        "check": "analyze analyse verify",
+        "hunt": "fuzz",
+        "shrink": "minimize",
+        "serve": "web",
     },
     "target": {"postgres": "pg", "cluster": "redis-cluster", "sentinel": "redis-sentinel"},
     "workload": {
         "register": "cas cas-register linearizable-register lin-kv",
         "list-append": "append elle txn txn-list-append",
         "rw-register": "wr long-fork multi-register txn-rw-register",
-        "set": "set-full g-set", "counter": "g-counter pn-counter", "lock": "mutex",
-        "queue": "total-queue", "log": "kafka watch", "sessions": "causal monotonic",
+        "set": "set-full g-set",
+        "counter": "g-counter pn-counter",
+        "lock": "mutex",
+        "queue": "total-queue",
+        "log": "kafka watch",
+        "sessions": "causal monotonic",
         "replica-reads": "eventual stale-reads",
     },
     "fault": {
@@ -29,21 +37,28 @@ SYNONYMS: Final[Mapping[str, Mapping[str, str]]] = {
         "partition-halves": "partition-random-halves random-halves majority partition-majority",
         "partition-one": "partition-random-node one",
         "partition-ring": "partition-majorities-ring majorities-ring",
-        "partition-primary": "primaries", "partition-minority": "minority-third",
-        "kill": "crash node-start-stopper", "pause": "hammer-time sigstop",
+        "partition-primary": "primaries",
+        "partition-minority": "minority-third",
+        "kill": "crash node-start-stopper",
+        "pause": "hammer-time sigstop",
         "clock-jump": "clock clock-skew skew bump-clock strobe-clock clock-scrambler",
-        "clock-drift": "clock clock-skew skew", "lossy": "packet flaky", "slow": "packet latency",
+        "clock-drift": "clock clock-skew skew",
+        "lossy": "packet flaky",
+        "slow": "packet latency",
         "damage": "file-corruption corrupt corrupt-file bitflip truncate truncate-file",
-        "power": "lazyfs", "membership": "member grow shrink",
+        "power": "lazyfs",
+        "membership": "member grow shrink",
     },
     "model": {
         "serializable": "list-append rw-register append wr elle long-fork",
         "strict-serializable": "list-append rw-register append wr elle strong-serializable",
         "snapshot-isolation": "list-append rw-register append wr elle long-fork si",
-        "cas-register": "linearizable knossos cas lin-kv", "unordered-queue": "total-queue",
-        "set-full": "eventual", "pn-counter": "eventual",
+        "cas-register": "linearizable knossos cas lin-kv",
+        "unordered-queue": "total-queue",
+        "set-full": "eventual",
+        "pn-counter": "eventual",
     },
-}  # fmt: skip
+}
 
 
 def nearest_names(name: str, known: Iterable[str], kind: str = "") -> list[str]:

@@ -87,6 +87,9 @@ def _relative_to_import_root(file: str) -> str:
     """Return a file's path relative to its entry in `sys.path`. These paths appear in histories, so
     they must not depend on the working directory.
     """
-    found = [folder for folder in [*map(os.path.abspath, sys.path), os.getcwd()]
-             if Path(file).is_relative_to(folder)]  # fmt: skip
+    found = [
+        folder
+        for folder in [*map(os.path.abspath, sys.path), os.getcwd()]
+        if Path(file).is_relative_to(folder)
+    ]
     return os.path.relpath(file, max(found, key=len)) if found else file

@@ -95,11 +95,18 @@ def _with_stored_database_results(checked: CheckedRun) -> Results:
     warning = f"kept the stored result of {join_with_and([*kept])}, {reason}"
     summary = stored if valid == stored.valid else results
     results = structs.replace(
-        results, claims=claims, warnings=[*results.warnings, warning], valid=valid, why=summary.why,
-        headline=summary.headline, violations=summary.violations, by_settings=summary.by_settings,
-        guarantees=summary.guarantees, database_headline=summary.database_headline,
+        results,
+        claims=claims,
+        warnings=[*results.warnings, warning],
+        valid=valid,
+        why=summary.why,
+        headline=summary.headline,
+        violations=summary.violations,
+        by_settings=summary.by_settings,
+        guarantees=summary.guarantees,
+        database_headline=summary.database_headline,
         untested=summary.untested,
-    )  # fmt: skip
+    )
     return with_principal_results(results, checked.workload, checked.workload.claims(), recorded)
 
 

@@ -90,10 +90,14 @@ def violation_interval(results: Results, recorded: Recorded) -> ViolationInterva
     if worst is None or worst.start_ns is None or worst.end_ns is None:
         return None
     if worst.id == "availability":
-        return ViolationInterval(worst.start_ns, worst.end_ns, [
-            (worst.start_ns, "the outage began: no write succeeded after this"),
-            (worst.end_ns, "the outage ended: a write succeeded, or all faults were healed"),
-        ])  # fmt: skip
+        return ViolationInterval(
+            worst.start_ns,
+            worst.end_ns,
+            [
+                (worst.start_ns, "the outage began: no write succeeded after this"),
+                (worst.end_ns, "the outage ended: a write succeeded, or all faults were healed"),
+            ],
+        )
     found = endpoints(worst, recorded)
     if found is None:
         return None

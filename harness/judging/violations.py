@@ -91,10 +91,18 @@ class Violation(msgspec.Struct, frozen=True, kw_only=True):
     def record(self) -> ViolationRecord:
         """Return the violation in the format of results.json."""
         return ViolationRecord(
-            claim=self.claim, id=self.id, kind=self.kind, cause=self.cause, keys=list(self.keys),
-            nodes=list(self.nodes), operations=[each.index for each in self.operations],
-            start_ns=self.start_ns, end_ns=self.end_ns, sentence=self.sentence, basis=self.basis,
-        )  # fmt: skip
+            claim=self.claim,
+            id=self.id,
+            kind=self.kind,
+            cause=self.cause,
+            keys=list(self.keys),
+            nodes=list(self.nodes),
+            operations=[each.index for each in self.operations],
+            start_ns=self.start_ns,
+            end_ns=self.end_ns,
+            sentence=self.sentence,
+            basis=self.basis,
+        )
 
 
 def violations(results: Results, recorded: Recorded) -> list[Violation]:
@@ -227,10 +235,16 @@ def _violations_from_verdict(name: str, claim: Verdict, recorded: Recorded) -> I
         type = type_of(name)
         start, end = _longest_outage(claim) if type.id == "availability" else (None, None)
         yield Violation(
-            claim=name, id=type.id, kind=name, rank=type.rank, sentence=claim.why,
-            heading=type.heading, start_ns=start, end_ns=end,
+            claim=name,
+            id=type.id,
+            kind=name,
+            rank=type.rank,
+            sentence=claim.why,
+            heading=type.heading,
+            start_ns=start,
+            end_ns=end,
             cause=str(evidence.get("cause", "")),
-        )  # fmt: skip
+        )
 
 
 def _longest_outage(claim: Verdict) -> tuple[int | None, int | None]:

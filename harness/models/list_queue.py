@@ -351,8 +351,11 @@ class _PushConstraints:
         """
         seen = {v for e in operations if e.known for v in _returned_elements(e)}
         seen.update(parse_push(e.value)[0] for e in operations if e.f == "push" and e.known)
-        unseen = sorted((s.in_lo, self.bits[v], v) for v, s in self.stays.items()
-                        if not s.sure and v not in seen)  # fmt: skip
+        unseen = sorted(
+            (s.in_lo, self.bits[v], v)
+            for v, s in self.stays.items()
+            if not s.sure and v not in seen
+        )
         unknown_pops = sum(e.f == "pop" and not (e.known and e.ret != OPEN) for e in operations)
         left = sum(self.bits[v] for v in last.value if v in self.bits) if last is not None else 0
         earlier = 0

@@ -69,8 +69,10 @@ def decide_grow_only_set(operations: Sequence[Operation]) -> bool | None:
             return False
         before = members
     seen = {e for e, results in queries.items() if any(inside for inside, _ in results)}
-    return order.add({e for e in adds if e not in before and (e in seen or adds[e].ret != OPEN)}
-                     | (seen - before))  # fmt: skip
+    return order.add(
+        {e for e in adds if e not in before and (e in seen or adds[e].ret != OPEN)}
+        | (seen - before)
+    )
 
 
 class _GreedyOrder:

@@ -85,7 +85,7 @@ class UnorderedQueue:
             removals = sorted(taken[value], key=lambda op: op.ret)
             for add, removal in zip(additions, removals, strict=False):
                 occupied.append((min(add.ret, removal.ret), max(add.call, removal.call)))
-            left += [add.ret for add in additions[len(removals):] if add.ret != OPEN]  # fmt: skip
+            left += [add.ret for add in additions[len(removals) :] if add.ret != OPEN]
         # Dequeues of unknown outcome remove the remaining elements, paired up in time order.
         unknown_dequeues = sorted(
             op.call for op in operations if op.f == "dequeue" and not op.known

@@ -160,9 +160,11 @@ class ClockFreeze(Definition):
 
     name = "clock-freeze"
     traits = Traits(
-        layer=Layer.PROCESSES, disturbs=frozenset({"processes", "wall-clock", "clock-rate"}),
-        in_all=False, preloads=True,
-    )  # fmt: skip
+        layer=Layer.PROCESSES,
+        disturbs=frozenset({"processes", "wall-clock", "clock-rate"}),
+        in_all=False,
+        preloads=True,
+    )
     tags = frozenset({"clock", "lasting"})
     requires = (CLOCKS, PAUSES)
     parameters = {

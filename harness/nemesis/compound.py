@@ -454,8 +454,13 @@ class PauseAndKill(Compound):
 
     name = "pause-and-kill"
     steps = (
-        select_victim, pause_replicas, wait("behind_ms"), kill, wait("silent_ms"), resume_replicas,
-    )  # fmt: skip
+        select_victim,
+        pause_replicas,
+        wait("behind_ms"),
+        kill,
+        wait("silent_ms"),
+        resume_replicas,
+    )
     traits = replace(KILL_TRAITS, needs_replica=True)
     tags = frozenset({"kills", "kills-when-injected", "stops-or-blocks"})
     requires = (KILLS, min_nodes(2), PAUSES)
@@ -529,10 +534,14 @@ def _stale_majority_steps(harm: Step) -> Sequence[Step]:
     produces it, but one copy of every record survives.
     """
     return (
-        select_log_replicas, block(links_around("behind")), wait("behind_ms"),
-        block_next(links_around("cut_off"), beyond_tolerance=True), harm, switch_partition,
+        select_log_replicas,
+        block(links_around("behind")),
+        wait("behind_ms"),
+        block_next(links_around("cut_off"), beyond_tolerance=True),
+        harm,
+        switch_partition,
         restart_log_replica,
-    )  # fmt: skip
+    )
 
 
 class WipeBehind(Compound):
@@ -543,9 +552,12 @@ class WipeBehind(Compound):
     name = "wipe-behind"
     steps = _stale_majority_steps(wipe_log_replica)
     traits = replace(
-        KILL_TRAITS, disturbs=frozenset({"links", "processes", "disks"}), in_all=False,
-        stops_everything=True, partitions=True,
-    )  # fmt: skip
+        KILL_TRAITS,
+        disturbs=frozenset({"links", "processes", "disks"}),
+        in_all=False,
+        stops_everything=True,
+        partitions=True,
+    )
     tags = frozenset({"kills"})
     requires = (WIPES, LOG, NODE_LINKS)
     parameters = {

@@ -111,8 +111,11 @@ class Traits:
     @property
     def harms(self) -> list[str]:
         """The kinds of data that this fault may harm, as stored in `RunRecord`."""
-        harmed = {"disks": "disks" in self.disturbs, "memory": self.ends_processes,
-                  "slots": self.moves_slots}  # fmt: skip
+        harmed = {
+            "disks": "disks" in self.disturbs,
+            "memory": self.ends_processes,
+            "slots": self.moves_slots,
+        }
         return [name for name, is_harmed in harmed.items() if is_harmed]
 
 

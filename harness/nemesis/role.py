@@ -94,8 +94,11 @@ class PromoteReplica(Definition):
         if new in separated:
             sometimes("a replica was promoted that faults separated from its primary")
         promotion = await self._promote(target, new)
-        reachable = [n for n in shard.nodes
-                if n in system.up and n != new and not {(new, n), (n, new)} & blocked]  # fmt: skip
+        reachable = [
+            n
+            for n in shard.nodes
+            if n in system.up and n != new and not {(new, n), (n, new)} & blocked
+        ]
         repointed = await target.repoint(reachable)
 
         async def heal() -> Effect:

@@ -55,9 +55,14 @@ def parse_cluster_nodes(reply: str, *, by_name: bool = False) -> Iterator[Cluste
         # Entries in brackets describe slots that are being imported or migrated.
         ranges = (text.partition("-") for text in slots if not text.startswith("["))
         yield ClusterMember(
-            id, (host, int(port)), flags.split(","), id if primary == "-" else primary, int(epoch),
-            [(int(first), int(last or first)) for first, _, last in ranges], link == "connected",
-        )  # fmt: skip
+            id,
+            (host, int(port)),
+            flags.split(","),
+            id if primary == "-" else primary,
+            int(epoch),
+            [(int(first), int(last or first)) for first, _, last in ranges],
+            link == "connected",
+        )
 
 
 def own_member(members: Iterable[ClusterMember]) -> ClusterMember:

@@ -251,10 +251,14 @@ def _speaks_resp(route: Address, credentials: Credentials) -> bool:
 
 def _create_client(address: Address, login: Credentials) -> redis.Redis:
     client = redis.Redis(
-        *address, username=login.username, password=login.current_password, decode_responses=True,
-        socket_timeout=PROBE_TIMEOUT_S, socket_connect_timeout=PROBE_TIMEOUT_S,
+        *address,
+        username=login.username,
+        password=login.current_password,
+        decode_responses=True,
+        socket_timeout=PROBE_TIMEOUT_S,
+        socket_connect_timeout=PROBE_TIMEOUT_S,
         retry=Retry(NoBackoff(), 1, (rx.TimeoutError,)),  # a port-forward may be slow to open
-    )  # fmt: skip
+    )
     if login.tls:
         enable_tls(client, login)
     return client
@@ -280,10 +284,15 @@ def _query_announced_addresses(address: Address, login: Credentials) -> list[Any
         where = {"unix_socket_path": address[0]}
     where["username"], where["password"] = login.encoded()
     with redis.Redis(
-        **where, protocol=2, driver_info=NO_DRIVER_INFO, decode_responses=True,
-        encoding_errors="replace", socket_timeout=PROBE_TIMEOUT_S,
-        socket_connect_timeout=PROBE_TIMEOUT_S, retry=Retry(NoBackoff(), 0),
-    ) as client:  # fmt: skip
+        **where,
+        protocol=2,
+        driver_info=NO_DRIVER_INFO,
+        decode_responses=True,
+        encoding_errors="replace",
+        socket_timeout=PROBE_TIMEOUT_S,
+        socket_connect_timeout=PROBE_TIMEOUT_S,
+        retry=Retry(NoBackoff(), 0),
+    ) as client:
         if login.tls and not is_socket(address):
             enable_tls(client, login)
         client.response_callbacks.clear()

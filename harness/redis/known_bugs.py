@@ -24,14 +24,30 @@ _FIRST_UNTESTED: Final = {"redis": "8.9", "valkey": "9.2"}
 _UNFIXED: Final = {product: f"..{release}" for product, release in _FIRST_UNTESTED.items()}
 _ALL_VERSIONS: Final = {"redis": "..", "valkey": ".."}
 _WATCH_PAGE: Final = "docs/findings/wait-and-watch.md"
-_DELIVERIES: Final = ("consumers", "pending", "delivery-count", "delivery-time",
-                      "last-delivered-id", "entries-read", "lag", "pel-count", "nacked-count",
-                      "consumer pel-count", "consumer pending")  # fmt: skip
+_DELIVERIES: Final = (
+    "consumers",
+    "pending",
+    "delivery-count",
+    "delivery-time",
+    "last-delivered-id",
+    "entries-read",
+    "lag",
+    "pel-count",
+    "nacked-count",
+    "consumer pel-count",
+    "consumer pending",
+)
 _KVROCKS: Final = {"kvrocks": "..2.15"}  # later versions are untested, so they get no excuse
 _KVROCKS_PAGE: Final = "docs/findings/kvrocks.md"
 _REPLIES_PAGE: Final = "docs/findings/wrong-replies.md"
-_GEO_SEARCHES: Final = ("GEORADIUS", "GEORADIUS_RO", "GEORADIUSBYMEMBER", "GEORADIUSBYMEMBER_RO",
-                        "GEOSEARCH", "GEOSEARCHSTORE")  # fmt: skip
+_GEO_SEARCHES: Final = (
+    "GEORADIUS",
+    "GEORADIUS_RO",
+    "GEORADIUSBYMEMBER",
+    "GEORADIUSBYMEMBER_RO",
+    "GEOSEARCH",
+    "GEOSEARCHSTORE",
+)
 _SUBNORMAL: Final = re.compile(r"[-(\d.]+E-3[12]\d")
 
 

@@ -16,8 +16,20 @@ from harness.redis.binaries import WHEELS, find_server, stand_in_notice, version
 LIBRARIES: Final = ("redis", "hiredis")
 DEFAULT_PORTS: Final = {"sentinel": 26379}
 
-_MONTHS: Final = ("Jan", "Feb", "Mar", "Apr", "May", "Jun",
-                  "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")  # fmt: skip
+_MONTHS: Final = (
+    "Jan",
+    "Feb",
+    "Mar",
+    "Apr",
+    "May",
+    "Jun",
+    "Jul",
+    "Aug",
+    "Sep",
+    "Oct",
+    "Nov",
+    "Dec",
+)
 _LOG_TIMESTAMP: Final = re.compile(
     r"\d+:[A-Z] (\d\d) (\w{3}) (\d{4}) (\d\d:\d\d:\d\d\.\d{3}) ", re.ASCII
 )

@@ -44,8 +44,9 @@ def advice(record: RunRecord, results: Results) -> list[Advice]:
         # Another run would take the changed roles for the original ones.
         return [Advice(text=repair.text, command="; ".join(repair.commands))]
     simulated = record.environment.simulated
-    repeat = Advice(text="Repeat the run: the same seed injects the same faults.",
-                    command=record.command)  # fmt: skip
+    repeat = Advice(
+        text="Repeat the run: the same seed injects the same faults.", command=record.command
+    )
     if simulated:
         inputs = "seed and code" if record.environment.runs_models else "seed, code and binary"
         repeat.text = f"Repeat the run: the same {inputs} produce an identical history."

@@ -336,9 +336,12 @@ def _with_application(report: Document, results: Results) -> Document:
     rows = sorted((row for row in report.claims if row.result), key=lambda r: order.index(r.result))
     sections = filter(None, (read_section(row.guide) for row in rows))
     return msgspec.structs.replace(
-        report, application=results.application, application_checks=rows,
-        guides={section.reference: section for section in sections}, accounts=accounts(results),
-    )  # fmt: skip
+        report,
+        application=results.application,
+        application_checks=rows,
+        guides={section.reference: section for section in sections},
+        accounts=accounts(results),
+    )
 
 
 def _claim_row(name: str, claim: Verdict, *, has_application: bool = False) -> ClaimRow:

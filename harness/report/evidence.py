@@ -16,10 +16,24 @@ MAX_ROWS: Final = 50  # limits the rows of a table and the items of a list
 MAX_COLUMNS: Final = 6  # a wider table with few rows is transposed
 # Fields that have their own section or picture in a report.
 SHOWN_ELSEWHERE: Final = frozenset(
-    {"witnesses", "operations", "findings", "anomalies", "cycle", "ladder", "terms",
-     "lost_writes", "others", "windows", "others_by_id", "violations_by_id", "violation",
-     "write_outages", "longest_outage"}
-)  # fmt: skip
+    {
+        "witnesses",
+        "operations",
+        "findings",
+        "anomalies",
+        "cycle",
+        "ladder",
+        "terms",
+        "lost_writes",
+        "others",
+        "windows",
+        "others_by_id",
+        "violations_by_id",
+        "violation",
+        "write_outages",
+        "longest_outage",
+    }
+)
 UNITS: Final = ("s", "ms", "ns")  # field name suffixes that labels show as a unit
 # Labels for evidence fields with unclear names. The names are part of results.json, so they cannot
 # be changed.

@@ -215,9 +215,13 @@ class Explainer:
         operations_shown = [self._as_sent(o, violation) for o in operations_shown]
         rows = () if violation.finding is None else violation.finding.rows
         explanation = self._build_explanation(
-            operations_shown, (), sentence=violation.sentence, rows=rows, loss_window=loss_window,
+            operations_shown,
+            (),
+            sentence=violation.sentence,
+            rows=rows,
+            loss_window=loss_window,
             replaced=replaced,
-        )  # fmt: skip
+        )
         return msgspec.structs.replace(
             explanation, reproduction=violation.reproduction, difference=violation.difference
         )
@@ -465,10 +469,15 @@ def explained(
         evidence = results.claims[each.claim].evidence
         # Earlier releases counted violations by kind instead of by type id.
         by, name = ("_by_id", each.id) if "violations_by_id" in evidence else ("", each.kind)
-        group = ViolationGroup(claim=each.claim, id=each.id, kind=each.kind, explained=[],
-                    basis=each.basis or "",
-                    count=evidence.get(f"violations{by}", {}).get(name, 0),
-                    others=evidence.get(f"others{by}", {}).get(name, []))  # fmt: skip
+        group = ViolationGroup(
+            claim=each.claim,
+            id=each.id,
+            kind=each.kind,
+            explained=[],
+            basis=each.basis or "",
+            count=evidence.get(f"violations{by}", {}).get(name, 0),
+            others=evidence.get(f"others{by}", {}).get(name, []),
+        )
         explanation = explainer.violation(each, None if i else loss_window)
         groups.setdefault((each.claim, each.id), group).explained.append(explanation)
     return list(groups.values())

@@ -82,9 +82,14 @@ def _suite_element(suite: Suite, name: str, id: str) -> ET.Element:
     if suite.summary is not None and (leading := suite.summary.check) in claims:
         claims = {leading: claims[leading]} | claims
     element = ET.Element(
-        "testsuite", name=name, id=id, package="harness", hostname="localhost",
-        timestamp=suite.began.strftime("%Y-%m-%dT%H:%M:%S"), time=f"{suite.seconds or 0:.3f}",
-    )  # fmt: skip
+        "testsuite",
+        name=name,
+        id=id,
+        package="harness",
+        hostname="localhost",
+        timestamp=suite.began.strftime("%Y-%m-%dT%H:%M:%S"),
+        time=f"{suite.seconds or 0:.3f}",
+    )
     properties = ET.SubElement(element, "properties")
     for key, value in suite.properties.items():
         ET.SubElement(properties, "property", name=key, value=escape_unprintable(value))

@@ -27,9 +27,21 @@ TEMPLATES: Final = Path(__file__).with_name("templates")
 VIEWER: Final = Path(__file__).with_name("viewer")
 # The files in viewer/, in the order in which they are concatenated into one script.
 SCRIPTS: Final = (
-    "page", "address", "copy", "operations", "points", "words", "rows", "axis", "selection", "logs",
-    "table", "witness", "lists", "live",
-)  # fmt: skip
+    "page",
+    "address",
+    "copy",
+    "operations",
+    "points",
+    "words",
+    "rows",
+    "axis",
+    "selection",
+    "logs",
+    "table",
+    "witness",
+    "lists",
+    "live",
+)
 
 
 def rendered(
@@ -45,11 +57,17 @@ def rendered(
         document: The data to embed for that script.
         connect: The `connect-src` of the page's Content Security Policy.
     """
-    return _jinja_environment(template.parent).get_template(template.name).render(
-        style=_style_sheet(), script=Markup(viewer()), policy=policy(connect),
-        document="" if document is None else _embeddable_json(msgspec.json.encode(document)),
-        **data,
-    )  # fmt: skip
+    return (
+        _jinja_environment(template.parent)
+        .get_template(template.name)
+        .render(
+            style=_style_sheet(),
+            script=Markup(viewer()),
+            policy=policy(connect),
+            document="" if document is None else _embeddable_json(msgspec.json.encode(document)),
+            **data,
+        )
+    )
 
 
 def render_fragment(template: Path, **data: Any) -> str:
@@ -89,10 +107,14 @@ def _embeddable_json(json: bytes) -> Markup:
 def _jinja_environment(folder: Path) -> jinja2.Environment:
     """Return the Jinja environment for a folder, cached so that templates compile once."""
     environment = jinja2.Environment(
-        autoescape=True, undefined=jinja2.StrictUndefined, trim_blocks=True, lstrip_blocks=True,
-        loader=jinja2.FileSystemLoader([folder, TEMPLATES]), finalize=_make_visible,
+        autoescape=True,
+        undefined=jinja2.StrictUndefined,
+        trim_blocks=True,
+        lstrip_blocks=True,
+        loader=jinja2.FileSystemLoader([folder, TEMPLATES]),
+        finalize=_make_visible,
         bytecode_cache=TemplateCache(Path(__file__)),
-    )  # fmt: skip
+    )
     environment.filters["check_title"] = title
     environment.filters["harm_label"] = harm_label
     environment.filters["label"] = label_of

@@ -80,9 +80,11 @@ def _make_segment(begin: int, until: int, end: int, description: str, label: str
     width = max(MIN_WIDTH_PERCENT, 100 * (min(until, end) - begin) / end)
     times = f"{begin / 1e9:.2f} s to {until / 1e9:.2f} s"
     return Segment(
-        left=round(left, 2), width=round(min(width, 100 - left), 2), said=f"{times}: {description}",
+        left=round(left, 2),
+        width=round(min(width, 100 - left), 2),
+        said=f"{times}: {description}",
         label=label if width >= MIN_LABELLED_PERCENT else "",
-    )  # fmt: skip
+    )
 
 
 def _primary_rows(recorded: Recorded, end: int) -> Iterator[Line]:

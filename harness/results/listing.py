@@ -248,11 +248,18 @@ def entry(path: Path, root: Path) -> Entry | None:
         version = msgspec.json.decode(test, type=_FormatVersion).format
         if version > FORMAT:
             return Entry(
-                path=str(path.relative_to(root)), test=path.parent.name, target="", version="",
-                workload="", nemesis="", seed=0, started="", verdict="error",
+                path=str(path.relative_to(root)),
+                test=path.parent.name,
+                target="",
+                version="",
+                workload="",
+                nemesis="",
+                seed=0,
+                started="",
+                verdict="error",
                 why=f"this run was written by a later version of harness (format {version}); "
                 "update harness to read it",
-            )  # fmt: skip
+            )
         record = msgspec.json.decode(test, type=_RecordFields)
         results = (
             msgspec.json.decode(to_utf8(run.results.read_bytes()), type=_ResultFields)
@@ -264,13 +271,20 @@ def entry(path: Path, root: Path) -> Entry | None:
     spec = record.spec
     nemesis = format_nemesis(spec.nemesis, spec.fault_parameters)
     summary = Entry(
-        path=str(path.relative_to(root)), test=path.parent.name,
+        path=str(path.relative_to(root)),
+        test=path.parent.name,
         target=system_name(spec.target, spec.program, spec.database),
-        version=record.target.version, workload=spec.workload,
-        nemesis=nemesis if spec.plan is None else "plan", variant=spec.variant or "",
-        seed=spec.seed, started=record.started, verdict="running", bug=spec.bug or "",
-        simulated_versions=_simulated_versions(record), findings=record.target.findings,
-    )  # fmt: skip
+        version=record.target.version,
+        workload=spec.workload,
+        nemesis=nemesis if spec.plan is None else "plan",
+        variant=spec.variant or "",
+        seed=spec.seed,
+        started=record.started,
+        verdict="running",
+        bug=spec.bug or "",
+        simulated_versions=_simulated_versions(record),
+        findings=record.target.findings,
+    )
     if results is None:
         return summary
     summary = _with_results(summary, results)
@@ -329,9 +343,12 @@ def _with_results(summary: Entry, results: _ResultFields) -> Entry:
     faults = label_faults(summary.nemesis, results.tested)
     if (found := results.application) is not None:
         summary = msgspec.structs.replace(
-            summary, application=found.result, subject=found.subject,
-            application_checks=found.checks, application_required=found.required,
-        )  # fmt: skip
+            summary,
+            application=found.result,
+            subject=found.subject,
+            application_checks=found.checks,
+            application_required=found.required,
+        )
     elif APPLICATION in claims and claims[APPLICATION].decoded_evidence().code:
         # Earlier releases stored only the exit code.
         summary = msgspec.structs.replace(

@@ -25,9 +25,19 @@ from harness.workloads.base import Scripted
 
 Phase = Callable[[RunContext], Awaitable[None]]
 PHASES: Final[Sequence[Phase]] = (
-    start, prepare, connect, drive, heal, run_final_reads, compare_sampled_keys, examine_nodes,
-    probe_nodes, audit, examine_writes, look_for_crashes,
-)  # fmt: skip
+    start,
+    prepare,
+    connect,
+    drive,
+    heal,
+    run_final_reads,
+    compare_sampled_keys,
+    examine_nodes,
+    probe_nodes,
+    audit,
+    examine_writes,
+    look_for_crashes,
+)
 SCRIPTED: Final[Sequence[Phase]] = (start, prepare, run_script, look_for_crashes)
 
 

@@ -95,10 +95,13 @@ class Pages:
             return f"/runs/{quote(run.path)}/{REPORT}{found or ''}"
 
         return _render_response(
-            "runs.html.j2", listed=shown, query=query, address=address,
+            "runs.html.j2",
+            listed=shown,
+            query=query,
+            address=address,
             choices={name: sorted({getattr(run, name) for run in all_runs}) for name in FILTERS},
             follows=shown.searched is None and any(each.live for each in shown.live.values()),
-        )  # fmt: skip
+        )
 
     def live(self, request: Request) -> Response:
         """Return a running test's updates from the history index in the parameter `since`.

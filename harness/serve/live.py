@@ -147,16 +147,22 @@ def _live_document(record: RunRecord, recorded: Recorded, path: Path) -> Documen
     coverage = Verdict(valid=UNKNOWN, why="", judged=False)
     current = progress(path)
     results = Results(
-        valid=UNKNOWN, why="", expect=record.spec.expect, claims={"coverage": coverage},
+        valid=UNKNOWN,
+        why="",
+        expect=record.spec.expect,
+        claims={"coverage": coverage},
         headline="no operations have been recorded yet" if current is None else current.sentence,
-    )  # fmt: skip
+    )
     report = document(record, results, recorded, workload_of(complete_record(record)).keys_of)
     # Omit the time-axis rows of nodes that have no data yet.
     lanes = [lane for lane in report.axis.lanes if lane.periods or lane.lag]
     return msgspec.structs.replace(
-        report, verdict="running", claims=[], next=[],
+        report,
+        verdict="running",
+        claims=[],
+        next=[],
         axis=msgspec.structs.replace(report.axis, lanes=lanes),
-    )  # fmt: skip
+    )
 
 
 def _read_history_since(path: Path, since: int) -> History:

@@ -155,17 +155,22 @@ class FaultController:
         nodes = {
             process: Node(
                 address=format_server_addresses([self._address(process)]),
-                role="primary" if process in primaries
-                else "replica" if process in run.env.nodes and not run.target.leaderless else None,
+                role="primary"
+                if process in primaries
+                else "replica"
+                if process in run.env.nodes and not run.target.leaderless
+                else None,
                 state=await run.env.state(process),
             )
             for process in run.env.processes
-        }  # fmt: skip
+        }
         return Status(
             target=run.spec.database.name if run.spec.database else run.spec.target,
-            version=run.target.describe().version, nodes=nodes,
-            variables=self._variables(), faults=[*self._active.values()],
-        )  # fmt: skip
+            version=run.target.describe().version,
+            nodes=nodes,
+            variables=self._variables(),
+            faults=[*self._active.values()],
+        )
 
     def _variables(self) -> dict[str, str]:
         workload = self._run.workload

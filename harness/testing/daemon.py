@@ -106,9 +106,11 @@ class ApiServer(uvicorn.Server):
         self._before_shutdown = before_shutdown
         self.token = secrets.token_urlsafe()
         config = uvicorn.Config(
-            application(controller, self.token, self.stop), log_level="warning", lifespan="off",
+            application(controller, self.token, self.stop),
+            log_level="warning",
+            lifespan="off",
             timeout_graceful_shutdown=GRACE_S,
-        )  # fmt: skip
+        )
         super().__init__(config)
         self._listener = socket.create_server((LOOPBACK, 0))
         self.url = f"http://{LOOPBACK}:{self._listener.getsockname()[1]}"
@@ -146,10 +148,13 @@ class BackgroundDatabase:
         self._update_state()
         try:
             pipeline.run(
-                self._launch.spec, self._folder, plan=Plan(), password=self._launch.password,
+                self._launch.spec,
+                self._folder,
+                plan=Plan(),
+                password=self._launch.password,
                 say=lambda text: self._parent.send(progress=text),
                 phases=(unrecorded.configure_proxy, *recording_phases(self._recording_phase)),
-            )  # fmt: skip
+            )
         except Exception as e:
             if not self._state.url:
                 raise

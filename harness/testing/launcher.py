@@ -51,10 +51,15 @@ class Daemon:
 
     def __init__(self, launch: LaunchRequest, log: IO[bytes] | None = None) -> None:
         self._process = subprocess.Popen(
-            python_command("harness.testing.daemon"), stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE, stderr=log, text=True, encoding="utf-8",
-            start_new_session=True, env=with_users_path(),
-        )  # fmt: skip
+            python_command("harness.testing.daemon"),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=log,
+            text=True,
+            encoding="utf-8",
+            start_new_session=True,
+            env=with_users_path(),
+        )
         assert self._process.stdin is not None
         withhold_from_forks(self._process.stdin)  # the daemon's lifeline
         self.send(msgspec.to_builtins(launch))

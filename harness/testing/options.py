@@ -44,7 +44,7 @@ FIELD_BY_OPTION_NAME: Mapping[str, str] = {
     **{flag.replace("-", "_"): field for field, flag in FLAGS.items()},
     **{each.flag.strip("-").replace("-", "_"): name for name, each in ENVIRONMENT_OPTIONS.items()},
     **{name: f"{name}s" for name in TABLES},
-}  # fmt: skip
+}
 
 
 def spec_from_options(options: Mapping[str, Any]) -> tuple[Spec, str | None]:

@@ -25,8 +25,17 @@ class ViolationType(str):
     """
 
     __slots__ = (
-        "basis", "heading", "id", "many", "missing", "noun", "one", "rank", "sentence", "summary",
-    )  # fmt: skip
+        "basis",
+        "heading",
+        "id",
+        "many",
+        "missing",
+        "noun",
+        "one",
+        "rank",
+        "sentence",
+        "summary",
+    )
 
     id: str
     rank: Rank

@@ -125,9 +125,15 @@ class UntilConverged(msgspec.Struct, frozen=True):
         todo = tuple((n, k) for k in self.keys for n in self.nodes if (n, k) not in self.skipped)
         begins = ctx.time + ROUND_PAUSE_NS if self.started else 0
         after = replace(
-            self, rounds=self.rounds - 1, todo=todo, answered=0, seen={}, differing=False,
-            started=True, begins=begins,
-        )  # fmt: skip
+            self,
+            rounds=self.rounds - 1,
+            todo=todo,
+            answered=0,
+            seen={},
+            differing=False,
+            started=True,
+            begins=begins,
+        )
         return after.next(ctx)
 
     def has_converged(self) -> bool:
@@ -144,9 +150,12 @@ class UntilConverged(msgspec.Struct, frozen=True):
         key, values = key_of(op), elements_of(op)
         seen = self.seen if key in self.seen else {**self.seen, key: values}
         return replace(
-            self, pending=pending, answered=self.answered + 1, seen=seen,
+            self,
+            pending=pending,
+            answered=self.answered + 1,
+            seen=seen,
             differing=self.differing or seen[key] != values,
-        )  # fmt: skip
+        )
 
 
 class ReplicaReads(ListWorkload):

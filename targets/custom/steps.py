@@ -92,9 +92,11 @@ class StepRunner:
             self._drivers[node] = self._options.new_driver(), asyncio.Lock()
         driver, lock = self._drivers[node]
         options = ClientOptions(
-            node=node, timeout_s=timeout_s, credentials=self._credentials,
+            node=node,
+            timeout_s=timeout_s,
+            credentials=self._credentials,
             options=self._options.options,
-        )  # fmt: skip
+        )
         async with lock:
             result = await driver.request(address, options, request[0], request[1:])
         return result if isinstance(result, str) else json.dumps(result)

@@ -89,9 +89,20 @@ SINCE: Final[dict[str, tuple[VersionNumber | None, VersionNumber | None]]] = {
 }
 # Commands that Redis 6.2 lacks, and commands that take no options in 6.2.
 _NOT_IN_6_2: Final = (
-    "BLMPOP", "BZMPOP", "EVALSHA_RO", "EVAL_RO", "EXPIRETIME", "PEXPIRETIME", "LCS", "LMPOP",
-    "SINTERCARD", "SORT_RO", "SPUBLISH", "ZINTERCARD", "ZMPOP",
-)  # fmt: skip
+    "BLMPOP",
+    "BZMPOP",
+    "EVALSHA_RO",
+    "EVAL_RO",
+    "EXPIRETIME",
+    "PEXPIRETIME",
+    "LCS",
+    "LMPOP",
+    "SINTERCARD",
+    "SORT_RO",
+    "SPUBLISH",
+    "ZINTERCARD",
+    "ZMPOP",
+)
 _ARITY_3_IN_6_2: Final = ("EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT", "XSETID")
 _WITH_SCORE: Final = ("ZRANK", "ZREVRANK")  # accept WITHSCORE since 7.2
 

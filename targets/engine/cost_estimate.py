@@ -22,10 +22,20 @@ from targets.engine.table import CommandSpec
 from targets.engine.values import Scannable
 
 # Commands that Redis flags as fast, although they may visit or free many elements.
-_NOT_BRIEF: Final = frozenset({
-    "LPOP", "RPOP", "SPOP", "ZPOPMIN", "ZPOPMAX", "XADD", "XCLAIM", "XAUTOCLAIM", "UNLINK",
-    "GETDEL",
-})  # fmt: skip
+_NOT_BRIEF: Final = frozenset(
+    {
+        "LPOP",
+        "RPOP",
+        "SPOP",
+        "ZPOPMIN",
+        "ZPOPMAX",
+        "XADD",
+        "XCLAIM",
+        "XAUTOCLAIM",
+        "UNLINK",
+        "GETDEL",
+    }
+)
 # The index that each command builds on first use.
 _INDEXES: Final = {
     **dict.fromkeys(("SCAN", "RANDOMKEY"), "keys"),

@@ -180,9 +180,15 @@ def _hashable_content(value: Value) -> Hashable:
         return "zset", frozenset(value.scores.items())
     groups = tuple((name, _hashable_group(group)) for name, group in value.groups.items())
     return (
-        tuple(value.entries.items()), value.last_id, value.max_deleted, value.added, groups,
-        frozenset(value.unseen), value.trimmable, value.settings,
-    )  # fmt: skip
+        tuple(value.entries.items()),
+        value.last_id,
+        value.max_deleted,
+        value.added,
+        groups,
+        frozenset(value.unseen),
+        value.trimmable,
+        value.settings,
+    )
 
 
 def _hashable_group(group: ConsumerGroup) -> Hashable:

@@ -122,10 +122,17 @@ class Table(dict[bytes, CommandSpec[R]], Generic[R]):
             flag_names = (*flag_names, "movablekeys")
         before = self.get(name.encode())
         self[name.encode()] = CommandSpec(
-            name, run, arity, flag_names, keys, movable, "write" in flag_names,
-            "noscript" in flag_names, name in SCRIPTS + FUNCTIONS,
+            name,
+            run,
+            arity,
+            flag_names,
+            keys,
+            movable,
+            "write" in flag_names,
+            "noscript" in flag_names,
+            name in SCRIPTS + FUNCTIONS,
             container or (before is not None and before.container),
-        )  # fmt: skip
+        )
 
 
 def merged(tables: Iterable[Mapping[bytes, CommandSpec[R]]]) -> Table[R]:

@@ -117,7 +117,14 @@ class EtcdProbes(Probes):
             for key in keys
             if (expected := data[leader].get(key, "nil")) != (actual := data[node].get(key, "nil"))
         ]
-        return self.run.note(ReplicasCompared(
-            keys=len(keys), held=len(data[leader]), primary=leader, replicas=others, looks=1,
-            differences=found[:5], count=len(found),
-        ))  # fmt: skip
+        return self.run.note(
+            ReplicasCompared(
+                keys=len(keys),
+                held=len(data[leader]),
+                primary=leader,
+                replicas=others,
+                looks=1,
+                differences=found[:5],
+                count=len(found),
+            )
+        )

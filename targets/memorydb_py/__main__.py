@@ -164,12 +164,16 @@ async def run_node(
 
     shard = given.shard[0]
     context = NodeContext(
-        nodes=given.nodes, shard=shard, slots=given.slots, usage=resource_usage,
-        users=given.users, has_sockets=given.tls is None,
+        nodes=given.nodes,
+        shard=shard,
+        slots=given.slots,
+        usage=resource_usage,
+        users=given.users,
+        has_sockets=given.tls is None,
         read_users=given.acl_file.read_bytes if given.acl_file and not given.no_acl_load else None,
         is_exposed=not is_loopback(given.listen[0]),
         objects=None if objects is None else ShardObjectStore(objects, shard),
-    )  # fmt: skip
+    )
     node = parts.node(host, list(given.azs), given.settings, context)
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, node.shut_down)
     await node.run()

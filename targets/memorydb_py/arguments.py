@@ -213,8 +213,11 @@ def validate_arguments(given: argparse.Namespace) -> None:
     # An AZ rarely has settings, and importing them would import the engine.
     given.settings = None if given.role == "az" and not given.option else _parse_settings(given)
     requires_login = given.role == "node" and not _parse_users(given).allow_anonymous
-    needs = {"node": ("--password-file", requires_login), "az": ("--secret-file", given.secret),
-             "objects": ("--secret-file", given.secret)}  # fmt: skip
+    needs = {
+        "node": ("--password-file", requires_login),
+        "az": ("--secret-file", given.secret),
+        "objects": ("--secret-file", given.secret),
+    }
     option, is_protected = needs.get(given.role, ("", "none needed"))
     if not is_protected and not is_loopback(given.listen[0]):
         raise ValueError(

@@ -198,12 +198,15 @@ class ProcessSpecs:
         nodes = {n: at for n, at in self.node_addresses().items() if n in shard.nodes}
         slots = [(first, last, 0) for first, last in shard.slots]
         context = NodeContext(
-            nodes=nodes, shard=shard.name, slots=slots, users=self._users,
+            nodes=nodes,
+            shard=shard.name,
+            slots=slots,
+            users=self._users,
             objects=None if objects is None else ShardObjectStore(objects, shard.name),
             # The harness must find deliberate bugs from outside, so with such a bug the server does
             # not check its own replies for uncommitted data.
             checks_replies=self._env.simulated and not self._module_and_bug[1],
-        )  # fmt: skip
+        )
 
         async def main(host: Host) -> None:
             self.simulated[name] = self._parts.node(host, nearest_azs, settings, context)

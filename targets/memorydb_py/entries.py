@@ -137,8 +137,19 @@ ControlEntry = LeadershipEntry | MigrationEntry
 Entry = Effects | ControlEntry
 # An entry's index in this tuple is its type number in the log, so the order must never change.
 _CONTROL_TYPES: tuple[type[ControlEntry], ...] = (
-    Leader, Renew, Release, Export, Copied, Commit, Abort, Closed, Import, Received, Own, Drop,
-)  # fmt: skip
+    Leader,
+    Renew,
+    Release,
+    Export,
+    Copied,
+    Commit,
+    Abort,
+    Closed,
+    Import,
+    Received,
+    Own,
+    Drop,
+)
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(list[list[list[bytes] | int | str | None]])
 _command_decoder = msgspec.msgpack.Decoder(list[bytes])

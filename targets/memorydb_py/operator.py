@@ -101,8 +101,9 @@ class OperatorCommands(RedisDatabase):
         target = await self.control.ask(
             target_shard.primary or target_shard.nodes[0], "CLUSTER", "MYID"
         )
-        await self.control.ask(owner.primary, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", first, last,
-                               "NODE", target)  # fmt: skip
+        await self.control.ask(
+            owner.primary, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", first, last, "NODE", target
+        )
 
     async def moves_under_way(self) -> list[str]:
         """Describe the unfinished migrations. An unreachable primary counts as having one."""

@@ -149,10 +149,14 @@ class MemoryDB(OperatorCommands):
         )
         # Assign nodes to shards round-robin, so that each shard spans several machines.
         count = configuration.shards
-        self.shards = TopologyMonitor(env, self.control, [
-            ShardRoles(f"s{i + 1}", env.nodes[i::count], [slots])
-            for i, slots in enumerate(split_slots(count))
-        ])  # fmt: skip
+        self.shards = TopologyMonitor(
+            env,
+            self.control,
+            [
+                ShardRoles(f"s{i + 1}", env.nodes[i::count], [slots])
+                for i, slots in enumerate(split_slots(count))
+            ],
+        )
         committed = self.parts.inspector.committed_batches if self.parts.inspector else None
         self.auditor = Auditor(self.shards.by_name, self.copies, self._new_audit_engine, committed)
         self.new_logs = LogCreator(self.azs, env.control_address, self.parts.secret)
@@ -165,9 +169,15 @@ class MemoryDB(OperatorCommands):
             assert isinstance(env, CanAdopt)
             return AttachedDeployment(env, self.control, self.azs, secret)
         self._specs = specs = ProcessSpecs(
-            env, self.parts, self.module, configuration, azs=self.azs, shards=self.shards,
-            logs=self.auditor.logs, bug=self._active_bug.argv,
-        )  # fmt: skip
+            env,
+            self.parts,
+            self.module,
+            configuration,
+            azs=self.azs,
+            shards=self.shards,
+            logs=self.auditor.logs,
+            bug=self._active_bug.argv,
+        )
         return Deployment(env, self.control, specs, self.azs, secret, self.spec)
 
     def spec(self, process: str) -> ProcessSpec:
@@ -306,11 +316,7 @@ class MemoryDB(OperatorCommands):
     def tolerates(self, out: set[str], cut: set[tuple[str, str]]) -> bool:
         """Return whether the log keeps a quorum: at least two AZs run and can reach each other."""
         up = [az for az in self.azs if az not in out]
-        paired = [
-            az
-            for az in up
-            if any(o != az and not {(az, o), (o, az)} & cut for o in up)
-        ]  # fmt: skip
+        paired = [az for az in up if any(o != az and not {(az, o), (o, az)} & cut for o in up)]
         return len(paired) >= len(self.azs) - 1
 
     def links(self, topology: Topology) -> set[tuple[str, str]]:
@@ -358,8 +364,11 @@ def _attached_configuration(options: TargetOptions, env: Environment) -> Configu
         raise WrongTarget(
             "target memorydb is the built-in reference implementation, and attaches to running "
             "nodes only with --env docker; Amazon MemoryDB needs --target cluster",
-            target="cluster", consistency="linearizable", options={}, bug=None,
-        )  # fmt: skip
+            target="cluster",
+            consistency="linearizable",
+            options={},
+            bug=None,
+        )
     for given, option in ((options.options, "--option"), (options.bug, "--bug")):
         if given:
             raise UsageError(f"{option} applies only to nodes that the harness starts")

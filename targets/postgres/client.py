@@ -52,11 +52,17 @@ class Session(Client):
 
         with _WITHOUT_VARIABLES:
             self._connection = await psycopg.AsyncConnection.connect(
-                hostaddr=self.address[0], port=self.address[1], dbname="postgres", user=USER,
-                password=self.options.credentials.password, sslmode="disable", gssencmode="disable",
-                options="-c client_min_messages=warning", target_session_attrs=role,
+                hostaddr=self.address[0],
+                port=self.address[1],
+                dbname="postgres",
+                user=USER,
+                password=self.options.credentials.password,
+                sslmode="disable",
+                gssencmode="disable",
+                options="-c client_min_messages=warning",
+                target_session_attrs=role,
                 autocommit=True,
-            )  # fmt: skip
+            )
         self._warnings: list[str | None] = []
         self._connection.add_notice_handler(
             lambda note: self._warnings.append(note.message_primary)

@@ -15,9 +15,15 @@ TIMEOUT_S = 25.0
 # PostgreSQL refuses to run as root. It runs as `nobody` instead, but retains root's access to
 # files, because the results may be below a directory that only root can enter.
 AS_NOBODY = (
-    "setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", "--pdeathsig=keep",
-    "--inh-caps=+dac_override", "--ambient-caps=+dac_override", "--securebits=+no_setuid_fixup",
-)  # fmt: skip
+    "setpriv",
+    "--reuid=65534",
+    "--regid=65534",
+    "--clear-groups",
+    "--pdeathsig=keep",
+    "--inh-caps=+dac_override",
+    "--ambient-caps=+dac_override",
+    "--securebits=+no_setuid_fixup",
+)
 
 
 def find_programs(given: str | None = None) -> Path | None:

@@ -23,12 +23,17 @@ CLAIMS = {
 }
 CHOICES = {"isolation": tuple(CLAIMS), "replication": ("sync", "async")}  # the default first
 DEFAULTS = {
-    "deadlock_timeout": "20ms", "wal_retrieve_retry_interval": "200ms", "wal_sender_timeout": "10s",
+    "deadlock_timeout": "20ms",
+    "wal_retrieve_retry_interval": "200ms",
+    "wal_sender_timeout": "10s",
     # Without these timeouts, the backends of disconnected clients use up all connections.
-    "lock_timeout": "1s", "idle_in_transaction_session_timeout": "5s",
+    "lock_timeout": "1s",
+    "idle_in_transaction_session_timeout": "5s",
     "restart_after_crash": "off",  # so that the crash of a backend is reported
-    "dynamic_shared_memory_type": "mmap", "unix_socket_directories": "", "shared_buffers": "16MB",
-}  # fmt: skip
+    "dynamic_shared_memory_type": "mmap",
+    "unix_socket_directories": "",
+    "shared_buffers": "16MB",
+}
 RESERVED = ("port", "listen_addresses", "primary_conninfo", "default_transaction_isolation")
 # The words before the pid depend on the version and on the kind of child.
 CHILD_CRASH = r"\(PID \d+\) was terminated by signal (?P<signal>\d+)"
@@ -55,9 +60,11 @@ class Postgres(harness.Database):
         "NAME": "any other server setting, such as synchronous_commit=off",
     }
     features = harness.Features(
-        consistency="serializable", usual_nodes=2, crash_patterns=(CHILD_CRASH,),
+        consistency="serializable",
+        usual_nodes=2,
+        crash_patterns=(CHILD_CRASH,),
         ping_request=bytes.fromhex("0000000804d2162f"),  # SSLRequest
-    )  # fmt: skip
+    )
     hunting = harness.Hunting(
         workloads=tuple(clients),
         trials=[CONTENTION, *(HuntScenario(nemesis=each) for each in HUNTED_FAULTS)],
@@ -106,10 +113,19 @@ class Postgres(harness.Database):
         assert isinstance(self.env, harness.CanExecute)
         self._servers = Servers(self.env, folder, self._password)
         await self._servers.run(
-            node, "initdb", DATA, "-U", client.USER, "--auth=scram-sha-256", "--pwfile=password",
-            "--no-locale", "--encoding=UTF8", "--wal-segsize=1", "--no-sync",
+            node,
+            "initdb",
+            DATA,
+            "-U",
+            client.USER,
+            "--auth=scram-sha-256",
+            "--pwfile=password",
+            "--no-locale",
+            "--encoding=UTF8",
+            "--wal-segsize=1",
+            "--no-sync",
             files={"password": self._password.encode()},
-        )  # fmt: skip
+        )
         await self.restart(node)
         await self._await_start(node)
         self.version = "PostgreSQL " + (await self.query(node, "SHOW server_version")).split()[0]
@@ -209,9 +225,20 @@ class Postgres(harness.Database):
         await self.env.wipe(node)
         host, port = self.env.control_address(self._primary)
         await self._servers.run(
-            node, "pg_basebackup", "-D", DATA, "-d", f"hostaddr={host} port={port}", "-S", node,
-            "-R", "-U", client.USER, "--checkpoint=fast", "--no-sync",
-        )  # fmt: skip
+            node,
+            "pg_basebackup",
+            "-D",
+            DATA,
+            "-d",
+            f"hostaddr={host} port={port}",
+            "-S",
+            node,
+            "-R",
+            "-U",
+            client.USER,
+            "--checkpoint=fast",
+            "--no-sync",
+        )
         await self._launch(node)
         self._stale.remove(node)
 

@@ -56,11 +56,18 @@ class HAProxyBalancer:
         auth = ("AUTH", user) if user else ("AUTH",)
         login = [] if not password else _tcp_check_lines((*auth, password), "string +OK")
         lines = [
-            "global", "nbthread 1", "maxconn 400",
-            "defaults", "mode tcp", "timeout connect 1s", "timeout check 1s",
-            "timeout client 1h", "timeout server 1h",
-            "listen primary", "bind {}:{}".format(*env.control_address(PROCESS)),
-        ]  # fmt: skip
+            "global",
+            "nbthread 1",
+            "maxconn 400",
+            "defaults",
+            "mode tcp",
+            "timeout connect 1s",
+            "timeout check 1s",
+            "timeout client 1h",
+            "timeout server 1h",
+            "listen primary",
+            "bind {}:{}".format(*env.control_address(PROCESS)),
+        ]
         if self._kind == "role":
             probe = _tcp_check_lines(("INFO", "replication"), "string role:master")
             lines += ["option tcp-check", *login, *probe]

@@ -18,16 +18,38 @@ COMPARISONS: Final = frozenset(
 )
 # The checks that must pass even if acknowledged writes are lost.
 GUARANTEED_CHECKS: Final = COMPARISONS | {
-    "replies", "recovers", "damage", "slots", "routes", "messages", "wakeups", "redirections",
-}  # fmt: skip
+    "replies",
+    "recovers",
+    "damage",
+    "slots",
+    "routes",
+    "messages",
+    "wakeups",
+    "redirections",
+}
 # Faults after which the operating system still has everything that the server wrote to a file.
-PROCESS_STOPS: Final = frozenset({
-    "kill", "restart", "cut-and-kill", "pause-and-kill", "move-and-kill", "upgrade", "terminate",
-    "shutdown", "new-address",
-})  # fmt: skip
+PROCESS_STOPS: Final = frozenset(
+    {
+        "kill",
+        "restart",
+        "cut-and-kill",
+        "pause-and-kill",
+        "move-and-kill",
+        "upgrade",
+        "terminate",
+        "shutdown",
+        "new-address",
+    }
+)
 TERMINATING_FAULTS: Final = PROCESS_STOPS | {
-    "power", "power-all", "full-disk", "failing-sync", "unreadable-disk", "membership", "wipe",
-}  # fmt: skip
+    "power",
+    "power-all",
+    "full-disk",
+    "failing-sync",
+    "unreadable-disk",
+    "membership",
+    "wipe",
+}
 MIGRATIONS: Final = frozenset({"move-slots", "move-and-kill", "membership"})
 FAILOVERS: Final = frozenset({"failover", "takeover"})
 # Faults that cannot keep the old primary from learning of its successor before it resumes writes.

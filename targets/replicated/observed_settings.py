@@ -28,17 +28,26 @@ from targets.replicated.operator import FSYNC_ALWAYS_ADVICE, OperatorFailover
 
 MAX_LAG: Final = "min-replicas-max-lag"
 CLUSTER_SETTINGS: Final = (
-    "cluster-node-timeout", "cluster-replica-validity-factor", "cluster-replica-no-failover",
-    "cluster-require-full-coverage", "cluster-allow-reads-when-down",
-)  # fmt: skip
+    "cluster-node-timeout",
+    "cluster-replica-validity-factor",
+    "cluster-replica-no-failover",
+    "cluster-require-full-coverage",
+    "cluster-allow-reads-when-down",
+)
 SENTINEL_SETTINGS: Final = (
-    "quorum", "down-after-milliseconds", "failover-timeout", "parallel-syncs",
-)  # fmt: skip
+    "quorum",
+    "down-after-milliseconds",
+    "failover-timeout",
+    "parallel-syncs",
+)
 # The defaults of Redis 6.2 and later, for started servers that refuse CONFIG GET.
 _ASSUMED_DEFAULTS: Final = {
-    "appendonly": "no", "appendfsync": "everysec", "save": "3600 1 300 100 60 10000",
-    "min-replicas-to-write": "0", MAX_LAG: str(ServerConfig.DEFAULT_MAX_LAG_S),
-}  # fmt: skip
+    "appendonly": "no",
+    "appendfsync": "everysec",
+    "save": "3600 1 300 100 60 10000",
+    "min-replicas-to-write": "0",
+    MAX_LAG: str(ServerConfig.DEFAULT_MAX_LAG_S),
+}
 _SERVER_DEFAULT: Final = "server default"
 
 

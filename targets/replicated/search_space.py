@@ -41,17 +41,30 @@ CHAINED: Final = {"chained": "yes"}
 WRITABLE_REPLICAS: Final = {"replica-read-only": "no"}
 # Later versions accept `ziplist` as an alias of `listpack`.
 SMALL_ENCODINGS: Final = {
-    "hash-max-ziplist-entries": "2", "zset-max-ziplist-entries": "2", "set-max-intset-entries": "2",
-    "list-max-ziplist-size": "2", "list-compress-depth": "1", "stream-node-max-entries": "2",
-}  # fmt: skip
+    "hash-max-ziplist-entries": "2",
+    "zset-max-ziplist-entries": "2",
+    "set-max-intset-entries": "2",
+    "list-max-ziplist-size": "2",
+    "list-compress-depth": "1",
+    "stream-node-max-entries": "2",
+}
 LAZYFREE: Final = (
-    "lazyfree-lazy-expire", "lazyfree-lazy-eviction", "lazyfree-lazy-server-del",
-    "lazyfree-lazy-user-del", "lazyfree-lazy-user-flush", "replica-lazy-flush",
-)  # fmt: skip
+    "lazyfree-lazy-expire",
+    "lazyfree-lazy-eviction",
+    "lazyfree-lazy-server-del",
+    "lazyfree-lazy-user-del",
+    "lazyfree-lazy-user-flush",
+    "replica-lazy-flush",
+)
 EVICTION_POLICIES: Final = (
-    "allkeys-lru", "allkeys-lfu", "allkeys-random", "volatile-lru", "volatile-lfu",
-    "volatile-random", "volatile-ttl",
-)  # fmt: skip
+    "allkeys-lru",
+    "allkeys-lfu",
+    "allkeys-random",
+    "volatile-lru",
+    "volatile-lfu",
+    "volatile-random",
+    "volatile-ttl",
+)
 # Of the faults that may overlap a planned failover, these leave its nodes able to complete it.
 PLANNED_FAILOVER_PARTNERS: Final = ("slow", "slow-disk", "reset", "rewrite", "move-slots")
 # Data that the hunt's own options lose must not fail the user's program or --max-loss. WAITAOF
@@ -66,8 +79,12 @@ PINNED_OPTIONS: Final = {
 SLOTS_IN_USE: Final = {"count": "1", "aimed": "true"}
 SLOT_RANGE: Final = {"count": "300", "aimed": "true"}
 WORKLOAD_WEIGHTS: Final = {
-    "differential": 10, "dialogues": 4, "blocking": 4, "commands": 3, "register": 1,
-}  # fmt: skip
+    "differential": 10,
+    "dialogues": 4,
+    "blocking": 4,
+    "commands": 3,
+    "register": 1,
+}
 FAULT_FREE_S: Final = 8.0
 REPLIES_S, SIGNALS_S = 30.0, 15.0
 FAULT_FREE_PERIOD: Final = 3  # scenarios between two further fault-free runs
@@ -143,9 +160,16 @@ def _common(server: _Server) -> Hunting:
     if server.version >= (7, 2):
         encodings["set-max-listpack-entries"] = "2"
     groups = (
-        EVERYSEC, RDB_ONLY, NO_FSYNC, NO_PREAMBLE, encodings, server.lazyfree, server.acl,
-        server.timestamps, server.rdb_channel,
-    )  # fmt: skip
+        EVERYSEC,
+        RDB_ONLY,
+        NO_FSYNC,
+        NO_PREAMBLE,
+        encodings,
+        server.lazyfree,
+        server.acl,
+        server.timestamps,
+        server.rdb_channel,
+    )
     return Hunting(
         workloads=("commands", "stream", "list-append", "queue", "ttl"),
         first=0,

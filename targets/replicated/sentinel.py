@@ -158,9 +158,13 @@ class Sentinel(Vanilla):
         self._sentinel_poll = PolledValue(env, self._query_sentinels, POLL_INTERVAL_NS)
         if self.starter is None:
             self._attached = _MonitoredServers(
-                self._query_sentinels, env, self.control, options.credentials, self._known,
+                self._query_sentinels,
+                env,
+                self.control,
+                options.credentials,
+                self._known,
                 self.topology,
-            )  # fmt: skip
+            )
             self._attach_to_sentinels(options)
             return
         if not isinstance(env, CanAnnounce):
@@ -324,20 +328,23 @@ class Sentinel(Vanilla):
     def _sentinel_config_text(self, sentinel: str) -> str:
         assert self.starter is not None
         (host, port), (own_host, own_port) = (
-            self.env.control_address(sentinel), self._announced_address(sentinel)
-        )  # fmt: skip
+            self.env.control_address(sentinel),
+            self._announced_address(sentinel),
+        )
         primary = " ".join(map(str, self._announced_address(self.env.nodes[0])))
         options = self._sentinel_options
         lines = [
-            f"bind {host}", f"port {port}",
+            f"bind {host}",
+            f"port {port}",
             f"dir {quote_argument(self.starter.data_dir(sentinel))}",
             "protected-mode no",
-            f"sentinel announce-ip {own_host}", f"sentinel announce-port {own_port}",
+            f"sentinel announce-ip {own_host}",
+            f"sentinel announce-port {own_port}",
             f"sentinel monitor {PRIMARY_NAME} {primary} {options['quorum']}",
             *(directive.line for directive in self.sentinel_config.kept),
             f"sentinel down-after-milliseconds {PRIMARY_NAME} {options['down-after-milliseconds']}",
             f"sentinel failover-timeout {PRIMARY_NAME} {options['failover-timeout']}",
-        ]  # fmt: skip
+        ]
         announced = ("sentinel announce-ip", "sentinel announce-port")
         self.sentinel_config.list_forced(("bind", "port", "dir", "protected-mode", *announced))
         lines += [f"{name} {value}" for name, (value,) in self._simulation_directives().items()]
@@ -481,9 +488,11 @@ class Sentinel(Vanilla):
     async def roles(self) -> list[NodeRole]:
         node_roles = await super().roles()
         return [
-            structs.replace(each, epoch=self._epoch) if each.node == self.primary_of(each.node)
-            else each for each in node_roles
-        ]  # fmt: skip
+            structs.replace(each, epoch=self._epoch)
+            if each.node == self.primary_of(each.node)
+            else each
+            for each in node_roles
+        ]
 
     async def monitor_states(self) -> dict[str, ProcessState]:
         reports = await asyncio.gather(*map(self._query_sentinel_master, self.sentinels))
@@ -669,8 +678,13 @@ class Sentinel(Vanilla):
                 )
             await asyncio.sleep(0.05)
             await self._sentinel_poll.now()
-        return {"old": old, "new": self.primary_of(node), "new_offset": None, "old_offset": None,
-                "how": " ".join(("SENTINEL FAILOVER", *self._failover_args))}  # fmt: skip
+        return {
+            "old": old,
+            "new": self.primary_of(node),
+            "new_offset": None,
+            "old_offset": None,
+            "how": " ".join(("SENTINEL FAILOVER", *self._failover_args)),
+        }
 
     async def hand_over(self, node: str) -> dict[str, Any]:
         return await self.promote(node)

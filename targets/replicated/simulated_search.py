@@ -45,12 +45,22 @@ INTERRUPTING: Final = {"interval_s": 0.6}
 REPEATED: Final = {"interval_s": 0.3, "time_limit_s": 12.0}
 # A user's file, application or bound on recovery presumes the servers' usual timeouts.
 FIELDS_PINNING_TIMEOUTS: Final = (
-    "config", "application", "driver", "max_unavailable_s", "max_recovery_s", "max_p99_s",
-)  # fmt: skip
+    "config",
+    "application",
+    "driver",
+    "max_unavailable_s",
+    "max_recovery_s",
+    "max_p99_s",
+)
 # A short run could end before the user's faults or required operations.
 FIELDS_PINNING_LENGTH: Final = (
-    *FIELDS_PINNING_TIMEOUTS, "plan", "interval_s", "rest_s", "require_ok", "require_faults",
-)  # fmt: skip
+    *FIELDS_PINNING_TIMEOUTS,
+    "plan",
+    "interval_s",
+    "rest_s",
+    "require_ok",
+    "require_faults",
+)
 # The forms of SENTINEL FAILOVER take different code paths, and a forced failover excuses losses.
 FAILOVER_MODES: Final = (
     Variant(options={"failover": "forced"}),

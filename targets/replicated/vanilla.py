@@ -573,8 +573,12 @@ class Redis(Vanilla):
         # which bypasses network faults.
         await self.repoint(shard.nodes)
         node_info = await query_replication_info(self.control, node)
-        return {"old": old, "new": node, "new_offset": node_info.get("second_repl_offset"),
-                "continues": node_info.get("master_replid2")}  # fmt: skip
+        return {
+            "old": old,
+            "new": node,
+            "new_offset": node_info.get("second_repl_offset"),
+            "continues": node_info.get("master_replid2"),
+        }
 
 
 class Valkey(Redis):

@@ -10,8 +10,16 @@ from typing import NamedTuple
 from targets.engine.parsing import quote_for_error
 
 CLIENT_CLASSES = ("normal", "slave", "pubsub")
-_UNITS = {"": 1, "b": 1, "k": 1000, "kb": 1 << 10, "m": 10**6, "mb": 1 << 20, "g": 10**9,
-          "gb": 1 << 30}  # fmt: skip
+_UNITS = {
+    "": 1,
+    "b": 1,
+    "k": 1000,
+    "kb": 1 << 10,
+    "m": 10**6,
+    "mb": 1 << 20,
+    "g": 10**9,
+    "gb": 1 << 30,
+}
 _SIZE = re.compile(r"(\d{1,15})([a-z]*)")
 DEFAULT_OUTPUT_LIMITS = "normal 0 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60"
 

@@ -40,13 +40,20 @@ REFUSED = error("connect: Connection refused", node=None)
 PROOFS = [
     *map(fault, ["kill", "pause", "power", "restart"]),
     *map(error, ["NOREPLICAS", "READONLY", "MISCONF", "CLUSTERDOWN", "EXECABORT", "not leader"]),
-    role("replica"), both(role(None), REFUSED), crash,
-]  # fmt: skip
+    role("replica"),
+    both(role(None), REFUSED),
+    crash,
+]
 NO_PROOFS = [
-    fault("kill", "n3"), fault("pause", effective=False), fault("unplug"), role(None), REFUSED,
+    fault("kill", "n3"),
+    fault("pause", effective=False),
+    fault("unplug"),
+    role(None),
+    REFUSED,
     *map(error, ["timeout", "WATCH abort", "MOVED 1 n3", "connection: reset"]),
-    error("READONLY", "n3"), both(fault("command"), error("READONLY")),
-]  # fmt: skip
+    error("READONLY", "n3"),
+    both(fault("command"), error("READONLY")),
+]
 
 
 @pytest.mark.parametrize("seed", seeds(8))

@@ -36,9 +36,13 @@ def test_the_role_follows_the_routes(changes, node, begin, end, expected):
 @pytest.mark.parametrize(("store", "valid"), [("Lagging", True), ("Reloading", False)])
 def test_promised_monotonic_reads_are_checked_without_reported_roles(tmp_path, store, valid):
     checked = simulate(
-        tmp_path, target=f"tests.extensions.lagging_lists:{store}", workload="replica-reads",
-        rate=200, time_limit_s=1.5, seed=1,
-    )  # fmt: skip
+        tmp_path,
+        target=f"tests.extensions.lagging_lists:{store}",
+        workload="replica-reads",
+        rate=200,
+        time_limit_s=1.5,
+        seed=1,
+    )
     assert {read.role for read in checked.recorded.node_reads} == {None}
     results = checked.results
     assert (results.valid, results.claims["replica-prefixes"].valid) == (valid, valid), results.why

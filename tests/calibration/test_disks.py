@@ -113,9 +113,14 @@ class Store:
 
 
 def expect(
-    verdict: str, store: Store, interceptor: str, folder: Path, plan: Plan = POWER_LOSS,
-    *, operations: Plan | None = None,
-) -> Outcome:  # fmt: skip
+    verdict: str,
+    store: Store,
+    interceptor: str,
+    folder: Path,
+    plan: Plan = POWER_LOSS,
+    *,
+    operations: Plan | None = None,
+) -> Outcome:
     """Run the store on the least forgiving disk. It must lose writes exactly if it is invalid."""
     settings = f"intercept={interceptor}", "unsynced=lost", "file-system=xfs"
     disk = Change(" ".join(f"--env-option {each}" for each in settings))

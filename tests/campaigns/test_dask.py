@@ -51,8 +51,17 @@ class DaskCluster:
         self.address = json.loads(scheduler_file.read_text())["address"]
         assert self.address.startswith(f"tcp://{LOOPBACK}:")
         for name in ("one", "two"):
-            self._start("worker", self.address, "--no-nanny", "--nthreads", "1", "--name", name,
-                        "--local-directory", self._folder / name)  # fmt: skip
+            self._start(
+                "worker",
+                self.address,
+                "--no-nanny",
+                "--nthreads",
+                "1",
+                "--name",
+                name,
+                "--local-directory",
+                self._folder / name,
+            )
         for worker in self.daemons[1:]:
             worker.until(lambda worker=worker: "Registered to" in worker.full_output(), "no worker")
 
@@ -102,9 +111,22 @@ def test_runs_on_dask_stop_when_their_command_is_killed(
 
     fault = GatedFault(tmp_path / "fault")
     client = Daemon(
-        python_command("harness", command, "--nodes", "1", "--jobs", "1", "--seed", "1",
-                       *fault.options, "--scheduler", cluster.address, "--results", str(tmp_path))
-    )  # fmt: skip
+        python_command(
+            "harness",
+            command,
+            "--nodes",
+            "1",
+            "--jobs",
+            "1",
+            "--seed",
+            "1",
+            *fault.options,
+            "--scheduler",
+            cluster.address,
+            "--results",
+            str(tmp_path),
+        )
+    )
     try:
         client.until(fault.background_pids, "no fault has begun", 60)
         client.process.kill()
@@ -122,9 +144,10 @@ def test_hunt_on_dask_matches_a_local_hunt_even_if_a_worker_is_killed(
     hunt = (*HUNT, "--runs", "3")
     assert run_command([*hunt, "--at-once", "1", "--results", str(tmp_path / "here")]) == 1
     dask_hunt = Daemon(
-        python_command("harness", *hunt, "--scheduler", cluster.address, "--results",
-                       str(tmp_path / "there"))
-    )  # fmt: skip
+        python_command(
+            "harness", *hunt, "--scheduler", cluster.address, "--results", str(tmp_path / "there")
+        )
+    )
     dask_hunt.until(lambda: read_finished_runs(tmp_path / "there"), "no run has ended", 120)
     cluster.daemons[1].process.kill()
     assert dask_hunt.process.wait(240) == 1, dask_hunt.full_output()

@@ -17,9 +17,14 @@ from tests.support.fault_plans import LOSSY_FAILOVER, plan_file
 @pytest.mark.system
 def test_expected_failures_are_not_reported_as_findings(tmp_path: Path) -> None:
     spec = Spec(
-        target="redis-model", environment="simulated", workload="set", time_limit_s=3, rate=100,
-        plan=plan_file(tmp_path, *LOSSY_FAILOVER.faults), seed=1,
-    )  # fmt: skip
+        target="redis-model",
+        environment="simulated",
+        workload="set",
+        time_limit_s=3,
+        rate=100,
+        plan=plan_file(tmp_path, *LOSSY_FAILOVER.faults),
+        seed=1,
+    )
     outcome = run_one(spec, tmp_path / "lossy")
     assert (outcome.verdict, outcome.violations) == (False, [])
     assert outcome.reached
@@ -41,10 +46,16 @@ def test_environment_failure_becomes_an_unknown_outcome(
 @pytest.mark.parametrize("concern", ["none", "wait=1"])
 def test_only_the_users_request_overrides_a_failure_by_design(tmp_path: Path, concern: str) -> None:
     spec = Spec(
-        target="redis-model", environment="simulated", time_limit_s=3, rate=200, keys=0, seed=1,
-        plan=plan_file(tmp_path, *LOSSY_FAILOVER.faults), consistency="linearizable",
+        target="redis-model",
+        environment="simulated",
+        time_limit_s=3,
+        rate=200,
+        keys=0,
+        seed=1,
+        plan=plan_file(tmp_path, *LOSSY_FAILOVER.faults),
+        consistency="linearizable",
         write_concern=concern,
-    )  # fmt: skip
+    )
     outcome = run_one(spec, tmp_path / "run", fixed=["consistency"])
     assert {check for check, _ in outcome.violations} == {"linearizable"}
     checked = pipeline.load_checked_run(Run(tmp_path / "run"))
@@ -54,7 +65,10 @@ def test_only_the_users_request_overrides_a_failure_by_design(tmp_path: Path, co
 @pytest.mark.system
 def test_an_unknown_run_has_the_reason_code_of_its_check(tmp_path: Path) -> None:
     spec = Spec(
-        target="redis-model", environment="simulated", workload="set", time_limit_s=1,
+        target="redis-model",
+        environment="simulated",
+        workload="set",
+        time_limit_s=1,
         require_ok=10_000,
-    )  # fmt: skip
+    )
     assert run_one(spec, tmp_path / "run").unknown_cause.code == "too-few-operations"

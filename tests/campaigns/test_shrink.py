@@ -61,9 +61,15 @@ class ScriptedTrials:
 
 LARGE_CANDIDATE = Candidate(
     spec=Spec(
-        target="memorydb", environment="simulated", nodes=6, concurrency=12, time_limit_s=10,
-        options={"lease-ms": "500", "shards": "3", "snapshots": "60"}, timeout_s=2.0,
-        world=SimulatorConfig(service_ns=5_000, drawn=("nodes",)), nemesis="all",
+        target="memorydb",
+        environment="simulated",
+        nodes=6,
+        concurrency=12,
+        time_limit_s=10,
+        options={"lease-ms": "500", "shards": "3", "snapshots": "60"},
+        timeout_s=2.0,
+        world=SimulatorConfig(service_ns=5_000, drawn=("nodes",)),
+        nemesis="all",
     ),
     faults=tuple(
         PlannedFault(at_s=at, fault=fault, until_s=at + 1, arguments={"victim": victim})
@@ -72,7 +78,7 @@ LARGE_CANDIDATE = Candidate(
     operations=tuple(
         PlannedOperation(at_s=n / 20, client=n % 12, f="write", value=[0, n]) for n in range(200)
     ),
-)  # fmt: skip
+)
 SHARDS = [
     Shard(name=f"s{n}", slots=(), nodes=[f"n{n}", f"n{n + 3}"], primary=None) for n in (1, 2, 3)
 ]
@@ -190,10 +196,17 @@ def test_shrunk_run_shows_the_same_violation(
         fault("reset", 2.2, 2.3, victim="n3"),
     )
     spec = Spec(
-        target="memorydb", environment="simulated", plan=plan, seed=seed, rate=200,
-        workload="set", bug="reply-before-commit", time_limit_s=2.5, concurrency=8,
+        target="memorydb",
+        environment="simulated",
+        plan=plan,
+        seed=seed,
+        rate=200,
+        workload="set",
+        bug="reply-before-commit",
+        time_limit_s=2.5,
+        concurrency=8,
         options={"lease-ms": "500", "backoff-ms": "800"},
-    )  # fmt: skip
+    )
     run = plan_run(tmp_path, spec.directory_name)
     before = pipeline.run(spec, run)
     assert before.claims["set"].valid is False
@@ -221,9 +234,15 @@ def test_shrunk_run_shows_the_same_violation(
 def test_shrinking_ignores_expected_failures(tmp_path: Path, seed: int) -> None:
     """Otherwise a real bug could shrink to a run without persistence, which fails by design."""
     checked = simulate(
-        tmp_path, fault("power-all", 0.7, 1.0), target="redis-model", time_limit_s=2,
-        workload="set", rate=100, options={"appendonly": "no"}, seed=seed,
-    )  # fmt: skip
+        tmp_path,
+        fault("power-all", 0.7, 1.0),
+        target="redis-model",
+        time_limit_s=2,
+        workload="set",
+        rate=100,
+        options={"appendonly": "no"},
+        seed=seed,
+    )
     assert violations(checked.results, checked.recorded)
     assert not unexpected_violations(checked)
 
@@ -231,9 +250,15 @@ def test_shrinking_ignores_expected_failures(tmp_path: Path, seed: int) -> None:
 @pytest.mark.system
 def test_shrinking_and_hunting_both_expect_losses_in_an_automatic_failover(tmp_path: Path) -> None:
     checked = simulate(
-        tmp_path, fault("partition-primary", 0.3, 1.2), fault("failover", 0.8, 1.0),
-        target="redis-model", time_limit_s=2, workload="set", rate=100, seed=1,
-    )  # fmt: skip
+        tmp_path,
+        fault("partition-primary", 0.3, 1.2),
+        fault("failover", 0.8, 1.0),
+        target="redis-model",
+        time_limit_s=2,
+        workload="set",
+        rate=100,
+        seed=1,
+    )
     assert violations(checked.results, checked.recorded)
     # With Sentinel or Cluster, the servers fail over although the plan has only the partition.
     checked.record.faults[:] = ["partition-primary"]
@@ -265,7 +290,20 @@ def test_invalid_operations_in_a_plan_are_rejected(
 ) -> None:
     plan = tmp_path / "plan.json"
     plan.write_text(json.dumps({"format": 2, "plan": [], "operations": [operation]}))
-    arguments = ["run", "--env", "simulated", "--target", "redis-model", "--time-limit", "1",
-             "--concurrency", "2", "--plan", str(plan), "--results", str(tmp_path)]  # fmt: skip
+    arguments = [
+        "run",
+        "--env",
+        "simulated",
+        "--target",
+        "redis-model",
+        "--time-limit",
+        "1",
+        "--concurrency",
+        "2",
+        "--plan",
+        str(plan),
+        "--results",
+        str(tmp_path),
+    ]
     assert run_command(arguments) == 254
     assert reason in capsys.readouterr().err

@@ -15,14 +15,19 @@ from harness.history.recorded import Recorded
     [
         (2, "acknowledged writes are lost", "2 acknowledged writes are lost"),
         (1, "acknowledged writes are lost", "1 acknowledged write is lost"),
-        (1, "replies contradict the others", (
-            "1 reply is inconsistent with the other recorded commands"
-        )),
-        (1, "reads were answered by a node that had been replaced",
-         "1 stale read was served by an old primary after a failover"),
+        (
+            1,
+            "replies contradict the others",
+            ("1 reply is inconsistent with the other recorded commands"),
+        ),
+        (
+            1,
+            "reads were answered by a node that had been replaced",
+            "1 stale read was served by an old primary after a failover",
+        ),
         (1, "took effect twice", "1 call took effect twice"),
     ],
-)  # fmt: skip
+)
 def test_a_single_violation_is_reported_in_the_singular(
     count: int, kind: str, expected_text: str
 ) -> None:

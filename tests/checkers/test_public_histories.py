@@ -22,9 +22,12 @@ from tests.conftest import NO_PUBLIC_HISTORIES, SHARED_HISTORIES
 MANIFEST = SHARED_HISTORIES / "manifest.json"
 # Maps the format names in the histories' manifest.json to the harness's names in `FORMATS`.
 FORMAT_NAMES = {
-    "edn-jepsen": "edn", "edn-jepsen (no :process/:f)": "edn", "json": "json",
-    "jepsen-log-text": "jepsen-log", "edn-per-line :key field": "kv",
-}  # fmt: skip
+    "edn-jepsen": "edn",
+    "edn-jepsen (no :process/:f)": "edn",
+    "json": "json",
+    "jepsen-log-text": "jepsen-log",
+    "edn-per-line :key field": "kv",
+}
 # This history reads a value that was never written, so it is invalid here. The manifest lists it as
 # valid, because Elle infers no order from such a read.
 GARBAGE_READ_HISTORY = "elle-cli/histories/elle/rw-register.json"

@@ -123,21 +123,42 @@ def test_figures_that_an_old_history_lacks_are_absent_and_not_zero() -> None:
 @pytest.mark.parametrize(
     ("fault", "events", "expected_label"),
     [
-        ("partition", partition_events("partition", ["c1>n1", "n1>c1"]),
-         "partition (clients only)"),
+        (
+            "partition",
+            partition_events("partition", ["c1>n1", "n1>c1"]),
+            "partition (clients only)",
+        ),
         ("partition-client", partition_events("partition-client", ["c1>n1"]), "partition-client"),
         ("partition", partition_events("partition", ["c1>n1", "n1>n2"]), "partition"),
-        ("partition", [*partition_events("partition", ["c1>n1"]),
-                       *partition_events("partition", ["n1>n2"], 1)], "partition"),
-        ("partition", [*partition_events("partition", ["n1>n2"]),
-                       *partition_events("partition", ["c1>n1"], 1)], "partition"),
+        (
+            "partition",
+            [
+                *partition_events("partition", ["c1>n1"]),
+                *partition_events("partition", ["n1>n2"], 1),
+            ],
+            "partition",
+        ),
+        (
+            "partition",
+            [
+                *partition_events("partition", ["n1>n2"]),
+                *partition_events("partition", ["c1>n1"], 1),
+            ],
+            "partition",
+        ),
         # The fault had no effect at all.
         ("slow", partition_events("slow", [], only="links of clients"), "slow"),
-        ("slow", [FaultBegan(fault="slow", did={"only": "links of clients"}),
-                  FaultEnded(fault="slow", effective=True)], "slow (clients only)"),
+        (
+            "slow",
+            [
+                FaultBegan(fault="slow", did={"only": "links of clients"}),
+                FaultEnded(fault="slow", effective=True),
+            ],
+            "slow (clients only)",
+        ),
         ("slow", [FaultBegan(fault="slow"), FaultEnded(fault="slow", effective=True)], "slow"),
     ],
-)  # fmt: skip
+)
 def test_a_fault_that_affected_only_clients_is_reported_as_such(
     fault: str, events: list[EventPayload], expected_label: str
 ) -> None:
@@ -269,9 +290,10 @@ def test_summary_counts_effects_of_few_commands_but_lists_only_ineffective_ones_
         in lines(compute_scope(run, WorkloadWithEffects({"KEYS": 3, "SCAN": 0})))[0]
     )
     many = {f"C{i}": i // 7 for i in range(20)}
-    assert "13 of 20 kinds of command took effect (not C0, C1, C2, C3, C4 …);" in lines(
-        compute_scope(run, WorkloadWithEffects(many))
-    )[0]  # fmt: skip
+    assert (
+        "13 of 20 kinds of command took effect (not C0, C1, C2, C3, C4 …);"
+        in lines(compute_scope(run, WorkloadWithEffects(many)))[0]
+    )
 
 
 def test_max_loss_is_untested_if_no_failover_put_writes_at_risk() -> None:
@@ -283,9 +305,10 @@ def test_max_loss_is_untested_if_no_failover_put_writes_at_risk() -> None:
     at_risk = replace(change, at_risk=1)
     assert not list(untested(replace(run, failovers=[change, at_risk]), bounded))
     assert not list(untested(replace(run, failovers=[change]), make_run_record()))
-    assert "1 failover put no known acknowledged write at risk" in lines(
-        replace(run, failovers=[change])
-    )[-1]  # fmt: skip
+    assert (
+        "1 failover put no known acknowledged write at risk"
+        in lines(replace(run, failovers=[change]))[-1]
+    )
 
 
 def test_an_invalid_run_is_never_said_to_have_no_writes_at_risk() -> None:

@@ -56,8 +56,10 @@ def reads(n: int) -> list[tuple]:
 def fault_events(
     name: str, effective: bool, number: int = 0, skipped: str | None = None
 ) -> list[tuple]:
-    events = [FaultBegan(fault=name, number=number, did={"node": "n1"}, skipped=skipped),
-             FaultEnded(fault=name, number=number, effective=effective)]  # fmt: skip
+    events = [
+        FaultBegan(fault=name, number=number, did={"node": "n1"}, skipped=skipped),
+        FaultEnded(fault=name, number=number, effective=effective),
+    ]
     return [
         (op.type, op.process, op.f, op.value)
         for event in (events if skipped is None else events[:1])
@@ -86,52 +88,84 @@ def test_coverage_is_valid_with_enough_successes_and_effective_faults() -> None:
 @pytest.mark.parametrize(
     ("ops", "options", "why", "code"),
     [
-        (reads(2), {"minimum": {"read": 3}}, (
-            "only 2 read operations succeeded (a verdict needs 3)"
-        ), Reason.TOO_FEW_OPERATIONS),
+        (
+            reads(2),
+            {"minimum": {"read": 3}},
+            ("only 2 read operations succeeded (a verdict needs 3)"),
+            Reason.TOO_FEW_OPERATIONS,
+        ),
         ([], {"minimum": {"read": 1}}, "no read operation succeeded", Reason.TOO_FEW_OPERATIONS),
-        (fault_events("kill", False), {"faults": ["kill"]}, "kill had no effect (1 injected)",
-         Reason.INEFFECTIVE_FAULTS),
+        (
+            fault_events("kill", False),
+            {"faults": ["kill"]},
+            "kill had no effect (1 injected)",
+            Reason.INEFFECTIVE_FAULTS,
+        ),
         ([], {"faults": ["pause"]}, "pause had no effect (0 injected)", Reason.INEFFECTIVE_FAULTS),
         (  # reports why healing failed, not why another kill was skipped
-            [*fault_events("kill", False, 1, skipped="no node is running"),
-             *fault_events("kill", False, 2)[:2],
-             ("invoke", NEMESIS, "stop-kill", {"number": 2}),
-             ("info", NEMESIS, "stop-kill", {"number": 2}, "n1 does not start")],
-            {"faults": ["kill"]}, "(1 injected, 1 skipped): n1 does not start",
+            [
+                *fault_events("kill", False, 1, skipped="no node is running"),
+                *fault_events("kill", False, 2)[:2],
+                ("invoke", NEMESIS, "stop-kill", {"number": 2}),
+                ("info", NEMESIS, "stop-kill", {"number": 2}, "n1 does not start"),
+            ],
+            {"faults": ["kill"]},
+            "(1 injected, 1 skipped): n1 does not start",
             Reason.INEFFECTIVE_FAULTS,
         ),
         (
             fault_events("kill", False, skipped="no node is running"),
-            {"faults": ["kill"]}, "kill had no effect (0 injected, 1 skipped): no node is running",
+            {"faults": ["kill"]},
+            "kill had no effect (0 injected, 1 skipped): no node is running",
             Reason.INEFFECTIVE_FAULTS,
         ),
         (reads(1), {"final": True}, "ended before the final reads", Reason.NO_FINAL_READS),
         (reads(1), {"end": False}, "the run did not complete", Reason.INCOMPLETE_RUN),
         (
             [("invoke", NEMESIS, "settle"), ("info", NEMESIS, "settle", None, "n2 is not up")],
-            {}, "stopped waiting for it to recover: n2 is not up", Reason.NOT_RECOVERED,
+            {},
+            "stopped waiting for it to recover: n2 is not up",
+            Reason.NOT_RECOVERED,
         ),
         (
             [("invoke", 0, "read"), ("ok", 0, "read", 1, None, "n2", "replica")],
-            {"minimum": {"read": 1}}, "no read operation succeeded", Reason.TOO_FEW_OPERATIONS,
+            {"minimum": {"read": 1}},
+            "no read operation succeeded",
+            Reason.TOO_FEW_OPERATIONS,
         ),
         (
             [("invoke", NEMESIS, "final"), ("info", NEMESIS, "final"), *reads(3)],
-            {"minimum": {"read": 1}}, "no read operation succeeded", Reason.TOO_FEW_OPERATIONS,
+            {"minimum": {"read": 1}},
+            "no read operation succeeded",
+            Reason.TOO_FEW_OPERATIONS,
         ),
         (
-            [("invoke", NEMESIS, "final"), ("info", NEMESIS, "final"),
-             ("invoke", 0, "read", ["k", None]), ("fail", 0, "read", ["k", None])],
-            {"final": True}, "no final read succeeded for 1 key", Reason.NO_FINAL_READS,
+            [
+                ("invoke", NEMESIS, "final"),
+                ("info", NEMESIS, "final"),
+                ("invoke", 0, "read", ["k", None]),
+                ("fail", 0, "read", ["k", None]),
+            ],
+            {"final": True},
+            "no final read succeeded for 1 key",
+            Reason.NO_FINAL_READS,
         ),
         (
-            [("invoke", NEMESIS, "exit", {"process": "n2", "what": "ended by itself with code 1"}),
-             ("info", NEMESIS, "exit", {"process": "n2", "what": "ended by itself with code 1"})],
-            {}, "n2 ended by itself with code 1", Reason.SERVER_ERROR,
+            [
+                (
+                    "invoke",
+                    NEMESIS,
+                    "exit",
+                    {"process": "n2", "what": "ended by itself with code 1"},
+                ),
+                ("info", NEMESIS, "exit", {"process": "n2", "what": "ended by itself with code 1"}),
+            ],
+            {},
+            "n2 ended by itself with code 1",
+            Reason.SERVER_ERROR,
         ),
     ],
-)  # fmt: skip
+)
 def test_a_run_without_coverage_is_unknown(ops, options, why, code) -> None:
     verdict = check_coverage(*ops, **options)
     assert verdict.valid == UNKNOWN
@@ -201,8 +235,10 @@ def test_a_random_fault_kind_that_was_always_skipped_does_not_matter() -> None:
 
 
 def test_a_fault_that_could_not_be_injected_is_counted_as_failed() -> None:
-    broke = [("invoke", NEMESIS, "start-kill", {"number": 1}),
-             ("info", NEMESIS, "start-kill", None, "EnvironmentFailed: no")]  # fmt: skip
+    broke = [
+        ("invoke", NEMESIS, "start-kill", {"number": 1}),
+        ("info", NEMESIS, "start-kill", None, "EnvironmentFailed: no"),
+    ]
     verdict = check_coverage(*broke, faults=["kill"])
     assert verdict.valid == UNKNOWN
     assert verdict.reasons == (Reason.INEFFECTIVE_FAULTS,)
@@ -218,7 +254,11 @@ def test_the_end_of_a_fault_is_not_matched_to_a_skipped_one() -> None:
     verdict = check_coverage(*ops, faults=["kill"])
     assert verdict.valid is True
     assert verdict.evidence["faults"]["kill"] == {
-        "injected": 2, "skipped": 1, "failed": 0, "effective": 1}  # fmt: skip
+        "injected": 2,
+        "skipped": 1,
+        "failed": 0,
+        "effective": 1,
+    }
     spans = make_history(*ops).events.faults()
     assert [(b.what.number, e and e.what.number) for b, e in spans] == [(1, None), (2, 2), (3, 3)]
 
@@ -230,12 +270,19 @@ def test_unclassified_errors_are_counted() -> None:
 
 def test_availability_measures_windows_and_recoveries() -> None:
     ops = [
-        ("invoke", 0, "read"), ("ok", 0, "read"), ("invoke", 0, "read"), ("fail", 0, "read"),
-        ("invoke", NEMESIS, "start-kill"), ("info", NEMESIS, "start-kill"),
-        ("invoke", NEMESIS, "stop-kill"), ("info", NEMESIS, "stop-kill"),
-        ("invoke", 0, "read"), ("ok", 0, "read"),
-        ("invoke", NEMESIS, "heal"), ("info", NEMESIS, "heal"),
-    ]  # fmt: skip
+        ("invoke", 0, "read"),
+        ("ok", 0, "read"),
+        ("invoke", 0, "read"),
+        ("fail", 0, "read"),
+        ("invoke", NEMESIS, "start-kill"),
+        ("info", NEMESIS, "start-kill"),
+        ("invoke", NEMESIS, "stop-kill"),
+        ("info", NEMESIS, "stop-kill"),
+        ("invoke", 0, "read"),
+        ("ok", 0, "read"),
+        ("invoke", NEMESIS, "heal"),
+        ("info", NEMESIS, "heal"),
+    ]
     verdict = Availability().check(make_history(*ops))
     # The window starts at the first failed attempt, not at the last success.
     assert verdict.evidence["windows"][1] == {"from": 2 * SECOND, "to": 9 * SECOND}
@@ -289,18 +336,29 @@ def make_results(valid, expect="valid") -> Results:
 
 @pytest.mark.parametrize(
     ("valid", "expect", "code"),
-    [(True, "valid", 0), (False, "valid", 1), (UNKNOWN, "valid", 2),
-     (True, "invalid", 1), (False, "invalid", 0), (UNKNOWN, "invalid", 2)],
-)  # fmt: skip
+    [
+        (True, "valid", 0),
+        (False, "valid", 1),
+        (UNKNOWN, "valid", 2),
+        (True, "invalid", 1),
+        (False, "invalid", 0),
+        (UNKNOWN, "invalid", 2),
+    ],
+)
 def test_exit_code_depends_on_the_verdict_and_the_expected_verdict(valid, expect, code) -> None:
     assert make_results(valid, expect).exit_code == code
 
 
 @pytest.mark.parametrize(
     ("made", "failures", "errors"),
-    [(make_results(True), 0, 0), (make_results(False), 1, 0), (make_results(UNKNOWN), 0, 1),
-     (make_results(False, "invalid"), 0, 0), (make_results(True, "invalid"), 1, 0)],
-)  # fmt: skip
+    [
+        (make_results(True), 0, 0),
+        (make_results(False), 1, 0),
+        (make_results(UNKNOWN), 0, 1),
+        (make_results(False, "invalid"), 0, 0),
+        (make_results(True, "invalid"), 1, 0),
+    ],
+)
 def test_junit_has_a_case_per_claim(tmp_path: Path, made, failures, errors) -> None:
     write_junit(tmp_path / "j.xml", [Suite(name="a", results=made)])
     suite = ET.parse(tmp_path / "j.xml").getroot()[0]

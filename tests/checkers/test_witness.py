@@ -34,7 +34,7 @@ def round_trip_witnesses(verdict: Verdict) -> list[Witness]:
 
 WRITE_SKEW = make_history(
     (0, "txn", [["r", "x", None], ["w", "y", 1]]), (1, "txn", [["r", "y", None], ["w", "x", 2]])
-)  # fmt: skip
+)
 
 
 def test_a_witness_of_isolation_has_the_edges_of_its_cycle() -> None:

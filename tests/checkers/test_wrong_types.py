@@ -31,15 +31,20 @@ OTHER_VALUES = (
 INTERNAL_ERROR_PHRASES = ("Traceback", "no counterexample", "unusual history", "checkers disagree")
 # Example operations as (f, argument, result), for the models that `MODEL_CASES` lacks.
 EXAMPLES = {
-    "lease": [("acquire", ["a", None], ["a", 1]), ("release", "a", ["a", True]),
-              ("acquire", ["b", None], ["b", 2])],
+    "lease": [
+        ("acquire", ["a", None], ["a", 1]),
+        ("release", "a", ["a", True]),
+        ("acquire", ["b", None], ["b", 2]),
+    ],
     "expiring": [("write", 1, 1), ("read", None, 1), ("expire", None, None)],
-    "redis": [("write", [["SET", "a", "1"], None], [["SET", "a", "1"], "OK"]),
-              ("read", [["GET", "a"], None], [["GET", "a"], "1"])],
+    "redis": [
+        ("write", [["SET", "a", "1"], None], [["SET", "a", "1"], "OK"]),
+        ("read", [["GET", "a"], None], [["GET", "a"], "1"]),
+    ],
     "set-full": [("add", 1, 1), ("add", 2, 2), ("read", None, [1, 2])],
     "pn-counter": [("add", 1, 1), ("add", 2, 2), ("read", None, 3)],
     "total-queue": [("enqueue", 1, 1), ("dequeue", None, 1), ("dequeue", None, None)],
-}  # fmt: skip
+}
 EXAMPLES |= {
     "application": EXAMPLES["redis"],
     "g-set": EXAMPLES["set-full"],
@@ -165,9 +170,13 @@ def test_a_wrong_type_gets_a_verdict_or_an_error(
     ],
 )
 def test_the_error_names_the_operation(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], model: str, operations: list[tuple],
-    error: str, use_all: bool,
-) -> None:  # fmt: skip
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    model: str,
+    operations: list[tuple],
+    error: str,
+    use_all: bool,
+) -> None:
     path = tmp_path / "history.json"
     path.write_text(jsonl(*((0, "ok", *operation) for operation in operations)))
     code, output = run_check(path, capsys, "--model", "all" if use_all else model)

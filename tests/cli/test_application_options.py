@@ -16,9 +16,11 @@ FLAGS = (
     "--application-must-pass --may-lose 'cache:*' --may-lose '-a b' --must-keep 'o:*' --max-loss 0"
 )
 FIELDS = {
-    "application_must_pass": True, "may_lose": ("cache:*", "-a b"), "must_keep": ("o:*",),
+    "application_must_pass": True,
+    "may_lose": ("cache:*", "-a b"),
+    "must_keep": ("o:*",),
     "max_loss_s": 0,
-}  # fmt: skip
+}
 
 
 @pytest.fixture(autouse=True)

@@ -43,12 +43,17 @@ def test_check_prints_expected_verdict_and_message(
 
 @pytest.mark.parametrize(
     ("model", "operations"),
-    [("register", [(0, "ok", "read", None, 0), (0, "ok", "write", 5), (0, "ok", "read", None, 5)]),
-     ("serializable", [txn(0, ["r", "x", 0]), txn(0, ["w", "x", 1])]),
-     ("transactions", [txn(0, ["r", "x", 0], ["w", "x", 1]), txn(0, ["r", "x", 1])]),
-     ("causal", [txn(0, ["r", "x", 0]), txn(0, ["w", "x", 1])]),
-     ("counter", [(0, "ok", "add", 2, [2, 2]), (0, "ok", "read", None, 2)])],
-)  # fmt: skip
+    [
+        (
+            "register",
+            [(0, "ok", "read", None, 0), (0, "ok", "write", 5), (0, "ok", "read", None, 5)],
+        ),
+        ("serializable", [txn(0, ["r", "x", 0]), txn(0, ["w", "x", 1])]),
+        ("transactions", [txn(0, ["r", "x", 0], ["w", "x", 1]), txn(0, ["r", "x", 1])]),
+        ("causal", [txn(0, ["r", "x", 0]), txn(0, ["w", "x", 1])]),
+        ("counter", [(0, "ok", "add", 2, [2, 2]), (0, "ok", "read", None, 2)]),
+    ],
+)
 def test_an_initial_value_can_be_set(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], model: str, operations: list
 ) -> None:
@@ -56,8 +61,11 @@ def test_an_initial_value_can_be_set(
     path.write_text(jsonl(*operations))
     code, text = run_check(path, capsys, "--model", model, "--initial", "0")
     assert code == 0, text
-    nil = (0, "ok", *(("read", None) if model in ("register", "counter") else
-                      ("txn", [["r", "y", None]])))  # fmt: skip
+    nil = (
+        0,
+        "ok",
+        *(("read", None) if model in ("register", "counter") else ("txn", [["r", "y", None]])),
+    )
     path.write_text(jsonl(*operations, nil))
     if model == "register":
         path.write_text(jsonl(nil))
@@ -166,8 +174,9 @@ def test_html_and_junit_reports_are_written(
 ) -> None:
     path, page, junit = (tmp_path / name for name in ("a.jsonl", "a.html", "a.xml"))
     path.write_text(jsonl(txn(0, ["append", "x", 1]), txn(1, ["r", "x", []])))
-    code, _ = run_check(path, capsys, "--model", "strict-serializable", "--report", str(page),
-                      "--junit", str(junit))  # fmt: skip
+    code, _ = run_check(
+        path, capsys, "--model", "strict-serializable", "--report", str(page), "--junit", str(junit)
+    )
     assert code == 1
     assert "<failure message=" in junit.read_text()
     text = page.read_text()

@@ -41,9 +41,12 @@ def test_several_files_print_a_table_followed_by_the_reasons(
     assert code == 254
     table, *reasons, count = text.strip().split("\n\n")
     assert [line.split() for line in table.splitlines()] == [
-        ["verdict", "file", "operations", "counterexample"], ["valid", "good.jsonl", "2"],
-        ["invalid", "stale.jsonl", "3", "3"], ["error", "deep.jsonl"], ["error", "bad.jsonl"],
-    ]  # fmt: skip
+        ["verdict", "file", "operations", "counterexample"],
+        ["valid", "good.jsonl", "2"],
+        ["invalid", "stale.jsonl", "3", "3"],
+        ["error", "deep.jsonl"],
+        ["error", "bad.jsonl"],
+    ]
     assert [reason.partition(":")[0] for reason in reasons] == [*files[1:]]
     assert "nested too deeply" in reasons[1]
     assert count == "4 histories: 2 error, 1 invalid, 1 valid"
@@ -75,9 +78,10 @@ def test_json_and_csv_have_a_line_for_each_file(
     head, *lines = csv.reader(text.splitlines())
     assert head == ["file", "verdict", "operations", "holds", "witness", "why"]
     assert [line[:3] for line in lines] == [
-        ["good.jsonl", "valid", "2"], ["./=1+1,\\n.jsonl", "invalid", "3"],
+        ["good.jsonl", "valid", "2"],
+        ["./=1+1,\\n.jsonl", "invalid", "3"],
         ["bad.jsonl", "error", ""],
-    ]  # fmt: skip
+    ]
     assert (
         exit_code_and_output(capsys, "bad.jsonl", "--model", "register", "--json")[1].count("\n")
         == 1
@@ -105,9 +109,16 @@ def test_a_folder_expands_to_the_histories_in_it(
     (folder / "no_end.csv").write_text("op,value,start\nread,1,2\n")  # reported, not skipped
     text = exit_code_and_output(capsys, ".", "--model", "register", "--json")[1]
     assert [json.loads(line)["file"] for line in text.splitlines()] == [
-        "bad.jsonl", "deep.jsonl", "good.jsonl", "no_end.csv", "stale.jsonl", "a/run",
-        "b/latest/history.edn", "c/history.edn", "c/other.edn",
-    ]  # fmt: skip
+        "bad.jsonl",
+        "deep.jsonl",
+        "good.jsonl",
+        "no_end.csv",
+        "stale.jsonl",
+        "a/run",
+        "b/latest/history.edn",
+        "c/history.edn",
+        "c/other.edn",
+    ]
     assert run_command(["check", "empty", "--model", "register"]) == 254
     assert capsys.readouterr().err == "harness: empty: no history in this folder\n"
     assert exit_code_and_output(capsys, "empty", "good.jsonl", "--model", "register")[0] == 254
@@ -151,28 +162,61 @@ def test_running_out_of_memory_does_not_stop_the_check_of_other_files(folder: Pa
     [
         (GOOD, 0, ["register"], {"register": "valid", "causal": "valid"}),
         (STALE, 1, ["sequential"], {"register": "invalid", "causal": "valid"}),
-        (SKEW, 1, ["strong-session-snapshot-isolation"],
-         {"serializable": "invalid", "causal": "valid"}),
-        (jsonl((0, "ok", "enqueue", 1), (0, "ok", "enqueue", 2), (1, "ok", "dequeue", None, 2)),
-         0, ["unordered-queue"], {"fifo-queue": "invalid"}),
+        (
+            SKEW,
+            1,
+            ["strong-session-snapshot-isolation"],
+            {"serializable": "invalid", "causal": "valid"},
+        ),
+        (
+            jsonl((0, "ok", "enqueue", 1), (0, "ok", "enqueue", 2), (1, "ok", "dequeue", None, 2)),
+            0,
+            ["unordered-queue"],
+            {"fifo-queue": "invalid"},
+        ),
         # Values repeat, so a read does not identify its write. A valid order exists.
-        (jsonl((0, "ok", "write", 1), (0, "ok", "write", 1), (1, "ok", "read", None, 1)),
-         0, ["register"], {"sequential": "valid"}),
-        (jsonl((0, "ok", "write", 1), (0, "ok", "write", 1), (1, "ok", "read", None, 2)),
-         1, [], {"sequential": "invalid"}),
+        (
+            jsonl((0, "ok", "write", 1), (0, "ok", "write", 1), (1, "ok", "read", None, 1)),
+            0,
+            ["register"],
+            {"sequential": "valid"},
+        ),
+        (
+            jsonl((0, "ok", "write", 1), (0, "ok", "write", 1), (1, "ok", "read", None, 2)),
+            1,
+            [],
+            {"sequential": "invalid"},
+        ),
         # A stale read of a list, whose appends lack the lengths that the list model expects.
-        (jsonl((0, "ok", "append", 1), (0, "ok", "append", 2), (1, "ok", "read", None, [1])),
-         1, ["sequential"], {"causal": "valid"}),
+        (
+            jsonl((0, "ok", "append", 1), (0, "ok", "append", 2), (1, "ok", "read", None, [1])),
+            1,
+            ["sequential"],
+            {"causal": "valid"},
+        ),
         (jsonl((0, "info", "write", 1)), 2, [], {"all": "unknown"}),
         (jsonl((0, "ok", "fly", 1)), 254, [], {"read": "unknown"}),
     ],
-    ids=["linearizable", "sequential", "transactions", "queue", "repeated", "neither", "list",
-         "nothing", "none"],
-)  # fmt: skip
+    ids=[
+        "linearizable",
+        "sequential",
+        "transactions",
+        "queue",
+        "repeated",
+        "neither",
+        "list",
+        "nothing",
+        "none",
+    ],
+)
 def test_all_applicable_models_are_tried(
-    folder: Path, capsys: pytest.CaptureFixture[str], text: str, code: int, holds: list[str],
+    folder: Path,
+    capsys: pytest.CaptureFixture[str],
+    text: str,
+    code: int,
+    holds: list[str],
     tried: dict[str, str],
-) -> None:  # fmt: skip
+) -> None:
     Path("a.jsonl").write_text(text)
     found, line = exit_code_and_output(
         capsys, "a.jsonl", "--model", "all", "--seconds", "300", "--json"
@@ -200,28 +244,56 @@ def test_the_strongest_model_comes_first(folder: Path, capsys: pytest.CaptureFix
     ("model", "operations", "code", "why"),
     [
         ("serializable", STALE, 0, "each operation was treated as a transaction"),
-        ("strict-serializable", STALE, 1, "which client 0 (event 2) had set to 2 before "
-         "client 1 (event 4)"),
-        ("serializable", jsonl((0, "ok", "enqueue", 1)), 254,
-         "1 is not a list of transaction steps"),
+        (
+            "strict-serializable",
+            STALE,
+            1,
+            "which client 0 (event 2) had set to 2 before client 1 (event 4)",
+        ),
+        (
+            "serializable",
+            jsonl((0, "ok", "enqueue", 1)),
+            254,
+            "1 is not a list of transaction steps",
+        ),
         ("causal", STALE, 0, "3 operations satisfy causal consistency"),
         ("causal-memory", STALE, 0, "3 operations satisfy causal memory"),
         ("causal-convergence", STALE, 0, "3 operations satisfy causal convergence"),
         ("causal-convergence", SKEW, 0, "checked as the isolation level causal"),
         ("sequential", SKEW, 1, "not strong-session-serializable"),
-        ("causal", jsonl((0, "ok", "write", 1), (0, "ok", "write", 1), (1, "ok", "read", None, 1)),
-         0, "3 operations on 1 key are linearizable, so they satisfy causal"),
-        ("serializable", jsonl(txn(0, ["w", "x", 1]), txn(0, ["w", "x", 1]), txn(1, ["r", "x", 2])),
-         1, "read 2 from x, which was never written"),
-        ("causal", jsonl(txn(0, ["w", "x", 1]), txn(0, ["w", "x", 1]), txn(0, ["w", "x", 2]),
-                         txn(0, ["r", "x", 1])),
-         2, "not decided: 1 is written twice to 'x'"),
+        (
+            "causal",
+            jsonl((0, "ok", "write", 1), (0, "ok", "write", 1), (1, "ok", "read", None, 1)),
+            0,
+            "3 operations on 1 key are linearizable, so they satisfy causal",
+        ),
+        (
+            "serializable",
+            jsonl(txn(0, ["w", "x", 1]), txn(0, ["w", "x", 1]), txn(1, ["r", "x", 2])),
+            1,
+            "read 2 from x, which was never written",
+        ),
+        (
+            "causal",
+            jsonl(
+                txn(0, ["w", "x", 1]),
+                txn(0, ["w", "x", 1]),
+                txn(0, ["w", "x", 2]),
+                txn(0, ["r", "x", 1]),
+            ),
+            2,
+            "not decided: 1 is written twice to 'x'",
+        ),
     ],
-)  # fmt: skip
+)
 def test_models_accept_both_single_operations_and_transactions(
-    folder: Path, capsys: pytest.CaptureFixture[str], model: str, operations: str, code: int,
+    folder: Path,
+    capsys: pytest.CaptureFixture[str],
+    model: str,
+    operations: str,
+    code: int,
     why: str,
-) -> None:  # fmt: skip
+) -> None:
     Path("a.jsonl").write_text(operations)
     assert run_command(["check", "a.jsonl", "--model", model]) == code
     assert why in "".join(capsys.readouterr())

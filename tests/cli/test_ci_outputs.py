@@ -21,8 +21,18 @@ from harness.cli.commands import run_command
 from harness.results import is_replaceable
 from tests.conftest import ROOT
 
-SIMULATED = ("--env", "simulated", "--workload", "set", "--rate", "100", "--time-limit", "1",
-             "--seed", "1")  # fmt: skip
+SIMULATED = (
+    "--env",
+    "simulated",
+    "--workload",
+    "set",
+    "--rate",
+    "100",
+    "--time-limit",
+    "1",
+    "--seed",
+    "1",
+)
 VALID_RUN = ("--target", "redis-model", *SIMULATED)
 # The only node has no persistence, so the first kill loses all acknowledged writes.
 LOSSY_RUN = (
@@ -114,8 +124,11 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     half = '[[known]]\nclaim = "set"\n[[known]]\nclaim = "sets"'
     (tmp_path / "half.toml").write_text(half)
     elsewhere = ('target = "redis"', 'workload = "queue"', 'nemesis = "none"')
-    tables = [f'[[known]]\nclaim = "{claim}"\n{where}'
-              for where in elsewhere for claim in ("set", "linearizable")]  # fmt: skip
+    tables = [
+        f'[[known]]\nclaim = "{claim}"\n{where}'
+        for where in elsewhere
+        for claim in ("set", "linearizable")
+    ]
     (tmp_path / "elsewhere.toml").write_text("\n".join(tables))
     return tmp_path
 
@@ -192,8 +205,12 @@ def test_control_characters_and_markup_are_escaped_in_every_output(
     assert "\\|\\`b\\`" in (folder / "s.md").read_text()
     printed = capsys.readouterr()
     assert repr(strange) in json.loads(printed.out)["why"]
-    for text in (printed.out, printed.err, (folder / "j.xml").read_text(),
-                 (folder / "s.md").read_text()):  # fmt: skip
+    for text in (
+        printed.out,
+        printed.err,
+        (folder / "j.xml").read_text(),
+        (folder / "s.md").read_text(),
+    ):
         assert not re.search("[\x00-\x09\x0b-\x1f\x7f-\x9f\u202e]|^ *::", text, re.MULTILINE)
     assert "##[" not in printed.out + printed.err
 
@@ -256,8 +273,18 @@ def test_check_exits_with_its_verdict_even_if_the_pipe_is_closed_early(folder: P
 @pytest.mark.real
 def test_runs_continue_after_stdout_is_closed(folder: Path) -> None:
     """The reader of a pipe may exit, as `head` does; the remaining runs still execute."""
-    command = [sys.executable, "-m", "harness", "run", *LOSSY_RUN, "--test-count", "2", "--quiet",
-               "--junit", "j.xml"]  # fmt: skip
+    command = [
+        sys.executable,
+        "-m",
+        "harness",
+        "run",
+        *LOSSY_RUN,
+        "--test-count",
+        "2",
+        "--quiet",
+        "--junit",
+        "j.xml",
+    ]
     process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
     assert process.stdout is not None
     process.stdout.close()
@@ -268,9 +295,27 @@ def test_runs_continue_after_stdout_is_closed(folder: Path) -> None:
 @pytest.mark.system
 def test_timed_out_operations_count_towards_the_latency_limit() -> None:
     """All successful operations complete within the timeout of 50 ms."""
-    pauses = ["--target", "redis-model", "--nodes", "1", "--env", "simulated", "--nemesis", "pause",
-              "--rate", "60", "--time-limit", "6", "--interval", "1", "--timeout", "0.05",
-              "--seed", "3", "--quiet"]  # fmt: skip
+    pauses = [
+        "--target",
+        "redis-model",
+        "--nodes",
+        "1",
+        "--env",
+        "simulated",
+        "--nemesis",
+        "pause",
+        "--rate",
+        "60",
+        "--time-limit",
+        "6",
+        "--interval",
+        "1",
+        "--timeout",
+        "0.05",
+        "--seed",
+        "3",
+        "--quiet",
+    ]
     assert run_command(["run", *pauses, "--max-p99", "45ms"]) == 1
     assert run_command(["run", *pauses, "--max-p99", "60s"]) == 0
 

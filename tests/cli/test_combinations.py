@@ -33,15 +33,15 @@ NO_PROGRAM = "refused: the user starts the program"
 NO_WORKLOAD = "refused: there is no workload"
 NOT_SIMULATED = "refused, and so is a run that was made with the option"
 
-COMMANDS = (          "run", "hunt", "matrix",     "up",        "shrink",      "check")  # fmt: skip
+COMMANDS = ("run", "hunt", "matrix", "up", "shrink", "check")
 TABLE = {
-    "--target":      (WORKS, WORKS,  WORKS,        WORKS,       STORED,        STORED),
-    "--binary":      (WORKS, WORKS,  WORKS,        WORKS,       STORED,        STORED),
-    "--command":     (WORKS, WORKS,  WORKS,        WORKS,       STORED,        STORED),
-    "--nodes":       (WORKS, WORKS,  WORKS,        WORKS,       NOT_SIMULATED, STORED),
-    "--application": (WORKS, WORKS,  WORKS,        NO_PROGRAM,  NOT_SIMULATED, STORED),
-    "--driver":      (WORKS, WORKS,  WORKS,        NO_WORKLOAD, NOT_SIMULATED, STORED),
-}  # fmt: skip
+    "--target": (WORKS, WORKS, WORKS, WORKS, STORED, STORED),
+    "--binary": (WORKS, WORKS, WORKS, WORKS, STORED, STORED),
+    "--command": (WORKS, WORKS, WORKS, WORKS, STORED, STORED),
+    "--nodes": (WORKS, WORKS, WORKS, WORKS, NOT_SIMULATED, STORED),
+    "--application": (WORKS, WORKS, WORKS, NO_PROGRAM, NOT_SIMULATED, STORED),
+    "--driver": (WORKS, WORKS, WORKS, NO_WORKLOAD, NOT_SIMULATED, STORED),
+}
 REASONS = {
     ("up", NO_PROGRAM): "only starts the database: start your program after",
     ("up", NO_WORKLOAD): "runs no workload: use `harness run --driver`",
@@ -187,9 +187,19 @@ def test_shrink_works_on_a_simulated_target(harness: Harness) -> None:
         ' {"at_s": 0.5, "fault": "failover", "until_s": 0.9}]'
     )
     code, output = harness(
-        "run", "--target", "redis-model", "--env", "simulated", "--workload", "set",
-        "--plan", "plan.json", *ONE_SECOND, "--seed", "1",
-    )  # fmt: skip
+        "run",
+        "--target",
+        "redis-model",
+        "--env",
+        "simulated",
+        "--workload",
+        "set",
+        "--plan",
+        "plan.json",
+        *ONE_SECOND,
+        "--seed",
+        "1",
+    )
     assert code == 1, output
     code, output = harness("shrink", "results/latest")
     assert code == 0, output
@@ -201,9 +211,19 @@ def test_shrink_works_on_a_simulated_target(harness: Harness) -> None:
 def test_hunt_uses_the_selected_system(option: str, system: System, harness: Harness) -> None:
     """The hunt has no faults, because a random fault may have no effect within a second."""
     code, output = harness(
-        "hunt", *system.arguments, *system.workload, *system.limits, "--nemesis", "none",
-        "--seed", "1", "--runs", "1", "--at-once", "1",
-    )  # fmt: skip
+        "hunt",
+        *system.arguments,
+        *system.workload,
+        *system.limits,
+        "--nemesis",
+        "none",
+        "--seed",
+        "1",
+        "--runs",
+        "1",
+        "--at-once",
+        "1",
+    )
     assert code == 0, output
     assert ": 1 valid" in output
     assert system.was_used()

@@ -53,8 +53,21 @@ def latest_run_folder(folder: Path) -> Path:
 
 
 SHORT_RUN = ("run", "--time-limit", "1.5", "--seed", "3")
-SIMULATED_RUN = ("run", "--target", "redis-model", "--env", "simulated", "--workload", "set",
-             "--time-limit", "1", "--rate", "100", "--seed", "3")  # fmt: skip
+SIMULATED_RUN = (
+    "run",
+    "--target",
+    "redis-model",
+    "--env",
+    "simulated",
+    "--workload",
+    "set",
+    "--time-limit",
+    "1",
+    "--rate",
+    "100",
+    "--seed",
+    "3",
+)
 
 
 @pytest.mark.real
@@ -68,19 +81,28 @@ def test_a_valid_run_exits_0_and_leaves_a_folder_that_can_be_checked_again(
     run_folder = latest_run_folder(nothing_left)
     assert run_folder.parent == nothing_left / "results" / "redis-register-none"
     assert sorted(p.name for p in run_folder.iterdir()) == [
-        "history.jsonl", "logs", "report.html", "results.json", "test.json"]  # fmt: skip
+        "history.jsonl",
+        "logs",
+        "report.html",
+        "results.json",
+        "test.json",
+    ]
     assert (run_folder / "logs" / "n1" / "n1.log").read_text()
     assert (run_folder.parent / "latest").resolve() == run_folder
     assert ET.parse(nothing_left / "j.xml").getroot()[0].get("failures") == "0"
 
     (run_folder / "report.html").unlink()
     assert harness("report", str(run_folder)) == (
-        0, f"results/redis-register-none/{run_folder.name}/report.html\n", "")  # fmt: skip
+        0,
+        f"results/redis-register-none/{run_folder.name}/report.html\n",
+        "",
+    )
     assert (run_folder / "report.html").exists()
     code, out, _ = harness("check", str(run_folder))
     assert (code, out.split()[0]) == (0, "valid")
-    code, out, _ = harness("check", str(run_folder / "history.jsonl"), "--model",
-                           "cas-register", "--independent")  # fmt: skip
+    code, out, _ = harness(
+        "check", str(run_folder / "history.jsonl"), "--model", "cas-register", "--independent"
+    )
     assert (code, out.split()[0]) == (0, "valid")
 
 
@@ -91,8 +113,21 @@ def test_an_invalid_run_exits_1_and_reports_the_lost_writes(
     """The only node has no persistence, so a kill loses all acknowledged writes."""
     kill = {"at_s": 1, "until_s": 1.1, "fault": "kill", "arguments": {"victim": "n1"}}
     (nothing_left / "plan.json").write_text(json.dumps([kill]))
-    code, out, err = harness("run", "--nodes", "1", "--workload", "set", "--plan", "plan.json",
-                             "--time-limit", "2", "--rate", "200", "--seed", "3")  # fmt: skip
+    code, out, err = harness(
+        "run",
+        "--nodes",
+        "1",
+        "--workload",
+        "set",
+        "--plan",
+        "plan.json",
+        "--time-limit",
+        "2",
+        "--rate",
+        "200",
+        "--seed",
+        "3",
+    )
     assert code == 1, out + err
     assert err.startswith("the harness starts the servers without persistence")
     assert out.startswith("invalid  redis set")
@@ -115,7 +150,9 @@ def test_the_worst_file_decides_the_exit_code(tmp_path: Path, harness: Harness) 
     code, out, _ = harness("check", "good.jsonl", "bad.jsonl", "--model", "register")
     assert code == 1
     assert [line.split()[:2] for line in out.splitlines()[1:3]] == [
-        ["valid", "good.jsonl"], ["invalid", "bad.jsonl"]]  # fmt: skip
+        ["valid", "good.jsonl"],
+        ["invalid", "bad.jsonl"],
+    ]
     (tmp_path / "empty.jsonl").write_text("")
     assert harness("check", "empty.jsonl", "--model", "register")[0] == 2
 
@@ -325,8 +362,10 @@ def test_a_port_in_use_is_reported(harness: Harness) -> None:
         port = s.getsockname()[1]
         code, _, err = harness(*SHORT_RUN, "--port", str(port))
     assert code == 254
-    assert err == (f"harness: port {port} for n1 is already in use; choose another --port, or "
-                   "omit the option\n")  # fmt: skip
+    assert err == (
+        f"harness: port {port} for n1 is already in use; choose another --port, or "
+        "omit the option\n"
+    )
 
 
 def test_the_environment_variable_takes_precedence_over_path(
@@ -341,16 +380,36 @@ def test_the_environment_variable_takes_precedence_over_path(
 @pytest.mark.real
 @pytest.mark.parametrize(
     ("phase", "number"),
-    [("start", signal.SIGINT), ("run", signal.SIGHUP), ("nemesis", signal.SIGTERM),
-     ("end", signal.SIGINT), soak("start", signal.SIGTERM), soak("run", signal.SIGINT),
-     soak("nemesis", signal.SIGINT), soak("nemesis", signal.SIGHUP)],
-)  # fmt: skip
+    [
+        ("start", signal.SIGINT),
+        ("run", signal.SIGHUP),
+        ("nemesis", signal.SIGTERM),
+        ("end", signal.SIGINT),
+        soak("start", signal.SIGTERM),
+        soak("run", signal.SIGINT),
+        soak("nemesis", signal.SIGINT),
+        soak("nemesis", signal.SIGHUP),
+    ],
+)
 def test_a_signal_stops_all_processes_and_the_partial_history_is_reported(
     nothing_left: Path, harness: Harness, phase: str, number: signal.Signals
 ) -> None:
-    process = start_harness(nothing_left, "run", "--workload", "set", "--nemesis", "pause,failover",
-                    "--time-limit", "2" if phase == "end" else "60", "--interval", "0.3",
-                    "--rate", "200", "--seed", "1")  # fmt: skip
+    process = start_harness(
+        nothing_left,
+        "run",
+        "--workload",
+        "set",
+        "--nemesis",
+        "pause,failover",
+        "--time-limit",
+        "2" if phase == "end" else "60",
+        "--interval",
+        "0.3",
+        "--rate",
+        "200",
+        "--seed",
+        "1",
+    )
     results = nothing_left / "results"
     if phase == "start":
         wait_until(lambda: list(results.glob("[!.]*/2*/logs/proxy.log")))
@@ -436,8 +495,9 @@ def test_sigkill_leaves_nothing_running_and_a_history_that_can_be_checked(
     code, out, err = harness("check", str(run_folder))
     assert code == 2, (out, err)
     assert "the run did not complete" in out
-    code, out, _ = harness("check", str(run_folder / "history.jsonl"), "--model",
-                           "cas-register", "--independent")  # fmt: skip
+    code, out, _ = harness(
+        "check", str(run_folder / "history.jsonl"), "--model", "cas-register", "--independent"
+    )
     assert (code, out.split()[0]) == (0, "valid")
     assert harness("report", str(run_folder))[0] == 0
 
@@ -459,8 +519,7 @@ def test_a_full_disk_is_a_one_line_error_and_the_history_is_retained(
     assert err.count("\n") == 1
     assert "No space left on device" in err
     history = next(small_disk.glob("[!.]*/2*/history.jsonl"))
-    code, out, _ = harness("check", str(history), "--model", "cas-register",
-                           "--independent")  # fmt: skip
+    code, out, _ = harness("check", str(history), "--model", "cas-register", "--independent")
     assert (code, out.split()[0]) == (0, "valid")
 
 

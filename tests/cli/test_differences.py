@@ -32,10 +32,16 @@ def checks_of(*mismatches: Mismatch, **totals):
 
 def test_a_run_lists_every_difference_by_harm(capsys) -> None:
     mismatches = [
-        Mismatch(comparison="replies", reference="peer", type=harm, aspect=f"<{n}>",
-                 expected="e" * 200, actual=f"{{{n}}}\n::error::")
+        Mismatch(
+            comparison="replies",
+            reference="peer",
+            type=harm,
+            aspect=f"<{n}>",
+            expected="e" * 200,
+            actual=f"{{{n}}}\n::error::",
+        )
         for n, harm in enumerate(["form"] * 58 + ["reply", "data"])
-    ]  # fmt: skip
+    ]
     print_checks(checks_of(*mismatches))
     text = capsys.readouterr().out
     assert max(map(len, text.splitlines())) <= 100
@@ -55,13 +61,23 @@ def test_a_hunt_begins_with_data_loss_and_fits_a_log(tmp_path, capsys, monkeypat
     difference = Difference(harm="data", title="The copy differs", expected="[a]", actual="[b]")
     failures = [
         RunFailure(Signature(claim="c", id=id, kind=id), f"<{id}> " * 30, difference=own)
-        for id, own in {"replica-mismatch": difference, "assertion-failed": None,
-                        "lost-write": None}.items()
-    ]  # fmt: skip
+        for id, own in {
+            "replica-mismatch": difference,
+            "assertion-failed": None,
+            "lost-write": None,
+        }.items()
+    ]
     spec = Spec(options={f"setting-{n}": "a --b" for n in range(20)})
     bugs = [b.label for b in known_bugs.KNOWN_BUGS if b.affects(Version.parse("Redis 8.6.0"))]
-    outcome = Outcome(spec=spec, verdict=False, violations=[("c", "c")], failures=failures,
-                      known_bugs=bugs, occurred_bugs=bugs, server="Redis 8.6.0")  # fmt: skip
+    outcome = Outcome(
+        spec=spec,
+        verdict=False,
+        violations=[("c", "c")],
+        failures=failures,
+        known_bugs=bugs,
+        occurred_bugs=bugs,
+        server="Redis 8.6.0",
+    )
     state = run_hunt(tmp_path, answer=lambda _: outcome, runs=1)
     monkeypatch.chdir(tmp_path)
     page.write_page(state, tmp_path)

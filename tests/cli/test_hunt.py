@@ -21,8 +21,23 @@ from harness.results import Run
 from harness.spec import Spec
 
 BUG = "reply-before-commit"
-HUNT = ["hunt", "--target", "memorydb", "--bug", BUG, "--workload", "register", "--nemesis",
-        "cut-and-kill", "--time-limit", "3", "--rate", "100", "--seed", "1"]  # fmt: skip
+HUNT = [
+    "hunt",
+    "--target",
+    "memorydb",
+    "--bug",
+    BUG,
+    "--workload",
+    "register",
+    "--nemesis",
+    "cut-and-kill",
+    "--time-limit",
+    "3",
+    "--rate",
+    "100",
+    "--seed",
+    "1",
+]
 
 
 @pytest.fixture(autouse=True)
@@ -32,8 +47,13 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def pytest_passes(test: Path) -> bool:
-    done = subprocess.run([sys.executable, "-m", "pytest", "-q", test], cwd=test.parent,
-                          capture_output=True, text=True, check=False)  # fmt: skip
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", "-q", test],
+        cwd=test.parent,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     assert done.returncode in (0, 1), done.stdout + done.stderr
     return done.returncode == 0
 
@@ -138,8 +158,22 @@ def test_a_run_in_which_a_node_crashed_is_kept(
 ) -> None:
     monkeypatch.setattr(sys, "path", [*sys.path])  # the command adds the folder to the path
     (folder / "falling.py").write_text(CRASHING_TARGET_SOURCE)
-    options = ["--target", "falling:Fragile", "--env", "simulated", "--workload", "set",
-             "--nemesis", "none", "--nodes", "3", "--time-limit", "4", "--rate", "50"]  # fmt: skip
+    options = [
+        "--target",
+        "falling:Fragile",
+        "--env",
+        "simulated",
+        "--workload",
+        "set",
+        "--nemesis",
+        "none",
+        "--nodes",
+        "3",
+        "--time-limit",
+        "4",
+        "--rate",
+        "50",
+    ]
     assert run_command(["hunt", *options, "--seed", "1", "--runs", "1", "--at-once", "1"]) == 2
     assert "a process exited unexpectedly in 1 run" in capsys.readouterr().out
     (report,) = folder.glob("results/hunt/*/crashed/*/report.html")
@@ -169,13 +203,31 @@ def test_wrong_usage_is_a_one_line_error(
 
 
 def test_a_generated_regression_test_preserves_each_option() -> None:
-    command = ["harness", "run", "--target", "redis", "--tls", "--option", "a=1", "--option", 'b="',
-               "--fault-command", "mine", "begin=x", "--plan", "/a/plan.json"]  # fmt: skip
+    command = [
+        "harness",
+        "run",
+        "--target",
+        "redis",
+        "--tls",
+        "--option",
+        "a=1",
+        "--option",
+        'b="',
+        "--fault-command",
+        "mine",
+        "begin=x",
+        "--plan",
+        "/a/plan.json",
+    ]
     markers = [_pytest_marker(shlex.join(command), shrunk=True)]
     text = _regression_test("test_it", 'A "lost" \\ write', markers)
     compile(text, "test_it.py", "exec")
-    for line in ('target="redis"', "tls=True", 'option=["a=1", "b=\\""]',
-                 'fault_command=[("mine", "begin=x")]'):  # fmt: skip
+    for line in (
+        'target="redis"',
+        "tls=True",
+        'option=["a=1", "b=\\""]',
+        'fault_command=[("mine", "begin=x")]',
+    ):
         assert f"    {line},\n" in text
     assert "/a/plan.json" not in text
 

@@ -61,8 +61,19 @@ def test_a_run_that_is_killed_is_an_error(folder: Path, capsys: pytest.CaptureFi
         "class Dies(Register):\n    def generator(self): signal.raise_signal(9)\n"
     )
     options = ["--env", "simulated", "--time-limit", "1"]
-    code = run_command(["matrix", "--target", "memorydb", "--workload", "mine:Dies", "--junit",
-                        "j.xml", "--", *options])  # fmt: skip
+    code = run_command(
+        [
+            "matrix",
+            "--target",
+            "memorydb",
+            "--workload",
+            "mine:Dies",
+            "--junit",
+            "j.xml",
+            "--",
+            *options,
+        ]
+    )
     assert code == 255
     assert "the run was killed by SIGKILL" in capsys.readouterr().err
     assert "the run was killed by SIGKILL" in (folder / "j.xml").read_text()
@@ -105,8 +116,18 @@ def test_compare_ranks_a_missing_verdict_as_a_regression(
 
 
 def test_compare_does_not_report_an_undecided_property_as_fixed() -> None:
-    one = Entry(path="a", test="t", target="r", version="", workload="set", nemesis="kill", seed=1,
-                started="", verdict="invalid", failed=["set"])  # fmt: skip
+    one = Entry(
+        path="a",
+        test="t",
+        target="r",
+        version="",
+        workload="set",
+        nemesis="kill",
+        seed=1,
+        started="",
+        verdict="invalid",
+        failed=["set"],
+    )
     other = msgspec.structs.replace(one, verdict="unknown", failed=[], undecided=["set"])
     changed, worse = overview.differences(*(overview.tests([each])[0] for each in (one, other)))
     assert (changed, worse) == (["valid 0 of 1 -> 0 of 1", "1 unknown"], True)

@@ -83,18 +83,30 @@ OPTIONS = [
     option("--option", TEXT.map(lambda text: f"a={text}")),
     option("--option", TEXT.map(lambda text: f"b={text}")),
     st.sampled_from([[], ["--beyond-tolerance"]]),
-    st.sampled_from([
-        [], [], ["--application", "pytest 'my tests'", "--keep-values"],
-        ["--application", "a", "--application-variable", "CACHE={url}"],
-    ]),
-    st.sampled_from([
-        [], ["--nodes", "5"], ["--nodes", "db1 db2:7000", "--nodes", "::1"], ["--port", "7000"],
-        ["--nodes", "rediss://ann:secret@db1,db2"], ["--nodes", "/run/a b", "--user", "bö"],
-        ["--hosts", "root@a, b:22", "--upload"], ["--hosts", "a", "--service", "redis"],
-        ["--compose-project", "shop", "--label", "a=b", "--label", "c=d e"],
-        ["--image", "redis:8"], ["--env", "netns"],
-    ]),
-]  # fmt: skip
+    st.sampled_from(
+        [
+            [],
+            [],
+            ["--application", "pytest 'my tests'", "--keep-values"],
+            ["--application", "a", "--application-variable", "CACHE={url}"],
+        ]
+    ),
+    st.sampled_from(
+        [
+            [],
+            ["--nodes", "5"],
+            ["--nodes", "db1 db2:7000", "--nodes", "::1"],
+            ["--port", "7000"],
+            ["--nodes", "rediss://ann:secret@db1,db2"],
+            ["--nodes", "/run/a b", "--user", "bö"],
+            ["--hosts", "root@a, b:22", "--upload"],
+            ["--hosts", "a", "--service", "redis"],
+            ["--compose-project", "shop", "--label", "a=b", "--label", "c=d e"],
+            ["--image", "redis:8"],
+            ["--env", "netns"],
+        ]
+    ),
+]
 
 
 @pytest.mark.slow
@@ -141,9 +153,26 @@ def test_a_number_of_nodes_replaces_what_was_given_before(
 
 
 def test_duplicate_option_is_reported(capfd: pytest.CaptureFixture[str]) -> None:
-    arguments = ["--time-limit", "5s", "--time-limit", "1m", "--tls", "--tls", "--nodes", "a",
-             "--option", "a=1", "--option", "b=2", "--option", "a=3",
-             "--label", "a=b", "--label", "a=c"]  # fmt: skip
+    arguments = [
+        "--time-limit",
+        "5s",
+        "--time-limit",
+        "1m",
+        "--tls",
+        "--tls",
+        "--nodes",
+        "a",
+        "--option",
+        "a=1",
+        "--option",
+        "b=2",
+        "--option",
+        "a=3",
+        "--label",
+        "a=b",
+        "--label",
+        "a=c",
+    ]
     spec, _ = parsed(arguments)
     assert spec.time_limit_s == 60
     assert spec.options == {"a": "3", "b": "2"}

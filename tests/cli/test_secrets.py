@@ -60,8 +60,12 @@ def harness(folder, *args, **variables):
     env = os.environ | {"GITHUB_STEP_SUMMARY": str(folder / "job-summary.md")} | variables
     done = subprocess.run(
         [sys.executable, "-m", "harness", *map(str, args)],
-        cwd=folder, env=env, capture_output=True, text=True, check=False,
-    )  # fmt: skip
+        cwd=folder,
+        env=env,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     with (folder / "printed.txt").open("a") as printed:
         printed.write(done.stdout + done.stderr)
     return done
@@ -79,12 +83,21 @@ def programs(inputs: Path):
     application = [sys.executable, str(inputs / "application.py"), f"--api-key={CANARY}Argument"]
     begin = f"FROM_FILE=$(cat {inputs}/known) sh {inputs}/fault.sh --password {CANARY}Fault"
     return [
-        "--application", shlex.join(application), "--application-must-pass",
-        "--application-variable", f"DB_PASSWORD={CANARY}Variable",
-        "--application-variable", f"QUEUE_URL=amqp://app:{CANARY}Url@queue",
-        "--nemesis", "noisy", "--interval", "0.3",
-        "--fault-command", "noisy", f"begin={begin};heal=rm -f active;probe=ls active || ! env",
-    ]  # fmt: skip
+        "--application",
+        shlex.join(application),
+        "--application-must-pass",
+        "--application-variable",
+        f"DB_PASSWORD={CANARY}Variable",
+        "--application-variable",
+        f"QUEUE_URL=amqp://app:{CANARY}Url@queue",
+        "--nemesis",
+        "noisy",
+        "--interval",
+        "0.3",
+        "--fault-command",
+        "noisy",
+        f"begin={begin};heal=rm -f active;probe=ls active || ! env",
+    ]
 
 
 def assert_no_secret_is_stored(folder, command, options):
@@ -116,12 +129,21 @@ def test_servers_that_the_harness_starts(folders, command):
     (inputs / "known").write_text(f"{CANARY}Login {CANARY}Rule {CANARY}Name {CANARY}Key")
     (inputs / "redis.conf").write_text(f"requirepass {CANARY}File\nuser bob on >{CANARY}Bob\n")
     options = [
-        "--target", "redis", "--nodes", "1", "--password", f"{CANARY}Login",
-        "--config", inputs / "redis.conf",
-        "--option", f"user=alice on >{CANARY}Rule ~* +@all",
-        "--option", f"rename-command=LOLWUT {CANARY}Name",
-        "--option", f"tls-key-file-pass={CANARY}Key",
-    ]  # fmt: skip
+        "--target",
+        "redis",
+        "--nodes",
+        "1",
+        "--password",
+        f"{CANARY}Login",
+        "--config",
+        inputs / "redis.conf",
+        "--option",
+        f"user=alice on >{CANARY}Rule ~* +@all",
+        "--option",
+        f"rename-command=LOLWUT {CANARY}Name",
+        "--option",
+        f"tls-key-file-pass={CANARY}Key",
+    ]
     assert_no_secret_is_stored(outputs, command, [*options, *programs(inputs)])
 
 
@@ -206,9 +228,12 @@ def test_the_database_of_a_pytest_fixture(tmp_path):
     (tmp_path / "test_fixture.py").write_text(FIXTURE_TEST)
     done = subprocess.run(
         [sys.executable, "-m", "pytest", "--tb=line", "--basetemp=folders"],
-        cwd=tmp_path, env=os.environ | {"CI_JOB_TOKEN": f"{CANARY}Inherited"},
-        capture_output=True, text=True, check=False,
-    )  # fmt: skip
+        cwd=tmp_path,
+        env=os.environ | {"CI_JOB_TOKEN": f"{CANARY}Inherited"},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     assert "(redacted)" in done.stdout
     assert CANARY not in done.stdout + done.stderr
 

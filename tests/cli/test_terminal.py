@@ -215,8 +215,16 @@ def test_other_commands_end_with_their_verdict(invalid: Run) -> None:
 @pytest.mark.system
 def test_a_hunt_and_a_selftest_end_with_their_verdict(invalid: Run, folder: Path) -> None:
     command = invalid.read_record().command
-    group = Group(claim="set", kind="set", folder="set", headline="A lost write", command=command,
-                  number=0, spent_s=1.0, times=2)  # fmt: skip
+    group = Group(
+        claim="set",
+        kind="set",
+        folder="set",
+        headline="A lost write",
+        command=command,
+        number=0,
+        spent_s=1.0,
+        times=2,
+    )
     options = HuntOptions(spec=invalid.read_record().spec, fixed=[], simulated=True)
     found = HuntState(
         asked=options, verdicts={"valid": 1, "invalid": 2, "unknown": 0}, groups=[group]
@@ -244,8 +252,17 @@ def test_an_interrupted_hunt_is_never_valid(
     def interrupted(hunt: campaign.Hunt, workers: object) -> None:
         hunt._state.verdicts["valid"] = 3
         if verdict == "invalid":
-            hunt._state.groups = [Group(claim="set", kind="set", folder="set", headline="Lost",
-                                        command="harness run", number=0, spent_s=1.0)]  # fmt: skip
+            hunt._state.groups = [
+                Group(
+                    claim="set",
+                    kind="set",
+                    folder="set",
+                    headline="Lost",
+                    command="harness run",
+                    number=0,
+                    spent_s=1.0,
+                )
+            ]
         campaign.STATE.write(hunt._folder, hunt._state)
         raise KeyboardInterrupt
 
@@ -439,9 +456,11 @@ def test_ctrl_c_on_a_real_terminal_ends_with_a_verdict() -> None:
     controller, device = pty.openpty()
     process = subprocess.Popen(
         [sys.executable, "-m", "harness", *RUN.split(), "--time-limit", "3600"],
-        stdin=device, stdout=device, stderr=device,
+        stdin=device,
+        stdout=device,
+        stderr=device,
         env={**os.environ, "TERM": "xterm", "COLUMNS": "80", "LINES": "24"},
-    )  # fmt: skip
+    )
     os.close(device)
     written, sent = b"", False
     try:

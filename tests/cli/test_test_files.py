@@ -52,8 +52,17 @@ def random_test(rng):
 
     def add_duration(key):
         s = rng.randint(1, 9) * 60
-        spellings = [s, float(s), f"{s}s", f"{s} s", f"{s // 60}m", f"{s // 60} minutes",
-                     f"{s * 1000}ms", f"{s // 60 - 1}m60s", f"{s}S"]  # fmt: skip
+        spellings = [
+            s,
+            float(s),
+            f"{s}s",
+            f"{s} s",
+            f"{s // 60}m",
+            f"{s // 60} minutes",
+            f"{s * 1000}ms",
+            f"{s // 60 - 1}m60s",
+            f"{s}S",
+        ]
         add(key, rng.choice(spellings), s)
 
     def add_table(key, values):
@@ -228,9 +237,11 @@ def test_each_command_reads_the_shared_keys_and_its_own_table(capsys):
     specs = resolve("matrix t.toml --seed 3 -- --time-limit 7")["specs"]
     slow = {"slow": {"delay_ms": "5"}}
     assert [(s["nemesis"], s["fault_parameters"], s["seed"], s["time_limit_s"]) for s in specs] == [
-        ("kill", {}, 3, 7), ("kill", {}, 4, 7),
-        ("slow,pause", slow, 3, 7), ("slow,pause", slow, 4, 7),
-    ]  # fmt: skip
+        ("kill", {}, 3, 7),
+        ("kill", {}, 4, 7),
+        ("slow,pause", slow, 3, 7),
+        ("slow,pause", slow, 4, 7),
+    ]
 
 
 def test_a_released_matrix_file_can_be_passed_as_the_test_file():
@@ -267,7 +278,7 @@ def test_a_released_matrix_file_can_be_passed_as_the_test_file():
         ("#" * 100_001, "t.toml: a test file can have at most 100 kB"),
     ],
     ids=lambda text: text[:30],
-)  # fmt: skip
+)
 def test_an_invalid_file_is_a_usage_error_that_names_the_line(text, message, capsys):
     Path("t.toml").write_text(text)
     assert run_command(["run", "t.toml"]) == 254
@@ -277,11 +288,16 @@ def test_an_invalid_file_is_a_usage_error_that_names_the_line(text, message, cap
 
 @pytest.mark.parametrize(
     "text",
-    ["password = 'hunter2'", "nodes = ['redis://:hunter2@db1']", "[hunt]\npassword = 'hunter2'",
-     "[option]\nrequirepass = 'hunter2'", "application = 'app redis://u:hunter2@db1'",
-     "[application-variable]\nDB_PASSWORD = 'hunter2'",
-     "[[matrix]]\noptions = ['--password', 'hunter2']"],
-)  # fmt: skip
+    [
+        "password = 'hunter2'",
+        "nodes = ['redis://:hunter2@db1']",
+        "[hunt]\npassword = 'hunter2'",
+        "[option]\nrequirepass = 'hunter2'",
+        "application = 'app redis://u:hunter2@db1'",
+        "[application-variable]\nDB_PASSWORD = 'hunter2'",
+        "[[matrix]]\noptions = ['--password', 'hunter2']",
+    ],
+)
 def test_a_password_in_the_file_is_refused_and_not_printed(text, capsys):
     Path("t.toml").write_bytes(codecs.BOM_UTF8 + text.encode())
     assert run_command(["run", "t.toml"]) == 254

@@ -60,13 +60,15 @@ def state_of(arguments):
         ("--rate 1 --rate 1", "rate = [1, 1]", [None]),
         ("-- --rate 1 --rate 2", "rate = [2]", [None]),
         ("--workload set --workload bank", "workload = ['set', 'bank']", [None, None]),
-        ("--option hz=1 --option hz=2 --option appendonly=no --option appendonly=yes",
-         "option = {hz = [1, 2], appendonly = [false, true]}",
-         [f"appendonly={a} hz={hz}" for hz in (1, 2) for a in ("no", "yes")]),
+        (
+            "--option hz=1 --option hz=2 --option appendonly=no --option appendonly=yes",
+            "option = {hz = [1, 2], appendonly = [false, true]}",
+            [f"appendonly={a} hz={hz}" for hz in (1, 2) for a in ("no", "yes")],
+        ),
         (None, "beyond-tolerance = [false, true]", ["default", "beyond-tolerance=true"]),
         (None, "gate = [['crashes'], ['crashes', 'set']]", ["gate=crashes", "gate=crashes,set"]),
     ],
-)  # fmt: skip
+)
 def test_an_axis_labels_its_tests(flags, table, labels):
     assert fields("matrix t.toml", f"[matrix]\n{table}", "variant") == [(e,) for e in labels]
     if flags:

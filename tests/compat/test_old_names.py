@@ -178,9 +178,23 @@ def test_workload_and_target_of_the_first_release_still_run(tmp_path: Path) -> N
     from tests.extensions import first_release
 
     module = first_release.__name__
-    arguments = ("run", "--env", "simulated", "--target", f"{module}:Model", "--workload",
-             f"{module}:Numbers", "--nemesis", "partition,pause", "--seed", "1",
-             "--time-limit", "5", "--results", str(tmp_path))  # fmt: skip
+    arguments = (
+        "run",
+        "--env",
+        "simulated",
+        "--target",
+        f"{module}:Model",
+        "--workload",
+        f"{module}:Numbers",
+        "--nemesis",
+        "partition,pause",
+        "--seed",
+        "1",
+        "--time-limit",
+        "5",
+        "--results",
+        str(tmp_path),
+    )
     assert run_command([*arguments]) == 0
     checked = pipeline.judge(Run(tmp_path / "latest"))
     assert checked.record.target.target == "own-model"

@@ -70,9 +70,14 @@ class LongLease(MemoryDB):
 
 def spec(target: str, nemesis: str = "partition") -> harness.Spec:
     return harness.Spec(
-        target=target, environment="simulated", nemesis=nemesis, seed=1, time_limit_s=2,
-        interval_s=0.5, rate=100,
-    )  # fmt: skip
+        target=target,
+        environment="simulated",
+        nemesis=nemesis,
+        seed=1,
+        time_limit_s=2,
+        interval_s=0.5,
+        rate=100,
+    )
 
 
 @pytest.mark.system

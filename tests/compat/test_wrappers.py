@@ -205,9 +205,14 @@ def test_a_database_client_classifies_a_lost_reply() -> None:
 
     async def outcomes() -> list[str]:
         client = DatabaseClient(
-            Router(), "c1", apply, keys_of=lambda op: ["k"], reads=frozenset({"read"}), forms={},
+            Router(),
+            "c1",
+            apply,
+            keys_of=lambda op: ["k"],
+            reads=frozenset({"read"}),
+            forms={},
             timeout_s=1,
-        )  # fmt: skip
+        )
         return [(await client.invoke(Op(0, 0, "invoke", 0, f, 1))).type for f in ("read", "write")]
 
     assert asyncio.run(outcomes()) == ["fail", "info"]

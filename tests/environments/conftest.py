@@ -60,9 +60,14 @@ class RunResult:
 
 
 def harness(
-    folder: Path, *options: str, prefix: Sequence[str] = (), env: dict[str, str] | None = None,
-    command: str = "run", timeout: float = 250, program: Sequence[str] = (),
-) -> RunResult:  # fmt: skip
+    folder: Path,
+    *options: str,
+    prefix: Sequence[str] = (),
+    env: dict[str, str] | None = None,
+    command: str = "run",
+    timeout: float = 250,
+    program: Sequence[str] = (),
+) -> RunResult:
     """Run a harness command in a subprocess, with its results stored below `folder`.
 
     Args:
@@ -76,9 +81,14 @@ def harness(
     if command == "run":
         argv += ["--results", str(folder)]
     done = subprocess.run(
-        argv, capture_output=True, text=True, cwd=folder, env={**os.environ, **(env or {})},
-        check=False, timeout=timeout,
-    )  # fmt: skip
+        argv,
+        capture_output=True,
+        text=True,
+        cwd=folder,
+        env={**os.environ, **(env or {})},
+        check=False,
+        timeout=timeout,
+    )
     result = RunResult(done.returncode, done.stdout, done.stderr)
     report = next((word for word in done.stdout.split() if word.endswith("report.html")), None)
     if report is not None:

@@ -24,8 +24,10 @@ def partition_arguments(kind: str, one: str, others: list[str]) -> dict[str, obj
 # Most faults act on the primary, where clients and replicas are sure to notice them. The arguments
 # of a fault that is missing here are generated from the seed.
 ARGUMENTS = {
-    **dict.fromkeys(("kill", "pause", "power", "full-disk", "half-open", "disconnect", "reset",
-                     "client-pause"), PRIMARY),
+    **dict.fromkeys(
+        ("kill", "pause", "power", "full-disk", "half-open", "disconnect", "reset", "client-pause"),
+        PRIMARY,
+    ),
     "move-replica": {"replica": "replica 1 of s3", "to": "primary of s1"},  # s3 has the first key
     "evict": {"victim": "replica 1"},
     "slow": {**PRIMARY, "delay_ms": 20},
@@ -37,7 +39,7 @@ ARGUMENTS = {
     "partition-log": partition_arguments("log", "primary", AZS),
     "partition-az": partition_arguments("az", "az1", AZS[1:]),
     "partition-one-way": {"kind": "one-way", "grudge": {each: ["primary"] for each in REPLICAS}},
-}  # fmt: skip
+}
 # The time before the first fault, of each fault, between faults, and after the last fault.
 FIRST_S, LENGTH_S, GAP_S, LAST_S = 0.8, 0.9, 0.2, 0.8
 

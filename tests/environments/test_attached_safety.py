@@ -30,10 +30,21 @@ QUERIES = {"role", "config|get", "client|list"}
 SENT_BY_REPLICAS = {"replconf", "psync"}
 # Commands with an effect beyond the run's keys that Redis does not classify as administrative.
 KEYLESS = {
-    "flushall", "flushdb", "swapdb", "move", "migrate", "script|flush", "script|kill",
-    "script|debug", "function|load", "function|delete", "function|flush", "function|restore",
-    "function|kill", "memory|purge",
-}  # fmt: skip
+    "flushall",
+    "flushdb",
+    "swapdb",
+    "move",
+    "migrate",
+    "script|flush",
+    "script|kill",
+    "script|debug",
+    "function|load",
+    "function|delete",
+    "function|flush",
+    "function|restore",
+    "function|kill",
+    "memory|purge",
+}
 
 
 @pytest.fixture
@@ -68,9 +79,12 @@ def test_no_workload_sends_a_forbidden_command(
     refused = set()
     for workload in sorted(WORKLOADS, key="keyspace".__ne__):  # `keyspace` needs an empty server
         spec = Spec(
-            environment="external", addresses=addresses(ports), workload=workload,
-            time_limit_s=time_limit_s, rate=1000,
-        )  # fmt: skip
+            environment="external",
+            addresses=addresses(ports),
+            workload=workload,
+            time_limit_s=time_limit_s,
+            rate=1000,
+        )
         try:
             pipeline.execute(spec, Run(tmp_path / workload))
         except UsageError:

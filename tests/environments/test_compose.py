@@ -69,8 +69,13 @@ def run_outside_engine_network(
         if path.parts[1] in UNMOUNTED_ROOT_DIRS:
             argv += ["--volume", f"{path}:{path}:ro"]
     argv += ["--entrypoint", sys.executable, image_name, "-m", "harness", "run", *options]
-    done = subprocess.run([*argv, "--results", str(folder)], capture_output=True, text=True,
-                          env={**os.environ, **engine.env}, check=False)  # fmt: skip
+    done = subprocess.run(
+        [*argv, "--results", str(folder)],
+        capture_output=True,
+        text=True,
+        env={**os.environ, **engine.env},
+        check=False,
+    )
     return RunResult(done.returncode, done.stdout, done.stderr)
 
 
@@ -121,9 +126,20 @@ def test_a_failover_of_a_compose_project_loses_orders_of_an_application(
     if tls:
         cert, key = certificate(tmp_path)
         files |= {"/cert.pem": cert, "/key.pem": key}
-        server_tls = ["--port", "0", "--tls-port", "6379", "--tls-cert-file", "/cert.pem",
-                   "--tls-key-file", "/key.pem", "--tls-ca-cert-file", "/cert.pem",
-                   "--tls-replication", "yes"]  # fmt: skip
+        server_tls = [
+            "--port",
+            "0",
+            "--tls-port",
+            "6379",
+            "--tls-cert-file",
+            "/cert.pem",
+            "--tls-key-file",
+            "/key.pem",
+            "--tls-ca-cert-file",
+            "/cert.pem",
+            "--tls-replication",
+            "yes",
+        ]
         client_tls = ["--tls", "--tls-ca", str(cert), "--tls-cert", str(tmp_path / "client.pem")]
     primary = server_command(binary, "--requirepass", "word", "--masterauth", "word", *server_tls)
     services = {"redis": primary, "replica": [*primary, "--replicaof", "redis", "6379"]}

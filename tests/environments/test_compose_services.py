@@ -49,11 +49,16 @@ def start_servers(
 def start_service(engine: Engine, script: str, project: str = "shop", restart: str = "no"):
     files = {**server_files(redis_cli()), **server_files(Path("/bin/sh"))}
     return engine.client().containers.run(
-        image.build_if_missing(engine.client(), files), ["-c", script], entrypoint="/bin/sh",
-        labels={COMPOSE_PROJECT: project, COMPOSE_SERVICE: "app"}, network=f"{project}_default",
-        environment={"CLI": str(redis_cli())}, restart_policy={"Name": restart}, detach=True,
+        image.build_if_missing(engine.client(), files),
+        ["-c", script],
+        entrypoint="/bin/sh",
+        labels={COMPOSE_PROJECT: project, COMPOSE_SERVICE: "app"},
+        network=f"{project}_default",
+        environment={"CLI": str(redis_cli())},
+        restart_policy={"Name": restart},
+        detach=True,
         dns=["127.0.0.1"],
-    )  # fmt: skip
+    )
 
 
 def run(

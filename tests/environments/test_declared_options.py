@@ -41,9 +41,13 @@ def installed(tmp_path: Path) -> Path:
 def harness(installed: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     path = os.pathsep.join((str(installed), str(ROOT)))
     return subprocess.run(
-        [sys.executable, "-m", "harness", *arguments], env={**os.environ, "PYTHONPATH": path},
-        capture_output=True, text=True, check=False, cwd=installed,
-    )  # fmt: skip
+        [sys.executable, "-m", "harness", *arguments],
+        env={**os.environ, "PYTHONPATH": path},
+        capture_output=True,
+        text=True,
+        check=False,
+        cwd=installed,
+    )
 
 
 @pytest.mark.real
@@ -60,8 +64,9 @@ def test_an_installed_environment_can_add_its_own_options(installed: Path) -> No
     assert Run(installed / "results" / "latest").read_record().command == stored["command"]
     result = harness(installed, "run", "--racks", "a,b", "--nodes", "5")
     assert (result.returncode, result.stderr) == (
-        254, "harness: --racks already sets the number of nodes, one per rack: remove --nodes\n"
-    )  # fmt: skip
+        254,
+        "harness: --racks already sets the number of nodes, one per rack: remove --nodes\n",
+    )
     result = harness(installed, "run", "--racks", "a,b", "--env", "local")
     assert result.stderr == "harness: --racks cannot be used with --env local\n"
 
@@ -81,8 +86,12 @@ def test_parsing_the_command_line_does_not_import_the_environments() -> None:
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     loaded = set(done.stdout.split())
     assert "harness.environments.ssh.options" in loaded
-    assert not loaded & {"docker", "paramiko", "harness.environments.ssh.managed",
-                         "harness.environments.docker.managed"}  # fmt: skip
+    assert not loaded & {
+        "docker",
+        "paramiko",
+        "harness.environments.ssh.managed",
+        "harness.environments.docker.managed",
+    }
 
 
 @pytest.mark.system
@@ -139,8 +148,14 @@ def test_invalid_option_declarations_are_ignored_with_a_warning(installed: Path)
 
 def test_environment_choice_prefers_containers_and_running_servers() -> None:
     """Tries every combination of the deployment options."""
-    values = {"image": "i", "compose_project": "p", "labels": ("a=b",), "hosts": "h",
-              "service": "s", "upload": True}  # fmt: skip
+    values = {
+        "image": "i",
+        "compose_project": "p",
+        "labels": ("a=b",),
+        "hosts": "h",
+        "service": "s",
+        "upload": True,
+    }
     for count in range(len(values) + 1):
         for names in itertools.combinations(values, count):
             place = Place(**{name: values[name] for name in names})

@@ -81,8 +81,19 @@ def test_a_compose_project_is_tested_without_changing_it(engine: Engine, tmp_pat
     """
     client = engine.client()
     binary = find_server("redis")
-    server = [str(binary), "--protected-mode", "no", "--appendonly", "yes", "--appendfsync",
-              "always", "--dir", "/tmp", "--repl-diskless-sync-delay", "0"]  # fmt: skip
+    server = [
+        str(binary),
+        "--protected-mode",
+        "no",
+        "--appendonly",
+        "yes",
+        "--appendfsync",
+        "always",
+        "--dir",
+        "/tmp",
+        "--repl-diskless-sync-delay",
+        "0",
+    ]
     replica_command = [*server, "--replicaof", "redis", "6379", "--repl-timeout", "10"]
     engine.compose(
         image.build_if_missing(client, server_files(binary)),
@@ -93,10 +104,15 @@ def test_a_compose_project_is_tested_without_changing_it(engine: Engine, tmp_pat
     labels = {"com.docker.compose.project": "shop", "com.docker.compose.service": "app"}
     client.networks.create("shop_front", labels=labels)
     client.containers.run(
-        image.build_if_missing(client, server_files(binary)), entrypoint=[str(binary)], detach=True,
-        command=["--port", "0", "--unixsocket", "/tmp/own"], name="shop-app-run-1",
-        network="shop_front", labels=labels, remove=True,
-    )  # fmt: skip
+        image.build_if_missing(client, server_files(binary)),
+        entrypoint=[str(binary)],
+        detach=True,
+        command=["--port", "0", "--unixsocket", "/tmp/own"],
+        name="shop-app-run-1",
+        network="shop_front",
+        labels=labels,
+        remove=True,
+    )
     before = snapshot(client=client)
     doctor, plain, faults, failover = documented_commands("Your docker-compose.yml as it is")
     assert doctor == ["harness", "doctor"]
@@ -118,8 +134,9 @@ def test_a_compose_project_is_tested_without_changing_it(engine: Engine, tmp_pat
     container = client.containers.get("shop-redis-1")
     cli = str(binary).replace("redis-server", "redis-cli")
     host = container.attrs["NetworkSettings"]["Networks"]["shop_default"]["IPAddress"]
-    role = subprocess.run([*engine.prefix, cli, "-h", host, "ROLE"], capture_output=True, text=True,
-                          check=True)  # fmt: skip
+    role = subprocess.run(
+        [*engine.prefix, cli, "-h", host, "ROLE"], capture_output=True, text=True, check=True
+    )
     assert role.stdout.startswith("master"), role.stdout
 
 
@@ -129,8 +146,11 @@ def test_a_replica_that_rejects_the_login_is_an_error(engine: Engine, tmp_path: 
     server = [str(binary), "--protected-mode", "no", "--repl-diskless-sync-delay", "0"]
     replica_command = [*server, "--replicaof", "redis", "6379", "--requirepass", "a"]
     cache = [*server, "--requirepass", "b"]
-    engine.compose(image.build_if_missing(engine.client(), server_files(binary)), "locked",
-                   {"cache": cache, "redis": server, "replica": replica_command})  # fmt: skip
+    engine.compose(
+        image.build_if_missing(engine.client(), server_files(binary)),
+        "locked",
+        {"cache": cache, "redis": server, "replica": replica_command},
+    )
     engine.until_replicated("locked-redis-1", replicas=1)
     where = {"prefix": engine.prefix, "env": engine.env, "program": NO_STARTUP_WAIT}
     result = harness(tmp_path, "--compose-project", "locked", **where)
@@ -144,12 +164,23 @@ def test_disconnect_removes_and_restores_all_networks_of_a_container(
     """The containers also use the log driver `none`, so their logs cannot be read."""
     client = engine.client()
     binary = find_server("redis")
-    server = [str(binary), "--protected-mode", "no", "--dir", "/tmp",
-              "--repl-diskless-sync-delay", "0"]  # fmt: skip
+    server = [
+        str(binary),
+        "--protected-mode",
+        "no",
+        "--dir",
+        "/tmp",
+        "--repl-diskless-sync-delay",
+        "0",
+    ]
     replica_command = [*server, "--replicaof", "redis", "6379"]
     image_name = image.build_if_missing(client, server_files(binary))
-    engine.compose(image_name, "two", {"redis": server, "replica": replica_command},
-                   log_config=docker.types.LogConfig(type="none"))  # fmt: skip
+    engine.compose(
+        image_name,
+        "two",
+        {"redis": server, "replica": replica_command},
+        log_config=docker.types.LogConfig(type="none"),
+    )
     second = client.networks.create("two_second")
     for name in ("two-redis-1", "two-replica-1"):
         second.connect(name, aliases=[f"{name}-on-the-second"])
@@ -220,8 +251,14 @@ def test_control_path_survives_all_partitions(engine: Engine, tmp_path: Path) ->
         "docker",
         str(tmp_path),
     ]
-    done = subprocess.run([*engine.prefix, *program], capture_output=True, text=True, check=False,
-                          env={**os.environ, **engine.env}, timeout=100)  # fmt: skip
+    done = subprocess.run(
+        [*engine.prefix, *program],
+        capture_output=True,
+        text=True,
+        check=False,
+        env={**os.environ, **engine.env},
+        timeout=100,
+    )
     assert done.stdout == "the control path is free\n", done.stderr
 
 

@@ -125,8 +125,20 @@ def test_second_fault_on_the_same_setting_is_skipped(servers: Servers, tmp_path:
     plan = tmp_path / "plan.json"
     plan.write_text(json.dumps(faults))
     command = "begin=touch on;heal=rm on;probe=test -e on"
-    result = harness(tmp_path, "--nodes", servers.nodes, "--plan", str(plan), "--time-limit", "5",
-                  "--rate", "200", "--fault-command", "mine", command)  # fmt: skip
+    result = harness(
+        tmp_path,
+        "--nodes",
+        servers.nodes,
+        "--plan",
+        str(plan),
+        "--time-limit",
+        "5",
+        "--rate",
+        "200",
+        "--fault-command",
+        "mine",
+        command,
+    )
     assert result.code == 0, result.out + result.err
     counts = result.results["claims"]["coverage"]["evidence"]["faults"]
     assert (counts["config-set"]["effective"], counts["config-set"]["skipped"]) == (2, 2)
@@ -140,9 +152,20 @@ def test_a_fault_command_that_failed_halfway_is_eventually_healed(
 ) -> None:
     """The first attempt to heal fails too, as it might over a lost connection."""
     heal = "if [ -e tried ]; then rm on; else touch tried; false; fi"
-    result = harness(tmp_path, "--nodes", servers.nodes, "--nemesis", "half", "--fault-command",
-                  "half", f"begin=touch on; false;heal={heal};probe=false",
-                  "--time-limit", "3", "--interval", "1")  # fmt: skip
+    result = harness(
+        tmp_path,
+        "--nodes",
+        servers.nodes,
+        "--nemesis",
+        "half",
+        "--fault-command",
+        "half",
+        f"begin=touch on; false;heal={heal};probe=false",
+        "--time-limit",
+        "3",
+        "--interval",
+        "1",
+    )
     assert result.code == 2, result.out + result.err
     assert (tmp_path / "tried").exists()
     assert not (tmp_path / "on").exists()
@@ -153,8 +176,15 @@ def test_a_fault_command_may_leave_a_background_process(servers: Servers, tmp_pa
     """A tool may load the machine in the background until the fault is healed."""
     probe = "grep -q sleep /proc/$(cat pid)/cmdline"  # a zombie's cmdline is empty
     command = f"begin=sleep 77 & echo $! >pid;heal=kill $(cat pid);probe={probe}"
-    result = harness(tmp_path, "--nodes", servers.nodes, "--fault-command", "load", command,
-                  *sequential_fault_options(tmp_path, "load"))  # fmt: skip
+    result = harness(
+        tmp_path,
+        "--nodes",
+        servers.nodes,
+        "--fault-command",
+        "load",
+        command,
+        *sequential_fault_options(tmp_path, "load"),
+    )
     assert result.code == 0, result.out + result.err
     assert result.effects("load") >= 1
 
@@ -164,13 +194,15 @@ def test_a_fault_command_may_leave_a_background_process(servers: Servers, tmp_pa
     [
         (("--fault-command", "x", "begin=a;probe=b"), "missing heal"),
         (("--fault-command", "x", "start=a"), "expected 'begin=…;heal=…;probe=…'"),
-        (("--fault-command", "kill", "begin=a;heal=b;probe=c", "--nemesis", "kill"),
-         "a fault with this name already exists"),
+        (
+            ("--fault-command", "kill", "begin=a;heal=b;probe=c", "--nemesis", "kill"),
+            "a fault with this name already exists",
+        ),
         (("--nemesis", "partition-one"), "cannot block or delay traffic between nodes"),
         (("--nemesis", "pause"), "cannot pause processes"),
         (("--fault-commands", "missing.toml"), "missing.toml"),
     ],
-)  # fmt: skip
+)
 def test_unsupported_fault_gives_a_one_line_error(
     options: tuple[str, ...], expected_error: str, refused: Refused
 ) -> None:
@@ -207,16 +239,24 @@ def test_tls_through_the_proxy_verifies_the_name_of_the_server() -> None:
 
 def test_the_reproduction_command_includes_the_deployment_and_custom_faults() -> None:
     spec = Spec(
-        environment="docker-attached", nemesis="mine",
+        environment="docker-attached",
+        nemesis="mine",
         place=Place(compose_project="shop", labels=("a=b", "c=d")),
         fault_commands={"mine": "begin=a b;heal=c;probe=d"},
-    )  # fmt: skip
+    )
     arguments = shlex.split(spec.command())
     after = arguments[arguments.index("--env") :]
     assert after == [
-        "--env", "docker-attached", "--compose-project", "shop", "--label=a=b", "--label=c=d",
-        "--fault-command", "mine", "begin=a b;heal=c;probe=d",
-    ]  # fmt: skip
+        "--env",
+        "docker-attached",
+        "--compose-project",
+        "shop",
+        "--label=a=b",
+        "--label=c=d",
+        "--fault-command",
+        "mine",
+        "begin=a b;heal=c;probe=d",
+    ]
     with pytest.raises(UsageError, match="--hosts already sets the number of nodes"):
         Spec(nodes=5, place=Place(hosts="a,b,c"))
 

@@ -25,8 +25,11 @@ REDIS = Endpoint(addresses=("10.9.0.2",), listens=(6379,))
 def rule_conditions(source: Endpoint, sink: Endpoint) -> list[str]:
     """Return the match expressions of the rules that drop traffic from `source` to `sink`."""
     text = firewall.ruleset("t", [Rule(source=source, sink=sink, counter="c0")], ["c0"])
-    return [line.removeprefix("add rule inet t input ").removesuffix(" counter name c0 drop")
-            for line in text.splitlines() if line.startswith("add rule")]  # fmt: skip
+    return [
+        line.removeprefix("add rule inet t input ").removesuffix(" counter name c0 drop")
+        for line in text.splitlines()
+        if line.startswith("add rule")
+    ]
 
 
 def test_exclusive_address_is_fully_blocked_in_ipv4_and_ipv6() -> None:
@@ -59,8 +62,11 @@ N1_DUAL_STACK = Endpoint(addresses=("10.9.0.1", "fd09::1"))
 def test_a_partition_drops_and_counts_packets_and_preserves_foreign_rules(
     pair: NamespacePair,
 ) -> None:
-    pair.run(1, "nft add table inet theirs; nft add chain inet theirs x; "
-                "nft add rule inet theirs x counter accept")  # fmt: skip
+    pair.run(
+        1,
+        "nft add table inet theirs; nft add chain inet theirs x; "
+        "nft add rule inet theirs x counter accept",
+    )
     foreign_table = pair.run(1, "nft list table inet theirs")
     assert pair.reaches(0, "10.9.0.2")
     assert pair.reaches(0, "fd09::2")
@@ -92,8 +98,9 @@ def test_packet_loss_drops_the_configured_fraction(pair: NamespacePair) -> None:
 @pytest.mark.real
 def test_delay_class_receives_only_matching_packets(pair: NamespacePair) -> None:
     """Uses the pfifo qdisc instead of netem, which not every kernel has."""
-    delay = shaping.Delay(sink=Endpoint(addresses=("10.9.0.2",)), delay_ms=1, jitter_ms=0,
-                          bytes_per_s=0)  # fmt: skip
+    delay = shaping.Delay(
+        sink=Endpoint(addresses=("10.9.0.2",)), delay_ms=1, jitter_ms=0, bytes_per_s=0
+    )
     pair.run(0, shaping.netem_script("harness_t", [delay], "pfifo limit 1000"))
     pair.send(0, 3, "10.9.0.2", 1000)
     pair.send(0, 3, "fd09::2", 1000)
@@ -111,8 +118,9 @@ def test_a_foreign_qdisc_is_left_unchanged(pair: NamespacePair) -> None:
 
     pair.run(0, "tc qdisc add dev v root handle 5: htb")
     before = queue()
-    delay = shaping.Delay(sink=Endpoint(addresses=("10.9.0.2",)), delay_ms=1, jitter_ms=0,
-                          bytes_per_s=0)  # fmt: skip
+    delay = shaping.Delay(
+        sink=Endpoint(addresses=("10.9.0.2",)), delay_ms=1, jitter_ms=0, bytes_per_s=0
+    )
     with pytest.raises(EnvironmentFailed, match="already has a custom tc qdisc"):
         pair.run(0, shaping.netem_script("harness_t", [delay], "pfifo"))
     assert "htb 5:" in before

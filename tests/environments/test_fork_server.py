@@ -47,9 +47,12 @@ def spec_in(folder: Path, code: str = SLEEP, name: str = "n1") -> ProcessSpec:
     if not module.exists():
         module.write_text(SERVER)
     return ProcessSpec(
-        name=name, node=name, argv=python_command("server", code),
-        env={"PYTHONPATH": str(folder)}, fork_after_imports=["json", "not_installed"],
-    )  # fmt: skip
+        name=name,
+        node=name,
+        argv=python_command("server", code),
+        env={"PYTHONPATH": str(folder)},
+        fork_after_imports=["json", "not_installed"],
+    )
 
 
 def exits_of(folder: Path, scenario: Callable[[ProcessManager], Awaitable[None]]) -> list[Any]:
@@ -196,9 +199,11 @@ asyncio.run(main())
 def test_a_paused_process_dies_with_the_harness(tmp_path: Path) -> None:
     spec = spec_in(tmp_path)
     with subprocess.Popen(
-        [sys.executable, "-c", HARNESS, *spec.argv], cwd=tmp_path, env={**os.environ, **spec.env},
+        [sys.executable, "-c", HARNESS, *spec.argv],
+        cwd=tmp_path,
+        env={**os.environ, **spec.env},
         stdout=subprocess.PIPE,
-    ) as harness:  # fmt: skip
+    ) as harness:
         try:
             assert harness.stdout is not None
             pid = int(harness.stdout.readline())

@@ -71,9 +71,11 @@ def test_guard_cleans_up_despite_a_full_disk(tmp_path: Path, own_journals: Path)
     """The guard process cannot write its cleanup commands to disk, but still has them in memory."""
     process = subprocess.Popen(
         [sys.executable, "-m", "harness.environments.guard", str(own_journals / "j.jsonl")],
-        stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
         preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (0, 0)),
-    )  # fmt: skip
+    )
     send_to_guard(process, f'{{"key":"a","argv":["touch","{tmp_path}/a"]}}')
     process.communicate()
     assert process.returncode == 0

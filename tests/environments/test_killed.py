@@ -42,9 +42,22 @@ def kill_when(
 ) -> None:
     """Start a run, kill it as soon as a condition holds, and wait until nothing of it is left."""
     before = case.observe()
-    argv = [*case.prefix, sys.executable, "-m", short_watchdog.__name__, "run", *case.options,
-            "--time-limit", limit, "--interval", "0.7", "--rate", "100", "--results",
-            str(folder)]  # fmt: skip
+    argv = [
+        *case.prefix,
+        sys.executable,
+        "-m",
+        short_watchdog.__name__,
+        "run",
+        *case.options,
+        "--time-limit",
+        limit,
+        "--interval",
+        "0.7",
+        "--rate",
+        "100",
+        "--results",
+        str(folder),
+    ]
     with subprocess.Popen(argv, start_new_session=True, env={**os.environ, **case.env}) as process:
         try:
             wait_until(is_due)
@@ -86,8 +99,15 @@ def quick(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[KillScenar
         external: Servers = request.getfixturevalue("servers")
         mark = tmp_path / "begun"
         command = f"begin=touch {mark};heal=rm -f {mark};probe=test -e {mark}"
-        options = ["--nodes", external.nodes, "--nemesis", "config-set,mine",
-                   "--fault-command", "mine", command]  # fmt: skip
+        options = [
+            "--nodes",
+            external.nodes,
+            "--nemesis",
+            "config-set,mine",
+            "--fault-command",
+            "mine",
+            command,
+        ]
         yield KillScenario(
             options, lambda: snapshot() | {"mark": mark.exists(), **_server_settings(external)}
         )
@@ -97,8 +117,14 @@ def quick(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[KillScenar
         options = ["--env", "docker", "--nemesis", "partition,pause"]
         if name == "docker-attached":
             _ensure_compose_project(engine)
-            options = ["--env", "docker", "--compose-project", "killed",
-                       "--nemesis", "partition-primary,disconnect,kill"]  # fmt: skip
+            options = [
+                "--env",
+                "docker",
+                "--compose-project",
+                "killed",
+                "--nemesis",
+                "partition-primary,disconnect,kill",
+            ]
         yield KillScenario(
             options, lambda: snapshot(client=client, folders=own), engine.prefix, engine.env
         )
@@ -113,11 +139,21 @@ def _ensure_compose_project(engine: Engine) -> None:
     if client.containers.list(filters={"label": "com.docker.compose.project=killed"}):
         return
     binary = find_server("redis")
-    server = [str(binary), "--protected-mode", "no", "--dir", "/tmp",
-              "--repl-diskless-sync-delay", "0"]  # fmt: skip
+    server = [
+        str(binary),
+        "--protected-mode",
+        "no",
+        "--dir",
+        "/tmp",
+        "--repl-diskless-sync-delay",
+        "0",
+    ]
     replica_command = [*server, "--replicaof", "a", "6379"]
-    engine.compose(image.build_if_missing(client, server_files(binary)), "killed",
-                   {"a": server, "b": replica_command, "c": replica_command})  # fmt: skip
+    engine.compose(
+        image.build_if_missing(client, server_files(binary)),
+        "killed",
+        {"a": server, "b": replica_command, "c": replica_command},
+    )
     engine.until_replicated("killed-a-1", replicas=2)
 
 
@@ -167,15 +203,24 @@ def test_next_run_cleans_up_after_a_killed_guard(tmp_path: Path) -> None:
     env = {**os.environ, "TMPDIR": str(own), "DOCKER_HOST": f"unix://{own}/none.sock"}
     process = subprocess.Popen(argv, stdout=subprocess.DEVNULL, start_new_session=True, env=env)
     wait_until(lambda: b'"ok"' in read_history_bytes(tmp_path))
-    guards = subprocess.run(["pgrep", "-P", str(process.pid), "-f", "environments.guard"],
-                            capture_output=True, text=True, check=False).stdout.split()  # fmt: skip
+    guards = subprocess.run(
+        ["pgrep", "-P", str(process.pid), "-f", "environments.guard"],
+        capture_output=True,
+        text=True,
+        check=False,
+    ).stdout.split()
     for pid in (*map(int, guards), process.pid):
         os.kill(pid, signal.SIGKILL)
     process.wait()
     assert len(guards) == 1
     assert list(tmp_path.glob("*/*/data/*")), "the killed run left nothing to clean up"
-    done = subprocess.run([sys.executable, "-m", "harness", "doctor", "--clean"],
-                          capture_output=True, text=True, check=True, env=env)  # fmt: skip
+    done = subprocess.run(
+        [sys.executable, "-m", "harness", "doctor", "--clean"],
+        capture_output=True,
+        text=True,
+        check=True,
+        env=env,
+    )
     assert "failed" not in done.stdout
     assert not list(tmp_path.glob("*/*/data/*"))
     wait_until_restored(case, before)

@@ -29,9 +29,21 @@ from tests.support.leftovers import snapshot
 
 pytestmark = [pytest.mark.real, pytest.mark.xdist_group(MACHINE)]
 NETNS_FAULTS = ("slow", "throttle", "garble", "half-open")
-LOCAL_FAULTS = ("power", "power-all", "slow-disk", "stalled-disk", "failing-sync", "full-disk",
-        "unreadable-disk", "clock-jump", "clock-drift", "clock-freeze", "rewrite", "resync",
-        "move-replica")  # fmt: skip
+LOCAL_FAULTS = (
+    "power",
+    "power-all",
+    "slow-disk",
+    "stalled-disk",
+    "failing-sync",
+    "full-disk",
+    "unreadable-disk",
+    "clock-jump",
+    "clock-drift",
+    "clock-freeze",
+    "rewrite",
+    "resync",
+    "move-replica",
+)
 
 
 def kill_during(
@@ -51,9 +63,22 @@ def kill_during(
     before, seen = case.observe(), set(folder.glob("*/2*/history.jsonl"))
     plan = [{"at_s": 0.3 + i / 10, "fault": f, "until_s": 100} for i, f in enumerate(faults)]
     (folder / "plan.json").write_text(json.dumps(plan))
-    argv = [*case.prefix, sys.executable, "-m", short_watchdog.__name__, "run", *case.options,
-            "--plan", str(folder / "plan.json"), "--time-limit", "100", "--rate", "100",
-            "--results", str(folder)]  # fmt: skip
+    argv = [
+        *case.prefix,
+        sys.executable,
+        "-m",
+        short_watchdog.__name__,
+        "run",
+        *case.options,
+        "--plan",
+        str(folder / "plan.json"),
+        "--time-limit",
+        "100",
+        "--rate",
+        "100",
+        "--results",
+        str(folder),
+    ]
     with subprocess.Popen(argv, start_new_session=True, env={**os.environ, **case.env}) as process:
         try:
             while not any(

@@ -49,11 +49,15 @@ class Generator:
             {"insecure-skip-tls-verify": True},
         ]
         extras = [
-            *trust, {"certificate-authority-data": self.keys.embedded[0]}, {"proxy-url": ""},
-            {"tls-server-name": "127.0.0.1"}, {"tls-server-name": "other.invalid"},
-            {"disable-compression": True}, {"server": plain.url, "proxy-url": plain.url},
+            *trust,
+            {"certificate-authority-data": self.keys.embedded[0]},
+            {"proxy-url": ""},
+            {"tls-server-name": "127.0.0.1"},
+            {"tls-server-name": "other.invalid"},
+            {"disable-compression": True},
+            {"server": plain.url, "proxy-url": plain.url},
             {"extensions": [{"name": f"{PLUGIN_API}/exec", "extension": {"audience": "a"}}]},
-        ]  # fmt: skip
+        ]
         fields = {
             "server": url + path,
             **trust[0 if self.is_ordinary else self.random.randrange(3)],
@@ -80,7 +84,10 @@ class Generator:
             "eks": lambda: self.plugin(folder, args=["--region", "a"], env=profile),
             "gke": lambda: self.plugin(folder, installHint="Install it", provideClusterInfo=True),
             "aks": lambda: self.plugin(
-                folder, args=["get-token"], env=None, interactiveMode="IfAvailable",
+                folder,
+                args=["get-token"],
+                env=None,
+                interactiveMode="IfAvailable",
                 provideClusterInfo=False,
             ),
             "aks-local": lambda: {**pair, "token": self.unique()},
@@ -94,7 +101,7 @@ class Generator:
                 "client-certificate": self.file(folder, self.keys.certificate.read_text()),
                 "client-key": self.file(folder, self.keys.key.read_text()),
             },
-        }  # fmt: skip
+        }
         if self.is_ordinary:
             return shapes[self.product]()
         fields = {}
@@ -103,9 +110,11 @@ class Generator:
         if self.sometimes(0.4):
             scope = "y" if self.sometimes(0.05) else "z"  # kubectl reads a bare y as true
             others = {
-                "as": self.unique(), "as-uid": "7", "as-groups": ["b", "a"],
+                "as": self.unique(),
+                "as-uid": "7",
+                "as-groups": ["b", "a"],
                 "as-user-extra": {"example.org/Scope": ["x", scope]},
-            }  # fmt: skip
+            }
             fields |= {name: value for name, value in others.items() if self.sometimes(0.8)}
         return fields
 
@@ -142,17 +151,24 @@ class Generator:
         )
         proxy = self.servers[-1].url  # never applies to loopback
         return {
-            "HOME": str(self.root), "PATH": f"{self.root}/bin:{os.defpath}", "PROFILE": "outer",
-            "HTTPS_PROXY": proxy, "ALL_PROXY": proxy, **listed,
-        }  # fmt: skip
+            "HOME": str(self.root),
+            "PATH": f"{self.root}/bin:{os.defpath}",
+            "PROFILE": "outer",
+            "HTTPS_PROXY": proxy,
+            "ALL_PROXY": proxy,
+            **listed,
+        }
 
 
 def send_with_kubectl(program, servers):
     def kubectl(*arguments):
         return subprocess.run(
-            [program, "--context", SELECTION.context, *arguments], stdin=subprocess.DEVNULL,
-            capture_output=True, text=True, timeout=60,
-        )  # fmt: skip
+            [program, "--context", SELECTION.context, *arguments],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=60,
+        )
 
     # Without a server, kubectl would contact localhost:8080. This command sends no request.
     view = kubectl("config", "view", "--minify", "--output=jsonpath={.clusters[0].cluster.server}")

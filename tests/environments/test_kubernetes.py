@@ -25,9 +25,12 @@ POD_NAME = "statefulset.kubernetes.io/pod-name"
 def pod(name, ip="192.0.2.1", owner="StatefulSet/redis", spec=None, **labels):
     kind, owner_name = owner.split("/")
     metadata = {
-        "name": name, "namespace": "shop", "uid": name + ip, "labels": {POD_NAME: name, **labels},
+        "name": name,
+        "namespace": "shop",
+        "uid": name + ip,
+        "labels": {POD_NAME: name, **labels},
         "ownerReferences": [{"kind": kind, "name": owner_name, "controller": True}],
-    }  # fmt: skip
+    }
     spec = spec or {"containers": [{"name": "redis"}]}
     return msgspec.convert(
         {"metadata": metadata, "spec": spec, "status": {"podIPs": [{"ip": ip}]}}, Pod

@@ -95,12 +95,21 @@ def reject_first_token(request):
         ({"token": "s3cret", "tokenFile": "missing"}, {}, "cannot read /.*/missing"),
         ({"auth-provider": {"name": "gcp"}}, {}, "use an exec plugin"),
         ({"client-certificate-data": "AAAA", "client-key-data": "AAAA"}, {}, "PEM pair"),
-        ({"exec": {"apiVersion": f"{PLUGIN_API}/v1beta1", "command": "./a", "installHint": "Ask"}},
-         {}, "not found.*: Ask"),
+        (
+            {
+                "exec": {
+                    "apiVersion": f"{PLUGIN_API}/v1beta1",
+                    "command": "./a",
+                    "installHint": "Ask",
+                }
+            },
+            {},
+            "not found.*: Ask",
+        ),
         (None, {"server": ""}, "missing required field `server`"),
         (None, {"proxy-url": "ftp://a:s3cret@proxy.invalid"}, "set proxy-url"),
     ],
-)  # fmt: skip
+)
 def test_a_refusal_sends_nothing_and_quotes_no_secret(server, configure, user, cluster, expected):
     configure(user, **cluster)
     with pytest.raises(UsageError, match=expected) as error:
@@ -120,11 +129,14 @@ def test_a_yaml_error_names_its_line(tmp_path, line):
 @pytest.mark.parametrize(
     ("host", "exempt", "is_direct"),
     [
-        ("a.invalid", "b, invalid", True), ("a.invalid", "*.invalid:443", True),
-        ("a.invalid", ".a.invalid,valid,a.invalid:1,", False), ("192.0.2.1", "192.0.2.0/24", True),
-        ("192.0.2.1", "2.1", False), ("[::1]", "b", True),
+        ("a.invalid", "b, invalid", True),
+        ("a.invalid", "*.invalid:443", True),
+        ("a.invalid", ".a.invalid,valid,a.invalid:1,", False),
+        ("192.0.2.1", "192.0.2.0/24", True),
+        ("192.0.2.1", "2.1", False),
+        ("[::1]", "b", True),
     ],
-)  # fmt: skip
+)
 def test_no_proxy(configure, monkeypatch, host, exempt, is_direct):
     configure(server=f"https://{host}")
     monkeypatch.setenv("HTTPS_PROXY", "proxy.invalid:1")
@@ -288,7 +300,11 @@ def test_a_failed_login_mentions_the_newline_of_its_secret(server, refused, monk
     monkeypatch.setattr("harness.environments.kubernetes.environment.identify", identify)
     server.reply = deployment
     _, line = refused(
-        "--env=kubernetes", "--context=test", "--namespace=shop", "--label=a=b",
-        "--env-option=access=direct", "--password-secret=redis:password",
-    )  # fmt: skip
+        "--env=kubernetes",
+        "--context=test",
+        "--namespace=shop",
+        "--label=a=b",
+        "--env-option=access=direct",
+        "--password-secret=redis:password",
+    )
     assert "authentication failed; the Secret of --password-secret ends in a newline" in line

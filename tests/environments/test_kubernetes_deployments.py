@@ -107,16 +107,34 @@ def run(scenario: Scenario, kubernetes: Namespace, folder: Path) -> RunResult:
     elif scenario.manifest == "etcd":
         target = [str(ETCD_FILE), "--port", "2379", *kubernetes.options("app=etcd")]
     plan = [
-        {"at_s": 4 * i, "until_s": 4 * i + 1, "fault": scenario.fault,
-         "arguments": {"victim": victim} if victim else {}}
+        {
+            "at_s": 4 * i,
+            "until_s": 4 * i + 1,
+            "fault": scenario.fault,
+            "arguments": {"victim": victim} if victim else {},
+        }
         for i, victim in enumerate(scenario.victims, 1)
-    ]  # fmt: skip
+    ]
     (folder / "plan.json").write_text(json.dumps(plan))
     result = harness(
-        folder, *target, "--workload", "set", "--plan", "plan.json", "--rate", "50",
-        "--time-limit", str(4 * len(plan) + 6), "--seed", "1", "--max-recovery", "40s", *OVERTIME,
-        prefix=[*network, "env", f"KUBECONFIG={kubeconfig}"], timeout=400,
-    )  # fmt: skip
+        folder,
+        *target,
+        "--workload",
+        "set",
+        "--plan",
+        "plan.json",
+        "--rate",
+        "50",
+        "--time-limit",
+        str(4 * len(plan) + 6),
+        "--seed",
+        "1",
+        "--max-recovery",
+        "40s",
+        *OVERTIME,
+        prefix=[*network, "env", f"KUBECONFIG={kubeconfig}"],
+        timeout=400,
+    )
     print(result.out, result.err)  # shown if the test fails
     assert result.results
     assert result.effects(scenario.fault) == len(plan)

@@ -66,9 +66,21 @@ def test_an_image_runs_whatever_its_entry_point(tmp_path: Path, engine) -> None:
     changes = ['ENTRYPOINT ["/absent"]', 'CMD ["--absent"]', "USER absent", "ENV PATH=/own"]
     name = image.build_if_missing(engine.client(), files, changes)
     run = harness(
-        tmp_path, *DESCRIBED, "--image", name, "--workload", "set", "--time-limit", "1",
-        "--nodes=1", "--concurrency=2", "--overtime", "30", prefix=engine.prefix, env=engine.env,
-    )  # fmt: skip
+        tmp_path,
+        *DESCRIBED,
+        "--image",
+        name,
+        "--workload",
+        "set",
+        "--time-limit",
+        "1",
+        "--nodes=1",
+        "--concurrency=2",
+        "--overtime",
+        "30",
+        prefix=engine.prefix,
+        env=engine.env,
+    )
     assert run.code == 0, run.out + run.err
 
 

@@ -27,8 +27,9 @@ def test_two_runs_never_get_the_same_port(tmp_path: Path) -> None:
             other.take(taken[0])
         code = "from harness.environments import ports; print(ports.PortReservations().take())"
         env = {**os.environ, "TMPDIR": str(tmp_path)}
-        shown = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True,
-                               env=env, check=True).stdout  # fmt: skip
+        shown = subprocess.run(
+            [sys.executable, "-c", code], capture_output=True, text=True, env=env, check=True
+        ).stdout
         assert int(shown) not in taken
     finally:
         one.close()

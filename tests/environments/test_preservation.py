@@ -44,9 +44,12 @@ def run_around(action, ports: list[int], folder: Path, target: str = "redis"):
         await asyncio.to_thread(action)
 
     spec = Spec(
-        target=target, environment="external", addresses=addresses(ports), nemesis="own",
+        target=target,
+        environment="external",
+        addresses=addresses(ports),
+        nemesis="own",
         fault_commands={"own": COMMAND},
-    )  # fmt: skip
+    )
     return pipeline.run(spec, Run(folder / "run"), phases=(start, prepare, act)).deployment
 
 
@@ -100,11 +103,32 @@ def test_a_terminal_is_asked_once_before_any_fault(servers, tmp_path, dialogue) 
     user, terminal = os.openpty()
     os.write(user, f"{answer}\n".encode())
     done = subprocess.run(
-        ["setsid", "--wait", "--ctty", sys.executable, "-m", "harness", command, "--runs", "2",
-         "--nodes", addresses([port]), "--time-limit", "1", "--nemesis", "own",
-         "--fault-command", "own", "begin=touch began;heal=true;probe=true"],
-        stdin=terminal, stderr=terminal, cwd=tmp_path, timeout=60, check=False,
-    )  # fmt: skip
+        [
+            "setsid",
+            "--wait",
+            "--ctty",
+            sys.executable,
+            "-m",
+            "harness",
+            command,
+            "--runs",
+            "2",
+            "--nodes",
+            addresses([port]),
+            "--time-limit",
+            "1",
+            "--nemesis",
+            "own",
+            "--fault-command",
+            "own",
+            "begin=touch began;heal=true;probe=true",
+        ],
+        stdin=terminal,
+        stderr=terminal,
+        cwd=tmp_path,
+        timeout=60,
+        check=False,
+    )
     shown = os.read(user, 1 << 16).decode()
     os.close(user)
     os.close(terminal)

@@ -258,8 +258,10 @@ def test_proxy_exits_with_its_parent_and_kills_guarded_processes(tmp_path: Path)
     sleeper = subprocess.Popen(["sleep", "600"], start_new_session=True)
     proxy = subprocess.Popen(
         [sys.executable, "-m", "harness.environments.fault_proxy.server", "0"],
-        stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
-    )  # fmt: skip
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+    )
     assert proxy.stdin is not None
     assert proxy.stdout is not None
     request = {"id": 1, "do": "guard", "args": {"process": "n1", "pid": sleeper.pid, "guard": True}}
@@ -347,8 +349,9 @@ def test_held_bytes_are_bounded_after_healing_if_the_sink_does_not_read(tmp_path
         server = await asyncio.start_server(never_reads, LOOPBACK, 0, limit=1024)
         await proxy.open()
         try:
-            port = await proxy.send_command("link", source="c", sink="s", host=LOOPBACK,
-                                   port=server.sockets[0].getsockname()[1])  # fmt: skip
+            port = await proxy.send_command(
+                "link", source="c", sink="s", host=LOOPBACK, port=server.sockets[0].getsockname()[1]
+            )
             _, writer = await asyncio.open_connection(LOOPBACK, port)
             await asyncio.sleep(0.1)
             await proxy.apply(BOTH_DIRECTIONS)

@@ -43,8 +43,16 @@ def wait_until_restored(ssh: SshHosts, before: dict[str, object], seconds: float
 def test_a_failover_of_services_loses_orders_of_an_application(
     ssh: SshHosts, tmp_path: Path
 ) -> None:
-    result = harness(tmp_path, *ssh.options, "--service", "redis", *application_failover(tmp_path),
-                     "--application", SHOP_TEST_COMMAND, env={"SHOP_DAY_S": "6"})  # fmt: skip
+    result = harness(
+        tmp_path,
+        *ssh.options,
+        "--service",
+        "redis",
+        *application_failover(tmp_path),
+        "--application",
+        SHOP_TEST_COMMAND,
+        env={"SHOP_DAY_S": "6"},
+    )
     assert result.code == 1, result.out + result.err
     assert result.results["claims"]["kept-writes"]["valid"] is False
     assert (
@@ -109,8 +117,9 @@ def test_doctor_reports_on_each_host(ssh: SshHosts) -> None:
 def test_wrong_host_keys_and_identities_are_rejected(ssh: SshHosts, tmp_path: Path) -> None:
     unknown, another = tmp_path / "unknown", tmp_path / "another"
     unknown.write_text("")
-    subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(tmp_path / "key")],
-                   check=True)  # fmt: skip
+    subprocess.run(
+        ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(tmp_path / "key")], check=True
+    )
     key = (tmp_path / "key.pub").read_text().split()[1]
     another.write_text("".join(f"{address} ssh-ed25519 {key}\n" for address in ssh.addresses))
     for file, message in (
@@ -120,8 +129,9 @@ def test_wrong_host_keys_and_identities_are_rejected(ssh: SshHosts, tmp_path: Pa
         result = harness(tmp_path, *SSH, *ssh.options[:-1], str(file))
         assert (result.code, len(result.error_lines())) == (254, 1), result.err
         assert message in result.err
-    result = harness(tmp_path, *SSH, *ssh.options[:2], "--identity", str(tmp_path / "key"),
-                  *ssh.options[4:])  # fmt: skip
+    result = harness(
+        tmp_path, *SSH, *ssh.options[:2], "--identity", str(tmp_path / "key"), *ssh.options[4:]
+    )
     assert result.code == 254
     assert "SSH authentication failed" in result.err
 
@@ -152,9 +162,22 @@ def test_the_watchdog_heals_a_host_when_harness_and_network_are_gone(
     before = settled_snapshot(ssh)
     plan = tmp_path / "plan.json"
     plan.write_text('[{"at_s": 1, "until_s": 50, "fault": "partition-primary"}]')
-    argv = [sys.executable, "-m", short_watchdog.__name__, "run", *SSH, *ssh.options,
-            "--time-limit", "60", "--rate", "50", "--plan", str(plan),
-            "--results", str(tmp_path)]  # fmt: skip
+    argv = [
+        sys.executable,
+        "-m",
+        short_watchdog.__name__,
+        "run",
+        *SSH,
+        *ssh.options,
+        "--time-limit",
+        "60",
+        "--rate",
+        "50",
+        "--plan",
+        str(plan),
+        "--results",
+        str(tmp_path),
+    ]
     process = subprocess.Popen(argv, stdout=subprocess.DEVNULL, start_new_session=True)
     try:
         wait_until(lambda: b'"start-partition-primary"' in read_history_bytes(tmp_path))

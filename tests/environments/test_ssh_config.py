@@ -54,10 +54,13 @@ def test_an_explicit_user_and_port_override_the_configuration(tmp_path: Path) ->
 def test_paths_of_identity_and_known_hosts_files_are_expanded(tmp_path: Path) -> None:
     key = tmp_path / "ann_key"
     key.touch()
-    found = resolve_host_config(tmp_path, "Host db1\n  User ann\n  IdentityFile "
-    f"{tmp_path}/%r_key\n"
-                  f"  UserKnownHostsFile {tmp_path}/a {tmp_path}/b\n"
-                  "  GlobalKnownHostsFile /etc/known\n")  # fmt: skip
+    found = resolve_host_config(
+        tmp_path,
+        "Host db1\n  User ann\n  IdentityFile "
+        f"{tmp_path}/%r_key\n"
+        f"  UserKnownHostsFile {tmp_path}/a {tmp_path}/b\n"
+        "  GlobalKnownHostsFile /etc/known\n",
+    )
     assert found.keys == [str(key)]
     assert found.known_hosts == [f"{tmp_path}/a", f"{tmp_path}/b", "/etc/known"]
 

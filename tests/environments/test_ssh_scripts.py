@@ -76,8 +76,9 @@ def test_the_next_run_removes_the_stale_folder_of_a_run_that_never_started(
 
 
 @pytest.mark.parametrize("shell", ["sh", "/bin/sh"])  # systemd-run uses the full path of the shell.
-def test_a_run_with_a_live_watchdog_is_not_cleaned_up(folder: Path, monkeypatch: pytest.MonkeyPatch,
-                                           shell: str) -> None:  # fmt: skip
+def test_a_run_with_a_live_watchdog_is_not_cleaned_up(
+    folder: Path, monkeypatch: pytest.MonkeyPatch, shell: str
+) -> None:
     monkeypatch.setattr(scripts, "RUN_FOLDER_PREFIX", str(folder.parent / "harness-run-"))
     (folder / "undo.sh").write_text(f"rm -r {folder}\n")
     (folder / "watchdog.sh").write_text("sleep 60\n")
@@ -124,9 +125,14 @@ def test_the_ports_of_a_server_are_found_from_its_sockets(tmp_path: Path) -> Non
     reserved = PortReservations()
     ports = [reserved.take(), reserved.take()]
     daemon = redis_process(
-        require_server_binary("redis-7.0", "valkey-9.1"), tmp_path, ports[0],
-        "--cluster-enabled", "yes", "--cluster-port", str(ports[1]),
-    )  # fmt: skip
+        require_server_binary("redis-7.0", "valkey-9.1"),
+        tmp_path,
+        ports[0],
+        "--cluster-enabled",
+        "yes",
+        "--cluster-port",
+        str(ports[1]),
+    )
 
     def found() -> set[int]:
         rows = map(str.split, sh(supervisors.SOCKETS).stdout.splitlines())

@@ -88,9 +88,15 @@ def test_the_run_is_valid_and_restores_its_environment(
     before = deployment.observe and deployment.observe()
     faults = row.faults.split(",")
     result = run_in(
-        deployment, tmp_path, *target_options(row.target), *row.options, *OVERTIME,
-        "--workload", row.workload, *sequential_plan(tmp_path, *faults),
-    )  # fmt: skip
+        deployment,
+        tmp_path,
+        *target_options(row.target),
+        *row.options,
+        *OVERTIME,
+        "--workload",
+        row.workload,
+        *sequential_plan(tmp_path, *faults),
+    )
     assert result.code == 0, result.out + result.err
     spec, checks = Run(result.folder).read_record().spec, result.results["claims"]
     assert (spec.environment, spec.target) == (row.environment, row.target)

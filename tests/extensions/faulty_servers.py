@@ -16,8 +16,14 @@ from targets.replicated.redis_model.replication import ReplicaSession
 from targets.replicated.redis_model.target import RedisModel
 
 FALSE_REPLIES: dict[str, Any] = {
-    "SET": OK, "SADD": 1, "INCRBY": 1, "RPUSH": 1, "DEL": 1, "BLPOP": None, "EVAL": None,
-}  # fmt: skip
+    "SET": OK,
+    "SADD": 1,
+    "INCRBY": 1,
+    "RPUSH": 1,
+    "DEL": 1,
+    "BLPOP": None,
+    "EVAL": None,
+}
 
 
 class FaultyNode(Node):

@@ -3,6 +3,13 @@
 from harness.inputs.env_options import Option
 
 OPTIONS = [
-    Option(name="racks", help="Racks: their names, one a node.", kind="names", node="rack",
-           environments=("racks",), means={"": "racks"}, example="a,b,c,d,e"),
-]  # fmt: skip
+    Option(
+        name="racks",
+        help="Racks: their names, one a node.",
+        kind="names",
+        node="rack",
+        environments=("racks",),
+        means={"": "racks"},
+        example="a,b,c,d,e",
+    ),
+]

@@ -36,8 +36,14 @@ def write_history(path: Path, *ops: tuple) -> Path:
     return path
 
 
-VALID_OPS = [("invoke", 0, "write", 1), ("ok", 0, "write", 1), ("invoke", 1, "read", None),
-        ("ok", 1, "read", 1), ("invoke", 0, "cas", [1, 2]), ("fail", 0, "cas", [1, 2])]  # fmt: skip
+VALID_OPS = [
+    ("invoke", 0, "write", 1),
+    ("ok", 0, "write", 1),
+    ("invoke", 1, "read", None),
+    ("ok", 1, "read", 1),
+    ("invoke", 0, "cas", [1, 2]),
+    ("fail", 0, "cas", [1, 2]),
+]
 INVALID_OPS = [*VALID_OPS[:3], ("ok", 1, "read", None)]
 
 
@@ -119,12 +125,21 @@ def test_a_torn_history_is_not_cached(tmp_path: Path) -> None:
 
 def test_saved_columns_are_loaded_unchanged(tmp_path: Path) -> None:
     path = write_history(tmp_path / "history.jsonl", *VALID_OPS)
-    history = History(Op(i, i, *op) for i, op in enumerate([
-        ("invoke", 0, "write", ["k", {"a": [1, None]}]), ("ok", 0, "write", ["k", {"a": [1]}]),
-        ("invoke", 0, "write", [["k", 2], True]), ("info", 0, "write", None),
-        ("invoke", 0, "cas", [1.5, [1, 2]]), ("fail", 0, "cas", [1.5, [1, 2]]),
-        ("invoke", 0, "cas", ["k", [1, 2, 3]]), ("ok", 0, "cas", ["k", [1, 2, 3]]),
-    ]))  # fmt: skip
+    history = History(
+        Op(i, i, *op)
+        for i, op in enumerate(
+            [
+                ("invoke", 0, "write", ["k", {"a": [1, None]}]),
+                ("ok", 0, "write", ["k", {"a": [1]}]),
+                ("invoke", 0, "write", [["k", 2], True]),
+                ("info", 0, "write", None),
+                ("invoke", 0, "cas", [1.5, [1, 2]]),
+                ("fail", 0, "cas", [1.5, [1, 2]]),
+                ("invoke", 0, "cas", ["k", [1, 2, 3]]),
+                ("ok", 0, "cas", ["k", [1, 2, 3]]),
+            ]
+        )
+    )
     columns = columns_of(history.pairs(), independent=True, observe_differed=True)
     column_cache.save(path, [True], columns, Layout(keyed=True, notes=["sorted"]))
     assert column_cache.load(path, [True]) == (columns, Layout(keyed=True, notes=["sorted"]))

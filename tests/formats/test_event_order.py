@@ -17,8 +17,10 @@ from tests.support.histories.readers import read_json
 def operation_events(process, f, value, start, end):
     """Return the invocation and the successful completion of one operation."""
     invoked = {"type": "invoke", "process": process, "f": f, "time": start}
-    return [invoked | {"value": None if f == "read" else value},
-            invoked | {"type": "ok", "time": end, "value": value}]  # fmt: skip
+    return [
+        invoked | {"value": None if f == "read" else value},
+        invoked | {"type": "ok", "time": end, "value": value},
+    ]
 
 
 def write_events(path, events):

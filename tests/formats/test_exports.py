@@ -55,7 +55,7 @@ def steps(reads: st.SearchStrategy[Any], write: str) -> st.SearchStrategy[Operat
             [[what, key, None] for what, key, _ in found[1]],
             [list(step) for step in found[1]],
         )
-    )  # fmt: skip
+    )
 
 
 @st.composite
@@ -259,10 +259,13 @@ def test_exporting_a_missing_file_is_a_usage_error(
 
 def test_a_jepsen_history_is_exported_as_one_file_per_key(tmp_path: Path) -> None:
     source, keys = tmp_path / "a.edn", tmp_path / "keys"
-    source.write_text("".join(
-        f"{{:type :{kind}, :process {key}, :f :write, :value [{key} 1]}}\n"
-        for key in (7, 8) for kind in ("invoke", "ok")
-    ))  # fmt: skip
+    source.write_text(
+        "".join(
+            f"{{:type :{kind}, :process {key}, :f :write, :value [{key} 1]}}\n"
+            for key in (7, 8)
+            for kind in ("invoke", "ok")
+        )
+    )
     assert run_command(["export", str(source), "--keys", str(keys)]) == 0
     assert sorted(path.name for path in keys.iterdir()) == ["7.edn", "8.edn"]
     assert [op[":value"] for op in parse_edn_lines((keys / "8.edn").read_text())] == [1, 1]
@@ -275,10 +278,12 @@ def test_exported_json_keeps_its_results_under_any_file_name(
     (tmp_path / "run").mkdir()
     events = [("invoke", 1), ("ok", [1, 1]), ("invoke", 2), ("ok", [2, result])]
     history = tmp_path / "run" / "history.jsonl"
-    history.write_bytes(b"".join(
-        msgspec.json.encode(Op(i, i, kind, 0, "add", value)) + b"\n"
-        for i, (kind, value) in enumerate(events)
-    ))  # fmt: skip
+    history.write_bytes(
+        b"".join(
+            msgspec.json.encode(Op(i, i, kind, 0, "add", value)) + b"\n"
+            for i, (kind, value) in enumerate(events)
+        )
+    )
     assert run_command(["check", str(history), "--model", "counter"]) == code
     capsys.readouterr()
     assert run_command(["export", str(history), "--format", "json"]) == 0

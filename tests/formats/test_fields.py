@@ -14,15 +14,34 @@ from harness.formats import edn
 from harness.formats.layout import FieldOptions
 from tests.support.exploration import seeds
 
-ROLES = {"client": "process", "op": "operation", "key": "key", "value": "value", "result": "result",
-         "start": "start", "end": "end", "status": "status", "type": "type", "time": "time",
-         "process": "process", "f": "operation"}  # fmt: skip
+ROLES = {
+    "client": "process",
+    "op": "operation",
+    "key": "key",
+    "value": "value",
+    "result": "result",
+    "start": "start",
+    "end": "end",
+    "status": "status",
+    "type": "type",
+    "time": "time",
+    "process": "process",
+    "f": "operation",
+}
 SYNONYMS = {
-    "client": ["ClientId", "thread"], "op": ["Command", "action"], "key": ["account", "Key"],
-    "value": ["val", "payload", "Input"], "result": ["output", "got"], "start": ["call_time", "t0"],
-    "end": ["ReturnTime", "t1"], "status": ["outcome", "state"], "type": ["event", "phase"],
-    "time": ["timestamp", "when"], "process": ["client_id"], "f": ["op"],
-}  # fmt: skip
+    "client": ["ClientId", "thread"],
+    "op": ["Command", "action"],
+    "key": ["account", "Key"],
+    "value": ["val", "payload", "Input"],
+    "result": ["output", "got"],
+    "start": ["call_time", "t0"],
+    "end": ["ReturnTime", "t1"],
+    "status": ["outcome", "state"],
+    "type": ["event", "phase"],
+    "time": ["timestamp", "when"],
+    "process": ["client_id"],
+    "f": ["op"],
+}
 NOISE = {
     "constant": lambda rng, i: "eu",
     "label": lambda rng, i: rng.choice(["a", "b", "c"]),
@@ -41,9 +60,16 @@ def random_register_history(rng):
     state, found, now = {}, [], 0
     keys = ["x", "y", "x", "y", "x", *rng.choices("xy", k=rng.randrange(2, 12))]
     for i, key in enumerate(keys):
-        op = {"client": rng.randrange(3), "op": "read", "key": key, "value": None,
-              "result": state.get(key), "start": now + 1, "end": now + 3,
-              "status": "ok"}  # fmt: skip
+        op = {
+            "client": rng.randrange(3),
+            "op": "read",
+            "key": key,
+            "value": None,
+            "result": state.get(key),
+            "start": now + 1,
+            "end": now + 3,
+            "status": "ok",
+        }
         now += 4
         if i < 4 or (i > 4 and rng.random() < 0.4):
             op |= {"op": "write", "value": 100 + i, "result": None}

@@ -21,11 +21,14 @@ from tests.support.exploration import amount, random_for
 from tests.support.histories.readers import read_edn, read_json, read_log
 
 DATA = st.recursive(
-    st.none() | st.booleans() | st.integers() | st.text() | st.floats(allow_nan=False,
-                                                                      allow_infinity=False),
+    st.none()
+    | st.booleans()
+    | st.integers()
+    | st.text()
+    | st.floats(allow_nan=False, allow_infinity=False),
     lambda inner: st.lists(inner, max_size=4) | st.dictionaries(st.text(), inner, max_size=3),
     max_leaves=12,
-)  # fmt: skip
+)
 
 
 def parse_edn_form(text: str) -> object:
@@ -46,8 +49,10 @@ def test_data_written_as_edn_is_read_back(data: object) -> None:
         ("; a comment\n[1 2, 3N 4.5M -7 +8 1/2]", [1, 2, 3, 4.5, -7, 8, 0.5]),
         ("#{1 2}", [1, 2]),
         ("(1 #_ 2 #_ {:a 3} 4)", [1, 4]),
-        ('#jepsen.history.Op{:f :txn, :value #inst "2020-01-01"}',
-         {"f": "txn", "value": "2020-01-01"}),
+        (
+            '#jepsen.history.Op{:f :txn, :value #inst "2020-01-01"}',
+            {"f": "txn", "value": "2020-01-01"},
+        ),
         (r'"a\"b\\c\n\u0041"', 'a"b\\c\nA'),
         (r"[\a \newline \u0041 \)]", ["a", "\n", "A", ")"]),
         (":jepsen.txn/rw", "jepsen.txn/rw"),
@@ -57,7 +62,7 @@ def test_data_written_as_edn_is_read_back(data: object) -> None:
         ("{{:a [1]} 2, {:a 1, 2 3} 4}", {(("a", (1,)),): 2, (("a", 1), (2, 3)): 4}),
         ('"a\u2028b"', "a\u2028b"),
     ],
-)  # fmt: skip
+)
 def test_edn_forms_are_parsed(text: str, expected: object) -> None:
     assert parse_edn_form(text) == expected
 
@@ -121,20 +126,26 @@ def test_a_nil_read_is_dropped_unless_nil_is_a_value(tmp_path: Path) -> None:
 
 
 def test_a_nil_read_is_also_dropped_from_a_keyed_history(tmp_path: Path) -> None:
-    path = write_file(tmp_path, "a.edn",
-                   "{:process 0 :type :invoke :f :write :value [7 1]}"
-                   "{:process 0 :type :ok :f :write :value [7 1]}"
-                   "{:process 0 :type :invoke :f :read :value [7 nil]}"
-                   "{:process 0 :type :ok :f :read :value [7 nil]}")  # fmt: skip
+    path = write_file(
+        tmp_path,
+        "a.edn",
+        "{:process 0 :type :invoke :f :write :value [7 1]}"
+        "{:process 0 :type :ok :f :write :value [7 1]}"
+        "{:process 0 :type :invoke :f :read :value [7 nil]}"
+        "{:process 0 :type :ok :f :read :value [7 nil]}",
+    )
     check = ["check", "--model", "register", "--independent", str(path)]
     assert run_command(check) == 2, "without that read, nothing was observed"
     assert run_command([*check, "--nil-is-a-value"]) == 1
 
 
 def test_cas_arguments_are_not_mistaken_for_a_key_and_a_value(tmp_path: Path) -> None:
-    path = write_file(tmp_path, "a.edn",
-                   "{:process 0 :type :invoke :f :cas :value [nil 1]}"
-                   "{:process 0 :type :ok :f :cas :value [nil 1]}")  # fmt: skip
+    path = write_file(
+        tmp_path,
+        "a.edn",
+        "{:process 0 :type :invoke :f :cas :value [nil 1]}"
+        "{:process 0 :type :ok :f :cas :value [nil 1]}",
+    )
     assert run_command(["check", "--model", "cas-register", str(path)]) == 0
 
 
@@ -169,9 +180,11 @@ def test_a_jepsen_etcd_log_is_parsed(tmp_path: Path) -> None:
     )
     history = read_log(write_file(tmp_path, "a.log", text))
     assert operation_tuples(history) == [
-        ("invoke", 0, "write", 3), ("invoke", 1, "cas", [1, 2]),
-        ("info", 0, "write", None), ("ok", 1, "cas", [1, 2]),
-    ]  # fmt: skip
+        ("invoke", 0, "write", 3),
+        ("invoke", 1, "cas", [1, 2]),
+        ("info", 0, "write", None),
+        ("ok", 1, "cas", [1, 2]),
+    ]
 
 
 def test_key_value_text_format_is_checked(
@@ -189,8 +202,12 @@ def test_key_value_text_format_is_checked(
     path.write_text(text[: text.rindex('"x"')] + '"z"}\n')
     assert run_command(["check", "--model", "text", str(path)]) == 1
     assert "key k: client 0 got z" in capsys.readouterr().out
-    assert run_command(["check", "--model", "text", "--explain", "--seconds", "5", "--memory", "64",
-                        str(path)]) == 1  # fmt: skip
+    assert (
+        run_command(
+            ["check", "--model", "text", "--explain", "--seconds", "5", "--memory", "64", str(path)]
+        )
+        == 1
+    )
     line, *explanation = capsys.readouterr().out.splitlines()
     assert line.startswith("invalid ")
     assert explanation[0] == "    event 2 to event 3: client 0 got z"
@@ -202,12 +219,21 @@ def test_key_value_text_format_is_checked(
 @pytest.mark.parametrize(
     ("name", "text", "why"),
     [
-        ("a.edn", "{:process 0 :type :invoke :f :read}\n{:process 0 :type :invoke :f :read}",
-         "a.edn:2: process 0 invokes read while its operation from line 1 is still in flight"),
-        ("a.edn", "{:process 1 :type :invoke :f :read}\n{:process 0 :type :ok :f :read :value 1}",
-         "a.edn:2: process 0 completes read, which it never invoked"),
-        ("a.edn", "{:process 0 :type :invoked :f :read}",
-         "a.edn:1: expected an operation with :type invoke, ok, fail or info"),
+        (
+            "a.edn",
+            "{:process 0 :type :invoke :f :read}\n{:process 0 :type :invoke :f :read}",
+            "a.edn:2: process 0 invokes read while its operation from line 1 is still in flight",
+        ),
+        (
+            "a.edn",
+            "{:process 1 :type :invoke :f :read}\n{:process 0 :type :ok :f :read :value 1}",
+            "a.edn:2: process 0 completes read, which it never invoked",
+        ),
+        (
+            "a.edn",
+            "{:process 0 :type :invoked :f :read}",
+            "a.edn:1: expected an operation with :type invoke, ok, fail or info",
+        ),
         ("a.edn", "\n[1 2", "a.edn:2: invalid EDN"),
         ("a.json", '{"type":"invoke","process":0}\n{"type"', "a.json:2: invalid JSON"),
         # Python 3.14 limits nesting only by the size of the stack.
@@ -218,12 +244,15 @@ def test_key_value_text_format_is_checked(
         ("a.txt", '{:process [1], :type :ok, :f :put, :key "k", :value "x"}', "a.txt:1: .* valid"),
         ("a.json", '[{"type"', "a.json: invalid JSON"),
         ("a.log", "nothing", "expected Jepsen log lines such as"),
-        ("a.log", "INFO  jepsen.util - 0\t:invoke\t:write\t(",
-         "a.log:1: '\\(' is not a valid EDN value"),
+        (
+            "a.log",
+            "INFO  jepsen.util - 0\t:invoke\t:write\t(",
+            "a.log:1: '\\(' is not a valid EDN value",
+        ),
         ("a.txt", "{:process 0}", "a.txt: the file has no field for the role operation"),
         ("a.jsonl", "x\n", "a.jsonl:1: not an operation"),
     ],
-)  # fmt: skip
+)
 def test_a_malformed_file_is_an_error_with_its_line(
     tmp_path: Path, name: str, text: str, why: str, capsys: pytest.CaptureFixture[str]
 ) -> None:

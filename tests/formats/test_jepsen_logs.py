@@ -29,7 +29,7 @@ LINE_TEMPLATES = {
     "old log": "INFO  jepsen.util - {}",
     "log": "2024-05-17 09:30:00,250{{GMT}}\tINFO\t[jepsen worker 0] jepsen.util: {}",
     "log with brackets": "INFO [2024-05-17 09:30:00,250] jepsen worker 0 - jepsen.util {}",
-}  # fmt: skip
+}
 UNRELATED_LOG_LINES = (
     "2024-05-17 09:30:00,250{GMT}\tINFO\t[main] jepsen.core: Running test {:name etcd}\n"
     "INFO [2024-05-17 09:30:00,251] jepsen node n1 - jepsen.os.debian n1 Installing #{curl}\n"
@@ -75,10 +75,12 @@ def read_operations(path: Path) -> History:
 
 def write_queue_history(tmp_path: Path, *lines: tuple[int, str, str, str]) -> Path:
     path = tmp_path / "queue.edn"
-    path.write_text("\n".join(
-        f"{{:process {process} :type :{kind} :f :{f} :value {value}}}"
-        for process, kind, f, value in lines
-    ))  # fmt: skip
+    path.write_text(
+        "\n".join(
+            f"{{:process {process} :type :{kind} :f :{f} :value {value}}}"
+            for process, kind, f, value in lines
+        )
+    )
     return path
 
 
@@ -201,8 +203,15 @@ def test_format_is_detected_from_content_if_the_extension_is_ambiguous(
 ) -> None:
     path = tmp_path / name
     path.write_text(text)
-    expected = {"history": "jepsen-txt", "a.txt": "kv", "b.txt": "plume", "c.txt": "awdit",
-                "d.txt": "edn", "e.out": "json", "f.history": "jepsen-log"}  # fmt: skip
+    expected = {
+        "history": "jepsen-txt",
+        "a.txt": "kv",
+        "b.txt": "plume",
+        "c.txt": "awdit",
+        "d.txt": "edn",
+        "e.out": "json",
+        "f.history": "jepsen-log",
+    }
     assert format_of(path, None) == FORMATS[expected[name]]
 
 
@@ -222,10 +231,13 @@ def test_json_variants_of_other_programs_are_accepted(
 ) -> None:
     text = "\n".join(
         f'{{"process": {process}, "type": "{kind}", "f": "{f}", "value": {value}}}'
-        for process, f, invoked_value, value in ((0, "write", 1, 1), (1, "write", 2, 2),
-                                         (0, "read", "null", 1))
+        for process, f, invoked_value, value in (
+            (0, "write", 1, 1),
+            (1, "write", 2, 2),
+            (0, "read", "null", 1),
+        )
         for kind, value in (("invoke", invoked_value), ("ok", value))
-    )  # fmt: skip
+    )
     path = tmp_path / f"a.{suffix}"
     path.write_text(text.replace(*changed, 3))
     assert run_command(["check", "--model", "register", str(path)]) == 1
@@ -239,10 +251,13 @@ def test_string_timestamps_are_parsed(tmp_path: Path) -> None:
     for first_time, second_time, expected in (
         ('"10"', '"20"', [10, 20]),
         ("0.25", "1", [250_000_000, 1_000_000_000]),
-        ('"2024-05-17T09:30:00.000000001Z"', '"2024-05-17 11:30:00,000000003+02:00"',
-         [1715938200000000001, 1715938200000000003]),
+        (
+            '"2024-05-17T09:30:00.000000001Z"',
+            '"2024-05-17 11:30:00,000000003+02:00"',
+            [1715938200000000001, 1715938200000000003],
+        ),
         ('"soon"', '"later"', [0, 1]),
-    ):  # fmt: skip
+    ):
         path.write_text(line.format(0, first_time) + line.format(1, second_time))
         assert [op.time for op in read_operations(path)] == expected
 

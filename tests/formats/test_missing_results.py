@@ -64,14 +64,26 @@ KAFKA = [
         ("register", REGISTER, "read", "nil", "1", "2"),
         ("register", REGISTER, "read", "nil", "1", "true"),
         ("set", [Call("add", "1", "1")], "read", "nil", "[1]", "[]"),
-        ("strict-serializable", [Call("txn", "[[:w 5 1]]", "[[:w 5 1]]")],
-         "txn", "[[:r 5 nil]]", "[[:r 5 1]]", "[[:r 5 2]]"),
+        (
+            "strict-serializable",
+            [Call("txn", "[[:w 5 1]]", "[[:w 5 1]]")],
+            "txn",
+            "[[:r 5 nil]]",
+            "[[:r 5 1]]",
+            "[[:r 5 2]]",
+        ),
         # Only the seek in history.edn and the poll in history.txt together prove this gap.
-        ("log", KAFKA, "poll", "[[:poll]]",
-         '[[:poll {"7" [[0 10] [1 11]]}]]', '[[:poll {"7" [[1 11]]}]]'),
+        (
+            "log",
+            KAFKA,
+            "poll",
+            "[[:poll]]",
+            '[[:poll {"7" [[0 10] [1 11]]}]]',
+            '[[:poll {"7" [[1 11]]}]]',
+        ),
     ],
     ids=["register", "boolean", "set", "transaction", "kafka"],
-)  # fmt: skip
+)
 def test_a_result_that_only_history_txt_has_decides_the_verdict(
     tmp_path: Path, model: str, before: list[Call], f: str, blank: str, right: str, wrong: str
 ) -> None:

@@ -72,7 +72,7 @@ def column_rows(columns) -> list[tuple]:
         '{"index":7,"time":9,"type":"invoke","process":"a","f":"read"}\n'
         for value in ("1", "-7", "true", '"é\\n"', "[1, 2]", "[1,[2]]", "[[]]", '["a",null,3]')
     ],
-)  # fmt: skip
+)
 def test_scanned_columns_match_the_columns_built_in_python(tmp_path: Path, text: str) -> None:
     path = tmp_path / "a.jsonl"
     path.write_text(text)
@@ -124,8 +124,11 @@ def test_scanned_transactions_get_the_same_verdicts_as_parsed_transactions(
     for seed in seeds(100):
         history = [with_unusual_values(op) for op in stores.generate(random.Random(seed))]
         lines = (msgspec.to_builtins(op) for op in history)
-        path.write_text("".join(json.dumps(line, separators=separators, ensure_ascii=False) + "\n"
-                                for line in lines))  # fmt: skip
+        path.write_text(
+            "".join(
+                json.dumps(line, separators=separators, ensure_ascii=False) + "\n" for line in lines
+            )
+        )
         scanned = scan(path, Dialect(own=True), drops_nil=False, keyed=False)
         assert scanned is not None
         core = scanned.transactions(grouped=False, timed=True, initial=None)

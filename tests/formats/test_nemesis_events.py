@@ -14,15 +14,21 @@ from harness.formats import edn
 from harness.report.explanations import explanations
 
 EVENTS = [
-    ("nemesis", "info", "kill", None), ("nemesis", "info", "start", None),
-    (2, "invoke", "read", None), (2, "ok", "read", None),
-    (10, "invoke", "write", 7), (10, "ok", "write", 7),
+    ("nemesis", "info", "kill", None),
+    ("nemesis", "info", "start", None),
+    (2, "invoke", "read", None),
+    (2, "ok", "read", None),
+    (10, "invoke", "write", 7),
+    (10, "ok", "write", 7),
     ("nemesis", "info", "start-partition", None),
-    (10, "invoke", "write", 8), (10, "ok", "write", 8),
+    (10, "invoke", "write", 8),
+    (10, "ok", "write", 8),
     ("nemesis", "info", "start-partition", ["isolated", {"n1": ["n2"], "n2": ["n1"]}]),
-    (1, "invoke", "read", None), (1, "ok", "read", 7),
-    ("nemesis", "info", "stop-partition", None), ("nemesis", "info", "pause", None),
-]  # fmt: skip
+    (1, "invoke", "read", None),
+    (1, "ok", "read", 7),
+    ("nemesis", "info", "stop-partition", None),
+    ("nemesis", "info", "pause", None),
+]
 
 
 def history_text(name: str, *, timed: bool) -> str:

@@ -89,10 +89,14 @@ def test_a_key_field_added_to_the_native_format_is_used(check):
 
 
 def test_extra_fields_in_jepsen_events_do_not_replace_the_value(check):
-    code, printed = check([
-        event("invoke", 0, "write", 1, key="unused"), event("ok", 0, "write", 1, status=200),
-        event("invoke", 0, "read"), event("ok", 0, "read", 1, result={"rows": 7}),
-    ])  # fmt: skip
+    code, printed = check(
+        [
+            event("invoke", 0, "write", 1, key="unused"),
+            event("ok", 0, "write", 1, status=200),
+            event("invoke", 0, "read"),
+            event("ok", 0, "read", 1, result={"rows": 7}),
+        ]
+    )
     assert code == 0
     assert "warning: " in printed
     assert "--field result=ignore" in printed
@@ -111,8 +115,12 @@ def test_an_ignored_key_like_field_is_reported_with_the_option_that_maps_it(chec
 
 
 def test_several_fields_can_form_the_key(check):
-    text = csv_text("a,write,x,1,0,5,0", "a,write,x,2,6,7,1", "b,read,x,1,8,9,0",
-                 header="client,op,key,value,start,end,db")  # fmt: skip
+    text = csv_text(
+        "a,write,x,1,0,5,0",
+        "a,write,x,2,6,7,1",
+        "b,read,x,1,8,9,0",
+        header="client,op,key,value,start,end,db",
+    )
     assert check(text, name="h.csv")[0] == 2
     assert check(text, "--field", "db=key", "--field", "key=key", name="h.csv")[0] == 0
 
@@ -134,15 +142,23 @@ def test_a_wrong_mapping_is_refused(check, options, why):
 
 @pytest.mark.parametrize(("read", "codes"), [(1, [0, 0, 0]), (2, [2, 1, 0])])
 def test_a_write_with_success_false_is_ambiguous_until_its_outcome_is_mapped(check, read, codes):
-    text = csv_text("a,write,1,0,5,TRUE", "a,write,2,6,7,FALSE", f"b,read,{read},8,9,TRUE",
-                 header="client,op,value,start,end,success")  # fmt: skip
+    text = csv_text(
+        "a,write,1,0,5,TRUE",
+        "a,write,2,6,7,FALSE",
+        f"b,read,{read},8,9,TRUE",
+        header="client,op,value,start,end,success",
+    )
     options = [[], ["--outcome", "false=fail"], ["--outcome", "false=info"]]
     assert [check(text, *each, name="h.csv")[0] for each in options] == codes
 
 
 def test_operations_and_outcomes_can_be_mapped(check):
-    text = csv_text("a,store,1,0,5,200", "a,store,2,6,7,409", "b,Fetch,1,8,9,200",
-                 header="client,op,value,start,end,status")  # fmt: skip
+    text = csv_text(
+        "a,store,1,0,5,200",
+        "a,store,2,6,7,409",
+        "b,Fetch,1,8,9,200",
+        header="client,op,value,start,end,status",
+    )
     assert "--outcome 200=ok" in check(text, name="h.csv")[1]
     options = ["--operation", "store=write", "--operation", "fetch=read", "--outcome", "200=ok"]
     assert check(text, *options, "--outcome", "409=fail", name="h.csv")[0] == 0
@@ -159,8 +175,17 @@ def test_set_get_and_del_need_no_mapping(check, model, last, code):
 
 
 def test_a_get_that_returns_nil_reveals_a_lost_set(check):
-    assert check([event("invoke", 0, "SET", 1), event("ok", 0, "SET", "OK"),
-                  event("invoke", 0, "GET"), event("ok", 0, "GET")])[0] == 1  # fmt: skip
+    assert (
+        check(
+            [
+                event("invoke", 0, "SET", 1),
+                event("ok", 0, "SET", "OK"),
+                event("invoke", 0, "GET"),
+                event("ok", 0, "GET"),
+            ]
+        )[0]
+        == 1
+    )
 
 
 @pytest.mark.parametrize("model", ["hash", "all"])
@@ -187,8 +212,12 @@ def test_a_counter_that_is_never_read_is_valid_with_a_warning(check):
 def test_a_remarks_column_makes_the_verdict_unknown_only_if_it_looks_like_an_error(
     check, remark, code
 ):
-    text = csv_text("a,write,1,0,5,", f"a,write,2,6,7,{remark}", "b,read,1,8,9,",
-                 header="client,op,value,start,end,Remarks")  # fmt: skip
+    text = csv_text(
+        "a,write,1,0,5,",
+        f"a,write,2,6,7,{remark}",
+        "b,read,1,8,9,",
+        header="client,op,value,start,end,Remarks",
+    )
     assert check(text, name="h.csv")[0] == code
 
 
@@ -206,22 +235,38 @@ WITH_RESULT = "client,op,value,result,start,end"
         (WITH_RESULT, "a,acquire,,true,0,1 b,acquire,,false,4,5", "mutex", 0),
         (WITH_RESULT, "a,add,,1,0,1 b,read,,1,4,5", "counter", 254),
         (WITH_RESULT, "a,SET,1,OK,0,1 a,DEL,,1,2,3 b,GET,,(nil),4,5", "register", 0),
-        ("op,old,value,result,start,end", "write,,1,,0,1 cas,1,2,0,2,3 read,,,1,4,5",
-         "cas-register", 0),
-        ("op,old,value,result,start,end", "write,,1,,0,1 cas,1,2,0,2,3 read,,,2,4,5",
-         "cas-register", 2),
+        (
+            "op,old,value,result,start,end",
+            "write,,1,,0,1 cas,1,2,0,2,3 read,,,1,4,5",
+            "cas-register",
+            0,
+        ),
+        (
+            "op,old,value,result,start,end",
+            "write,,1,,0,1 cas,1,2,0,2,3 read,,,2,4,5",
+            "cas-register",
+            2,
+        ),
         ("op,value,start,end,err", "write,1,0,1,<nil> write,2,2,3,- read,1,4,5,no", "register", 1),
         # A version column correlates with the value, as a key would. Treating it as the key would
         # hide the stale read.
         ("op,value,start,end,version", "write,1,0,1,1 write,2,2,3,2 read,1,4,5,1", "register", 1),
-        ("op,key,value,start,end", "write,1.1,1,0,1 write,1.10,2,2,3 read,1.1,1,4,5",
-         "register", 0),
+        (
+            "op,key,value,start,end",
+            "write,1.1,1,0,1 write,1.10,2,2,3 read,1.1,1,4,5",
+            "register",
+            0,
+        ),
         ("op,value,start,latency_ms", "write,1,100,5 write,2,101,5 read,1,103,5", "register", 254),
         ("op,value,start_s,latency_ms", "write,1,100,5 write,2,101,5 read,1,103,5", "register", 1),
-        ("session,txn,op,key,value", "1,1,w,x,1 1,1,commit 1,1,w,x,2 1,1,rollback 2,1,r,x,1 "
-         "2,1,commit", "serializable", 0),
+        (
+            "session,txn,op,key,value",
+            "1,1,w,x,1 1,1,commit 1,1,w,x,2 1,1,rollback 2,1,r,x,1 2,1,commit",
+            "serializable",
+            0,
+        ),
     ],
-)  # fmt: skip
+)
 def test_ambiguous_cells_are_not_misinterpreted(check, header, rows, model, code):
     assert check(csv_text(*rows.split(), header=header), model=model, name="h.csv")[0] == code
 
@@ -235,9 +280,14 @@ def test_ambiguous_cells_are_not_misinterpreted(check, header, rows, model, code
 )
 @pytest.mark.parametrize("end", ["ok", "return"])
 def test_a_field_that_contradicts_the_event_type_is_reported(check, field, options, end):
-    events = [event("invoke", 0, "write", 1), event("ok", 0, "write", 1),
-              event("invoke", 0, "write", 2), event("ok", 0, "write", 2, **field),
-              event("invoke", 0, "read"), event("ok", 0, "read", 1)]  # fmt: skip
+    events = [
+        event("invoke", 0, "write", 1),
+        event("ok", 0, "write", 1),
+        event("invoke", 0, "write", 2),
+        event("ok", 0, "write", 2, **field),
+        event("invoke", 0, "read"),
+        event("ok", 0, "read", 1),
+    ]
     events = [each | {"type": end} if each["type"] == "ok" else each for each in events]
     code, printed = check(events)
     assert code in (2, 254)
@@ -247,11 +297,16 @@ def test_a_field_that_contradicts_the_event_type_is_reported(check, field, optio
 
 @pytest.mark.parametrize("ending", [{"finish": 3}, {"latency": 1}])
 def test_records_of_one_file_may_use_different_end_time_fields(check, ending):
-    assert check([
-        {"op": "write", "value": 1, "start": 0, "end": 1},
-        {"op": "write", "value": 2, "start": 2, **ending},
-        {"op": "read", "value": 1, "start": 4, "end": 5},
-    ])[0] == 1  # fmt: skip
+    assert (
+        check(
+            [
+                {"op": "write", "value": 1, "start": 0, "end": 1},
+                {"op": "write", "value": 2, "start": 2, **ending},
+                {"op": "read", "value": 1, "start": 4, "end": 5},
+            ]
+        )[0]
+        == 1
+    )
 
 
 def test_a_row_with_too_many_cells_is_refused(check):
@@ -265,9 +320,14 @@ def test_a_row_with_too_many_cells_is_refused(check):
 @pytest.mark.parametrize("index", [{}, {"index": 0, "time": 0}])
 @pytest.mark.parametrize(("value", "code"), [(2, 0), (3, 1), (None, 2)])
 def test_a_value_may_appear_only_in_an_indeterminate_completion(check, index, value, code):
-    events = [event("invoke", 0, "write"), event("ok", 0, "write", 1),
-              event("invoke", 0, "write"), event("info", 0, "write", value),
-              event("invoke", 1, "read"), event("ok", 1, "read", 2)]  # fmt: skip
+    events = [
+        event("invoke", 0, "write"),
+        event("ok", 0, "write", 1),
+        event("invoke", 0, "write"),
+        event("info", 0, "write", value),
+        event("invoke", 1, "read"),
+        event("ok", 1, "read", 2),
+    ]
     assert check([dict.fromkeys(index, i) | each for i, each in enumerate(events)])[0] == code
 
 
@@ -283,11 +343,20 @@ def test_cas_accepts_a_key_in_its_value_or_separate_old_and_new_columns(check):
 @pytest.mark.parametrize(("seen", "code"), [([1], 0), ([], 1), (None, 1)])
 def test_every_read_that_is_marked_as_final_must_have_converged(check, seen, code):
     final = {"final?": True}
-    assert check([
-        event("invoke", 0, "add", 1), event("ok", 0, "add", 1),
-        event("invoke", 1, "read", **final), event("ok", 1, "read", seen, **final),
-        event("invoke", 0, "read", **final), event("ok", 0, "read", [1], **final),
-    ], model="g-set")[0] == code  # fmt: skip
+    assert (
+        check(
+            [
+                event("invoke", 0, "add", 1),
+                event("ok", 0, "add", 1),
+                event("invoke", 1, "read", **final),
+                event("ok", 1, "read", seen, **final),
+                event("invoke", 0, "read", **final),
+                event("ok", 0, "read", [1], **final),
+            ],
+            model="g-set",
+        )[0]
+        == code
+    )
 
 
 @pytest.mark.parametrize(("seen", "code"), [("ab", 0), ("a", 1)])
@@ -295,18 +364,28 @@ def test_every_read_that_is_marked_as_final_must_have_converged(check, seen, cod
 def test_porcupine_operation_records_are_checked(check, seen, code, indent):
     steps = [(1, "a", ""), (2, "b", ""), (0, "", seen)]
     text = "\n".join(
-        json.dumps({"ClientId": i, "Input": {"Op": op, "Key": "k", "Value": value}, "Call": 9 * i,
-                    "Output": {"Value": output}, "Return": 9 * i + 5}, indent=indent)
+        json.dumps(
+            {
+                "ClientId": i,
+                "Input": {"Op": op, "Key": "k", "Value": value},
+                "Call": 9 * i,
+                "Output": {"Value": output},
+                "Return": 9 * i + 5,
+            },
+            indent=indent,
+        )
         for i, (op, value, output) in enumerate(steps)
-    )  # fmt: skip
+    )
     found, printed = check(text, model="text")
     assert found == code
     assert "operation codes 0, 1 and 2 are interpreted as get, put and append" in printed
 
 
 def test_a_field_within_an_object_can_be_mapped_by_its_path(check):
-    ops = [{"op": op, "body": {"rows": [value]}, "start": 9 * i, "latency": 5}
-           for i, (op, value) in enumerate([("write", 1), ("write", 2), ("read", 1)])]  # fmt: skip
+    ops = [
+        {"op": op, "body": {"rows": [value]}, "start": 9 * i, "latency": 5}
+        for i, (op, value) in enumerate([("write", 1), ("write", 2), ("read", 1)])
+    ]
     assert "ignored fields: body" in check(ops)[1]
     assert check(ops, "--field", "body.rows.0=value")[0] == 1
 
@@ -315,15 +394,25 @@ def etcd_put(at, value, error="", lease=0):
     put = {"Key": "k", "Value": {"Value": value, "Hash": 0}, "LeaseID": lease}
     txn = {"Conditions": None, "OperationsOnSuccess": [{"Type": "put-operation", "Put": put}]}
     reply = None if error else {"Failure": False, "Results": [{"KVs": None}]}
-    return {"ClientId": 1, "Input": {"Type": "txn", "Txn": txn, "Range": None}, "Call": at,
-            "Output": {"Txn": reply, "Error": error}, "Return": at + 5}  # fmt: skip
+    return {
+        "ClientId": 1,
+        "Input": {"Type": "txn", "Txn": txn, "Range": None},
+        "Call": at,
+        "Output": {"Txn": reply, "Error": error},
+        "Return": at + 5,
+    }
 
 
 def etcd_get(at, value, revision=0):
     found = [] if value is None else [{"Key": "k", "Value": {"Value": value, "Hash": 0}}]
     request = {"Start": "k", "End": "", "Revision": revision}
-    return {"ClientId": 2, "Input": {"Type": "range", "Txn": None, "Range": request}, "Call": at,
-            "Output": {"Range": {"KVs": found}, "Error": ""}, "Return": at + 5}  # fmt: skip
+    return {
+        "ClientId": 2,
+        "Input": {"Type": "range", "Txn": None, "Range": request},
+        "Call": at,
+        "Output": {"Range": {"KVs": found}, "Error": ""},
+        "Return": at + 5,
+    }
 
 
 @pytest.mark.parametrize(
@@ -365,11 +454,18 @@ def test_comment_lines_and_gzip_without_an_extension_are_accepted(tmp_path):
 
 @pytest.mark.parametrize(
     "text",
-    ["2024/05/17 21:30:00.25", "17 May 2024 21:30:00.250", "May 17, 2024 9:30:00.25 PM",
-     "17.05.2024 21:30:00,25", "17/05/2024 21:30:00.25", "05/17/2024 9:30:00.25 pm",
-     "Fri, 17 May 2024 21:30:00.25 GMT", "2024-05-17 23:30:00.25 +0200 CEST m=+0.001",
-     "17/May/2024:23:30:00.25 +0200"],
-)  # fmt: skip
+    [
+        "2024/05/17 21:30:00.25",
+        "17 May 2024 21:30:00.250",
+        "May 17, 2024 9:30:00.25 PM",
+        "17.05.2024 21:30:00,25",
+        "17/05/2024 21:30:00.25",
+        "05/17/2024 9:30:00.25 pm",
+        "Fri, 17 May 2024 21:30:00.25 GMT",
+        "2024-05-17 23:30:00.25 +0200 CEST m=+0.001",
+        "17/May/2024:23:30:00.25 +0200",
+    ],
+)
 def test_an_unambiguous_date_is_parsed(text):
     assert parse_timestamp(text) == parse_timestamp("2024-05-17T21:30:00.25Z")
 
@@ -383,8 +479,11 @@ def test_an_ambiguous_date_is_not_guessed(text):
 def test_csv_export_escapes_spreadsheet_formulas_and_round_trips(tmp_path, capsys, text):
     name = text if isinstance(text, str) else "a"
     path = tmp_path / "h.json"
-    path.write_text(json.dumps([event(kind, name, name, text, key=name, error=name)
-                                for kind in ("invoke", "info")]))  # fmt: skip
+    path.write_text(
+        json.dumps(
+            [event(kind, name, name, text, key=name, error=name) for kind in ("invoke", "info")]
+        )
+    )
     assert run_command(["export", "--format", "csv", str(path)]) == 0
     exported = capsys.readouterr().out
     for delimiter in ",;":

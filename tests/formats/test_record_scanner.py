@@ -73,10 +73,16 @@ def comparable(layout):
 def sequential(**extra):
     """Return 200 alternating writes and reads, with the fields `extra`."""
     return [
-        {"client": 1, "op": "read" if n % 2 else "write", "value": 5 + n // 2, "start": 10 * n,
-         "end": 10 * n + 5, **extra}
+        {
+            "client": 1,
+            "op": "read" if n % 2 else "write",
+            "value": 5 + n // 2,
+            "start": 10 * n,
+            "end": 10 * n + 5,
+            **extra,
+        }
         for n in range(200)
-    ]  # fmt: skip
+    ]
 
 
 def write(folder, records, suffix="jsonl"):
@@ -316,13 +322,15 @@ def test_a_result_is_compared_with_its_argument_in_every_row(tmp_path):
         lambda start, end, **rest: {"start_s": start / 1000, "latency_ms": 2.5, **rest},
         lambda op, value, **rest: {"steps": [[op[0], "x", value], ["r", 3, None]], **rest},
         lambda client, op, value, start, end: {
-            "ClientId": client, "Call": start, "Return": -1 if start == 1500 else end,
+            "ClientId": client,
+            "Call": start,
+            "Return": -1 if start == 1500 else end,
             "Input": {"Op": int(op == "write"), "Key": "k", "Value": f"v{value}" * (op == "write")},
             "Output": {"Value": f"v{value}" * (op == "read")},
         },
     ],
     ids=["no process", "durations", "transactions", "porcupine"],
-)  # fmt: skip
+)
 def test_other_layouts_are_scanned(tmp_path, restyle):
     assert is_scanned(write(tmp_path, [restyle(**each) for each in sequential()]))
 
@@ -345,8 +353,9 @@ def test_rows_that_share_no_shapes_are_left_to_python(tmp_path):
 def test_the_users_mappings_apply(tmp_path):
     records = sequential(db=3, item="a")
     records[100]["result"], records[150]["result"] = 201, 503
-    options = FieldOptions((("db", "key"), ("item", "key"), ("result", "result")),
-                           outcomes=(("503", "fail"),))  # fmt: skip
+    options = FieldOptions(
+        (("db", "key"), ("item", "key"), ("result", "result")), outcomes=(("503", "fail"),)
+    )
     path, how = (
         write(tmp_path, records, "csv"),
         HistoryFileOptions(model="register", options=options),

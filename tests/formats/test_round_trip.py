@@ -74,8 +74,16 @@ def falsified(value):
 @pytest.mark.system
 @pytest.mark.parametrize("workload", sorted({*names("harness.workloads")} - WITHOUT_MODEL))
 def test_every_workload(tmp_path: Path, exit_codes, workload: str) -> None:
-    spec = Spec(target="memorydb", environment="simulated", workload=workload, seed=1,
-                time_limit_s=0.15, concurrency=3, rate=200, world=WORLD)  # fmt: skip
+    spec = Spec(
+        target="memorydb",
+        environment="simulated",
+        workload=workload,
+        seed=1,
+        time_limit_s=0.15,
+        concurrency=3,
+        rate=200,
+        world=WORLD,
+    )
     pipeline.execute(spec, Run(tmp_path / "run"))
     history, _ = read_history(tmp_path / "run" / "history.jsonl")
     ops = [op for op in history if op.f not in PROBES]

@@ -34,9 +34,13 @@ def write_random_history(path: Path, seed: int) -> None:
             op = Op(index, time, "info", NEMESIS, "note", 0.5)
         elif process in in_flight:
             op = in_flight.pop(process).completed(
-                rng.choice(["ok", "ok", "fail", "info"]), index=index, time=time, value=value,
-                error=rng.choice([None, "timeout\0"]), role=rng.choice([None, "replica"]),
-            )  # fmt: skip
+                rng.choice(["ok", "ok", "fail", "info"]),
+                index=index,
+                time=time,
+                value=value,
+                error=rng.choice([None, "timeout\0"]),
+                role=rng.choice([None, "replica"]),
+            )
         else:
             f, node = rng.choice(["read", "write"]), rng.choice([None, "n1"])
             op = in_flight[process] = Op(index, time, "invoke", process, f, value, node=node)
@@ -118,9 +122,13 @@ def test_a_register_run_is_checked_and_reported_without_decoding_it(
 ) -> None:
     monkeypatch.setattr(ScannedRows, "decode_all", lambda _: pytest.fail("decoded every operation"))
     spec = Spec(
-        target=target, environment="simulated", nemesis=nemesis, seed=1, time_limit_s=5,
+        target=target,
+        environment="simulated",
+        nemesis=nemesis,
+        seed=1,
+        time_limit_s=5,
         rate=100,
-    )  # fmt: skip
+    )
     pipeline.execute(spec, run := Run(tmp_path / "run"))
     pipeline.report(checked := pipeline.judge(run))
     assert isinstance(checked.recorded, ScannedRun)

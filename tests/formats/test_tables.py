@@ -29,20 +29,25 @@ EVENTS = """process,type,op,value,time
 """
 
 
-@pytest.mark.parametrize("saved", [
-    lambda text: text,
-    lambda text: text.replace(",", ";"),
-    lambda text: "sep=;\n" + text.replace(",", ";"),
-    lambda text: text.replace(",", "\t"),
-    lambda text: text.replace("\n", "\r\n"),
-    lambda text: "Register test of 17 May,,,,\n,,,,\n" + text,
-    lambda text: text.replace("process,type,op", "Session ID,TYPE,Operation"),
-    lambda text: text.replace("\n0,", "\n0.0,").replace("ok", "OK"),
-    lambda text: text.replace("1,ok", "9,ok").replace("1,invoke", "9,invoke"),
-    lambda text: "\ufeff" + text,
-    lambda text: text.replace("\n", "\r"),
-    lambda text: "".join(sorted(text.splitlines(keepends=True), key=lambda line: "op" not in line)),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "saved",
+    [
+        lambda text: text,
+        lambda text: text.replace(",", ";"),
+        lambda text: "sep=;\n" + text.replace(",", ";"),
+        lambda text: text.replace(",", "\t"),
+        lambda text: text.replace("\n", "\r\n"),
+        lambda text: "Register test of 17 May,,,,\n,,,,\n" + text,
+        lambda text: text.replace("process,type,op", "Session ID,TYPE,Operation"),
+        lambda text: text.replace("\n0,", "\n0.0,").replace("ok", "OK"),
+        lambda text: text.replace("1,ok", "9,ok").replace("1,invoke", "9,invoke"),
+        lambda text: "\ufeff" + text,
+        lambda text: text.replace("\n", "\r"),
+        lambda text: "".join(
+            sorted(text.splitlines(keepends=True), key=lambda line: "op" not in line)
+        ),
+    ],
+)
 def test_an_event_table_is_read_in_any_csv_dialect(tmp_path: Path, saved) -> None:
     assert check_table(tmp_path, saved(EVENTS.format(1))) == 0
     assert check_table(tmp_path, saved(EVENTS.format(2))) == 1
@@ -210,13 +215,15 @@ def test_common_table_conventions_are_interpreted_correctly(
 @pytest.mark.parametrize(
     ("text", "why"),
     [
-        ("client,op,value,start,end\na,write,1,0,1\n,write,2,2,3\n",
-         ":3: the row does not identify the process"),
+        (
+            "client,op,value,start,end\na,write,1,0,1\n,write,2,2,3\n",
+            ":3: the row does not identify the process",
+        ),
         ("op,key,value,start,end\nwrite,x,1,0,1\nread,,1,2,3\n", "a.csv:3: the row has no key"),
         ("time,client,type,op\n1,a,invoke,read\n0,a,invoke,read\n2,a,ok,read\n", ":2: process a "),
         ("time,client,type,op\n2,a,ok,read\n1,b,invoke,read\n3,b,ok,read\n", ":2: process a comp"),
     ],
-)  # fmt: skip
+)
 def test_incomplete_row_is_rejected(
     tmp_path: Path, text: str, why: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -233,10 +240,13 @@ def test_operations_follow_each_other_only_if_their_times_show_it(
     found: list[tuple[int, int, int]],
 ) -> None:
     assembly = HistoryBuilder(Path("a.csv"))
-    add_in_time_order(assembly, [
-        Interval(i, process, "write", i, i, start, start + length)
-        for i, (process, start, length) in enumerate(found)
-    ])  # fmt: skip
+    add_in_time_order(
+        assembly,
+        [
+            Interval(i, process, "write", i, i, start, start + length)
+            for i, (process, start, length) in enumerate(found)
+        ],
+    )
     history, _ = assembly.history()
     pairs = {pair.value: pair for pair in history.pairs()}
     assert len(pairs) == len(found)

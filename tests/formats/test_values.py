@@ -22,11 +22,14 @@ from harness.history.strict_bool import Truth, with_strict_bools
 from harness.models.set import Set
 
 VALUES = st.recursive(
-    st.none() | st.booleans() | st.integers() | st.text() | st.floats(allow_nan=False,
-                                                                      allow_infinity=False),
+    st.none()
+    | st.booleans()
+    | st.integers()
+    | st.text()
+    | st.floats(allow_nan=False, allow_infinity=False),
     lambda inner: st.lists(inner, max_size=4) | st.dictionaries(st.text(), inner, max_size=3),
     max_leaves=8,
-)  # fmt: skip
+)
 
 
 def test_parsed_true_equals_python_true_but_not_1() -> None:
@@ -209,8 +212,12 @@ STEP = st.lists(st.sampled_from(["r", "w", "append", 1, None, []]), max_size=4)
 
 
 @pytest.mark.slow
-@given(st.sampled_from(["txn", "cas", "write", "read"]), VALUES | st.lists(STEP | VALUES),
-       VALUES | st.lists(STEP | VALUES), st.booleans())  # fmt: skip
+@given(
+    st.sampled_from(["txn", "cas", "write", "read"]),
+    VALUES | st.lists(STEP | VALUES),
+    VALUES | st.lists(STEP | VALUES),
+    st.booleans(),
+)
 def test_any_two_values_can_be_compared(f: str, asked: Any, value: Any, keyed: bool) -> None:
     found = match_completion(f, asked, value, keyed=keyed)
     assert found.value in (value, asked) or value is None or keyed
@@ -220,8 +227,10 @@ def test_any_two_values_can_be_compared(f: str, asked: Any, value: Any, keyed: b
 @pytest.mark.slow
 @given(VALUES | st.lists(STEP | VALUES), VALUES | st.lists(STEP | VALUES))
 def test_fast_and_general_readers_agree(asked: Any, value: Any) -> None:
-    ops = [{"type": "invoke", "process": 0, "f": "txn", "value": asked},
-           {"type": "ok", "process": 0, "f": "txn", "value": value}]  # fmt: skip
+    ops = [
+        {"type": "invoke", "process": 0, "f": "txn", "value": asked},
+        {"type": "ok", "process": 0, "f": "txn", "value": value},
+    ]
     source = RecordSource(Path("a.json"), ops, [1, 2], list(ops[0]))
     quick = read_fast_path(source, ReaderOptions())
     with mock.patch("harness.formats.records.read_fast_path", return_value=None):
@@ -261,12 +270,21 @@ def test_numbers_too_large_for_a_float_become_decimals() -> None:
 @pytest.mark.parametrize(
     ("cell", "value"),
     [
-        ("[1, 2]", [1, 2]), ("{1, 2}", [1, 2]), ("#{2 1}", [1, 2]), ("[1 :a]", [1, "a"]),
-        ("['a', 'b']", ["a", "b"]), ("{'a'}", ["a"]), ("{'0': 50}", {"0": 50}),
-        ("{a}", "{a}"), ("{", "{"), ("[draft] of May", "[draft] of May"), ("#1", "#1"), ("#", "#"),
+        ("[1, 2]", [1, 2]),
+        ("{1, 2}", [1, 2]),
+        ("#{2 1}", [1, 2]),
+        ("[1 :a]", [1, "a"]),
+        ("['a', 'b']", ["a", "b"]),
+        ("{'a'}", ["a"]),
+        ("{'0': 50}", {"0": 50}),
+        ("{a}", "{a}"),
+        ("{", "{"),
+        ("[draft] of May", "[draft] of May"),
+        ("#1", "#1"),
+        ("#", "#"),
         ("['it\"s']", "['it\"s']"),
     ],
-)  # fmt: skip
+)
 def test_cells_may_contain_python_and_clojure_collections(cell: str, value: Any) -> None:
     assert tables.parse_cell(cell) == value
     assert tables.parse_cell(tables.format_cell(cell)) == cell

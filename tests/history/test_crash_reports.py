@@ -48,43 +48,91 @@ CASES = [
     (f"{ASSERTION}\n{ABORT}\n{END}", -6, [("assertion", ASSERTION_CAUSE, True)]),
     # before Redis 6.2, assertions end in SIGSEGV
     (f"{ASSERTION}\n{END}", -11, [("assertion", ASSERTION_CAUSE, True)]),
-    (f"{ASSERTION.replace('{p}', '{c}')}\n{END}\n{{p}} Background saving terminated by signal 6",
-     -11, [("assertion", ASSERTION_CAUSE, False), ("signal", "SIGSEGV", True)]),
+    (
+        f"{ASSERTION.replace('{p}', '{c}')}\n{END}\n{{p}} Background saving terminated by signal 6",
+        -11,
+        [("assertion", ASSERTION_CAUSE, False), ("signal", "SIGSEGV", True)],
+    ),
     ("{p} Background AOF rewrite terminated by signal 11", None, [("signal", "SIGSEGV", False)]),
-    ("{p} Guru Meditation: Unknown type of key{n} #rdb.c:510", -6,
-     [("assertion", "panic at rdb.c:510", True)]),
-    (f"db: {{dir}}/raft.c:42: apply: Assertion `i == 1' failed.\n{ABORT}", -6,
-     [("assertion", "raft.c:42: apply: Assertion `i == 1' failed", True)]),
-    (f"{{p}} REDIS RAFT PANIC at index {{n}}\n{ABORT}", -6,
-     [("assertion", "REDIS RAFT PANIC at index N", True)]),
-    *((f"{{p}}\n\n!!!!!!\nDB PANIC\n!!!!!!\n\nindex {{n}} is missing\n{end}", code,
-       [("assertion", "DB PANIC: index N is missing", True)])
-      for end, code in [("", 1), (ABORT, -6)]),
+    (
+        "{p} Guru Meditation: Unknown type of key{n} #rdb.c:510",
+        -6,
+        [("assertion", "panic at rdb.c:510", True)],
+    ),
+    (
+        f"db: {{dir}}/raft.c:42: apply: Assertion `i == 1' failed.\n{ABORT}",
+        -6,
+        [("assertion", "raft.c:42: apply: Assertion `i == 1' failed", True)],
+    ),
+    (
+        f"{{p}} REDIS RAFT PANIC at index {{n}}\n{ABORT}",
+        -6,
+        [("assertion", "REDIS RAFT PANIC at index N", True)],
+    ),
+    *(
+        (
+            f"{{p}}\n\n!!!!!!\nDB PANIC\n!!!!!!\n\nindex {{n}} is missing\n{end}",
+            code,
+            [("assertion", "DB PANIC: index N is missing", True)],
+        )
+        for end, code in [("", 1), (ABORT, -6)]
+    ),
     # a call through a null pointer has no EIP
-    ("{c} Redis 8.8.0 crashed by signal: 11, si_code: 1\n\n/lib/libc.so.6(+0x3c050)[{address}]\n"
-     "db(invalidFunctionWasCalled+0x0)[{address}]\ndb(rewriteModuleObject+0x61)[{address}]", None,
-     [("signal", "SIGSEGV in rewriteModuleObject", False)]),
+    (
+        "{c} Redis 8.8.0 crashed by signal: 11, si_code: 1\n\n/lib/libc.so.6(+0x3c050)[{address}]\n"
+        "db(invalidFunctionWasCalled+0x0)[{address}]\ndb(rewriteModuleObject+0x61)[{address}]",
+        None,
+        [("signal", "SIGSEGV in rewriteModuleObject", False)],
+    ),
     # the faulting function is static, or belongs to the C library
-    *((f"{{p}} Redis 6.0 crashed by signal: 11\nEIP:\n{top}\n\nBacktrace:\n"
-       f"db(sigsegvHandler+0x1)[0x1]\n{top}\ndb(+0x2)[0x2]\ndb(apply+0x3)[{{address}}]", -11,
-       [("signal", "SIGSEGV in apply", True)])
-      for top in ("db(+0x26f)[{address}]", "/lib/libc.so.6(free+0x1)[{address}]")),
-    ("panic: runtime error\n[signal SIGSEGV: addr={address}]\n\ngoroutine {n} [running]:\n"
-     "runtime.sigpanic()\n\t{dir}/a.go:1 +0x1\nexample.org/db/raft.(*node).step({address})", 2,
-     [("signal", "SIGSEGV in raft.(*node).step", True)]),
-    ("panic: tocommit({n}) is out of range\n\ngoroutine {n} [running]:", 2,
-     [("assertion", "panic: tocommit(N) is out of range", True)]),
-    ("thread 'main' panicked at src/log.rs:7:9:", 101,
-     [("assertion", "thread 'main' panicked at log.rs:7:N:", True)]),
-    ('Traceback (most recent call last):\n  File "{dir}/node.py", line 7, in f\n'
-     "AssertionError: {n}", 1, [("assertion", "AssertionError at node.py:7", True)]),
-    ("{time} [{n}] LOG:  server process (PID {n}) was terminated by signal 11: Segmentation fault",
-     None, [("signal", "SIGSEGV", False)]),
+    *(
+        (
+            f"{{p}} Redis 6.0 crashed by signal: 11\nEIP:\n{top}\n\nBacktrace:\n"
+            f"db(sigsegvHandler+0x1)[0x1]\n{top}\ndb(+0x2)[0x2]\ndb(apply+0x3)[{{address}}]",
+            -11,
+            [("signal", "SIGSEGV in apply", True)],
+        )
+        for top in ("db(+0x26f)[{address}]", "/lib/libc.so.6(free+0x1)[{address}]")
+    ),
+    (
+        "panic: runtime error\n[signal SIGSEGV: addr={address}]\n\ngoroutine {n} [running]:\n"
+        "runtime.sigpanic()\n\t{dir}/a.go:1 +0x1\nexample.org/db/raft.(*node).step({address})",
+        2,
+        [("signal", "SIGSEGV in raft.(*node).step", True)],
+    ),
+    (
+        "panic: tocommit({n}) is out of range\n\ngoroutine {n} [running]:",
+        2,
+        [("assertion", "panic: tocommit(N) is out of range", True)],
+    ),
+    (
+        "thread 'main' panicked at src/log.rs:7:9:",
+        101,
+        [("assertion", "thread 'main' panicked at log.rs:7:N:", True)],
+    ),
+    (
+        'Traceback (most recent call last):\n  File "{dir}/node.py", line 7, in f\n'
+        "AssertionError: {n}",
+        1,
+        [("assertion", "AssertionError at node.py:7", True)],
+    ),
+    (
+        "{time} [{n}] LOG:  server process (PID {n}) was terminated by signal 11: "
+        "Segmentation fault",
+        None,
+        [("signal", "SIGSEGV", False)],
+    ),
     (f"{{p}} {TRUNCATED}", 1, [("data", TRUNCATED, True)]),
-    ("{p} Bad file format reading the append only file a.{n}.incr.aof: make a backup of it", 1,
-     [("data", "Bad file format reading the append only file a.N.incr.aof", True)]),
-    ("{time} checksum mismatch in {dir}/{n}.wal at {address}", 1,
-     [("data", "checksum mismatch in N.wal at N", True)]),
+    (
+        "{p} Bad file format reading the append only file a.{n}.incr.aof: make a backup of it",
+        1,
+        [("data", "Bad file format reading the append only file a.N.incr.aof", True)],
+    ),
+    (
+        "{time} checksum mismatch in {dir}/{n}.wal at {address}",
+        1,
+        [("data", "checksum mismatch in N.wal at N", True)],
+    ),
     # The remaining logs and exit codes are not evidence of a crash.
     *((READY, code, []) for code in (-9, -15, 137, 143, 0, 1, 255, None)),
     ("{p} Background saving terminated by signal 9", None, []),
@@ -101,7 +149,7 @@ CASES = [
     ("panic: recovered\n" + "{time} serving\n" * 9, 1, []),
     ('{p} client->argv[1] = "Redis 7 crashed by signal: 11"', None, []),
     ("Traceback (most recent call last):\nTimeoutError", 1, []),
-]  # fmt: skip
+]
 
 
 def render_log_template(template: str, rng: random.Random) -> list[str]:

@@ -115,12 +115,17 @@ def test_a_full_disk_is_one_error_and_the_writer_still_closes(tmp_path: Path) ->
 
 
 def test_pairs_are_matched_by_process_and_include_pending_operations() -> None:
-    history = History([
-        Op(0, 0, "invoke", 0, "write", 1), Op(1, 1, "invoke", 1, "read"),
-        Op(2, 2, "ok", 1, "read", 5), Op(3, 3, "invoke", NEMESIS, "start-kill"),
-        Op(4, 4, "info", NEMESIS, "start-kill"), Op(5, 5, "invoke", 1, "read"),
-        Op(6, 6, "fail", 1, "read"),
-    ])  # fmt: skip
+    history = History(
+        [
+            Op(0, 0, "invoke", 0, "write", 1),
+            Op(1, 1, "invoke", 1, "read"),
+            Op(2, 2, "ok", 1, "read", 5),
+            Op(3, 3, "invoke", NEMESIS, "start-kill"),
+            Op(4, 4, "info", NEMESIS, "start-kill"),
+            Op(5, 5, "invoke", 1, "read"),
+            Op(6, 6, "fail", 1, "read"),
+        ]
+    )
     pairs = history.pairs()
     assert [(p.invoke.index, p.type, p.value) for p in pairs] == [
         (0, "info", 1),

@@ -27,7 +27,8 @@ FORMAT_1_FAULTS = {
     "power": ({"nodes": ["n2", "az2"], "was_primary": True}, {"victim": "n2"}),
     "power-all": ({"nodes": ["n1", "n2"], "was_primary": True}, {}),
     "pause-lease": (
-        {"pauses": [{"node": "n1", "ms": 737, "stopped": True}]}, {"pauses_ms": [737]},
+        {"pauses": [{"node": "n1", "ms": 737, "stopped": True}]},
+        {"pauses_ms": [737]},
     ),
     "failover": ({"old": "n1", "new": "n3", "separated": False}, {"to": "n3"}),
     "partition-az": (
@@ -38,16 +39,25 @@ FORMAT_1_FAULTS = {
         {"kind": "one-way", "primary": "n2", "grudge": {"az1": ["az2", "n2"], "n1": ["az2", "n2"]}},
         {"kind": "one-way", "grudge": {"n1": ["n2"]}},
     ),
-}  # fmt: skip
+}
 SPEC = {
-    "target": "targets.memorydb_py:MemoryDB", "workload": "transactions", "nemesis": "all",
-    "environment": "simulated", "nodes": 4, "time_limit_s": 30.0, "timeout_s": 1.0,
+    "target": "targets.memorydb_py:MemoryDB",
+    "workload": "transactions",
+    "nemesis": "all",
+    "environment": "simulated",
+    "nodes": 4,
+    "time_limit_s": 30.0,
+    "timeout_s": 1.0,
     "swarm": {
-        "faults": ["kill"], "strength_percent": 50, "reads_percent": 61, "client_hosts": 4,
-        "service_ns": 5000, "drawn": ["interval_s"],
+        "faults": ["kill"],
+        "strength_percent": 50,
+        "reads_percent": 61,
+        "client_hosts": 4,
+        "service_ns": 5000,
+        "drawn": ["interval_s"],
         "delays": {"low_ns": 1, "high_ns": 2, "slow_per_1024": 3, "bytes_per_s": 4},
     },
-}  # fmt: skip
+}
 
 
 def append_event(history: History, f: str, invoked_value: object, completed_value: object) -> None:
@@ -107,15 +117,24 @@ def test_upgrade_numbers_fault_events_and_nests_their_details() -> None:
 
 
 def test_upgrade_renames_keys_in_log_entries() -> None:
-    effects = [["RPUSH", "h:q7", "1"], ["RPUSH", "h:l0", "5"], ["SET", "h:t{1}2", "h:q7"],
-               ["SET", "h:r3", "1"]]  # fmt: skip
+    effects = [
+        ["RPUSH", "h:q7", "1"],
+        ["RPUSH", "h:l0", "5"],
+        ["SET", "h:t{1}2", "h:q7"],
+        ["SET", "h:r3", "1"],
+    ]
     history = History()
     append_event(history, "log", [[2, effects]], [[2, effects]])
     upgrade_events(history)
     ((number, found),) = read(history.nemesis_pairs()).of(LogRead)[0].what.entries
     assert number == 2
-    assert found == [["RPUSH", "h:{q7}", "1"], ["RPUSH", "h:{l0}", "5"], ["SET", "h:{l0}last", "5"],
-                     ["SET", "h:w{1}2", "h:q7"], ["SET", "h:r3", "1"]]  # fmt: skip
+    assert found == [
+        ["RPUSH", "h:{q7}", "1"],
+        ["RPUSH", "h:{l0}", "5"],
+        ["SET", "h:{l0}last", "5"],
+        ["SET", "h:w{1}2", "h:q7"],
+        ["SET", "h:r3", "1"],
+    ]
 
 
 def test_upgrade_converts_ports_to_addresses(tmp_path: Path) -> None:
@@ -125,6 +144,8 @@ def test_upgrade_converts_ports_to_addresses(tmp_path: Path) -> None:
         {"spec": spec, "environment": environment}, tmp_path, History
     )
     assert upgraded_data["environment"] == {
-        "environment": "local", "simulated": False, "addresses": {"n1": "127.0.0.1:35953"},
-    }  # fmt: skip
+        "environment": "local",
+        "simulated": False,
+        "addresses": {"n1": "127.0.0.1:35953"},
+    }
     assert upgraded_data["command"].startswith("harness run --target redis --workload set")

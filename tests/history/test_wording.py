@@ -14,7 +14,7 @@ from harness.history.wording import format_details
         ({"n1": ["n2"]}, "cut n2 > n1"),  # a one-way partition
         ({"n1": ["n2"], "n2": ["n1"], "n3": []}, "cut n1 | n2"),  # n3 reaches both
     ],
-)  # fmt: skip
+)
 def test_grudge_is_formatted_as_the_sides_of_the_partition(
     grudge: dict[str, list[str]], expected_text: str
 ) -> None:

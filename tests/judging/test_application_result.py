@@ -38,7 +38,7 @@ REQUIRED = Spec(application="app", application_must_pass=True)
         (60, {"code": 0, "runs": 2, "longest_s": 7, "unfinished_s": 46}, "stopped", 0),
         (60, {"code": 1, "runs": 9, "failed": 1, "stopped": True}, "failed", 1),
     ],
-)  # fmt: skip
+)
 def test_result_follows_from_how_the_program_ended(repeat_s, ended, result, code):
     results = results_of(REQUIRED, True, application=exit_check(repeat_s, **ended))
     assert (results.valid, results.application.result, results.exit_code) == (True, result, code)
@@ -158,11 +158,14 @@ def test_result_without_any_check_is_absent_or_unknown_if_required():
         ("loss", {}, "No violations found"),
         ("loss", {"lost": 1200}, "1,200 lost writes were tolerated; no other violations found"),
         ("kept-writes", {"tolerated": 1}, "1 lost write was tolerated; no other violations found"),
-        ("kept-writes", {"tolerated": 2, "lost_unconfirmed": 3},
-         "2 lost writes were tolerated and 3 unconfirmed writes were lost; "
-         "no other violations found"),
+        (
+            "kept-writes",
+            {"tolerated": 2, "lost_unconfirmed": 3},
+            "2 lost writes were tolerated and 3 unconfirmed writes were lost; "
+            "no other violations found",
+        ),
     ],
-)  # fmt: skip
+)
 def test_headline_of_a_valid_run_admits_lost_writes(name, evidence, headline):
     claims = {name: Verdict(valid=True, why="", evidence=evidence)}
     results = Results(valid=True, why="", expect="valid", claims=claims)

@@ -88,14 +88,16 @@ LOSSES = {
     "primary restarts": (True, [kill("n1", 1, 1.2)]),
     "empty primary is copied": (True, [kill("n1", 0.5, 0.6), kill("n1", 2.4, 3), FAILOVER]),
     "empty replica is promoted": (
-        True, [kill("n1", 1, 3), kill("n2", 1.5, 2), kill("n3", 1.5, 2), FAILOVER],
+        True,
+        [kill("n1", 1, 3), kill("n2", 1.5, 2), kill("n3", 1.5, 2), FAILOVER],
     ),
     "isolated primary is killed": (False, [isolate(1, 3), kill("n1", 2, 3), FAILOVER]),
     "replicas restart earlier": (
-        False, [kill("n2", 0.1, 0.2), kill("n3", 0.1, 0.2), isolate(2, 3), FAILOVER],
+        False,
+        [kill("n2", 0.1, 0.2), kill("n3", 0.1, 0.2), isolate(2, 3), FAILOVER],
     ),
     "old primary restarts later": (False, [isolate(1, 3), FAILOVER, kill("n1", 2.6, 2.8)]),
-}  # fmt: skip
+}
 SMALL_RUN = {"target": "redis-model", "workload": "set", "rate": 40}
 
 

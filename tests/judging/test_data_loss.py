@@ -20,10 +20,19 @@ pytestmark = pytest.mark.system
 
 def run_with_failover(folder: Path, **options) -> Results:
     """Return the results of a run whose primary is replaced while it is partitioned."""
-    spec = Spec(target="redis-model", environment="simulated", workload="set", time_limit_s=1.5,
-                rate=200, seed=1, **options)  # fmt: skip
-    faults = (PlannedFault(at_s=0.3, fault="partition-primary", arguments={}, until_s=1.2),
-              PlannedFault(at_s=0.8, fault="failover", arguments={}, until_s=1.0))  # fmt: skip
+    spec = Spec(
+        target="redis-model",
+        environment="simulated",
+        workload="set",
+        time_limit_s=1.5,
+        rate=200,
+        seed=1,
+        **options,
+    )
+    faults = (
+        PlannedFault(at_s=0.3, fault="partition-primary", arguments={}, until_s=1.2),
+        PlannedFault(at_s=0.8, fault="failover", arguments={}, until_s=1.0),
+    )
     pipeline.execute(spec, Run(folder / "run"), plan=Plan(faults=faults))
     return pipeline.judge(Run(folder / "run")).results
 

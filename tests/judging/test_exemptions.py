@@ -44,9 +44,14 @@ def test_a_restart_that_loses_confirmed_writes_is_reported(tmp_path: Path, is_du
         *(operation(at_s, 0, "read", [0, None]) for at_s in (0.3, 1.5, 1.6)),
     ]
     results = simulate(
-        tmp_path, fault("kill", 0.5, 0.7, victim="n1"), operations=script, target=MODEL,
-        workload="wait", options=DURABLE if is_durable else {}, time_limit_s=2,
-    ).results  # fmt: skip
+        tmp_path,
+        fault("kill", 0.5, 0.7, victim="n1"),
+        operations=script,
+        target=MODEL,
+        workload="wait",
+        options=DURABLE if is_durable else {},
+        time_limit_s=2,
+    ).results
     gated = under_gate(results, ["waited"]).deciding_checks["waited"]
     valid, text = principal_of(results, "waited")
     assert results.claims["waited"].valid is True

@@ -121,14 +121,17 @@ STALE_READ_OPS = [("write", 1), ("write", 2), ("read", 1)]
         ("set", [ADDED, EMPTY_READ, ("add", [1, False])], "stale-read"),
         ("set", [ADDED, EMPTY_READ, ("add", [2, True])], "lost-write"),
         ("set", [ADDED, ("remove", [1, True]), ("read", [1])], "lost-removal"),
-        ("set", [ADDED, ("remove", [1, True]), ("read", [1]), ("add", 1), ("read", [1])],
-         "stale-removal"),
+        (
+            "set",
+            [ADDED, ("remove", [1, True]), ("read", [1]), ("add", 1), ("read", [1])],
+            "stale-removal",
+        ),
         ("list", [("append", [1, 1]), EMPTY_READ, ("append", [2, 2])], "stale-read"),
         ("cas-register", [*STALE_READ_OPS, ("write", 1), ("read", 1)], "stale-read"),
         ("cas-register", [*STALE_READ_OPS, ("cas", [2, 3])], "stale-read"),
         ("text", [("put", "x"), ("append", "a"), ("get", "xax")], "not-linearizable"),
     ],
-)  # fmt: skip
+)
 def test_replies_to_writes_also_distinguish_stale_reads_from_lost_writes(
     model, operations, id
 ) -> None:

@@ -34,10 +34,18 @@ DECLARING = sorted({*names("harness.targets")} - {"custom", "custom-redis", "etc
 def run_with_power_loss(folder: Path, other: str, at_s: float = 0.5):
     """Check a run in which a power loss at 2 s loses writes, and the fault `other` starts at
     `at_s`."""
-    spec = Spec(target="redis-model", environment="simulated", workload="set", time_limit_s=4,
-                nodes=1, options={"appendonly": "yes", "appendfsync": "no"})  # fmt: skip
-    faults = (PlannedFault(at_s=at_s, fault=other, arguments={}, until_s=at_s + 0.5),
-              PlannedFault(at_s=2, fault="power", arguments={}, until_s=2.5))  # fmt: skip
+    spec = Spec(
+        target="redis-model",
+        environment="simulated",
+        workload="set",
+        time_limit_s=4,
+        nodes=1,
+        options={"appendonly": "yes", "appendfsync": "no"},
+    )
+    faults = (
+        PlannedFault(at_s=at_s, fault=other, arguments={}, until_s=at_s + 0.5),
+        PlannedFault(at_s=2, fault="power", arguments={}, until_s=2.5),
+    )
     pipeline.execute(spec, Run(folder / "run"), plan=Plan(faults=faults))
     return pipeline.judge(Run(folder / "run")).results
 
@@ -104,8 +112,16 @@ def test_the_effect_of_a_clock_fault_is_measured(tmp_path: Path, workload: str) 
 
 @pytest.mark.system
 def test_everysec_loss_stays_within_its_bound_regardless_of_outage_length(tmp_path: Path) -> None:
-    spec = Spec(target="redis-model", environment="simulated", workload="set", time_limit_s=14,
-                nodes=1, options={"appendonly": "yes"}, max_loss_s=1.2, seed=2)  # fmt: skip
+    spec = Spec(
+        target="redis-model",
+        environment="simulated",
+        workload="set",
+        time_limit_s=14,
+        nodes=1,
+        options={"appendonly": "yes"},
+        max_loss_s=1.2,
+        seed=2,
+    )
     times = ((1.9, 5), (5.6, 9), (11.8, 14))
     faults = tuple(PlannedFault(at_s=a, fault="power", arguments={}, until_s=b) for a, b in times)
     pipeline.execute(spec, Run(tmp_path / "run"), plan=Plan(faults=faults))

@@ -135,8 +135,9 @@ def test_headline_names_no_cause_without_faults() -> None:
 
 def test_long_keys_and_values_do_not_exceed_the_headline_limit() -> None:
     long = "x" * 500
-    recorded = sequential_history(("write", "ok", [long, long], [long, long]),
-                          ("read", "ok", [long, None], [long, long * 2]))  # fmt: skip
+    recorded = sequential_history(
+        ("write", "ok", [long, long], [long, long]), ("read", "ok", [long, None], [long, long * 2])
+    )
     headline = check_history(recorded).headline
     assert headline is not None
     assert len(headline) < MAX_HEADLINE_CHARS
@@ -201,8 +202,10 @@ def test_headline_blames_the_stale_cas_rather_than_the_later_read() -> None:
         ("cas", [25, 33]),
         ("cas", [33, 34]),
     ]
-    rows = [Row(f, "ok", [1, value], [1, value], 10 * i, 10 * i + 5)
-            for i, (f, value) in enumerate(operations)]  # fmt: skip
+    rows = [
+        Row(f, "ok", [1, value], [1, value], 10 * i, 10 * i + 5)
+        for i, (f, value) in enumerate(operations)
+    ]
     recorded = overlapping([*rows, Row("read", "ok", [1, None], [1, 34], 43, 47)])
     claims = {"linearizable": Linearizable(CasRegister()).check(recorded)}
     expected = "n1 acknowledged the write of 26, but a later read at n1 returned 25"
@@ -215,10 +218,12 @@ def test_headline_names_the_value_of_the_first_counterexample() -> None:
     wrote = [["append", 0, 1], ["append", 2, 5]]
     seen = [["r", 0, []], ["r", 2, []]]
     requested = [[what, key, None] for what, key, _ in seen]
-    recorded = overlapping([
-        Row("txn", "ok", [7, wrote], [7, wrote], 10, 11, node="n1"),
-        Row("read", "ok", [7, requested], [7, seen], 30, 31, node="n2"),
-    ])  # fmt: skip
+    recorded = overlapping(
+        [
+            Row("txn", "ok", [7, wrote], [7, wrote], 10, 11, node="n1"),
+            Row("read", "ok", [7, requested], [7, seen], 30, 31, node="n2"),
+        ]
+    )
     for op in recorded.history:
         op.node = op.node if op.type == "ok" else None
     verdict = Linearizable(Transactions()).check(recorded)
@@ -258,11 +263,13 @@ def test_the_failover_that_lost_the_value_is_named(seen, expected_text) -> None:
 
 
 def test_a_stale_read_after_overlapping_writes_is_named() -> None:
-    recorded = overlapping([
-        Row("write", "ok", ["x", 1], ["x", 1], 10, 20),
-        Row("cas", "ok", ["x", [1, 2]], ["x", [1, 2]], 12, 18),
-        Row("read", "ok", ["x", None], ["x", 1], 30, 31),
-    ])  # fmt: skip
+    recorded = overlapping(
+        [
+            Row("write", "ok", ["x", 1], ["x", 1], 10, 20),
+            Row("cas", "ok", ["x", [1, 2]], ["x", [1, 2]], 12, 18),
+            Row("read", "ok", ["x", None], ["x", 1], 30, 31),
+        ]
+    )
     found = check_history(recorded, {"linearizable": Linearizable(CasRegister()).check(recorded)})
     assert (found.headline or "").startswith("A stale read of key x")
 
@@ -295,11 +302,13 @@ def test_a_partition_during_the_promotion_is_named(healed_ms: int, named: bool) 
 
 
 def test_a_late_expiry_is_preferred_to_the_missing_ttl_that_it_causes() -> None:
-    recorded = primary_history([
-        Row("set", "ok", [1, 50], [1, 50], 10, 11, node="n1"),
-        Row("read", "ok", [1, None], [1, 1], 5000, 5001, node="n1"),
-        Row("left", "info", [1, None], [1, None], 6000, 6001, node="n1"),
-    ])  # fmt: skip
+    recorded = primary_history(
+        [
+            Row("set", "ok", [1, 50], [1, 50], 10, 11, node="n1"),
+            Row("read", "ok", [1, None], [1, 1], 5000, 5001, node="n1"),
+            Row("left", "info", [1, None], [1, None], 6000, 6001, node="n1"),
+        ]
+    )
     recorded.history[-1].error = wrong_reply("PTTL answered -1, expected a remaining TTL")
     checkers = {"replies": WellFormedReplies(), "ttl": ExpiryTimes()}
     found = check_history(recorded, {name: each.check(recorded) for name, each in checkers.items()})
@@ -323,10 +332,12 @@ def test_a_write_outage_names_its_fault_although_reads_succeeded() -> None:
 
 def headline_with_roles(written_at, read_at, routed, roles) -> str:
     """Return the headline of a write at 10 s that is missing at 30 s. Times are in seconds."""
-    recorded = primary_history([
-        Row("write", "ok", ["x", 1], ["x", 1], 10_000, 10_001, node=written_at),
-        Row("read", "ok", ["x", None], ["x", None], 30_000, 30_001, node=read_at),
-    ])  # fmt: skip
+    recorded = primary_history(
+        [
+            Row("write", "ok", ["x", 1], ["x", 1], 10_000, 10_001, node=written_at),
+            Row("read", "ok", ["x", None], ["x", None], 30_000, 30_001, node=read_at),
+        ]
+    )
     found = DiscoveredServers(shards=[Shard(nodes=["n1", "n2"], primary="n1")])
     recorded.record = replace(make_run_record(), found=found)
     roles = [(0, "n1", "primary", "a"), (0, "n2", "replica", "a"), *roles]

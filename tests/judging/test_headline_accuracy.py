@@ -63,9 +63,13 @@ def random_run(name: str, rng: random.Random) -> Recorded:
         model, generate_request, compute_reply, rng, operations=rng.randint(4, 10)
     ):
         value = to_history_value(e.value)
-        invoked_value = value[0] if e.known and e.f in ("append", "add", "push") and (
-            isinstance(value, list) and name != "sorted-set"
-        ) else value  # fmt: skip
+        invoked_value = (
+            value[0]
+            if e.known
+            and e.f in ("append", "add", "push")
+            and (isinstance(value, list) and name != "sorted-set")
+            else value
+        )
         ret = None if e.ret == OPEN else 100 * e.ret + 50
         rows.append(
             Row(
@@ -170,13 +174,21 @@ def test_headlines_of_a_workload_are_true(workload: str) -> None:
 
 
 def stale_read_after_a_kill():
-    rows = [Row("add", "ok", [7, 1], [7, 1], 10, 11), Row("read", "ok", [7, None], [7, []], 30, 31),
-            Row("read", "ok", [7, None], [7, [1]], 40, 41)]  # fmt: skip
+    rows = [
+        Row("add", "ok", [7, 1], [7, 1], 10, 11),
+        Row("read", "ok", [7, None], [7, []], 30, 31),
+        Row("read", "ok", [7, None], [7, [1]], 40, 41),
+    ]
     killed = [
-        (at + 1 if ends else at, FaultEnded(fault="kill", number=at, effective=True) if ends
-         else FaultBegan(fault="kill", number=at, did={"node": node}))
-        for at, node in ((2, "n2"), (20, "n1")) for ends in (False, True)
-    ]  # fmt: skip
+        (
+            at + 1 if ends else at,
+            FaultEnded(fault="kill", number=at, effective=True)
+            if ends
+            else FaultBegan(fault="kill", number=at, did={"node": node}),
+        )
+        for at, node in ((2, "n2"), (20, "n1"))
+        for ends in (False, True)
+    ]
     recorded = with_events(overlapping(rows), *killed)
     claims = {"linearizable": Linearizable(MODEL_CASES["set"][0]).check(recorded)}
     results = with_headlines(Results(valid=False, why="", expect="valid", claims=claims), recorded)

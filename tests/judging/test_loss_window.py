@@ -25,9 +25,14 @@ def queue_history(*rows: tuple[int, str, Any]) -> Recorded:
 
 @pytest.mark.parametrize(
     ("answer", "gone"),
-    [(("pop", None), 31), (("pop", 2), 31), (("pop", 0), 91), (("read", [2]), 31),
-     (("read", [1, 2]), 91)],
-)  # fmt: skip
+    [
+        (("pop", None), 31),
+        (("pop", 2), 31),
+        (("pop", 0), 91),
+        (("read", [2]), 31),
+        (("read", [1, 2]), 91),
+    ],
+)
 def test_a_reply_shows_whether_an_element_was_still_in_its_queue(
     answer: tuple[str, Any], gone: int
 ) -> None:

@@ -91,8 +91,15 @@ def folder(tmp_path_factory) -> Path:
             PlannedFault(at_s=2, fault="partition", arguments=cut, until_s=3),
             PlannedFault(at_s=2.5, fault="failover", until_s=3),
         )
-        spec = Spec(target=target, environment="simulated", workload="replica-reads", nodes=3,
-                    time_limit_s=4, rate=100, seed=1)  # fmt: skip
+        spec = Spec(
+            target=target,
+            environment="simulated",
+            workload="replica-reads",
+            nodes=3,
+            time_limit_s=4,
+            rate=100,
+            seed=1,
+        )
         pipeline.execute(spec, Run(root / target), plan=Plan(faults=faults))
         Run(root / target).write_results(pipeline.judge(Run(root / target)).results)
     return root

@@ -53,9 +53,13 @@ def results_with_finding(
     """
     findings, pairs = Findings(recorded), recorded.pairs
     findings.report(
-        type, [(p, p.invoke.f) for p in pairs], key=0, first=pairs[first], wrong=pairs[wrong],
+        type,
+        [(p, p.invoke.f) for p in pairs],
+        key=0,
+        first=pairs[first],
+        wrong=pairs[wrong],
         **{"value": 1, "consumer": "c", "change": "acknowledged it", **fields},
-    )  # fmt: skip
+    )
     return check_history(recorded, {claim: findings.verdict({})})
 
 

@@ -27,12 +27,14 @@ def run_checkers(recorded: Recorded, **checkers) -> Results:
 
 
 def test_data_loss_ranks_before_a_stale_read_with_a_shorter_counterexample() -> None:
-    recorded = sequential_history(write(0, 1), write(0, 2), read(0, None), write(1, 1), write(1, 2),
-                          final=[(0, 2), (1, 1)])  # fmt: skip
+    recorded = sequential_history(
+        write(0, 1), write(0, 2), read(0, None), write(1, 1), write(1, 2), final=[(0, 2), (1, 1)]
+    )
     found = violations(run_checkers(recorded, linearizable=Linearizable(Register())), recorded)
     assert [(each.rank, each.id, each.key) for each in found] == [
-        ("lost", "lost-write", 1), ("wrong", "stale-read", 0)
-    ]  # fmt: skip
+        ("lost", "lost-write", 1),
+        ("wrong", "stale-read", 0),
+    ]
     assert [each.what for each in found[0].operations] == ["wrote 1", "wrote 2", "read 1"]
     done = [recorded.by_index[each.index].value for each in found[0].operations]
     assert done == [[1, 1], [1, 2], [1, 1]]

@@ -14,20 +14,36 @@ BATCH_SIZE = 50
 OUTAGE_SITUATIONS = (
     *(f"outage: {each}" for each in ("partition", "kill", "pause", *PACINGS, *SHAPES)),
     *(f"limit: {each}" for each in PACINGS),
-    "limit on an open outage", "tight bounds",
-)  # fmt: skip
+    "limit on an open outage",
+    "tight bounds",
+)
 OTHER_SITUATIONS = (
-    "read_available", "write_available", "kept_write_available", "three different shares",
-    "no lost writes", "lost writes: set", "lost writes: replica-reads",
-    *(f"loss window: {each}" for each in LOSSY), "loss window with idle time",
-    "staleness", "convergence",
-    "0 failovers", "1 failovers", "2 failovers", "replaced primary", "unreplaced primary",
-    "latency", "latency: write_in_flight", "latency: no_write_in_flight",
-)  # fmt: skip
+    "read_available",
+    "write_available",
+    "kept_write_available",
+    "three different shares",
+    "no lost writes",
+    "lost writes: set",
+    "lost writes: replica-reads",
+    *(f"loss window: {each}" for each in LOSSY),
+    "loss window with idle time",
+    "staleness",
+    "convergence",
+    "0 failovers",
+    "1 failovers",
+    "2 failovers",
+    "replaced primary",
+    "unreplaced primary",
+    "latency",
+    "latency: write_in_flight",
+    "latency: no_write_in_flight",
+)
 REGISTER_SITUATIONS = (
     *(f"inferred share: {each}" for each in ("refusal", "hang", "fenced-failover", "split-brain")),
-    "upper bound", "doubt ended by linearizability", "tight bounds",
-)  # fmt: skip
+    "upper bound",
+    "doubt ended by linearizability",
+    "tight bounds",
+)
 
 
 @pytest.mark.slow

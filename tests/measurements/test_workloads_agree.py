@@ -9,17 +9,31 @@ from tests.support.scripted_runs import simulate
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 
 WORKLOADS = (
-    "bank", "counter", "keyspace", "list-append", "lock", "log", "queue", "register",
-    "replica-reads", "rw-register", "sessions", "set", "stream", "ttl", "wait",
-)  # fmt: skip
+    "bank",
+    "counter",
+    "keyspace",
+    "list-append",
+    "lock",
+    "log",
+    "queue",
+    "register",
+    "replica-reads",
+    "rw-register",
+    "sessions",
+    "set",
+    "stream",
+    "ttl",
+    "wait",
+)
 DURATION_S, ISOLATED_S, PROMOTED_S, HEALED_S = 6, 1, 3.5, 4
 ISOLATION = PlannedFault(at_s=ISOLATED_S, fault="partition-primary", until_s=HEALED_S)
 FAILOVER = PlannedFault(at_s=PROMOTED_S, fault="failover", until_s=HEALED_S)
 
 
 def run_plan(folder, *faults, target="redis-model", **options):
-    return simulate(folder, *faults, target=target, seed=1, time_limit_s=DURATION_S, rate=100,
-                    **options)  # fmt: skip
+    return simulate(
+        folder, *faults, target=target, seed=1, time_limit_s=DURATION_S, rate=100, **options
+    )
 
 
 def retained_share(run):

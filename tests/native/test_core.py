@@ -60,9 +60,19 @@ def test_native_unit_tests_pass_with_sanitizers(
     program, unit = tmp_path / "core", tmp_path / "unit.cpp"
     # In one translation unit, the files share the cost of their headers and templates.
     unit.write_text("".join(f'#include "{ROOT}/tests/native/{name}"\n' for name in sources.split()))
-    run_compiler("-g1", f"-fsanitize={sanitizers}", "-fno-sanitize-recover=all", "-I",
-                 ROOT / "harness/native", *more, unit, runner, "-o", program,
-                 "-pthread")  # fmt: skip
+    run_compiler(
+        "-g1",
+        f"-fsanitize={sanitizers}",
+        "-fno-sanitize-recover=all",
+        "-I",
+        ROOT / "harness/native",
+        *more,
+        unit,
+        runner,
+        "-o",
+        program,
+        "-pthread",
+    )
     argv = [program, f"--test-case={cases}"]
     result = subprocess.run(argv, capture_output=True, text=True, check=False)
     assert result.returncode == 0, (result.stdout + result.stderr)[-3000:]

@@ -23,12 +23,29 @@ FAILOVER_FAILPOINT = "a primary handed over"
 def run_with_ambush(folder: Path, seed: int, **ambush: Any) -> tuple[pipeline.CheckedRun, Any]:
     """Arm the fault just before a planned failover. Return the checked run and the heal event."""
     plan = folder / f"plan{seed}.json"
-    plan.write_bytes(msgspec.json.encode([
-        {"at_s": 0.5, "fault": "ambush", "until_s": 1.2, "arguments": {"seed": seed, **ambush}},
-        {"at_s": 0.501, "fault": "failover", "until_s": 1.2},
-    ]))  # fmt: skip
-    spec = Spec(target="memorydb", environment="simulated", workload="counter", time_limit_s=1.5,
-                rate=100, seed=1, plan=str(plan), options={"snapshots": "0"})  # fmt: skip
+    plan.write_bytes(
+        msgspec.json.encode(
+            [
+                {
+                    "at_s": 0.5,
+                    "fault": "ambush",
+                    "until_s": 1.2,
+                    "arguments": {"seed": seed, **ambush},
+                },
+                {"at_s": 0.501, "fault": "failover", "until_s": 1.2},
+            ]
+        )
+    )
+    spec = Spec(
+        target="memorydb",
+        environment="simulated",
+        workload="counter",
+        time_limit_s=1.5,
+        rate=100,
+        seed=1,
+        plan=str(plan),
+        options={"snapshots": "0"},
+    )
     run_dir = plan_run(folder, spec.directory_name)
     pipeline.execute(spec, run_dir)
     checked = pipeline.judge(run_dir)

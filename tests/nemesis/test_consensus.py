@@ -69,8 +69,15 @@ def test_default_clients_find_stale_reads_on_an_isolated_follower(
 
 @pytest.mark.system
 def test_reads_on_redis_replicas_are_checked_with_any_routing(tmp_path: Path) -> None:
-    spec = Spec(target="redis-model", environment="simulated", workload="set", clients="any",
-                nodes=3, time_limit_s=3, rate=200)  # fmt: skip
+    spec = Spec(
+        target="redis-model",
+        environment="simulated",
+        workload="set",
+        clients="any",
+        nodes=3,
+        time_limit_s=3,
+        rate=200,
+    )
     plan = Plan(faults=(PlannedFault(at_s=0.5, fault="partition-primary", until_s=2.5),))
     results = pipeline.run(spec, harness.Run(tmp_path / "run"), plan=plan)
     assert results.claims["linearizable"].valid is False
@@ -191,9 +198,15 @@ def test_only_orderly_exits_of_the_departing_member_are_excused(tmp_path: Path) 
 def test_overlapping_faults_leave_a_whole_cluster(seed: int, storm: bool, tmp_path: Path) -> None:
     nodes = 3 + seed % 2 * 2
     results, _ = simulate(
-        tmp_path, nemesis=f"{FAULTS},power-all" if storm else FAULTS, seed=seed, storm=storm,
-        nodes=nodes, time_limit_s=20, rate=40, options={"flaky": str(seed)},
-    )  # fmt: skip
+        tmp_path,
+        nemesis=f"{FAULTS},power-all" if storm else FAULTS,
+        seed=seed,
+        storm=storm,
+        nodes=nodes,
+        time_limit_s=20,
+        rate=40,
+        options={"flaky": str(seed)},
+    )
     assert len(Group.latest.ids) == nodes
     for check in ("linearizable", "crashes", "recovers"):
         assert results.claims[check].valid is True, results.claims[check].why

@@ -57,9 +57,21 @@ class Interval(NamedTuple):
 
 CUT, UNCUT = r"cut \S", "cut$"
 MEMORYDB_PARTITIONS = (
-    "", "-one", "-primary", "-halves", "-minority", "-ring", "-bridge", "-one-way", "-client",
-    "-log", "-acks", "-az", "-azs", "-turn",
-)  # fmt: skip
+    "",
+    "-one",
+    "-primary",
+    "-halves",
+    "-minority",
+    "-ring",
+    "-bridge",
+    "-one-way",
+    "-client",
+    "-log",
+    "-acks",
+    "-az",
+    "-azs",
+    "-turn",
+)
 TRACED = {
     **{(f"partition{shape}", HOLD): Interval(CUT, UNCUT) for shape in MEMORYDB_PARTITIONS},
     ("clock-drift", HOLD): Interval(r"clock \S+ drifts -?[1-9]", r"clock \S+ drifts 0"),
@@ -141,11 +153,15 @@ def trace_of(folder: Path, *faults: PlannedFault) -> list[Line]:
     """Simulate faults, and return the trace from the planned start of the first."""
     name = faults[0].fault
     spec = Spec(
-        target="memorydb", environment="simulated", time_limit_s=1.8, rate=100, seed=1,
+        target="memorydb",
+        environment="simulated",
+        time_limit_s=1.8,
+        rate=100,
+        seed=1,
         nodes={"partition-ring": 5, "move-and-kill": 4}.get(name, 3),
         options={"lease-ms": "200", "backoff-ms": "350"}
         | ({"shards": "2"} if name == "move-and-kill" else {}),
-    )  # fmt: skip
+    )
     run = plan_run(folder, spec.directory_name)
     pipeline.execute(spec, run, plan=Plan(faults=faults), trace=True)
     rows = [line.strip().split(" ", 1) for line in run.trace.read_text().splitlines()]

@@ -96,9 +96,12 @@ def test_a_run_warns_about_a_misspelled_tag(tmp_path: Path) -> None:
     options = f"--target memorydb --nemesis {__name__}:Misspelled --time-limit 3 --seed 5"
     done = subprocess.run(
         [sys.executable, "-m", "harness", "run", *options.split()],
-        cwd=tmp_path, env={**os.environ, "PYTHONPATH": str(ROOT)},
-        capture_output=True, text=True, check=False,
-    )  # fmt: skip
+        cwd=tmp_path,
+        env={**os.environ, "PYTHONPATH": str(ROOT)},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     assert done.returncode == 0, done.stderr
     assert "'kill' is not a tag (did you mean 'kills'?)" in done.stdout
 

@@ -39,8 +39,11 @@ rngs = st.integers(0, 99).map(random.Random)
 
 @given(nodes=node_lists, rng=rngs)
 def test_splits_are_symmetric_and_never_cut_a_node_from_itself(nodes, rng) -> None:
-    for grudge in (grudges.halves(nodes, rng), grudges.minority(nodes, rng),
-                   grudges.isolate_host(nodes, rng.choice(nodes))):  # fmt: skip
+    for grudge in (
+        grudges.halves(nodes, rng),
+        grudges.minority(nodes, rng),
+        grudges.isolate_host(nodes, rng.choice(nodes)),
+    ):
         cut = grudges.blocked_links(grudge)
         assert cut
         assert cut == {(b, a) for a, b in cut}
@@ -242,8 +245,16 @@ def test_selected_faults_are_sorted_by_layer() -> None:
 
 def test_all_chooses_every_available_fault() -> None:
     names = [f.name for f in chosen_by_name("all", FakeTarget(), FakeEnv())]
-    assert names == ["partition", "reset", "slow",
-                     "cut-and-kill", "kill", "pause", "pause-and-kill", "restart"]  # fmt: skip
+    assert names == [
+        "partition",
+        "reset",
+        "slow",
+        "cut-and-kill",
+        "kill",
+        "pause",
+        "pause-and-kill",
+        "restart",
+    ]
 
 
 @pytest.mark.parametrize(
@@ -393,9 +404,14 @@ def test_concurrent_process_faults_choose_different_victims() -> None:
 
 @pytest.mark.parametrize(
     ("victim", "found"),
-    [("primary", "n2"), ("replica 1", "n1"), ("replica 2", "n3"), ("replica 3", "n1"),
-     ("n3", "n3")],
-)  # fmt: skip
+    [
+        ("primary", "n2"),
+        ("replica 1", "n1"),
+        ("replica 2", "n3"),
+        ("replica 3", "n1"),
+        ("n3", "n3"),
+    ],
+)
 def test_a_victim_is_resolved_by_the_current_roles(victim: str, found: str) -> None:
     s = fake_system()
     s.target.leads = "n2"
@@ -560,8 +576,13 @@ def test_a_plan_is_executed_in_its_order_and_at_its_times() -> None:
     ]
     ops = invocations(simulate(schedule_faults(plan), nemesis=True))
     assert [(op.f, op.time / NANOS) for op in ops] == [
-        ("start-partition", 1), ("start-failover", 2), ("stop-partition", 4),
-        ("stop-failover", 4 + 1e-8), ("start-kill", 5), ("stop-kill", 6)]  # fmt: skip
+        ("start-partition", 1),
+        ("start-failover", 2),
+        ("stop-partition", 4),
+        ("stop-failover", 4 + 1e-8),
+        ("start-kill", 5),
+        ("stop-kill", 6),
+    ]
     assert ops[1].value == {"number": 1, "arguments": {"to": "replica 1"}}
     assert ops[3].value == {"number": 1}
 
@@ -574,8 +595,13 @@ def test_a_fault_that_began_late_keeps_its_duration() -> None:
 
     ops = invocations(simulate(schedule_faults(plan), nemesis=True, rule=slow_to_heal))
     assert [(op.f, round(op.time / NANOS, 3)) for op in ops] == [
-        ("start-wipe", 1), ("stop-wipe", 2), ("start-kill", 4), ("stop-kill", 5),
-        ("start-pause", 6), ("stop-pause", 7)]  # fmt: skip
+        ("start-wipe", 1),
+        ("stop-wipe", 2),
+        ("start-kill", 4),
+        ("stop-kill", 5),
+        ("start-pause", 6),
+        ("stop-pause", 7),
+    ]
 
 
 @pytest.mark.parametrize("how", [{"value": {"skipped": "no"}}, {"error": "broke"}])

@@ -67,8 +67,15 @@ def test_reference_database_tolerates_effective_faults(
         fault(name, 0.8 + 0.4 * n, 1.8, **FIXED_ARGUMENTS.get(name, {}))
         for n, name in enumerate(nemesis.split(","))
     ]
-    checked = simulate(tmp_path, *faults, operations=OPERATIONS, workload="set", time_limit_s=3.8,
-                      seed=seed, options={"snapshots": "20", **SHORT_LEASE})  # fmt: skip
+    checked = simulate(
+        tmp_path,
+        *faults,
+        operations=OPERATIONS,
+        workload="set",
+        time_limit_s=3.8,
+        seed=seed,
+        options={"snapshots": "20", **SHORT_LEASE},
+    )
     assert checked.results.valid is True, checked.results.why
     added = [p.invoke.time for p in checked.recorded.pairs if (p.invoke.f, p.type) == ("add", "ok")]
     for _, (began, healed) in zip(faults, checked.recorded.events.faults(), strict=True):
@@ -86,8 +93,16 @@ def test_stale_read_under_clock_freeze_gives_unknown_verdict(tmp_path: Path, see
         operation(1.7, 2, "read", [0, None]),
     ]
     freeze = fault("clock-freeze", 0.5, 2.0, victim="primary", ms=1300, corrected=False)
-    results = simulate(tmp_path, freeze, operations=script, time_limit_s=2.2, timeout_s=1, keys=0,
-                       options=SHORT_LEASE, seed=seed).results  # fmt: skip
+    results = simulate(
+        tmp_path,
+        freeze,
+        operations=script,
+        time_limit_s=2.2,
+        timeout_s=1,
+        keys=0,
+        options=SHORT_LEASE,
+        seed=seed,
+    ).results
     assert results.valid == "unknown"
     assert results.claims["promised"].reasons == (Reason.NO_GUARANTEE,)
     assert results.why.startswith("promised: the target guarantees nothing under clock-freeze")
@@ -119,8 +134,9 @@ SHARD_CHANGES = {
 def test_resharding_under_load_is_valid(tmp_path: Path, name: str, seed: int) -> None:
     faults = SHARD_CHANGES[name]
     options = {"snapshots": "60", "shards": "2", **SHORT_LEASE}
-    checked = simulate(tmp_path, *faults, nodes=4, time_limit_s=3, rate=100, keys=50, seed=seed,
-                      options=options)  # fmt: skip
+    checked = simulate(
+        tmp_path, *faults, nodes=4, time_limit_s=3, rate=100, keys=50, seed=seed, options=options
+    )
     assert checked.results.valid is True, checked.results.why
     assert "agree on slot ownership" in checked.results.claims["slots"].why
     for planned, (began, ended) in zip(faults, checked.recorded.events.faults(), strict=True):
@@ -165,8 +181,14 @@ def test_damage_to_a_trimmed_segment_is_not_a_violation(tmp_path, monkeypatch):
 
     monkeypatch.setattr(segments.Segments, "delete_obsolete", skip_removal)
     monkeypatch.setattr(SimulatedDisk, "largest", oldest_segment)
-    spec = Spec(target="memorydb", environment="simulated", time_limit_s=6, rate=100, seed=1,
-                options={"snapshots": "60"})  # fmt: skip
+    spec = Spec(
+        target="memorydb",
+        environment="simulated",
+        time_limit_s=6,
+        rate=100,
+        seed=1,
+        options={"snapshots": "60"},
+    )
     late = PlannedFault(at_s=4, fault="damage", arguments={"number": 1, "place": 5}, until_s=5)
     pipeline.execute(spec, Run(tmp_path / "run"), plan=Plan(faults=(late,)))
     checked = pipeline.judge(Run(tmp_path / "run"))
@@ -205,8 +227,16 @@ def test_an_az_that_forgets_damaged_records_loses_a_write(tmp_path: Path, seed: 
         fault("damage-behind", 2 * n - 1.6, 2 * n - 0.4, number=n, behind_ms=200, place=0)
         for n in (1, 2, 3)
     ]
-    results = simulate(tmp_path, *faults, workload="counter", rate=100, time_limit_s=6, seed=seed,
-                       options=SHORT_LEASE, bug="damaged-records-forgotten").results  # fmt: skip
+    results = simulate(
+        tmp_path,
+        *faults,
+        workload="counter",
+        rate=100,
+        time_limit_s=6,
+        seed=seed,
+        options=SHORT_LEASE,
+        bug="damaged-records-forgotten",
+    ).results
     assert results.bug_hits
     assert results.valid is False
 
@@ -227,8 +257,15 @@ def run_fault_plan(
     folder: Path, *faults: tuple[float, str, dict, float], rate: float = 500
 ) -> CheckedRun:
     """Run and check a single simulated node under faults given as (start, name, arguments, end)."""
-    spec = Spec(target="redis-model", environment="simulated", workload="set", time_limit_s=6,
-                nodes=1, seed=1, rate=rate)  # fmt: skip
+    spec = Spec(
+        target="redis-model",
+        environment="simulated",
+        workload="set",
+        time_limit_s=6,
+        nodes=1,
+        seed=1,
+        rate=rate,
+    )
     plan = [
         PlannedFault(at_s=a, fault=f, arguments=arguments, until_s=b)
         for a, f, arguments, b in faults

@@ -19,8 +19,16 @@ from tests.support.exploration import random_for, seeds
 
 def simulate(folder, nemesis, **fields):
     """Return the record of a short simulated run."""
-    spec = Spec(target="memorydb", environment="simulated", nemesis=nemesis, time_limit_s=2,
-                interval_s=0.2, rate=20, seed=1, **fields)  # fmt: skip
+    spec = Spec(
+        target="memorydb",
+        environment="simulated",
+        nemesis=nemesis,
+        time_limit_s=2,
+        interval_s=0.2,
+        rate=20,
+        seed=1,
+        **fields,
+    )
     run = Run(folder / "run")
     pipeline.execute(spec, run)
     return run.read_record()

@@ -177,10 +177,25 @@ def test_cleanup_after_an_interruption_does_not_wait() -> None:
 @pytest.mark.real
 def test_nothing_retries_a_refusal(servers: Servers, tmp_path: Path) -> None:
     result = harness(
-        tmp_path, "--nodes", servers.nodes, "--fault-command", "f", f"{REQUEST}; echo Quota; false",
-        "--nemesis", "f:times=2", "--runs", "2", "--overtime", "10", "--rest", "1",
-        "--time-limit", "2", "--rate", "50",
-    )  # fmt: skip
+        tmp_path,
+        "--nodes",
+        servers.nodes,
+        "--fault-command",
+        "f",
+        f"{REQUEST}; echo Quota; false",
+        "--nemesis",
+        "f:times=2",
+        "--runs",
+        "2",
+        "--overtime",
+        "10",
+        "--rest",
+        "1",
+        "--time-limit",
+        "2",
+        "--rate",
+        "50",
+    )
     assert (result.code, calls()) == (2, 1), result.out + result.err
     coverage = result.results["claims"]["coverage"]
     assert "request-failed" in coverage["reasons"]
@@ -191,9 +206,23 @@ def test_nothing_retries_a_refusal(servers: Servers, tmp_path: Path) -> None:
 def test_clients_outlast_the_time_limit(servers: Servers, tmp_path: Path) -> None:
     request = f"{REQUEST}; (sleep 2; redis-cli -u redis://$HARNESS_PRIMARY failover) &"
     result = harness(
-        tmp_path, "--nodes", servers.nodes, "--fault-command", "f", request, "--rest", "2",
-        "--nemesis", "f:timeout=1m", "--time-limit", "1", "--rate", "50", "--workload", "set",
-    )  # fmt: skip
+        tmp_path,
+        "--nodes",
+        servers.nodes,
+        "--fault-command",
+        "f",
+        request,
+        "--rest",
+        "2",
+        "--nemesis",
+        "f:timeout=1m",
+        "--time-limit",
+        "1",
+        "--rate",
+        "50",
+        "--workload",
+        "set",
+    )
     assert (result.effects("f"), calls()) == (1, 1), result.out + result.err
     assert servers.roles()[0] == "slave"
     assert result.folder is not None

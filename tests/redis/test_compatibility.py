@@ -160,8 +160,15 @@ def find_missing(port: int, *names: str) -> set[str]:
 
 
 def attached(port: int, **options: Any) -> Spec:
-    return Spec(environment="external", addresses=addresses([port]), nodes=1, rate=200,
-                time_limit_s=2, timeout_s=5, **options)  # fmt: skip
+    return Spec(
+        environment="external",
+        addresses=addresses([port]),
+        nodes=1,
+        rate=200,
+        time_limit_s=2,
+        timeout_s=5,
+        **options,
+    )
 
 
 @pytest.mark.real
@@ -201,9 +208,15 @@ def test_an_outage_is_no_missing_command(port: int, replies: list[bytes]) -> Non
 @pytest.mark.real
 @pytest.mark.parametrize(
     ("reply", "is_missing"),
-    [(b"-ERR what?\r\n", True), (b"-NOPE\r\n", True), (b"+OK\r\n", True),
-     (b"-NOPERM no\r\n", False), (b"-TIMEOUT\r\n", False), (b"-OOM full\r\n", False)],
-)  # fmt: skip
+    [
+        (b"-ERR what?\r\n", True),
+        (b"-NOPE\r\n", True),
+        (b"+OK\r\n", True),
+        (b"-NOPERM no\r\n", False),
+        (b"-TIMEOUT\r\n", False),
+        (b"-OOM full\r\n", False),
+    ],
+)
 def test_probe_needs_no_particular_wording(port: int, reply: bytes, is_missing: bool) -> None:
     names = ("PING", "INFO", "WATCH", "EVAL")
     with partial_server(port, lambda c: None if c[0] in ("GET", "DEL") else reply) as proxy:
@@ -398,10 +411,14 @@ def test_failed_start_shows_the_reason(tmp_path: Path, arguments: str, message: 
 @pytest.mark.parametrize(
     ("name", "victim"),
     [
-        ("kvrocks", None), soak("fakeredis", None), ("twemproxy", None),
-        soak("kvrocks", "primary"), ("fakeredis", "n1"), soak("twemproxy", "redis1"),
+        ("kvrocks", None),
+        soak("fakeredis", None),
+        ("twemproxy", None),
+        soak("kvrocks", "primary"),
+        ("fakeredis", "n1"),
+        soak("twemproxy", "redis1"),
     ],
-)  # fmt: skip
+)
 def test_example_is_valid_until_it_loses_data(
     tmp_path: Path, name: str, victim: str | None
 ) -> None:
@@ -421,8 +438,11 @@ def test_example_is_valid_until_it_loses_data(
     file = EXAMPLES / f"{name}.toml"
     done = subprocess.run(
         [sys.executable, whole_plan.__file__, "run", file, "--results", tmp_path, *options],
-        env={**os.environ, "PATH": path}, capture_output=True, text=True, check=False,
-    )  # fmt: skip
+        env={**os.environ, "PATH": path},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     assert done.returncode == (1 if victim else 0), done.stdout + done.stderr
     if victim:
         assert "lost write" in done.stdout

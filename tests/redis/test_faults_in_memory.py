@@ -114,7 +114,13 @@ def test_a_fault_lasts_until_it_is_healed_or_its_server_dies(
 
 def test_the_reported_interval_ends_with_the_server() -> None:
     span = FaultSpan(
-        fault="client-pause", facts=facts_of("client-pause"), began=0, injected=10**6,
-        healing=10**9, healed=10**9, confirmed=True, effect={DIED_AFTER_MS: 5},
-    )  # fmt: skip
+        fault="client-pause",
+        facts=facts_of("client-pause"),
+        began=0,
+        injected=10**6,
+        healing=10**9,
+        healed=10**9,
+        confirmed=True,
+        effect={DIED_AFTER_MS: 5},
+    )
     assert (span.ended, span.certain) == (6 * 10**6, None)

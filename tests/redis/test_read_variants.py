@@ -25,9 +25,14 @@ def test_an_uncommitted_read_is_found(tmp_path: Path, how: str, bug: str, is_cor
         operation(0.4, 1, "read", [0, None], how=how),
     ]
     checked = simulate(
-        tmp_path, fault("partition-log", 0.3, 2.0), operations=operations, time_limit_s=2.2,
-        bug=None if is_correct else bug, keys=0, seed=1,
-    )  # fmt: skip
+        tmp_path,
+        fault("partition-log", 0.3, 2.0),
+        operations=operations,
+        time_limit_s=2.2,
+        bug=None if is_correct else bug,
+        keys=0,
+        seed=1,
+    )
     assert checked.results.claims["linearizable"].valid is is_correct
 
 

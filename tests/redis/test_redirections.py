@@ -170,9 +170,14 @@ def cluster_with_host_names(folder: Path) -> Iterator[list[int]]:
         ports = [servers.ports.take(), servers.ports.take()]
         for half, port in enumerate(ports):
             servers.start(
-                port, "--cluster-enabled", "yes", "--cluster-announce-hostname", "localhost",
-                "--cluster-preferred-endpoint-type", "hostname",
-            )  # fmt: skip
+                port,
+                "--cluster-enabled",
+                "yes",
+                "--cluster-announce-hostname",
+                "localhost",
+                "--cluster-preferred-endpoint-type",
+                "hostname",
+            )
             send_command(port, "CLUSTER", "SET-CONFIG-EPOCH", half + 1)
             send_command(port, "CLUSTER", "ADDSLOTSRANGE", 8192 * half, 8192 * half + 8191)
         send_command(ports[0], "CLUSTER", "MEET", "127.0.0.1", ports[1])
@@ -196,9 +201,12 @@ def test_announced_host_names_are_rewritten_or_the_bypass_is_detected(
         program = tmp_path / "app.py"
         program.write_text(FOLLOWS_MOVED.format(renamed_late=ports if late else []))
         spec = Spec(
-            target="cluster", addresses=addresses(ports[:1]), time_limit_s=60,
-            application=f"{sys.executable} {program}", seed=1,
-        )  # fmt: skip
+            target="cluster",
+            addresses=addresses(ports[:1]),
+            time_limit_s=60,
+            application=f"{sys.executable} {program}",
+            seed=1,
+        )
         pipeline.execute(spec, folder := plan_run(tmp_path / "results", "names"))
         assert send_command(ports[1], "GET", "a") == "1"
     results = pipeline.judge(folder).results

@@ -38,8 +38,21 @@ def results(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A results folder with some simulated runs and their pages."""
     folder = tmp_path_factory.mktemp("results")
     for workload, fails in RUNS.items():
-        arguments = ["run", "--env", "simulated", "--target", "redis-model", "--workload", workload,
-                 "--time-limit", "2", "--seed", "1", "--results", str(folder)]  # fmt: skip
+        arguments = [
+            "run",
+            "--env",
+            "simulated",
+            "--target",
+            "redis-model",
+            "--workload",
+            workload,
+            "--time-limit",
+            "2",
+            "--seed",
+            "1",
+            "--results",
+            str(folder),
+        ]
         assert run_command([*arguments, *FAULTS * fails]) == fails
     histories = [str(path) for path in folder.glob("*/2*/history.jsonl")]
     run_command(["check", "--model", "all", "--report", str(folder / "check.html"), *histories])

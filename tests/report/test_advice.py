@@ -46,19 +46,38 @@ from harness.running.resolution.resolving import workload_of
 pytestmark = pytest.mark.slow
 
 TARGETS = (
-    "redis", "sentinel", "cluster", "memorydb", "etcd", "postgres", "memorydb --env simulated",
+    "redis",
+    "sentinel",
+    "cluster",
+    "memorydb",
+    "etcd",
+    "postgres",
+    "memorydb --env simulated",
     "redis-model --env simulated",
-)  # fmt: skip
+)
 FAULTS = (
-    "", "--nemesis partition", "--nemesis all", "--plan plan.json", "--nemesis kill,pause --storm",
+    "",
+    "--nemesis partition",
+    "--nemesis all",
+    "--plan plan.json",
+    "--nemesis kill,pause --storm",
     "--nemesis slow:delay_ms=5,failover --require-fault slow=2",
     "--nemesis mine,kill --fault-command mine 'begin=true;heal=true;probe=true'",
-)  # fmt: skip
+)
 OTHERS = (
-    "", "", "--nodes 1", "--keys 5", "--max-loss 1", "--client-processes 2", "--rate 0",
-    "--consistency serializable", "--write-concern wait=1", "--time-limit 3 --interval 2",
-    "--bug reads-not-held", "--concurrency 1",
-)  # fmt: skip
+    "",
+    "",
+    "--nodes 1",
+    "--keys 5",
+    "--max-loss 1",
+    "--client-processes 2",
+    "--rate 0",
+    "--consistency serializable",
+    "--write-concern wait=1",
+    "--time-limit 3 --interval 2",
+    "--bug reads-not-held",
+    "--concurrency 1",
+)
 CLIENTS = ("--application true", "--application true --for 9", "--driver redis-py")
 RECOMMENDED = re.compile(
     r"\b(?:pass|increase|decrease|lower|set a|with|or) "
@@ -98,10 +117,13 @@ def results_of(valid, *failovers: FailoverRecord, reasons=(), check: str = "set"
     tested = Scope(operations={"read": 1}, nodes=NodeCoverage(), faults={}, failovers=[*failovers])
     lost = ViolationRecord(claim=check, id="lost-write", kind="lost", sentence="")
     return Results(
-        valid=valid, why="", expect="valid",
+        valid=valid,
+        why="",
+        expect="valid",
         claims={check: Verdict(valid=valid, why="", reasons=reasons)},
-        tested=tested, violations=[lost] if valid is False else [],
-    )  # fmt: skip
+        tested=tested,
+        violations=[lost] if valid is False else [],
+    )
 
 
 def failed_application() -> Results:
@@ -118,17 +140,22 @@ def suggested_commands(record: RunRecord) -> Iterator[str]:
     empty = judge(Recorded(History([]), record), record, workload_of(record))
     outage = Verdict(valid=True, why="", evidence={"available": 0.1})
     sentences = [
-        *expected_loss_warnings(loss, record, fenced=False), *empty.warnings,
-        *(check.why for check in empty.claims.values()), remedies.less_load(spec),
+        *expected_loss_warnings(loss, record, fenced=False),
+        *empty.warnings,
+        *(check.why for check in empty.claims.values()),
+        remedies.less_load(spec),
         low_availability_warning(outage, faults=bool(record.faults), spec=spec),
-    ]  # fmt: skip
+    ]
     outcomes = [
-        results_of(True), loss, results_of(False, check="availability"), unknown,
+        results_of(True),
+        loss,
+        results_of(False, check="availability"),
+        unknown,
         msgspec.structs.replace(loss, by_settings=True),
         results_of("unknown", reasons=(Reason.INCOMPLETE_RUN,)),
         results_of("unknown", reasons=(Reason.EVICTION,)),
         *([failed_application()] if spec.is_recorded else []),
-    ]  # fmt: skip
+    ]
     for results in outcomes:
         for each in advice(record, results):
             sentences.append(each.text)
@@ -247,8 +274,11 @@ def test_advice_omits_the_settings_that_a_run_already_has() -> None:
     text = "Pass --option appendonly=yes"
     record = msgspec.structs.replace(
         record_of("--target redis-model --option appendonly=yes --application true --max-loss 1"),
-        volatile=text, sooner=text, remedies=[text], suggested_options=None,
-    )  # fmt: skip
+        volatile=text,
+        sooner=text,
+        remedies=[text],
+        suggested_options=None,
+    )
     for check in ("kept-writes", "availability"):
         results = msgspec.structs.replace(results_of(False, check=check), by_settings=True)
         assert not any(re.search("appendonly|--max-", a.text) for a in advice(record, results))

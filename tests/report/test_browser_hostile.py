@@ -80,10 +80,13 @@ def test_file_names_and_contents_are_escaped(page: Page, tmp_path: Path) -> None
     text = "".join(hostile.MARKUP + hostile.CHARACTERS)
     name = "<x-evil>'\"\u202e\n.jsonl"
     ops = [("invoke", None), ("ok", text)]
-    (tmp_path / name).write_text("".join(
-        json.dumps({"type": kind, "process": 0, "f": "read", "value": value, "error": text}) + "\n"
-        for kind, value in ops
-    ))  # fmt: skip
+    (tmp_path / name).write_text(
+        "".join(
+            json.dumps({"type": kind, "process": 0, "f": "read", "value": value, "error": text})
+            + "\n"
+            for kind, value in ops
+        )
+    )
     lone_surrogate_op = '{:type :%s, :process 0, :f :read, :value "a\\ud800<x-evil>"}\n'
     (tmp_path / "half.edn").write_text(lone_surrogate_op % "invoke" + lone_surrogate_op % "ok")
     report = tmp_path / "report.html"

@@ -15,8 +15,11 @@ PAGES = {
     "report": "redis-model-register-*/2*/report.html",
     "transactions": "redis-model-rw-register-*/2*/report.html",
     "valid": "redis-model-set-*/2*/report.html",
-    "check": "check.html", "matrix": "index.html", "bench": "bench.html", "hunt": "hunt/index.html",
-}  # fmt: skip
+    "check": "check.html",
+    "matrix": "index.html",
+    "bench": "bench.html",
+    "hunt": "hunt/index.html",
+}
 SERVED = ("runs", "compare")
 OTHER_REPORTS = ("valid", "check")  # they share their templates with the two reports that CI opens
 WIDTHS = (NARROW, 800, WIDE, 2500)

@@ -17,10 +17,12 @@ MS = 1_000_000
 def test_a_loss_is_explained_by_events_after_the_value_was_last_read() -> None:
     """The promotion of n2 is not the cause, because the value was still read after it."""
     rows = [
-        (10, 1, "write", 7, "n1"), (20, NEMESIS, "failover", "n2", ""),
-        (30, 2, "read", 7, "n2"), (40, NEMESIS, "failover", "n3", ""),
+        (10, 1, "write", 7, "n1"),
+        (20, NEMESIS, "failover", "n2", ""),
+        (30, 2, "read", 7, "n2"),
+        (40, NEMESIS, "failover", "n3", ""),
         (50, 3, "read", None, "n3"),
-    ]  # fmt: skip
+    ]
     history = History()
     for number, (at, process, f, value, node) in enumerate(rows):
         fault = process == NEMESIS
@@ -41,8 +43,10 @@ def test_a_loss_is_explained_by_events_after_the_value_was_last_read() -> None:
                 role=role,
             )
         )
-    claims = {"linearizable": check(history, Register(), independent=True),
-              "coverage": Verdict(valid=True, why="")}  # fmt: skip
+    claims = {
+        "linearizable": check(history, Register(), independent=True),
+        "coverage": Verdict(valid=True, why=""),
+    }
     results = Results(valid=False, why="lost", expect="valid", claims=claims)
     shown = document(RECORD, results, Recorded(history))
     assert "after n3 was promoted" in shown.headline

@@ -22,28 +22,44 @@ class OtherCommands(RedisSet):
 
 def record_of(workload: str) -> RunRecord:
     return RunRecord(
-        spec=Spec(workload=workload), command="", target=TargetInfo(target="redis", version="7"),
+        spec=Spec(workload=workload),
+        command="",
+        target=TargetInfo(target="redis", version="7"),
         environment=EnvironmentInfo(environment="local"),
-    )  # fmt: skip
+    )
 
 
-@pytest.mark.parametrize(("workload", "f", "argument", "result", "label"), [
-    ("wait", "write", 4, "WAIT reached 0 of 2 replicas", "SET k1 4 → OK; WAIT → 0 of 2 replicas"),
-    ("wait", "write", 4, "timeout", "SET k1 4; → timeout"),
-    ("register", "read", None, None, "GET k1 → nil"),
-    ("register", "cas-watch", [1, 2], [1, 2, 3], "WATCH k1, GET k1 → 3; UNWATCH"),
-    ("set", "add", 4, [4, True], "SADD k1 4 → 1"),
-    ("set", "read", None, list(range(9)), "SMEMBERS k1 → […, 4, …, 7, 8]"),
-    ("counter", "add", 2, [2, 9], "INCRBY k1 2 → 9"),
-    ("lock", "release", 3, [3, False], "EVAL release k1 3 → 0"),
-    ("queue", "push", 4, [4, 2], "RPUSH k1 4 → 2"),
-    ("log", "append", 4, [4, 1700002], "XADD k1 * v 4 → 1700-2"),
-    ("log", "append", 4, "timeout", "XADD k1 * v 4; → timeout"),
-    ("log", "poll", 1700001, [[1700002, 4]], "XREAD … k1 1700-1 → [4]"),
-    ("list-append", "read", [["r", 2, None]], [["r", 2, [4]]],
-     "MULTI … EXEC; LRANGE k1/2 0 -1 → [4]"),
-    (f"{__name__}:OtherCommands", "add", 4, [4, True], ""),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("workload", "f", "argument", "result", "label"),
+    [
+        (
+            "wait",
+            "write",
+            4,
+            "WAIT reached 0 of 2 replicas",
+            "SET k1 4 → OK; WAIT → 0 of 2 replicas",
+        ),
+        ("wait", "write", 4, "timeout", "SET k1 4; → timeout"),
+        ("register", "read", None, None, "GET k1 → nil"),
+        ("register", "cas-watch", [1, 2], [1, 2, 3], "WATCH k1, GET k1 → 3; UNWATCH"),
+        ("set", "add", 4, [4, True], "SADD k1 4 → 1"),
+        ("set", "read", None, list(range(9)), "SMEMBERS k1 → […, 4, …, 7, 8]"),
+        ("counter", "add", 2, [2, 9], "INCRBY k1 2 → 9"),
+        ("lock", "release", 3, [3, False], "EVAL release k1 3 → 0"),
+        ("queue", "push", 4, [4, 2], "RPUSH k1 4 → 2"),
+        ("log", "append", 4, [4, 1700002], "XADD k1 * v 4 → 1700-2"),
+        ("log", "append", 4, "timeout", "XADD k1 * v 4; → timeout"),
+        ("log", "poll", 1700001, [[1700002, 4]], "XREAD … k1 1700-1 → [4]"),
+        (
+            "list-append",
+            "read",
+            [["r", 2, None]],
+            [["r", 2, [4]]],
+            "MULTI … EXEC; LRANGE k1/2 0 -1 → [4]",
+        ),
+        (f"{__name__}:OtherCommands", "add", 4, [4, True], ""),
+    ],
+)
 def test_operations_are_labelled_with_commands(workload, f, argument, result, label) -> None:
     invoke = Op(0, 0, "invoke", 0, f, [1, argument])
     done = invoke.completed("ok", value=[1, result])

@@ -47,8 +47,16 @@ def page(browser: Chrome, tmp_path: Path) -> Iterator[Any]:
 
     def open_report(model: str) -> Chrome:
         (tmp_path / "a.edn").write_text(HISTORY)
-        run_command(["check", str(tmp_path / "a.edn"), "--model", model,
-                     "--report", str(tmp_path / "a.html")])  # fmt: skip
+        run_command(
+            [
+                "check",
+                str(tmp_path / "a.edn"),
+                "--model",
+                model,
+                "--report",
+                str(tmp_path / "a.html"),
+            ]
+        )
         browser.get(f"file://{tmp_path}/a.html")
         return browser
 
@@ -61,8 +69,9 @@ def operations_with_class(browser: Chrome, name: str) -> list[str]:
     """Return the operations in the visible drawing that have a CSS class."""
     return browser.execute_script(
         "return [...document.querySelectorAll(`.picture .op.${arguments[0]}`)]"
-        ".filter((e) => e.getBoundingClientRect().width).map((e) => e.dataset.op)", name,
-    )  # fmt: skip
+        ".filter((e) => e.getBoundingClientRect().width).map((e) => e.dataset.op)",
+        name,
+    )
 
 
 def test_the_arrow_keys_go_through_the_steps(page: Any) -> None:
@@ -100,23 +109,34 @@ def test_a_value_highlights_its_writer_and_readers(page: Any) -> None:
 def test_the_report_of_a_valid_history_shows_an_order_that_explains_it(page: Any) -> None:
     browser = page("sequential")
     steps = [each.text for each in browser.find_elements(By.CSS_SELECTOR, ".walked > li")]
-    assert steps == ["event 0 client 0: write 1; the state is 1",
-                     "event 4 client 1: read 1; the state is 1",
-                     "event 2 client 0: write 2; the state is 2"]  # fmt: skip
+    assert steps == [
+        "event 0 client 0: write 1; the state is 1",
+        "event 4 client 1: read 1; the state is 1",
+        "event 2 client 0: write 2; the state is 2",
+    ]
 
 
 def test_all_violations_of_a_kind_are_listed(browser: Chrome, tmp_path: Path) -> None:
     """Violations beyond `MAX_DETAILED_FINDINGS` are also listed, each linked to its operation."""
     count = MAX_DETAILED_FINDINGS + 5
-    history = History(op for i in range(count) for op in (
-        Op(2 * i, 2 * i * 10**6, "invoke", 0, "add", ["k", i]),
-        Op(2 * i + 1, (2 * i + 1) * 10**6, "ok", 0, "add", ["k", i], node="n1")))  # fmt: skip
+    history = History(
+        op
+        for i in range(count)
+        for op in (
+            Op(2 * i, 2 * i * 10**6, "invoke", 0, "add", ["k", i]),
+            Op(2 * i + 1, (2 * i + 1) * 10**6, "ok", 0, "add", ["k", i], node="n1"),
+        )
+    )
     recorded = Recorded(history)
     findings = Findings(recorded)
     for pair in recorded.pairs:
         findings.add("adds are lost", f"{pair.value[1]} is lost", [(pair, "add")], [pair])
-    results = Results(valid=False, why="lost", expect="valid", claims={
-        "set": findings.verdict({}), "coverage": Verdict(valid=True, why="")})  # fmt: skip
+    results = Results(
+        valid=False,
+        why="lost",
+        expect="valid",
+        claims={"set": findings.verdict({}), "coverage": Verdict(valid=True, why="")},
+    )
     html = render(document(RECORD, results, recorded), tmp_path)
     (tmp_path / "a.html").write_text(html)
     browser.get(f"file://{tmp_path}/a.html")
@@ -175,10 +195,17 @@ def generate_operation(draw: st.DrawFn, began: int, ended: int | None, process: 
     """Generate an operation with random labels between the given history positions."""
     lines = draw(st.lists(texts, min_size=1, max_size=4))
     return Operation(
-        index=began, end=ended, call=began * 1000, ret=None if ended is None else ended * 1000,
-        process=str(process), kind="write", lines=lines, at=draw(st.sampled_from(["", "at n1"])),
-        ending="", whole="",
-    )  # fmt: skip
+        index=began,
+        end=ended,
+        call=began * 1000,
+        ret=None if ended is None else ended * 1000,
+        process=str(process),
+        kind="write",
+        lines=lines,
+        at=draw(st.sampled_from(["", "at n1"])),
+        ending="",
+        whole="",
+    )
 
 
 OVERLAPS = """
@@ -214,8 +241,13 @@ def test_labels_fit(browser: Chrome, tmp_path: Path, narrow: bool) -> None:
     drawings = []
 
     @seed(1)
-    @settings(max_examples=60, database=None, deadline=None, phases=[Phase.generate],
-              suppress_health_check=list(HealthCheck))  # fmt: skip
+    @settings(
+        max_examples=60,
+        database=None,
+        deadline=None,
+        phases=[Phase.generate],
+        suppress_health_check=list(HealthCheck),
+    )
     @given(witnesses())
     def draw(its: tuple[list[Operation], list[Mark]]) -> None:
         look = picture.style_of(*its, timed=True)

@@ -35,10 +35,11 @@ def test_records_are_formatted_as_tables() -> None:
         "findings": [{"shown": "elsewhere"}],
     }
     assert evidence_tables(evidence) == {
-        "recoveries": Table(columns=["after", "time", "ms"],
-                            rows=[["kill", "0.741 s", ""], ["pause", "", "1.5"]]),
+        "recoveries": Table(
+            columns=["after", "time", "ms"], rows=[["kill", "0.741 s", ""], ["pause", "", "1.5"]]
+        ),
         "latency (ms)": Table(columns=["name", "p50"], rows=[["read", "1"], ["write", "2"]]),
-    }  # fmt: skip
+    }
 
 
 def test_long_tables_are_truncated_and_wide_tables_are_transposed() -> None:

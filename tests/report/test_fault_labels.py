@@ -18,22 +18,30 @@ MS = 1_000_000
 def fault_start_events(
     at: int, name: str, number: int, did: dict[str, Any]
 ) -> list[tuple[int, str, str, Any]]:
-    return [(at, "invoke", f"start-{name}", {"number": number}),
-            (at + 1, "info", f"start-{name}", {"did": did})]  # fmt: skip
+    return [
+        (at, "invoke", f"start-{name}", {"number": number}),
+        (at + 1, "info", f"start-{name}", {"did": did}),
+    ]
 
 
 def fault_stop_events(at: int, name: str, number: int) -> list[tuple[int, str, str, Any]]:
     effect = {"effective": True, "effect": {}}
-    return [(at, "invoke", f"stop-{name}", {"number": number}),
-            (at + 1, "info", f"stop-{name}", effect)]  # fmt: skip
+    return [
+        (at, "invoke", f"stop-{name}", {"number": number}),
+        (at + 1, "info", f"stop-{name}", effect),
+    ]
 
 
 def fault_mark_labels(
     events: list[tuple[int, str, str, Any]], routed: Primaries | None = None
 ) -> list[str]:
     """Return the fault labels in a diagram of a write at 10-11 ms and a read at 90-91 ms."""
-    clients = [(10, "invoke", "write", 1), (11, "ok", "write", 1),
-               (90, "invoke", "read", None), (91, "ok", "read", None)]  # fmt: skip
+    clients = [
+        (10, "invoke", "write", 1),
+        (11, "ok", "write", 1),
+        (90, "invoke", "read", None),
+        (91, "ok", "read", None),
+    ]
     rows = [(at, 0, fields) for at, *fields in clients] + [
         (at, NEMESIS, fields) for at, *fields in events
     ]
@@ -48,8 +56,11 @@ def fault_mark_labels(
     return [f"{mark.time // MS} {mark.label}" for mark in found]
 
 
-ISOLATE_N1 = {"kind": "one", "primaries": ["n1"],
-       "grudge": {"n1": ["n2", "n3"], "n2": ["n1"], "n3": ["n1"]}}  # fmt: skip
+ISOLATE_N1 = {
+    "kind": "one",
+    "primaries": ["n1"],
+    "grudge": {"n1": ["n2", "n3"], "n2": ["n1"], "n3": ["n1"]},
+}
 
 
 def test_the_promotion_that_lost_a_write_is_marked_with_the_active_faults() -> None:

@@ -44,9 +44,13 @@ def test_section_ends_at_the_next_heading_of_its_level(tmp_path, monkeypatch):
     section = read_section("docs/page.md#stuck-on-readonly")
     assert section.title == "Stuck on READONLY"
     assert section.blocks == [
-        Block("See this and `that`."), Block("# not a heading\n\nrun\n", True), Block("Fix"),
-        Block("- one"), Block("- two"), Block("", rows=[["Error", "Fix"], ["`a | b`", ""]]),
-    ]  # fmt: skip
+        Block("See this and `that`."),
+        Block("# not a heading\n\nrun\n", True),
+        Block("Fix"),
+        Block("- one"),
+        Block("- two"),
+        Block("", rows=[["Error", "Fix"], ["`a | b`", ""]]),
+    ]
 
 
 @pytest.mark.parametrize(

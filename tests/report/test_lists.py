@@ -36,10 +36,11 @@ def write_page(folder: Path, histories: list[CheckedHistory]) -> str:
 def sample_files() -> list[CheckedHistory]:
     broken = Verdict(valid=UNKNOWN, why="/data/c.edn: not a history")
     return [
-        checked_history("/data/deep/a.edn", 30), checked_history("/data/b.edn", 4, wrong=True),
+        checked_history("/data/deep/a.edn", 30),
+        checked_history("/data/b.edn", 4, wrong=True),
         CheckedHistory("/data/c.edn", broken, Recorded(History()), failed=True),
         checked_history("/data/d.edn", 5),
-    ]  # fmt: skip
+    ]
 
 
 def visible_file_names(browser: Chrome) -> list[str]:

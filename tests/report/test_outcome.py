@@ -172,9 +172,16 @@ def test_final_reads_count_only_for_a_workload(spec: Spec, load: str) -> None:
 
 
 RUN = Entry(
-    path="a", test="t", target="redis", version="7", workload="set", nemesis="kill", seed=1,
-    started="", verdict="valid",
-)  # fmt: skip
+    path="a",
+    test="t",
+    target="redis",
+    version="7",
+    workload="set",
+    nemesis="kill",
+    seed=1,
+    started="",
+    verdict="valid",
+)
 FAILED_GATE = replace(RUN, label="failed", tone="invalid", gate="failed", gate_checks=["loss"])
 ACCEPTED = replace(RUN, verdict="invalid", label="passed", tone="valid", failed=["set"])
 UNEXPECTEDLY_VALID = replace(RUN, label="failed", tone="invalid", outcome="valid, but it fails")

@@ -30,17 +30,20 @@ SECOND = 1_000_000_000
 
 def stale_read_history(value) -> History:
     rows = [
-        ("invoke", 0, "write", ["k", 1]), ("ok", 0, "write", ["k", 1]),
+        ("invoke", 0, "write", ["k", 1]),
+        ("ok", 0, "write", ["k", 1]),
         ("invoke", NEMESIS, "start-partition", {"number": 0}),
         ("info", NEMESIS, "start-partition", {"did": {"kind": "primary"}}),
         ("invoke", 1, "write", ["k", value]),
-        ("invoke", 2, "read", ["k", None]), ("ok", 2, "read", ["k", value]),
+        ("invoke", 2, "read", ["k", None]),
+        ("ok", 2, "read", ["k", value]),
         ("invoke", NEMESIS, "start-failover", {"number": 1}),
         ("info", NEMESIS, "start-failover", {"did": {"new": "n2"}}),
-        ("invoke", 2, "read", ["k", None]), ("ok", 2, "read", ["k", 1]),
+        ("invoke", 2, "read", ["k", None]),
+        ("ok", 2, "read", ["k", 1]),
         ("invoke", NEMESIS, "stop-partition", {"number": 0}),
         ("info", NEMESIS, "stop-partition", {"effective": True, "effect": {"bytes_held": 9}}),
-    ]  # fmt: skip
+    ]
     return History(Op(i, i * SECOND // 3, *row, node="n1") for i, row in enumerate(rows))
 
 
@@ -48,8 +51,12 @@ def render_report(value=2) -> str:
     ops = stale_read_history(value)
     verdict = check(ops, Register(), independent=True)
     coverage = Verdict(valid=True, why="x", evidence={"operations": {"read": {"ok": 2}}})
-    results = Results(valid=False, why=verdict.why, expect="valid",
-                      claims={"linearizable": verdict, "coverage": coverage})  # fmt: skip
+    results = Results(
+        valid=False,
+        why=verdict.why,
+        expect="valid",
+        claims={"linearizable": verdict, "coverage": coverage},
+    )
     return render(document(RECORD, results, Recorded(ops)), Path("results/x"))
 
 
@@ -63,8 +70,14 @@ def test_the_page_begins_with_the_verdict_and_has_every_part() -> None:
         "invalid redis register , faults partition, failover , seed 0 "
         "A stale read of key k after n2 was promoted"
     )
-    for part in ("n2 was promoted", "Timeline", "it blocked 9 bytes",
-                 "harness run --seed 1", "Redis 7.0.15", "read 2"):  # fmt: skip
+    for part in (
+        "n2 was promoted",
+        "Timeline",
+        "it blocked 9 bytes",
+        "harness run --seed 1",
+        "Redis 7.0.15",
+        "read 2",
+    ):
         assert part in text, part
 
 
@@ -91,9 +104,12 @@ def test_dozens_of_options_do_not_fill_the_first_screen(count: int, listed: int)
 
 
 def test_the_timeline_is_between_failed_and_passed_checks() -> None:
-    claims = {"copies": Verdict(valid=True, why="x"), "coverage": Verdict(valid=True, why="x"),
-              "open": Verdict(valid="unknown", why="z"),
-              "fails": Verdict(valid=False, why="y")}  # fmt: skip
+    claims = {
+        "copies": Verdict(valid=True, why="x"),
+        "coverage": Verdict(valid=True, why="x"),
+        "open": Verdict(valid="unknown", why="z"),
+        "fails": Verdict(valid=False, why="y"),
+    }
     results = Results(valid=False, why="y", expect="valid", claims=claims)
     text = text_of(
         render(document(RECORD, results, Recorded(stale_read_history(2))), Path("results/x"))
@@ -132,11 +148,22 @@ def test_lost_writes_of_an_application_come_first() -> None:
         KeyGroup(name="order:*", count=3, keys=keys, writes=4, first=first, effect="missing"),
         KeyGroup(name="stock", count=1, keys=["stock"], writes=3, first="DECR stock"),
     ]
-    term = Term(node="n1", from_s=0.5, until_s=1.5, writes=7, next=("n2", 1.25),
-                faults=[("partition", 0, 0.25)], alike=groups)  # fmt: skip
+    term = Term(
+        node="n1",
+        from_s=0.5,
+        until_s=1.5,
+        writes=7,
+        next=("n2", 1.25),
+        faults=[("partition", 0, 0.25)],
+        alike=groups,
+    )
     claim = Verdict(valid=False, why="lost", evidence={"terms": [msgspec.to_builtins(term)]})
-    results = Results(valid=False, why="lost", expect="valid", claims={"kept-writes": claim,
-                      "coverage": Verdict(valid=True, why="x")})  # fmt: skip
+    results = Results(
+        valid=False,
+        why="lost",
+        expect="valid",
+        claims={"kept-writes": claim, "coverage": Verdict(valid=True, why="x")},
+    )
     html = render(document(RECORD, results, Recorded(stale_read_history(2))), Path("results/x"))
     text = text_of(html)
     assert text.index("Lost writes") < text.index("Failed checks")
@@ -150,19 +177,37 @@ def test_lost_writes_of_an_application_come_first() -> None:
 
 
 def test_violations_are_grouped_by_kind() -> None:
-    row = {"begin_s": 1.5, "end_s": None, "who": "client 3 at n1 (primary)", "what": "add <7>",
-           "outcome": "outcome unknown"}  # fmt: skip
-    findings = [{"kind": kind, "sentence": f"7 is {kind}", "rows": [row]}
-                for kind in ("lost", "lost", "read twice")]  # fmt: skip
-    claim = Verdict(valid=False, why="lost", evidence={
-        "findings": findings, "violations": {"lost": 5, "read twice": 1}})  # fmt: skip
-    results = Results(valid=False, why="lost", expect="valid", claims={"set": claim,
-                      "coverage": Verdict(valid=True, why="x")})  # fmt: skip
+    row = {
+        "begin_s": 1.5,
+        "end_s": None,
+        "who": "client 3 at n1 (primary)",
+        "what": "add <7>",
+        "outcome": "outcome unknown",
+    }
+    findings = [
+        {"kind": kind, "sentence": f"7 is {kind}", "rows": [row]}
+        for kind in ("lost", "lost", "read twice")
+    ]
+    claim = Verdict(
+        valid=False,
+        why="lost",
+        evidence={"findings": findings, "violations": {"lost": 5, "read twice": 1}},
+    )
+    results = Results(
+        valid=False,
+        why="lost",
+        expect="valid",
+        claims={"set": claim, "coverage": Verdict(valid=True, why="x")},
+    )
     html = render(document(RECORD, results, Recorded(stale_read_history(2))), Path("results/x"))
     text = text_of(html.partition('<template id="document"')[0])
     text = text[text.index("7 is lost Failed check") :]
     assert re.findall("7 is lost|4 more of this type|7 is read twice", text) == [
-        "7 is lost", "4 more of this type", "7 is lost", "7 is read twice"]  # fmt: skip
+        "7 is lost",
+        "4 more of this type",
+        "7 is lost",
+        "7 is read twice",
+    ]
     assert "1.500 s client 3 at n1 (primary): add &lt;7&gt;; outcome unknown" in text
     assert "3 more were counted, but their details were not stored." in text
     assert "findings" not in text
@@ -174,10 +219,11 @@ def test_the_document_keeps_the_fields_of_earlier_releases() -> None:
     finding = {"kind": "lost", "sentence": "1 is lost", "rows": [row]}
     claims = {
         "linearizable": check(ops, Register(), independent=True),
-        "set": Verdict(valid=False, why="lost", evidence={
-            "findings": [finding], "violations": {"lost": 1}}),
+        "set": Verdict(
+            valid=False, why="lost", evidence={"findings": [finding], "violations": {"lost": 1}}
+        ),
         "coverage": Verdict(valid=True, why="x"),
-    }  # fmt: skip
+    }
     results = Results(valid=False, why="lost", expect="valid", claims=claims)
     record = msgspec.structs.replace(RECORD, nodes=["n1", "n2"])
     shown = document(record, results, Recorded(ops))
@@ -235,8 +281,10 @@ def test_a_model_holds_if_a_stronger_model_holds() -> None:
 def test_a_remedy_with_a_command_is_also_shown_as_the_cause() -> None:
     remedy = "Writes are synced once a second. Set --option appendfsync=always."
     ops = stale_read_history(2)
-    claims = {"linearizable": check(ops, Register(), independent=True),
-              "coverage": Verdict(valid=True, why="")}  # fmt: skip
+    claims = {
+        "linearizable": check(ops, Register(), independent=True),
+        "coverage": Verdict(valid=True, why=""),
+    }
     results = Results(valid=False, why="", expect="valid", claims=claims)
     shown = document(msgspec.structs.replace(RECORD, remedies=[remedy]), results, Recorded(ops))
     assert shown.next[0].command

@@ -18,8 +18,11 @@ def check_with_report(
 ) -> str:
     """Return the page that `harness check --report` writes."""
     path, page = tmp_path / "a.jsonl", tmp_path / "a.html"
-    path.write_text("".join(json.dumps({"index": i, "time": i, **event}) + "\n"
-                            for i, event in enumerate(events)))  # fmt: skip
+    path.write_text(
+        "".join(
+            json.dumps({"index": i, "time": i, **event}) + "\n" for i, event in enumerate(events)
+        )
+    )
     assert run_command(["check", str(path), "--model", model, "--report", str(page)]) == code
     return page.read_text()
 
@@ -32,10 +35,14 @@ def check_with_report(
 def test_the_first_operation_is_drawn_at_its_time(
     tmp_path: Path, step_ns: int, expected_labels: list[str], other: str
 ) -> None:
-    text = check_with_report(tmp_path, "register", [
-        {"time": i * step_ns, "type": kind, "process": 0, "f": "read", "value": 7}
-        for i, kind in enumerate(("invoke", "ok"))
-    ])  # fmt: skip
+    text = check_with_report(
+        tmp_path,
+        "register",
+        [
+            {"time": i * step_ns, "type": kind, "process": 0, "f": "read", "value": 7}
+            for i, kind in enumerate(("invoke", "ok"))
+        ],
+    )
     svg = text.partition('<svg class="across"')[2].partition("</svg>")[0]
     assert all(text in svg for text in expected_labels), svg
     assert other not in svg
@@ -43,10 +50,15 @@ def test_the_first_operation_is_drawn_at_its_time(
 
 def test_arrows_say_why_transactions_precede_each_other(tmp_path: Path) -> None:
     skew = [["r", "x", None], ["w", "y", 1]], [["r", "y", None], ["w", "x", 2]]
-    text = check_with_report(tmp_path, "serializable", [
-        {"type": kind, "process": i, "f": "txn", "value": skew[i]}
-        for kind in ("invoke", "ok") for i in (0, 1)
-    ])  # fmt: skip
+    text = check_with_report(
+        tmp_path,
+        "serializable",
+        [
+            {"type": kind, "process": i, "f": "txn", "value": skew[i]}
+            for kind in ("invoke", "ok")
+            for i in (0, 1)
+        ],
+    )
     drawings = re.findall(r'<svg class="(\w+) cycle".*?</svg>', text)
     assert drawings == ["across", "down"]
     assert text.count(">rw x</text>") == text.count(">rw y</text>") == 2
@@ -56,9 +68,11 @@ def test_arrows_say_why_transactions_precede_each_other(tmp_path: Path) -> None:
 def test_operations_that_violate_an_isolation_level_are_drawn(tmp_path: Path) -> None:
     """The SVG is rendered, not shown as source text."""
     value = [["append", "x", 1], ["r", "x", []]]
-    text = check_with_report(tmp_path, "serializable", [
-        {"type": kind, "process": 0, "f": "txn", "value": value} for kind in ("invoke", "ok")
-    ])  # fmt: skip
+    text = check_with_report(
+        tmp_path,
+        "serializable",
+        [{"type": kind, "process": 0, "f": "txn", "value": value} for kind in ("invoke", "ok")],
+    )
     assert text.count('<svg class="across"') == 1
     assert "&lt;svg" not in text
 
@@ -70,21 +84,38 @@ def test_operations_that_violate_an_isolation_level_are_drawn(tmp_path: Path) ->
         ("write", [["LPOP", "a"], None], "info", ["LPOP a"]),
         ("txn", [["r", "x", "a"], ["w", "y", "b"]], "ok", ["read x: a", "write y: b"]),
         ("txn", [["r", "x", None], ["append", "y", "b"]], "info", ["append y: b"]),
-        ("txn", [["r", i, i] for i in range(7)], "ok",
-         [*(f"read {i}: {i}" for i in range(4)), "and 3 more steps"]),
-        ("read", None, "ok", ["read nothing"]), ("read", 4, "ok", ["read 4"]),
-        ("read", None, "info", ["read"]), ("read", [3, 4], "ok", ["read 3 4"]),
+        (
+            "txn",
+            [["r", i, i] for i in range(7)],
+            "ok",
+            [*(f"read {i}: {i}" for i in range(4)), "and 3 more steps"],
+        ),
+        ("read", None, "ok", ["read nothing"]),
+        ("read", 4, "ok", ["read 4"]),
+        ("read", None, "info", ["read"]),
+        ("read", [3, 4], "ok", ["read 3 4"]),
         ("read", [1, 2, 3, 4, 5], "ok", ["read 5 values, last 5"]),
-        ("add", [7, True], "ok", ["add 7"]), ("append", 41, "info", ["append 41"]),
-        ("cas", [1, 2], "info", ["cas 1 to 2"]), ("cas", [1, 2, 1], "ok", ["cas 1 to 2"]),
-        ("cas", [1, 2, 3], "ok", ["cas 1 to 2, saw 3"]), ("write", 9, "ok", ["write 9"]),
+        ("add", [7, True], "ok", ["add 7"]),
+        ("append", 41, "info", ["append 41"]),
+        ("cas", [1, 2], "info", ["cas 1 to 2"]),
+        ("cas", [1, 2, 1], "ok", ["cas 1 to 2"]),
+        ("cas", [1, 2, 3], "ok", ["cas 1 to 2, saw 3"]),
+        ("write", 9, "ok", ["write 9"]),
         ("read", [["XRANGE", "a"], [["0-1", ["f", None]]]], "ok", ['XRANGE a: "0-1" f nothing']),
-        ("watched", [["WATCH", "a", ["GET", "a"], ["DEL", "b"]], ["1", None], 5, 6], "ok",
-         ["WATCH a", 'GET a: "1"', "EXEC of DEL b: aborted"]),
-        ("listen", {"SUBSCRIBE a": {"since": 9, "heard": [4]}, "SUBSCRIBE b": {"since": 9}}, "ok",
-         ["SUBSCRIBE a received 4", "SUBSCRIBE b received nothing"]),
+        (
+            "watched",
+            [["WATCH", "a", ["GET", "a"], ["DEL", "b"]], ["1", None], 5, 6],
+            "ok",
+            ["WATCH a", 'GET a: "1"', "EXEC of DEL b: aborted"],
+        ),
+        (
+            "listen",
+            {"SUBSCRIBE a": {"since": 9, "heard": [4]}, "SUBSCRIBE b": {"since": 9}},
+            "ok",
+            ["SUBSCRIBE a received 4", "SUBSCRIBE b received nothing"],
+        ),
     ],
-)  # fmt: skip
+)
 def test_bars_are_labelled_with_their_operations(
     f: str, value: Any, outcome: str, lines: list[str]
 ) -> None:

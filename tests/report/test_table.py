@@ -79,10 +79,12 @@ def test_long_values_are_truncated_and_marked() -> None:
 
 
 RECORD = RunRecord(
-    spec=Spec(), command="", target=TargetInfo(target="redis", version="7"),
+    spec=Spec(),
+    command="",
+    target=TargetInfo(target="redis", version="7"),
     environment=EnvironmentInfo(environment="local"),
     clients_began="2026-12-23T05:00:00.5+01:00",
-)  # fmt: skip
+)
 
 
 def logs_and_page_lines(
@@ -114,8 +116,9 @@ def test_log_lines_are_aligned_with_the_history(tmp_path, time) -> None:
     )
     assert lines == [f"750000\t1\t{time} here", "750000\t1\t  and there"]
     assert [(f.name, f.lines, f.told) for f in found.files] == [
-        ("guard/guard.log", 1, 0), ("n1/n1.log", 2, 2),
-    ]  # fmt: skip
+        ("guard/guard.log", 1, 0),
+        ("n1/n1.log", 2, 2),
+    ]
 
 
 def test_logs_of_a_simulation_begin_before_its_clients(tmp_path) -> None:
@@ -144,8 +147,9 @@ def table(browser: Chrome, tmp_path: Path):
     """Return a function that opens the report of a history and waits for its table."""
 
     def open_report(ops: History) -> Chrome:
-        results = Results(valid=True, why="", expect="valid",
-                          claims={"coverage": Verdict(valid=True, why="")})  # fmt: skip
+        results = Results(
+            valid=True, why="", expect="valid", claims={"coverage": Verdict(valid=True, why="")}
+        )
         recorded = Recorded(ops)
         page = tmp_path / "report.html"
         shown = document(RECORD, results, recorded, lambda op: [f"h:k{op.value[0]}"], tmp_path)
@@ -210,21 +214,31 @@ def test_the_table_describes_each_operation(table) -> None:
 
 def test_the_table_and_the_drawings_use_the_same_labels(table) -> None:
     calls = [
-        ("read", None, "ok"), ("read", None, "info"), ("read", [1, 2, 3], "ok"),
-        ("read", list(range(9)), "ok"), ("write", 3, "fail"), ("cas", [1, 2, 1], "ok"),
-        ("cas-watch", [1, 2, 3], "ok"), ("cas", [1, 2], "info"), ("append", [4, 2], "ok"),
-        ("add", [4, True], "ok"), ("add", 4, "info"),
+        ("read", None, "ok"),
+        ("read", None, "info"),
+        ("read", [1, 2, 3], "ok"),
+        ("read", list(range(9)), "ok"),
+        ("write", 3, "fail"),
+        ("cas", [1, 2, 1], "ok"),
+        ("cas-watch", [1, 2, 3], "ok"),
+        ("cas", [1, 2], "info"),
+        ("append", [4, 2], "ok"),
+        ("add", [4, True], "ok"),
+        ("add", 4, "info"),
         ("transfer", {"amount": 3, "from": 1, "to": 2, "number": 7}, "ok"),
-        ("read", {"0": 10, "1": 12}, "ok"), ("txn", [["r", 1, 2], ["append", 2, 3]], "ok"),
-        ("txn", [["r", 1, None], ["w", 2, 3]], "info"), ("txn", [["r", 1, None]], "info"),
-        ("txn", [["w", n, n] for n in range(9)], "ok"), ("set", [["SET", "a", "b"], "OK"], "ok"),
+        ("read", {"0": 10, "1": 12}, "ok"),
+        ("txn", [["r", 1, 2], ["append", 2, 3]], "ok"),
+        ("txn", [["r", 1, None], ["w", 2, 3]], "info"),
+        ("txn", [["r", 1, None]], "info"),
+        ("txn", [["w", n, n] for n in range(9)], "ok"),
+        ("set", [["SET", "a", "b"], "OK"], "ok"),
         ("read", [["a", ["b", 2]], 5], "ok"),
         ("write", [["SET", "a", ["x", 5000], ["é"]], "OK", 5, 6], "ok"),
         ("watched", [["WATCH", "a", ["GET", "a"], ["DEL", "b"]], ["1", [1]], 5, 6], "ok"),
         ("watched", [["WATCH", "a", ["GET", "a"], ["DEL", "b"]], ["1", None], 5, 6], "ok"),
         ("watched", [["WATCH", "a", ["GET", "a"], ["DEL", "b"]], None, 5, None], "info"),
         ("listen", {"SUBSCRIBE a": {"since": 9, "heard": [4]}, "SUBSCRIBE b": {"since": 9}}, "ok"),
-    ]  # fmt: skip
+    ]
     browser = table(sequential_history(write(1)))
     labels_js = (
         "return arguments[0].map(([f, value, type]) => operationLabel(f, value, type === 'ok'))"

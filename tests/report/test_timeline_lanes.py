@@ -75,9 +75,12 @@ def write_report(
     history: History, folder: Path, lost: list[int], lanes: list[Lane] | None = None
 ) -> Path:
     record = RunRecord(
-        spec=Spec(), command="", target=TargetInfo(target="redis", version="7"),
-        environment=EnvironmentInfo(environment="local"), nodes=["n1", "n2"],
-    )  # fmt: skip
+        spec=Spec(),
+        command="",
+        target=TargetInfo(target="redis", version="7"),
+        environment=EnvironmentInfo(environment="local"),
+        nodes=["n1", "n2"],
+    )
     path = folder / "report.html"
     shown = document(
         record, make_results(history, lost), Recorded(history), lambda op: [str(op.value[0])]
@@ -116,8 +119,10 @@ def lane_for_roles(*reports: tuple[str | None, str]) -> list[tuple[str, float, f
 
     Each report is (role, replication ID). n1 is the primary until 4 s.
     """
-    changes = [NodeRole(since=i * SECOND, node="n1", role=role, history=history)
-               for i, (role, history) in enumerate(reports)]  # fmt: skip
+    changes = [
+        NodeRole(since=i * SECOND, node="n1", role=role, history=history)
+        for i, (role, history) in enumerate(reports)
+    ]
     history = make_write_history(800)
     for op in operations(RolesSeen(changes=changes), None, len(history), 8 * SECOND):
         history.append(op)
@@ -130,9 +135,14 @@ def test_a_live_run_infers_the_primary_from_replies() -> None:
     """The changes of primary are recorded only when a run ends, so a live run lacks them."""
     history = History()
     for i, (at, node, role) in enumerate(
-        [(0, "n1", "primary"), (200, "n1", "primary"), (900, "n2", "replica"),
-         (1000, "n2", "primary"), (2000, "n1", "primary")]
-    ):  # fmt: skip
+        [
+            (0, "n1", "primary"),
+            (200, "n1", "primary"),
+            (900, "n2", "replica"),
+            (1000, "n2", "primary"),
+            (2000, "n1", "primary"),
+        ]
+    ):
         history.append(Op(2 * i, at * MS, "invoke", 0, "read", None))
         history.append(Op(2 * i + 1, (at + 1) * MS, "ok", 0, "read", 1, node=node, role=role))
     coverage = {"coverage": Verdict(valid=True, why="")}
@@ -189,7 +199,9 @@ def visible_range_s(page: Page) -> tuple[float, float]:
 
 def offset_of_time(page: Page, time_s: float, row: str) -> tuple[int, int]:
     """Return the pixel offset of a time in a row, relative to the centre of the unzoomed plot."""
-    return tuple(page.run("""
+    return tuple(
+        page.run(
+            """
         const plot = document.querySelector(".axis-plot"), [time, row] = arguments;
         plot.scrollIntoView({block: "center"});
         const canvas = plot.querySelector("canvas");
@@ -197,7 +209,11 @@ def offset_of_time(page: Page, time_s: float, row: str) -> tuple[int, int]:
         const x = canvas.offsetLeft + canvas.offsetWidth * time / 6;
         return [Math.round(x - plot.offsetWidth / 2),
                 Math.round(name.getAttribute("y") - 4 - plot.offsetHeight / 2)];
-    """, time_s, row))  # fmt: skip
+    """,
+            time_s,
+            row,
+        )
+    )
 
 
 def axis_status_text(page: Page) -> str:

@@ -30,9 +30,12 @@ NAMES = ["as it is", "min-replicas-to-write 1", "WAIT 1", "<b>|c"]
 
 def store(root: Path, name: str, *, lost=0, valid=None, seed=1, loss=None, **evidence) -> Run:
     spec = Spec(
-        workload="set", nemesis="kill", variant=name, seed=seed,
+        workload="set",
+        nemesis="kill",
+        variant=name,
+        seed=seed,
         write_concern="wait=1" if "WAIT" in name else "none",
-    )  # fmt: skip
+    )
     evidence |= {"lost": lost, "acknowledged": 9000}
     evidence |= {"losses": [{"writes": lost, "seconds": 12.34}]} if lost else {}
     shares = {"write_available": 1.0, "kept_write_available": 0.1759}
@@ -42,10 +45,13 @@ def store(root: Path, name: str, *, lost=0, valid=None, seed=1, loss=None, **evi
         "availability": Verdict(valid=True, why="", evidence=shares),
     }
     results = Results(
-        valid=not lost if valid is None else valid, why="the reason", expect="valid", claims=checks,
+        valid=not lost if valid is None else valid,
+        why="the reason",
+        expect="valid",
+        claims=checks,
         principal=principal.summarize({"loss": "Lost writes"}, checks),
         measurements=[principal._latency_row("Write latency", {"p50": 0.88, "p99": 502})],
-    )  # fmt: skip
+    )
     run = Run(root / f"test-{9 - NAMES.index(name)}" / str(seed))
     run.create()
     target, env = TargetInfo(target="redis", version="7"), EnvironmentInfo(environment="local")

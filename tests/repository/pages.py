@@ -48,8 +48,19 @@ PAGES = [
     str(path.relative_to(ROOT)) for path in [ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md"))]
 ]
 GUIDES = [page for page in PAGES if page == "README.md" or page.startswith("docs/guides/")]
-MARKS = {"not run", "tested by", "verdicts", "time limit", "shortened", "before", "after",
-         "replace", "file", "output", "nightly"}  # fmt: skip
+MARKS = {
+    "not run",
+    "tested by",
+    "verdicts",
+    "time limit",
+    "shortened",
+    "before",
+    "after",
+    "replace",
+    "file",
+    "output",
+    "nightly",
+}
 BLOCK = re.compile(r"^((?:<!--.*-->\n)*)```(\S*)\n((?s:.*?))^```$", re.MULTILINE)
 MARK = re.compile(r"<!-- ([a-z ]+?)(?: \((.+?)\))?(?:: (.+))? -->")
 

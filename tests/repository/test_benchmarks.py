@@ -65,9 +65,14 @@ REQUIRED_PROGRAMS = {
     "shards.py": "redis-benchmark",
 }
 NEED_NUMPY = {
-    "bars.py", "files.py", "grid.py", "growth.py", "linearizable.py", "long_runs.py",
+    "bars.py",
+    "files.py",
+    "grid.py",
+    "growth.py",
+    "linearizable.py",
+    "long_runs.py",
     "python_model.py",
-}  # fmt: skip
+}
 # Runs each script with --help. They share one process, so that common imports happen only once.
 RUN_HELP_SCRIPT = """
 import runpy, sys
@@ -103,8 +108,10 @@ def test_every_benchmark_starts() -> None:
     scripts = [script for script in documented_scripts() if has_numpy or script not in NEED_NUMPY]
     done = subprocess.run(
         [sys.executable, "-c", RUN_HELP_SCRIPT, ROOT / "benchmarks", *scripts],
-        capture_output=True, text=True, check=False,
-    )  # fmt: skip
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     assert done.returncode == 0, done.stderr
     assert done.stdout.count("usage: ") == len(scripts)
 
@@ -129,7 +136,10 @@ def test_a_benchmark_prints_its_figures(script: str, nothing_left: Path) -> None
     more = [str(nothing_left / "growth.svg")] if script == "growth.py" else []
     done = subprocess.run(
         [sys.executable, ROOT / "benchmarks" / script, *QUICK_ARGUMENTS[script], *more],
-        cwd=nothing_left, capture_output=True, text=True, check=False,
-    )  # fmt: skip
+        cwd=nothing_left,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     assert done.returncode == 0, done.stderr
     assert re.search(r"\d([.,]| of )?\d", done.stdout), done.stdout

@@ -21,11 +21,20 @@ def run_pytest(folder, plugin, modules, ci="1"):
     for name, source in modules.items():
         (folder / f"{name}.py").write_text(f"import pytest\n{source}\n")
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-p", f"tests.support.{plugin}", "--basetemp=temporary",
-         "--continue-on-collection-errors", "--junit-xml=reports/junit.xml"],
+        [
+            sys.executable,
+            "-m",
+            "pytest",
+            "-p",
+            f"tests.support.{plugin}",
+            "--basetemp=temporary",
+            "--continue-on-collection-errors",
+            "--junit-xml=reports/junit.xml",
+        ],
         env=os.environ | {"CI": ci, "PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
-        cwd=folder, check=False,
-    )  # fmt: skip
+        cwd=folder,
+        check=False,
+    )
     cases = ElementTree.parse(folder / "reports/junit.xml").iter("testcase")
     failed = {case.get("name") for case in cases if {"error", "failure"} & {e.tag for e in case}}
     return done.returncode, failed
@@ -105,9 +114,13 @@ def make_with_failing_tests(folder, target):
     for name in ("installed", "installed-test"):
         (folder / ".venv" / name).touch()
     done = subprocess.run(
-        ["make", "--silent", target], env={"PATH": os.environ["PATH"]},
-        cwd=folder, capture_output=True, text=True, check=False,
-    )  # fmt: skip
+        ["make", "--silent", target],
+        env={"PATH": os.environ["PATH"]},
+        cwd=folder,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     assert done.returncode != 0
     return done.stdout
 

@@ -52,8 +52,21 @@ TIME_LIMIT_S = "1"
 # Files and programs that the pages assume the reader has: one folder per page, plus `bin`.
 READER_FILES = Path(__file__).with_name("reader_files")
 # Only commands that stay on this machine may run. Add a program after checking its defaults.
-PROGRAMS = {"harness", "python", "pytest", "redis-server", "redis-cli", "openssl", "cat", "echo",
-            "eval", "export", "until", "kill", "wait"}  # fmt: skip
+PROGRAMS = {
+    "harness",
+    "python",
+    "pytest",
+    "redis-server",
+    "redis-cli",
+    "openssl",
+    "cat",
+    "echo",
+    "eval",
+    "export",
+    "until",
+    "kill",
+    "wait",
+}
 PROGRAMS_NOT_RUN = {"apt", "make", "python3", "pip", "npm", "docker", "dask", "strace"}
 REMOTE = re.compile(
     r"--hosts|--env (docker|netns)|--compose-project|--label|--image|--scheduler|--listen 0\.|://"
@@ -153,10 +166,14 @@ class PageRunner:
         }
         self._bash = stack.enter_context(
             subprocess.Popen(
-                ["bash", "--norc"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
-                cwd=self.folder, env=self._env,
+                ["bash", "--norc"],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                text=True,
+                cwd=self.folder,
+                env=self._env,
             )
-        )  # fmt: skip
+        )
         stack.callback(self._kill_after_failure)
         self.finished = False
 
@@ -508,8 +525,11 @@ def test_a_command_that_is_not_run_is_resolved(
             run.read_application(parameters)
             resolve(run.make_spec(1, **parameters))
         else:
-            parameters = {p.name: context.params[p.name] for p in run.command.params
-                     if p.expose_value and p.name not in hunt.EXCLUDED_RUN_OPTIONS}  # fmt: skip
+            parameters = {
+                p.name: context.params[p.name]
+                for p in run.command.params
+                if p.expose_value and p.name not in hunt.EXCLUDED_RUN_OPTIONS
+            }
             resolve(hunt._hunt_options(seed=1, **parameters).spec)
 
 

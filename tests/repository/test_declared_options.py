@@ -22,8 +22,11 @@ def options_mentioned_in(text: str) -> set[str]:
     for option in DECLARED_OPTIONS:
         if option.flag not in text and option.name not in text:  # much faster than the patterns
             continue
-        patterns = [rf"{option.flag}(?![\w-])", rf"\bplace\.{option.name}\b",
-                    rf"\bPlace\([^)]*\b{option.name}="]  # fmt: skip
+        patterns = [
+            rf"{option.flag}(?![\w-])",
+            rf"\bplace\.{option.name}\b",
+            rf"\bPlace\([^)]*\b{option.name}=",
+        ]
         if "_" in option.name:
             patterns.append(rf"\b{option.name}\b")
         if any(re.search(pattern, text) for pattern in patterns):
@@ -33,8 +36,11 @@ def options_mentioned_in(text: str) -> set[str]:
 
 @pytest.mark.slow
 def test_only_environments_name_their_options() -> None:
-    sources = [*ROOT.glob("harness/**/*.py"), *ROOT.glob("consistency_harness/**/*.py"),
-               *ROOT.glob("targets/**/*.py")]  # fmt: skip
+    sources = [
+        *ROOT.glob("harness/**/*.py"),
+        *ROOT.glob("consistency_harness/**/*.py"),
+        *ROOT.glob("targets/**/*.py"),
+    ]
     assert len(sources) > 200
     outside = [path for path in sources if ROOT / "harness" / "environments" not in path.parents]
     named = {

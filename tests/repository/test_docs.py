@@ -96,10 +96,13 @@ def test_the_example_driver_reports_values_and_errors(tmp_path: Path) -> None:
     with redis_server(tmp_path / "server") as port:
         for command, field in calls:
             done = subprocess.run(
-                [sys.executable, "-c", driver], input=json.dumps({"id": 7, "command": command}),
-                env={"REDIS_URL": f"redis://{LOOPBACK}:{port}"}, capture_output=True, text=True,
+                [sys.executable, "-c", driver],
+                input=json.dumps({"id": 7, "command": command}),
+                env={"REDIS_URL": f"redis://{LOOPBACK}:{port}"},
+                capture_output=True,
+                text=True,
                 check=True,
-            )  # fmt: skip
+            )
             assert json.loads(done.stdout) == {"id": 7, field: "OK" if field == "value" else ANY}
 
 
@@ -135,23 +138,38 @@ def test_the_examples_of_the_library_run(tmp_path: Path) -> None:
     assert names["verdict"].valid is True
     extensions = "tests.extensions"
     spec = harness.Spec(
-        target="documented:MyDatabase", environment="simulated", time_limit_s=9, rate=100, seed=2,
-        workload=f"{extensions}.hello:Hello", nemesis=f"{extensions}.reset:Reset",
-    )  # fmt: skip
+        target="documented:MyDatabase",
+        environment="simulated",
+        time_limit_s=9,
+        rate=100,
+        seed=2,
+        workload=f"{extensions}.hello:Hello",
+        nemesis=f"{extensions}.reset:Reset",
+    )
     results = harness.run(spec, harness.plan_run(tmp_path, "own"))
     assert results.valid is True, results.why
     assert results.claims["coverage"].evidence["faults"][spec.nemesis]["effective"]
     spec = harness.Spec(
-        target="documented:SmallDB", environment="simulated", workload=f"{extensions}.hello:Hello",
-        nemesis="kill", time_limit_s=4, rate=50, seed=1,
-    )  # fmt: skip
+        target="documented:SmallDB",
+        environment="simulated",
+        workload=f"{extensions}.hello:Hello",
+        nemesis="kill",
+        time_limit_s=4,
+        rate=50,
+        seed=1,
+    )
     results = harness.run(spec, harness.plan_run(tmp_path, "small"))
     assert results.valid is True, results.why
 
 
 def test_the_example_model_highest_checks_histories() -> None:
-    events = [("invoke", 0, "write", 2), ("ok", 0, "write", 2), ("invoke", 0, "write", 1),
-              ("ok", 0, "write", 1), ("invoke", 0, "read", None)]  # fmt: skip
+    events = [
+        ("invoke", 0, "write", 2),
+        ("ok", 0, "write", 2),
+        ("invoke", 0, "write", 1),
+        ("ok", 0, "write", 1),
+        ("invoke", 0, "read", None),
+    ]
     for seen, valid in ((2, True), (1, False)):
         history = History(
             Op(i, i, *event) for i, event in enumerate([*events, ("ok", 0, "read", seen)])

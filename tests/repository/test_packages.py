@@ -15,8 +15,15 @@ import pytest
 ROOT = Path(__file__).resolve().parents[2]
 SUFFIXES = {".py", ".js", ".mjs", ".pyi", ".typed", ".css", ".j2", ".toml", ".md", ".so"}
 SOURCES = SUFFIXES - {".md", ".so"} | {".c", ".h", ".hpp", ".cpp", ".ts", ".json"}
-TOP_FILES = {"CHANGELOG.md", "CMakeLists.txt", "LICENSE", "PKG-INFO", "README.md", "SECURITY.md",
-             "pyproject.toml"}  # fmt: skip
+TOP_FILES = {
+    "CHANGELOG.md",
+    "CMakeLists.txt",
+    "LICENSE",
+    "PKG-INFO",
+    "README.md",
+    "SECURITY.md",
+    "pyproject.toml",
+}
 
 pytestmark = pytest.mark.build
 
@@ -76,9 +83,12 @@ def test_the_wheel_works_in_a_fresh_virtual_environment(programs: Path, tmp_path
         (("check", "results/latest/history.jsonl", "--model", "cas-register"), "valid "),
     ):
         done = subprocess.run(
-            [programs / "harness", *arguments], cwd=tmp_path, capture_output=True, text=True,
+            [programs / "harness", *arguments],
+            cwd=tmp_path,
+            capture_output=True,
+            text=True,
             check=False,
-        )  # fmt: skip
+        )
         assert done.returncode == 0, done.stdout + done.stderr
         assert done.stdout.startswith(verdict)
 

@@ -155,5 +155,7 @@ def test_a_field_that_is_renamed_or_required_is_noticed() -> None:
 def test_updating_the_surface_list_adds_entries_and_never_removes_any() -> None:
     old: Lines = {"commands": ["run", "run --old", "run --seed"], REMOVALS_SECTION: ["x: why"]}
     less: Lines = {"commands": ["new", "run", "run --seed (required)", "run RUN (required)"]}
-    assert updated_surface(old, less) == {"commands": ["new", "run", "run --old", "run --seed"],
-                                  REMOVALS_SECTION: ["x: why"]}  # fmt: skip
+    assert updated_surface(old, less) == {
+        "commands": ["new", "run", "run --old", "run --seed"],
+        REMOVALS_SECTION: ["x: why"],
+    }

@@ -12,12 +12,21 @@ from targets.memorydb_py.thresholds import DEFINITIONS
 TARGETS = Path(__file__).resolve().parents[2] / "targets"
 PACKAGES = ("memorydb_py", "servers", "engine")
 NOT_IN_A_SERVER = (
-    "memorydb_py/audit/", "memorydb_py/bugs/", "memorydb_py/configuration.py",
-    "memorydb_py/log/inspect.py", "memorydb_py/operator.py", "memorydb_py/split_brain.py",
-    "memorydb_py/target.py", "memorydb_py/topology.py", "engine/models/", "engine/frozen_state.py",
-    "engine/history_encoding.py", "engine/value_summary.py", "engine/serialization/aof_rewrite.py",
+    "memorydb_py/audit/",
+    "memorydb_py/bugs/",
+    "memorydb_py/configuration.py",
+    "memorydb_py/log/inspect.py",
+    "memorydb_py/operator.py",
+    "memorydb_py/split_brain.py",
+    "memorydb_py/target.py",
+    "memorydb_py/topology.py",
+    "engine/models/",
+    "engine/frozen_state.py",
+    "engine/history_encoding.py",
+    "engine/value_summary.py",
+    "engine/serialization/aof_rewrite.py",
     "memorydb_py/simulated/",
-)  # fmt: skip
+)
 # The numeric constants that are not thresholds, as `module.NAME`, by reason.
 CONSTANTS = {
     "a tuning value of the process, which selects no path in the server": """

@@ -45,9 +45,13 @@ class Host:
             "PIP_COMPILE": "false",
         }
         return subprocess.run(
-            ["bash", "-e", "-c", script], cwd=self.home, env={**inherited, **own, **env},
-            capture_output=True, text=True, check=False,
-        )  # fmt: skip
+            ["bash", "-e", "-c", script],
+            cwd=self.home,
+            env={**inherited, **own, **env},
+            capture_output=True,
+            text=True,
+            check=False,
+        )
 
 
 Runner = Host | CleanSystem

@@ -87,10 +87,26 @@ def test_the_list_updates_while_a_run_is_in_progress(
 ) -> None:
     """The page shows new operations, and then the verdict, without a manual reload."""
     run = subprocess.Popen(
-        [sys.executable, "-m", "harness", "run", "--target", "redis-model", "--workload", "set",
-         "--nodes", "1", "--rate", "20", "--time-limit", "600", "--results", str(results)],
+        [
+            sys.executable,
+            "-m",
+            "harness",
+            "run",
+            "--target",
+            "redis-model",
+            "--workload",
+            "set",
+            "--nodes",
+            "1",
+            "--rate",
+            "20",
+            "--time-limit",
+            "600",
+            "--results",
+            str(results),
+        ],
         stdout=subprocess.DEVNULL,
-    )  # fmt: skip
+    )
 
     def displayed_seconds(_: object) -> str | None:
         found = re.search(r"(\d+) s, [\d,]+ operations per second", browser.page_source)

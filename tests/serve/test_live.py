@@ -29,8 +29,15 @@ from tests.support.runs.samples import XSS_PAYLOAD
 def whole(tmp_path_factory: pytest.TempPathFactory) -> Run:
     """A finished simulated run, with its verdict and report."""
     run = Run(tmp_path_factory.mktemp("whole") / "test" / "run")
-    spec = Spec(target="redis-model", environment="simulated", workload="register", seed=1,
-                nemesis="partition,failover", time_limit_s=8, rate=200)  # fmt: skip
+    spec = Spec(
+        target="redis-model",
+        environment="simulated",
+        workload="register",
+        seed=1,
+        nemesis="partition,failover",
+        time_limit_s=8,
+        rate=200,
+    )
     pipeline.run(spec, run)
     return run
 

@@ -114,9 +114,19 @@ def test_stored_content_cannot_run_scripts(client: TestClient) -> None:
 
 @pytest.mark.parametrize(
     "path",
-    ["/runs/../secret", "/runs/%2e%2e/secret", "/runs/link", "/runs//etc/passwd", "/zip/link",
-     "/zip/../secret", "/live/../results", "/live/%2e%2e/other", "/live/away", "/live/%00"],
-)  # fmt: skip
+    [
+        "/runs/../secret",
+        "/runs/%2e%2e/secret",
+        "/runs/link",
+        "/runs//etc/passwd",
+        "/zip/link",
+        "/zip/../secret",
+        "/live/../results",
+        "/live/%2e%2e/other",
+        "/live/away",
+        "/live/%00",
+    ],
+)
 def test_paths_outside_the_results_are_refused(
     client: TestClient, results: Path, path: str
 ) -> None:
@@ -135,8 +145,11 @@ def test_runs_are_compared_and_downloaded(client: TestClient) -> None:
     assert "valid 1 of 1 -&gt; 0 of 1; 1 invalid; set now fails" in page
     assert client.get("/compare", params={"run": runs[:1]}).status_code == 400
     archive = zipfile.ZipFile(io.BytesIO(client.get("/zip/redis-set-kill/run01").content))
-    assert sorted(archive.namelist()) == ["run01/report.html", "run01/results.json",
-                                          "run01/test.json"]  # fmt: skip
+    assert sorted(archive.namelist()) == [
+        "run01/report.html",
+        "run01/results.json",
+        "run01/test.json",
+    ]
 
 
 def test_a_verdict_written_after_indexing_is_listed(results: Path, client: TestClient) -> None:

@@ -81,8 +81,11 @@ def test_replies_to_customers_match_the_final_state(shop: Shop) -> None:
     lost = [
         order for order in orders if with_retries(lambda order=order: shop.state(*order)) is None
     ]
-    gone = [who for who, (_, _, token) in zip(customers, days, strict=True)
-            if token and with_retries(lambda token=token: shop.customer(token)) != who]  # fmt: skip
+    gone = [
+        who
+        for who, (_, _, token) in zip(customers, days, strict=True)
+        if token and with_retries(lambda token=token: shop.customer(token)) != who
+    ]
     failed = sum(failures for _, failures, _ in days)
     sold = sum(
         STOCK - with_retries(lambda article=article: shop.left(article)) for article in ARTICLES

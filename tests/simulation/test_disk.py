@@ -90,9 +90,16 @@ async def append_after_sync(disk: SimulatedDisk) -> None:
 def test_unsynced_appends_survive_as_a_prefix_whose_last_write_may_be_torn() -> None:
     seen = {dict(files)["f"] for files in power_cut_outcomes(append_after_sync)}
     assert seen == {
-        b"ab", b"abc", b"abc\0", b"ab\0\0", b"abcd",
-        b"abcde", b"abcde\0", b"abcd\0\0", b"abcdef",
-    }  # fmt: skip
+        b"ab",
+        b"abc",
+        b"abc\0",
+        b"ab\0\0",
+        b"abcd",
+        b"abcde",
+        b"abcde\0",
+        b"abcd\0\0",
+        b"abcdef",
+    }
 
 
 async def cancel_pending_fsync(disk: SimulatedDisk) -> None:

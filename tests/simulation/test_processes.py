@@ -353,9 +353,19 @@ def test_events_are_traced(tmp_path) -> None:
     lines = (tmp_path / "trace").read_text().splitlines()
     times, events = zip(*(line.split(" ", 1) for line in lines), strict=True)
     assert list(map(float, times)) == sorted(map(float, times))
-    for event in ("start a#1", "listen a 6379", "connect c1>a:6379 #1", "established c1>a:6379 #1",
-                  "clock a drifts 5 ppm", "clock a jumps 7 ns", "pause a#1", "resume a#1",
-                  "kill a#1", "power off b", "disk b lost nothing"):  # fmt: skip
+    for event in (
+        "start a#1",
+        "listen a 6379",
+        "connect c1>a:6379 #1",
+        "established c1>a:6379 #1",
+        "clock a drifts 5 ppm",
+        "clock a jumps 7 ns",
+        "pause a#1",
+        "resume a#1",
+        "kill a#1",
+        "power off b",
+        "disk b lost nothing",
+    ):
         assert event in events, event
     assert any(e.startswith("c1>a #1 data 5 ") for e in events)
 

@@ -108,8 +108,11 @@ def test_history_names_the_queued_work_and_the_reference_is_valid(
         fault("pause-lease", 0.4, 0.7, pauses_ms=[20], busy_seed=seed),
         fault("pause", 0.8, 1.5, victim="primary", busy_seed=seed),
         options={"lease-ms": "200", "backoff-ms": "350"},
-        time_limit_s=2, keys=0, rate=600, seed=seed,
-    )  # fmt: skip
+        time_limit_s=2,
+        keys=0,
+        rate=600,
+        seed=seed,
+    )
     assert checked.results.valid is True, checked.results.why
     plain, at_lease, busy = (began.what.did for began, _ in checked.recorded.events.faults())
     assert "queued" not in plain

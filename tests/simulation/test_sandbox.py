@@ -25,11 +25,25 @@ def sample_randomness_and_time(seed: int) -> list:
     samples: list = []
 
     def sample_sources() -> list:
-        return [uuid.uuid4(), uuid.uuid1(), secrets.token_hex(8), os.urandom(4), random.random(),
-                random.SystemRandom().random(), time.time(), time.monotonic(),
-                time.perf_counter_ns(), random.Random().random(), os.getrandom(4), os.getpid(),
-                time.localtime(), time.strftime("%T"), time.clock_gettime(time.CLOCK_REALTIME),
-                time.clock_gettime_ns(time.CLOCK_MONOTONIC), time.process_time()]  # fmt: skip
+        return [
+            uuid.uuid4(),
+            uuid.uuid1(),
+            secrets.token_hex(8),
+            os.urandom(4),
+            random.random(),
+            random.SystemRandom().random(),
+            time.time(),
+            time.monotonic(),
+            time.perf_counter_ns(),
+            random.Random().random(),
+            os.getrandom(4),
+            os.getpid(),
+            time.localtime(),
+            time.strftime("%T"),
+            time.clock_gettime(time.CLOCK_REALTIME),
+            time.clock_gettime_ns(time.CLOCK_MONOTONIC),
+            time.process_time(),
+        ]
 
     async def process(host) -> None:
         await asyncio.sleep(0.5)
@@ -91,8 +105,15 @@ def test_pythons_global_random_depends_on_the_seed() -> None:
 
 
 def test_patched_functions_are_restored_after_the_run() -> None:
-    names = [(time, "time"), (time, "sleep"), (os, "urandom"), (threading.Thread, "start"),
-             (random, "_urandom"), (random, "Random"), (time, "localtime")]  # fmt: skip
+    names = [
+        (time, "time"),
+        (time, "sleep"),
+        (os, "urandom"),
+        (threading.Thread, "start"),
+        (random, "_urandom"),
+        (random, "Random"),
+        (time, "localtime"),
+    ]
     before = [getattr(owner, name) for owner, name in names]
     state = random.getstate()
 

@@ -94,8 +94,16 @@ def sample_run_arguments(commit: str) -> list[tuple[str, ...]]:
     runs: list[tuple[str, ...]] = []
     for workload in WORKLOADS[commit]:
         quiet = ("--target", "memorydb", "--workload", workload, "--time-limit", "2")
-        faulty = ("--target", "redis-model", "--workload", workload, "--time-limit", "3",
-                  "--nemesis", "partition,failover")  # fmt: skip
+        faulty = (
+            "--target",
+            "redis-model",
+            "--workload",
+            workload,
+            "--time-limit",
+            "3",
+            "--nemesis",
+            "partition,failover",
+        )
         if commit in FIRST_OF_A_FORMAT or workload in ("set", "messages", "dialogues"):
             runs.append((*quiet, "--env", "simulated"))
         if workload != "dialogues":  # redis-model lacks commands that `dialogues` needs
@@ -107,9 +115,17 @@ def sample_run_arguments(commit: str) -> list[tuple[str, ...]]:
         (*memorydb, "--nemesis", "all"),
         (*memorydb, "--nemesis", "clock-jump,kill", "--workload", "ttl"),
         (*memorydb, "--workload", "commands"),
-        ("--target", "redis", "--workload", "wait", "--nemesis", "partition,failover",
-         "--time-limit", "6"),
-    ]  # fmt: skip
+        (
+            "--target",
+            "redis",
+            "--workload",
+            "wait",
+            "--nemesis",
+            "partition,failover",
+            "--time-limit",
+            "6",
+        ),
+    ]
 
 
 def execute(folder: Path, *command: str) -> int:

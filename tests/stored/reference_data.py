@@ -40,10 +40,13 @@ LIBRARY = "#!lua name=stored\nredis.register_function('answer', function() retur
 YEAR_2100_MS = 4_102_444_800_000
 # The command that reads a key of each type. The key is inserted after the command name.
 READS: dict[bytes, tuple[str, ...]] = {
-    b"string": ("GET",), b"hash": ("HGETALL",), b"list": ("LRANGE", "0", "-1"),
-    b"set": ("SMEMBERS",), b"zset": ("ZRANGE", "0", "-1", "WITHSCORES"),
+    b"string": ("GET",),
+    b"hash": ("HGETALL",),
+    b"list": ("LRANGE", "0", "-1"),
+    b"set": ("SMEMBERS",),
+    b"zset": ("ZRANGE", "0", "-1", "WITHSCORES"),
     b"stream": ("XRANGE", "-", "+"),
-}  # fmt: skip
+}
 
 
 def unpack_release_data(release: str, to: Path) -> Path:
@@ -193,8 +196,9 @@ def write_sample_keys(client: redis.Redis, seed: int) -> None:
     client.execute_command(
         "XREADGROUP", "GROUP", "group", "a", "COUNT", 1, "STREAMS", "stream1", ">"
     )
-    client.execute_command("EVAL", "redis.call('SET', KEYS[1], 1); redis.call('INCR', KEYS[2])", 2,
-                           "{t}one", "{t}two")  # fmt: skip
+    client.execute_command(
+        "EVAL", "redis.call('SET', KEYS[1], 1); redis.call('INCR', KEYS[2])", 2, "{t}one", "{t}two"
+    )
 
 
 def is_trimmed(folder: Path) -> bool:

@@ -44,9 +44,13 @@ def test_run_in_a_newer_format_is_marked_in_the_listing(tmp_path: Path) -> None:
     assert "update harness" in entry.why
 
 
-@pytest.mark.parametrize("content", [
-    {"format": FORMAT + 1, "environment": 1}, {"format": FORMAT + 1, "plan": [{"new": 1}]},
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "content",
+    [
+        {"format": FORMAT + 1, "environment": 1},
+        {"format": FORMAT + 1, "plan": [{"new": 1}]},
+    ],
+)
 def test_plan_in_a_newer_format_is_rejected(content: object, tmp_path: Path) -> None:
     path = tmp_path / "plan.json"
     path.write_text(json.dumps(content))
@@ -65,10 +69,18 @@ def test_baseline_may_have_a_format_version(tmp_path: Path) -> None:
         read_baseline(path)
 
 
-@pytest.mark.parametrize("content", [
-    {"format": "2"}, {"format": True}, {"format": 0}, {"format": 1}, {"format": 1, "spec": 5},
-    {"format": 1, "spec": {"target": "redis", "workload": "set"}}, {"format": FORMAT, "spec": {}},
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "content",
+    [
+        {"format": "2"},
+        {"format": True},
+        {"format": 0},
+        {"format": 1},
+        {"format": 1, "spec": 5},
+        {"format": 1, "spec": {"target": "redis", "workload": "set"}},
+        {"format": FORMAT, "spec": {}},
+    ],
+)
 def test_malformed_record_is_rejected_with_its_location(content: dict, tmp_path: Path) -> None:
     run = write_run_record(tmp_path / "run", **content)
     with pytest.raises(UsageError, match=r"run/test\.json does not describe a run"):

@@ -277,11 +277,18 @@ def test_a_run_records_what_its_verdict_depends_on(tmp_path: Path) -> None:
 
 @pytest.mark.system
 def test_run_records_the_discovered_shards(tmp_path: Path) -> None:
-    spec = Spec(target="memorydb", environment="simulated", options={"shards": "2"}, nodes=4,
-                time_limit_s=1.0, rate=20)  # fmt: skip
+    spec = Spec(
+        target="memorydb",
+        environment="simulated",
+        options={"shards": "2"},
+        nodes=4,
+        time_limit_s=1.0,
+        rate=20,
+    )
     pipeline.execute(spec, Run(tmp_path / "run"))
     found = Run(tmp_path / "run").read_record().found
     assert [(shard.name, shard.nodes) for shard in found.shards] == [
-        ("s1", ["n1", "n3"]), ("s2", ["n2", "n4"]),
-    ]  # fmt: skip
+        ("s1", ["n1", "n3"]),
+        ("s2", ["n2", "n4"]),
+    ]
     assert all(shard.primary in shard.nodes for shard in found.shards)

@@ -49,11 +49,26 @@ def run_test_file(args, file, server, name):
     report = args.out.absolute() / f"{name}-{file.replace('/', '-')}.xml"
     with server as port, report.with_suffix(".log").open("wb") as log:
         subprocess.run(
-            [args.python, "-c", STANDALONE_PYTEST_SCRIPT, file, f"--redis-url=redis://127.0.0.1:{port}/0",
-             "--redis-cluster-nodes=1", "-m", "not onlycluster and not redismod and not replica",
-             "-p", "no:cacheprovider", "--timeout=20", "--tb=native", f"--junitxml={report}"],
-            cwd=args.source, stdout=log, stderr=log, check=False,
-        )  # fmt: skip
+            [
+                args.python,
+                "-c",
+                STANDALONE_PYTEST_SCRIPT,
+                file,
+                f"--redis-url=redis://127.0.0.1:{port}/0",
+                "--redis-cluster-nodes=1",
+                "-m",
+                "not onlycluster and not redismod and not replica",
+                "-p",
+                "no:cacheprovider",
+                "--timeout=20",
+                "--tb=native",
+                f"--junitxml={report}",
+            ],
+            cwd=args.source,
+            stdout=log,
+            stderr=log,
+            check=False,
+        )
     return {
         f"{case.get('classname')}.{case.get('name')}": " ".join(
             each.get("message") or each.tag for each in case if not each.tag.startswith("system")

@@ -29,9 +29,14 @@ def single_node_cluster(program):
     """Run a Redis or a Valkey in cluster mode; yield its port."""
     port, bus = servers.free_ports(2)
     options = {
-        "bind": "127.0.0.1", "port": port, "cluster-port": bus, "cluster-enabled": "yes",
-        "save": "", "enable-protected-configs": "yes", "enable-debug-command": "yes",
-    }  # fmt: skip
+        "bind": "127.0.0.1",
+        "port": port,
+        "cluster-port": bus,
+        "cluster-enabled": "yes",
+        "save": "",
+        "enable-protected-configs": "yes",
+        "enable-debug-command": "yes",
+    }
     arguments = [word for name, value in options.items() for word in (f"--{name}", str(value))]
     with tempfile.TemporaryDirectory() as folder:
         process = subprocess.Popen(

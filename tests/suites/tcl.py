@@ -47,23 +47,45 @@ BASE_PORTS = itertools.count(12_000, 32)  # the suite also uses each port + 10,0
 def suite_files(source):
     listed = subprocess.run(
         ["tclsh", "tests/test_helper.tcl", "--list-tests"],
-        cwd=source, capture_output=True, text=True, check=True,
-    )  # fmt: skip
+        cwd=source,
+        capture_output=True,
+        text=True,
+        check=True,
+    )
     return listed.stdout.split()
 
 
 def run_suite_file(source, file, port, log, timeout_s):
     """Run one file of the suite, and return how often each test name passed."""
     command = [
-        "tclsh", "tests/test_helper.tcl", "--host", "127.0.0.1", "--port", str(port),
-        "--cluster-mode", "--durable", "--dont-clean", "--tags", TAGS, "--single", file,
-        "--baseport", str(next(BASE_PORTS)), "--timeout", str(timeout_s),
-    ]  # fmt: skip
+        "tclsh",
+        "tests/test_helper.tcl",
+        "--host",
+        "127.0.0.1",
+        "--port",
+        str(port),
+        "--cluster-mode",
+        "--durable",
+        "--dont-clean",
+        "--tags",
+        TAGS,
+        "--single",
+        file,
+        "--baseport",
+        str(next(BASE_PORTS)),
+        "--timeout",
+        str(timeout_s),
+    ]
     with log.open("wb") as out:
         suite = subprocess.Popen(
-            command, cwd=source, env={"PATH": "/usr/bin:/bin", "TERM": "dumb"},
-            stdin=subprocess.DEVNULL, stdout=out, stderr=out, start_new_session=True,
-        )  # fmt: skip
+            command,
+            cwd=source,
+            env={"PATH": "/usr/bin:/bin", "TERM": "dumb"},
+            stdin=subprocess.DEVNULL,
+            stdout=out,
+            stderr=out,
+            start_new_session=True,
+        )
         suite.wait()
     with suppress(ProcessLookupError):
         killpg(suite.pid, signal.SIGKILL)

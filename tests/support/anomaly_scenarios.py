@@ -30,8 +30,9 @@ class ScenarioShard:
         """Hold back the bytes that the primary n1 sends to these nodes."""
         await self.env.network.apply({n: frozenset({"n1"}) for n in nodes})
 
-    async def write_and_wait(self, value: int, replicas: int, wait_ms: int,
-                             written: asyncio.Event | None = None) -> int:  # fmt: skip
+    async def write_and_wait(
+        self, value: int, replicas: int, wait_ms: int, written: asyncio.Event | None = None
+    ) -> int:
         """Set key A on n1, send WAIT, and return the number of replicas that acknowledged.
 
         The event `written` is set between the two commands.

@@ -36,7 +36,11 @@ def results_of(spec: Spec, verdict: Valid, **checks: Verdict) -> Results:
         **checks,
     }
     results = Results(
-        valid=verdict, why="kept-writes: about the database", expect=spec.expect, claims=claims,
-        headline="About the database", database_headline="About the database",
-    )  # fmt: skip
+        valid=verdict,
+        why="kept-writes: about the database",
+        expect=spec.expect,
+        claims=claims,
+        headline="About the database",
+        database_headline="About the database",
+    )
     return with_application_result(results, spec)

@@ -56,8 +56,13 @@ class Page:
         """Set the window width, the system theme and the CSS media type, such as `print`."""
         theme = {"name": "prefers-color-scheme", "value": "dark" if dark else "light"}
         self.send_devtools_command("Emulation.setEmulatedMedia", media=media, features=[theme])
-        self.send_devtools_command("Emulation.setDeviceMetricsOverride", width=width, height=HEIGHT,
-                  deviceScaleFactor=1, mobile=False)  # fmt: skip
+        self.send_devtools_command(
+            "Emulation.setDeviceMetricsOverride",
+            width=width,
+            height=HEIGHT,
+            deviceScaleFactor=1,
+            mobile=False,
+        )
         self.settle()
 
     def reset_browser(self) -> None:

@@ -71,11 +71,25 @@ class CleanSystem:
         All processes that the script starts are killed when it exits.
         """
         environment = {
-            "HOME": "/root", "LANG": "C.UTF-8", "PATH": "/root/.venv/bin:/usr/bin:/bin:/usr/sbin",
-            "PIP_NO_INDEX": "1", "PIP_FIND_LINKS": "/wheels", **(env or {}),
-        }  # fmt: skip
+            "HOME": "/root",
+            "LANG": "C.UTF-8",
+            "PATH": "/root/.venv/bin:/usr/bin:/bin:/usr/sbin",
+            "PIP_NO_INDEX": "1",
+            "PIP_FIND_LINKS": "/wheels",
+            **(env or {}),
+        }
         command = [
-            "unshare", "--mount", "--pid", "--fork", "--kill-child", f"--root={self._root}",
-            "--wd=/root", "--mount-proc", "/bin/bash", "-e", "-c", script,
-        ]  # fmt: skip
+            "unshare",
+            "--mount",
+            "--pid",
+            "--fork",
+            "--kill-child",
+            f"--root={self._root}",
+            "--wd=/root",
+            "--mount-proc",
+            "/bin/bash",
+            "-e",
+            "-c",
+            script,
+        ]
         return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)

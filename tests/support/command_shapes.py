@@ -6,15 +6,45 @@ import random
 from collections.abc import Callable
 
 KEYS = {
-    "string": ["s1", "s2", "i1"], "list": ["l1", "l2"], "set": ["c1", "c2"], "hash": ["h1", "h2"],
-    "zset": ["z1", "z2"], "stream": ["t1", "t2"], "geo": ["g1", "g2"], "hll": ["p1", "p2"],
-}  # fmt: skip
+    "string": ["s1", "s2", "i1"],
+    "list": ["l1", "l2"],
+    "set": ["c1", "c2"],
+    "hash": ["h1", "h2"],
+    "zset": ["z1", "z2"],
+    "stream": ["t1", "t2"],
+    "geo": ["g1", "g2"],
+    "hll": ["p1", "p2"],
+}
 MEMBERS = ["a", "b", "c", "d", "1", "2", "10", "", "A", "aa", "-5", "3.5"]
 NUMBERS = ["0", "1", "2", "3", "-1", "-2", "-3", "5", "10", "-100", "100"]
-ODD_NUMBERS = ["9223372036854775807", "-9223372036854775808", "9223372036854775808", "01", "+1",
-               "1.5", "", "x", "-0", "1e5"]  # fmt: skip
-FLOATS = ["0", "1", "2.5", "-1", "3", "0.1", "1e3", "-inf", "inf", "5", "0.30000000000000004",
-          "1e-7", "123456789.123", "1e15"]  # fmt: skip
+ODD_NUMBERS = [
+    "9223372036854775807",
+    "-9223372036854775808",
+    "9223372036854775808",
+    "01",
+    "+1",
+    "1.5",
+    "",
+    "x",
+    "-0",
+    "1e5",
+]
+FLOATS = [
+    "0",
+    "1",
+    "2.5",
+    "-1",
+    "3",
+    "0.1",
+    "1e3",
+    "-inf",
+    "inf",
+    "5",
+    "0.30000000000000004",
+    "1e-7",
+    "123456789.123",
+    "1e15",
+]
 VALUES = ["v1", "hello", "10", "3.0", "5.5", "", "-7", "abc", "a b\r\nc", "9223372036854775807"]
 
 # The argument template ("shape") of each command. An upper-case word is a literal, and a lower-case
@@ -433,8 +463,15 @@ class RandomCommands:
         return self._choose_arguments("$", "0", "0-0", "3-1", "5", "x", "-")
 
     def _xgroupopt(self) -> list[str]:
-        return self._choose_arguments("MKSTREAM", "MKSTREAM", "ENTRIESREAD 3", "ENTRIESREAD -1",
-                            "ENTRIESREAD x", "ENTRIESREAD -2", "x")  # fmt: skip
+        return self._choose_arguments(
+            "MKSTREAM",
+            "MKSTREAM",
+            "ENTRIESREAD 3",
+            "ENTRIESREAD -1",
+            "ENTRIESREAD x",
+            "ENTRIESREAD -2",
+            "x",
+        )
 
     def _xgroupopt1(self) -> list[str]:
         """Return an option for XGROUP SETID."""

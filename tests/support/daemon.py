@@ -103,10 +103,20 @@ def redis_process(binary: Path, folder: Path, port: int, *options: str | Path) -
     """
     folder.mkdir(parents=True, exist_ok=True)
     daemon = Daemon(
-        [binary, "--port", str(port), "--dir", folder, "--save", "",
-         "--repl-diskless-sync-delay", "0", *options],
+        [
+            binary,
+            "--port",
+            str(port),
+            "--dir",
+            folder,
+            "--save",
+            "",
+            "--repl-diskless-sync-delay",
+            "0",
+            *options,
+        ],
         cwd=folder,
-    )  # fmt: skip
+    )
     try:
         daemon.until_it_listens(port)
     except BaseException:

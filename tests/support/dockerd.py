@@ -23,8 +23,14 @@ from tests.support.daemon import Daemon, missing_tool_message
 NAMESPACE = f"dockertest{os.getpid()}"  # the pid keeps concurrent test runs apart
 POOL, BRIDGE = "10.214.0.0/16", "10.215.0.1/24"
 
-REQUIRED_TOOLS = {"dockerd": "docker.io", "containerd": "docker.io", "ip": "iproute2",
-          "nsenter": "util-linux", "unshare": "util-linux", "nft": "nftables"}  # fmt: skip
+REQUIRED_TOOLS = {
+    "dockerd": "docker.io",
+    "containerd": "docker.io",
+    "ip": "iproute2",
+    "nsenter": "util-linux",
+    "unshare": "util-linux",
+    "nft": "nftables",
+}
 
 
 def unavailable_reason() -> str | None:
@@ -55,12 +61,24 @@ class Engine:
         subprocess.run(["ip", "netns", "add", NAMESPACE], check=True)
         subprocess.run(["ip", "-n", NAMESPACE, "link", "set", "lo", "up"], check=True)
         argv = [
-            *self.prefix, "unshare", "--mount", "--propagation=slave",
+            *self.prefix,
+            "unshare",
+            "--mount",
+            "--propagation=slave",
             shutil.which("dockerd") or "/usr/sbin/dockerd",
-            "--data-root", str(self.folder / "data"), "--exec-root", str(self.folder / "exec"),
-            "--pidfile", str(self.folder / "pid"), "--host", f"unix://{self.socket}",
-            "--bip", BRIDGE, "--default-address-pool", f"base={POOL},size=24",
-        ]  # fmt: skip
+            "--data-root",
+            str(self.folder / "data"),
+            "--exec-root",
+            str(self.folder / "exec"),
+            "--pidfile",
+            str(self.folder / "pid"),
+            "--host",
+            f"unix://{self.socket}",
+            "--bip",
+            BRIDGE,
+            "--default-address-pool",
+            f"base={POOL},size=24",
+        ]
         self._daemon = Daemon(argv, start_new_session=True)
         self._daemon.until(self._responds_to_ping, "dockerd does not answer")
 
@@ -122,10 +140,15 @@ class Engine:
         for service, command in services.items():
             name = f"{project}-{service}-1"
             container = client.containers.create(
-                image, entrypoint=[command[0]], command=list(command[1:]), name=name,
-                labels={**label, "com.docker.compose.service": service}, network=network,
-                networking_config={network: _endpoint_with_alias(client, service)}, **options,
-            )  # fmt: skip
+                image,
+                entrypoint=[command[0]],
+                command=list(command[1:]),
+                name=name,
+                labels={**label, "com.docker.compose.service": service},
+                network=network,
+                networking_config={network: _endpoint_with_alias(client, service)},
+                **options,
+            )
             container.start()
             names.append(name)
         return names

@@ -25,11 +25,27 @@ def certificate(folder: Path) -> tuple[Path, Path]:
     skip_unless_available(shutil.which("openssl"), "no openssl: apt install openssl")
     cert, key = folder / "cert.pem", folder / "key.pem"
     subprocess.run(
-        ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "1",
-         "-subj", "/CN=localhost", "-addext", "subjectAltName=IP:127.0.0.1",
-         "-keyout", str(key), "-out", str(cert)],
-        check=True, capture_output=True,
-    )  # fmt: skip
+        [
+            "openssl",
+            "req",
+            "-x509",
+            "-newkey",
+            "rsa:2048",
+            "-nodes",
+            "-days",
+            "1",
+            "-subj",
+            "/CN=localhost",
+            "-addext",
+            "subjectAltName=IP:127.0.0.1",
+            "-keyout",
+            str(key),
+            "-out",
+            str(cert),
+        ],
+        check=True,
+        capture_output=True,
+    )
     (folder / "client.pem").write_bytes(cert.read_bytes() + key.read_bytes())
     return cert, key
 
@@ -56,10 +72,20 @@ class Servers:
         self._tls: list[str] = []
         if tls:
             cert, key = certificate(folder)
-            self._tls = ["--tls-cert-file", str(cert), "--tls-key-file", str(key),
-                         "--tls-ca-cert-file", str(cert), "--tls-replication", "yes",
-                         "--tls-cluster", "yes",
-                         "--tls-auth-clients", "yes"]  # fmt: skip
+            self._tls = [
+                "--tls-cert-file",
+                str(cert),
+                "--tls-key-file",
+                str(key),
+                "--tls-ca-cert-file",
+                str(cert),
+                "--tls-replication",
+                "yes",
+                "--tls-cluster",
+                "yes",
+                "--tls-auth-clients",
+                "yes",
+            ]
         self._public: dict[int, int] = {}
         self._folder = folder
         self._binary = binary
@@ -81,8 +107,16 @@ class Servers:
         self._processes[port] = redis_process(self._binary, folder, port, *options)
 
     def start_sentinel(self, port: int, file: Path) -> None:
-        argv = [self._binary, file, "--sentinel", "--port", str(port), "--bind", LOOPBACK,
-                *self._tls_arguments(port)]  # fmt: skip
+        argv = [
+            self._binary,
+            file,
+            "--sentinel",
+            "--port",
+            str(port),
+            "--bind",
+            LOOPBACK,
+            *self._tls_arguments(port),
+        ]
         self._processes[port] = Daemon(argv, cwd=self._folder)
 
     def wait(self, condition: Callable[[int], object], port: int, what: str) -> None:

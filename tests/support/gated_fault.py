@@ -36,9 +36,23 @@ class GatedFault:
     @property
     def options(self) -> list[str]:
         """The options of a long run that injects the fault repeatedly."""
-        return ["--workload", "set", "--rate", "20", "--time-limit", "200", "--interval", "1",
-                "--rest", "0", "--nemesis", NAME,
-                "--fault-command", NAME, self.commands]  # fmt: skip
+        return [
+            "--workload",
+            "set",
+            "--rate",
+            "20",
+            "--time-limit",
+            "200",
+            "--interval",
+            "1",
+            "--rest",
+            "0",
+            "--nemesis",
+            NAME,
+            "--fault-command",
+            NAME,
+            self.commands,
+        ]
 
     def background_pids(self) -> list[int]:
         """Return one pid for each time that the fault has begun."""

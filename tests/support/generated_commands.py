@@ -66,9 +66,12 @@ class InProcessConnection:
         documented = CommandModel().command_docs() if name == "COMMAND" else ([], [])
         seconds, rest = divmod(_time_ms(), 1000)
         canned_replies = {
-            "INFO": "redis_version:7.0.15\r\n", "ROLE": ["master", 0, []], "UNWATCH": "OK",
-            "TIME": [str(seconds), str(rest * 1000)], "COMMAND": documented[len(command) < 2],
-        }  # fmt: skip
+            "INFO": "redis_version:7.0.15\r\n",
+            "ROLE": ["master", 0, []],
+            "UNWATCH": "OK",
+            "TIME": [str(seconds), str(rest * 1000)],
+            "COMMAND": documented[len(command) < 2],
+        }
         if name in canned_replies:
             return canned_replies[name]
         if name == "WATCH":

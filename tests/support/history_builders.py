@@ -52,8 +52,17 @@ def overlapping(
         last = max(last, row.call, row.ret or 0)
         if row.ret is not None:
             value = row.answered if row.type == "ok" else row.asked
-            done = Op(0, row.ret * MS, row.type, process, row.f, value, row.error,
-                      row.node or "n1", row.role)  # fmt: skip
+            done = Op(
+                0,
+                row.ret * MS,
+                row.type,
+                process,
+                row.f,
+                value,
+                row.error,
+                row.node or "n1",
+                row.role,
+            )
             events.append((row.ret, 1, done))
     events.sort(key=lambda event: event[:2])
     ops = [op for _, _, op in events]

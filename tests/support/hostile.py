@@ -13,12 +13,22 @@ from hypothesis import strategies as st
 # An injected script that runs sets `window.evil`. Injected markup that the browser parses creates
 # an `x-evil` element.
 MARKUP = (
-    "<x-evil>", "</x-evil>", "<!--", "]]>", "<!--<script>",
+    "<x-evil>",
+    "</x-evil>",
+    "<!--",
+    "]]>",
+    "<!--<script>",
     "</script><script>window.evil=1</script>",
-    "<img src=x onerror=window.evil=1>", "</style></title></textarea><svg onload=window.evil=1>",
-    '" onmouseover="window.evil=1" x="', "' onfocus='window.evil=1' autofocus='",
-    "javascript:window.evil=1", "{{ 7 * 7 }}", "${window.evil=1}", "&lt;x-evil&gt;", "\\u003c",
-)  # fmt: skip
+    "<img src=x onerror=window.evil=1>",
+    "</style></title></textarea><svg onload=window.evil=1>",
+    '" onmouseover="window.evil=1" x="',
+    "' onfocus='window.evil=1' autofocus='",
+    "javascript:window.evil=1",
+    "{{ 7 * 7 }}",
+    "${window.evil=1}",
+    "&lt;x-evil&gt;",
+    "\\u003c",
+)
 CHARACTERS = (
     "\0", "\x1b[31m", "\r\n", "\t", "\x7f", "\x85", "\\", "'", '"', "`", "\u2028", "\u2029",
     "\u202e", "\u2066", "\u200f", "\ufeff", "\uffff", "e\u0301\u0302", "שלום", "مرحبا", "日本",

@@ -36,8 +36,12 @@ TAG = _unused_tag()
 NETWORK = f"10.212.{TAG}"
 SWITCH, DEVICE = f"hosttest{TAG}-switch", f"ht{TAG}-0"
 
-REQUIRED_TOOLS = {"ip": "iproute2", "sshd": "openssh-server", "ssh-keygen": "openssh-client",
-          "nft": "nftables"}  # fmt: skip
+REQUIRED_TOOLS = {
+    "ip": "iproute2",
+    "sshd": "openssh-server",
+    "ssh-keygen": "openssh-client",
+    "nft": "nftables",
+}
 
 
 def unavailable_reason() -> str | None:
@@ -68,9 +72,13 @@ class SshHosts:
     def options(self) -> list[str]:
         """The options with which `harness run` connects to these hosts."""
         return [
-            "--hosts", ",".join(f"root@{a}" for a in self.addresses),
-            "--identity", str(self.identity), "--known-hosts", str(self.known_hosts),
-        ]  # fmt: skip
+            "--hosts",
+            ",".join(f"root@{a}" for a in self.addresses),
+            "--identity",
+            str(self.identity),
+            "--known-hosts",
+            str(self.known_hosts),
+        ]
 
     def up(self) -> None:
         self.folder.mkdir(parents=True, exist_ok=True)

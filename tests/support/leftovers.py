@@ -39,7 +39,7 @@ def snapshot(
         "files": [text for text in _list_paths(folders) if "/data" in text],
         "var tmp": sorted(p.name for p in Path("/var/tmp").glob("harness-run-*")),
         "uploads": sorted(p.name for p in Path(tempfile.gettempdir()).glob("tmp*.tar*")),
-    }  # fmt: skip
+    }
     for name in namespaces:
         state[f"rules of {name}"] = _command_output(
             "ip", "netns", "exec", name, "nft", "list", "ruleset"
@@ -101,8 +101,16 @@ def _find_harness_processes(namespaces: Sequence[str]) -> dict[str, str]:
         except OSError:
             continue
         # Between fork and exec, a child still has the command line of its parent, `harness run`.
-        patterns = ("-server", "harness.environments", "targets.", "watchdog.sh", "haproxy",
-                 "harness run", "short_watchdog run", " -I -S - harness")  # fmt: skip
+        patterns = (
+            "-server",
+            "harness.environments",
+            "targets.",
+            "watchdog.sh",
+            "haproxy",
+            "harness run",
+            "short_watchdog run",
+            " -I -S - harness",
+        )
         if ours and any(pattern in command for pattern in patterns) and "pytest" not in command:
             found[path.name] = GUARD_MODULE if GUARD_MODULE in command else command[:120].strip()
     return found

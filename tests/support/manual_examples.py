@@ -10,8 +10,15 @@ from tests.repository import pages
 
 ROOT = Path(__file__).resolve().parents[2]
 # Tests execute every Python block of these pages.
-EXECUTED = {"checking.md", "drivers.md", "extending.md", "hunting.md", "library.md",
-            "results.md", "simulation.md"}  # fmt: skip
+EXECUTED = {
+    "checking.md",
+    "drivers.md",
+    "extending.md",
+    "hunting.md",
+    "library.md",
+    "results.md",
+    "simulation.md",
+}
 
 
 def documented_commands(section: str) -> list[list[str]]:

@@ -49,8 +49,12 @@ def register_records(rng, count, *, stale=False):
         start, end = n + 5 - rng.randrange(reach), n + 5 + rng.randrange(reach)
         if is_last:
             key, f, start, end = keys[0], read if n == count - 1 else write, 2 * n, 2 * n + 1
-        record = {"client": client(n % 4), "op": f, "start": clock(start * 20),
-                  "end": clock(end * 20)}  # fmt: skip
+        record = {
+            "client": client(n % 4),
+            "op": f,
+            "start": clock(start * 20),
+            "end": clock(end * 20),
+        }
         record |= {} if key is None else {"key": key}
         record |= {"status": "ok"} if "status" in outcome else {}
         record |= {"host": f"n{n % 3}", "cost": n / 7} if extra else {}
@@ -77,8 +81,11 @@ def log_records(rng, count, *, is_kafka):
     for n in range(1, count + 1):
         record = {"client": n % 4, "start": 2 * n, "end": 2 * n + 1, **key}
         if n % 4:
-            record |= {"op": "send" if is_kafka else "append", "value": spell(n),
-                       "result": position(n)}  # fmt: skip
+            record |= {
+                "op": "send" if is_kafka else "append",
+                "value": spell(n),
+                "result": position(n),
+            }
         else:
             record |= {
                 "op": "poll",
@@ -112,9 +119,11 @@ def write_records(rng, folder, records, suffix=None):
             rows = [[_cell(record.get(name)) for name in names] for record in records]
             rows.insert(len(rows) // 2, rng.choice((names, [], [""] * len(names))))
             csv.writer(
-                file, delimiter=rng.choice(",,;\t|"), lineterminator=rng.choice(("\n", "\r\n")),
+                file,
+                delimiter=rng.choice(",,;\t|"),
+                lineterminator=rng.choice(("\n", "\r\n")),
                 quoting=rng.choice((csv.QUOTE_MINIMAL, csv.QUOTE_ALL)),
-            ).writerows([*rng.choice(([], [["Test run"], []])), names, *rows])  # fmt: skip
+            ).writerows([*rng.choice(([], [["Test run"], []])), names, *rows])
     return path
 
 

@@ -132,8 +132,11 @@ def _used_base_members(subclass: ast.ClassDef, bound: Mapping[str, str]) -> Iter
     names = {
         n.name for n in ast.walk(subclass) if isinstance(n, ast.FunctionDef | ast.AsyncFunctionDef)
     }
-    names |= {n.attr for n in ast.walk(subclass)
-              if isinstance(n, ast.Attribute) and ast.unparse(n.value) == "self"}  # fmt: skip
+    names |= {
+        n.attr
+        for n in ast.walk(subclass)
+        if isinstance(n, ast.Attribute) and ast.unparse(n.value) == "self"
+    }
     for base in (bound.get(ast.unparse(b)) for b in subclass.bases):
         if base is not None:
             yield from (
@@ -220,9 +223,13 @@ def _public_members(kind: type) -> list[str]:
 def _instance_attributes(kind: type) -> list[str]:
     """Return the attributes that the methods of a class set on `self`."""
     definition = _class_definitions(kind.__module__).get(kind.__name__)
-    return [node.attr for node in (ast.walk(definition) if definition else ())
-            if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store)
-            and ast.unparse(node.value) == "self"]  # fmt: skip
+    return [
+        node.attr
+        for node in (ast.walk(definition) if definition else ())
+        if isinstance(node, ast.Attribute)
+        and isinstance(node.ctx, ast.Store)
+        and ast.unparse(node.value) == "self"
+    ]
 
 
 @functools.cache
@@ -415,8 +422,18 @@ def output_fields() -> Iterator[str]:
         return text.getvalue()
 
     with tempfile.TemporaryDirectory() as folder:
-        run = ("run", "--json", "--time-limit", "1", "--rate", "50", "--seed", "1",
-               "--results", folder)  # fmt: skip
+        run = (
+            "run",
+            "--json",
+            "--time-limit",
+            "1",
+            "--rate",
+            "50",
+            "--seed",
+            "1",
+            "--results",
+            folder,
+        )
         yield from json_key_paths("run --json", json.loads(output(*run, *SIMULATED.split())))
         for kind, options in KINDS_OF_RUN.items():
             with mock.patch.object(sys, "path", [*sys.path, str(ROOT / "tests" / "extensions")]):
@@ -442,10 +459,15 @@ def current_surface(root: Path = ROOT) -> Lines:
     from harness.violations import TYPES
 
     sources = [path for name in PRODUCT_PACKAGES for path in root.glob(f"{name}/**/*.py")]
-    known = {"unreachable": verdicts.UNREACHABLE, "wrong usage": verdicts.USAGE,
-             "crash": verdicts.CRASH, "interrupted": verdicts.INTERRUPTED}  # fmt: skip
-    codes = {{True: "valid", False: "invalid"}.get(v, "unknown"): c
-             for v, c in verdicts.CODES.items()} | known  # fmt: skip
+    known = {
+        "unreachable": verdicts.UNREACHABLE,
+        "wrong usage": verdicts.USAGE,
+        "crash": verdicts.CRASH,
+        "interrupted": verdicts.INTERRUPTED,
+    }
+    codes = {
+        {True: "valid", False: "invalid"}.get(v, "unknown"): c for v, c in verdicts.CODES.items()
+    } | known
     return {
         "names": _sorted_unique(map(surface_line, public_names(root))),
         "commands": _sorted_unique(commands(cli)),
@@ -497,8 +519,9 @@ def parse_surface(text: str) -> Lines:
 
 def format_surface(lines: Lines, head: str) -> str:
     """Return the text of a public API listing that begins with `head`."""
-    return head + "".join(f"\n[{name}]\n" + "".join(f"{x}\n" for x in entries)
-                          for name, entries in lines.items())  # fmt: skip
+    return head + "".join(
+        f"\n[{name}]\n" + "".join(f"{x}\n" for x in entries) for name, entries in lines.items()
+    )
 
 
 def current_lines_by_name(

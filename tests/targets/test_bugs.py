@@ -78,9 +78,15 @@ def test_only_sticky_clients_observe_a_stale_primary(tmp_path: Path, seed: int) 
 
     def is_linearizable(clients: str, bug: str | None) -> object:
         checked = simulate(
-            tmp_path, partition("log", 0.4, 2, "primary", AZS), operations=script, seed=seed,
-            time_limit_s=2, clients=clients, bug=bug, keys=0,
-        )  # fmt: skip
+            tmp_path,
+            partition("log", 0.4, 2, "primary", AZS),
+            operations=script,
+            seed=seed,
+            time_limit_s=2,
+            clients=clients,
+            bug=bug,
+            keys=0,
+        )
         assert [p.type for p in checked.recorded.pairs if p.invoke.f == "write"] == ["ok"]
         return checked.results.claims["linearizable"].valid
 
@@ -93,24 +99,30 @@ def test_only_sticky_clients_observe_a_stale_primary(tmp_path: Path, seed: int) 
 REDIS_BUG_SCENARIOS = {
     # The replicas lack the write when WAIT returns, and one of them is promoted.
     "wait-counts-what-was-sent": (
-        "wait", "waited",
+        "wait",
+        "waited",
         [partition("primary", 0.3, 1.0, "n1", NODES[1:]), fault("failover", 0.6, 1.0, to="n2")],
-        [operation(0.1, 0, "write", [0, 1]), operation(0.4, 0, "write", [0, 3]),
-         operation(0.8, 1, "read", [0, None])],
+        [
+            operation(0.1, 0, "write", [0, 1]),
+            operation(0.4, 0, "write", [0, 3]),
+            operation(0.8, 1, "read", [0, None]),
+        ],
     ),
     # A transaction that writes a multiple of 6 pauses for 50 ms before EXEC.
     "transactions-survive-demotion": (
-        "rw-register", "replies",
+        "rw-register",
+        "replies",
         [fault("failover", 0.5, 1.0, to="n2")],
         [operation(0.48, 0, "txn", [0, [["w", 0, 6]]])],
     ),
     # The write is the first command that the replica lacks when it reconnects.
     "wrong-resynchronization": (
-        "set", "copies",
+        "set",
+        "copies",
         [partition("one", 0.3, 0.6, "n2", ["n1", "n3"]), fault("reset", 0.5, 0.6, victim="n2")],
         [operation(0.1, 0, "add", [0, 1]), operation(0.35, 0, "add", [0, 2])],
     ),
-}  # fmt: skip
+}
 
 
 @pytest.mark.system
@@ -140,9 +152,11 @@ def test_bug_hits_are_logged_at_growing_intervals() -> None:
 
 @pytest.mark.parametrize(
     ("target", "bug", "expected_error"),
-    [("redis", "reads-not-held", "target redis has no deliberate bugs"),
-     ("memorydb", "no-such-bug", "unknown bug 'no-such-bug'.*harness list bugs")],
-)  # fmt: skip
+    [
+        ("redis", "reads-not-held", "target redis has no deliberate bugs"),
+        ("memorydb", "no-such-bug", "unknown bug 'no-such-bug'.*harness list bugs"),
+    ],
+)
 def test_unknown_bugs_are_refused(
     tmp_path: Path, target: str, bug: str, expected_error: str
 ) -> None:
@@ -161,9 +175,15 @@ def scripted_hunt(
     plan = tmp_path / "plan.json"
     plan.write_bytes(msgspec.json.encode({"plan": [CRASH], "operations": UNCOMMITTED_WRITE}))
     spec = Spec(
-        target="memorydb", environment="simulated", bug="reads-not-held", seed=request.param,
-        plan=str(plan), time_limit_s=2.5, keys=0, options={"lease-ms": "500", "backoff-ms": "800"},
-    )  # fmt: skip
+        target="memorydb",
+        environment="simulated",
+        bug="reads-not-held",
+        seed=request.param,
+        plan=str(plan),
+        time_limit_s=2.5,
+        keys=0,
+        options={"lease-ms": "500", "backoff-ms": "800"},
+    )
     specs = [spec]
     monkeypatch.setattr(SpecGenerator, "next", lambda draws: specs.pop())
     # These tests change the reference, so a control run's result holds only within one test.
@@ -232,8 +252,18 @@ def test_selftest_finds_bugs_and_can_be_resumed(
 
     That first run found the bug with 8 of 8 measured seeds, in at most 3.2 s of CPU time.
     """
-    argv = ["selftest", "reply-before-commit", "--seed", str(seed), "--at-once", "1",
-            "--budget", "60s", "--results", str(tmp_path)]  # fmt: skip
+    argv = [
+        "selftest",
+        "reply-before-commit",
+        "--seed",
+        str(seed),
+        "--at-once",
+        "1",
+        "--budget",
+        "60s",
+        "--results",
+        str(tmp_path),
+    ]
     assert run_command(argv) == 0
     row = capsys.readouterr().out.splitlines()[2]
     assert row.startswith("| `reply-before-commit` | yes | ")

@@ -46,9 +46,19 @@ def python(*argv):
 def run(folder, plan, limit_s, options):
     """Run a fault plan, and return the results."""
     done = python(
-        whole_plan.__file__, "run", "--target", "postgres", "--results", folder, "--timeout", "2",
-        *plan_options(folder, plan, limit_s), "--overtime", "120", *options.split(),
-    )  # fmt: skip
+        whole_plan.__file__,
+        "run",
+        "--target",
+        "postgres",
+        "--results",
+        folder,
+        "--timeout",
+        "2",
+        *plan_options(folder, plan, limit_s),
+        "--overtime",
+        "120",
+        *options.split(),
+    )
     assert done.returncode in (0, 1), done.stdout + done.stderr
     return json.loads((folder / "latest" / "results.json").read_text())
 

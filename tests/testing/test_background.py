@@ -76,10 +76,13 @@ def test_documented_example_that_kills_a_primary_passes(
     state = str(nothing_left / "state")
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
     result = subprocess.run(
-        [sys.executable, "-m", "pytest", "-p", "no:cacheprovider"], cwd=nothing_left / "shop",
+        [sys.executable, "-m", "pytest", "-p", "no:cacheprovider"],
+        cwd=nothing_left / "shop",
         env={**os.environ, **variables, "PATH": path, "XDG_STATE_HOME": state},
-        capture_output=True, text=True, check=False,
-    )  # fmt: skip
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     assert "1 passed" in result.stdout, result.stdout + result.stderr
     down = harness("down", "-v")
     assert "1 of 1 kill fault had an effect" in down.stdout
@@ -113,8 +116,12 @@ def test_a_timed_fault_heals_and_an_interrupted_down_can_be_repeated(
 ) -> None:
     variables = start_database(harness, "--nodes", "2")["variables"]
     begun = json.loads(harness("fault", "pause", "n2", "--for", "1s", "--json").stdout)
-    assert begun == {"number": 1, "fault": "pause", "did": {"node": "n2", "was_primary": False},
-                     "for_s": 1.0}  # fmt: skip
+    assert begun == {
+        "number": 1,
+        "fault": "pause",
+        "did": {"node": "n2", "was_primary": False},
+        "for_s": 1.0,
+    }
     wait_until(lambda: not active_faults(variables), 0.1)
     assert harness("heal").stdout == "no fault is active\n"
     state = {"XDG_STATE_HOME": str(nothing_left / "state")}
@@ -181,10 +188,12 @@ def test_up_names_the_results_of_a_database_that_stopped_without_down(
 @pytest.mark.real
 @pytest.mark.parametrize(
     ("part", "why"),
-    [(DAEMON, "its process was killed"),
-     ("harness.environments.fault_proxy.server", "the fault proxy exited unexpectedly"),
-     soak("harness.environments.guard", "the guard exited unexpectedly")],
-)  # fmt: skip
+    [
+        (DAEMON, "its process was killed"),
+        ("harness.environments.fault_proxy.server", "the fault proxy exited unexpectedly"),
+        soak("harness.environments.guard", "the guard exited unexpectedly"),
+    ],
+)
 def test_everything_stops_when_a_component_is_killed(
     harness: Harness, nothing_left: Path, part: str, why: str
 ) -> None:

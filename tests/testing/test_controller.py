@@ -76,10 +76,16 @@ def test_the_history_has_complete_faults_that_do_not_overlap(system: Any, seed: 
     rng = random.Random(seed)
     nemesis, recorder = SlowNemesis(rng), FakeRecorder()
     run: Any = SimpleNamespace(
-        spec=SimpleNamespace(seed=seed, fault_commands={}), parts=SimpleNamespace(system=system),
-        target=SimpleNamespace(settle=settle, features=Features()), faults=[], nemesis=nemesis,
-        recorder=recorder, now=lambda: len(recorder), probes=None, records=True,
-    )  # fmt: skip
+        spec=SimpleNamespace(seed=seed, fault_commands={}),
+        parts=SimpleNamespace(system=system),
+        target=SimpleNamespace(settle=settle, features=Features()),
+        faults=[],
+        nemesis=nemesis,
+        recorder=recorder,
+        now=lambda: len(recorder),
+        probes=None,
+        records=True,
+    )
     run.perform = partial(RunContext.perform, run)
 
     async def send_random_request(database: FaultController) -> None:
@@ -119,9 +125,14 @@ def test_replicas_are_counted_before_a_requested_failover(
     monkeypatch.setattr(controller, "watch_redundancy", steps.watch)
     monkeypatch.setattr(FaultController, "_invoke_nemesis", steps.request)
     run: Any = SimpleNamespace(
-        spec=SimpleNamespace(seed=1, fault_commands={"f": "request=true"}), faults=[],
-        parts=SimpleNamespace(system=system), target=SimpleNamespace(features=Features()),
-        nemesis=Mock(), now=lambda: 0, probes=None, redundancy=None,
-    )  # fmt: skip
+        spec=SimpleNamespace(seed=1, fault_commands={"f": "request=true"}),
+        faults=[],
+        parts=SimpleNamespace(system=system),
+        target=SimpleNamespace(features=Features()),
+        nemesis=Mock(),
+        now=lambda: 0,
+        probes=None,
+        redundancy=None,
+    )
     asyncio.run(FaultController(run).inject("f", {}, None))
     assert [name for name, *_ in steps.mock_calls] == ["watch", "request"]

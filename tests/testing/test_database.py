@@ -46,9 +46,13 @@ def test_the_database_stops_when_the_tests_are_killed(nothing_left: Path) -> Non
     # The daemon inherits standard error, so this returns only after the daemon has exited.
     # In a shared TMPDIR, it would clean up after other tests' killed runs, and say so.
     result = subprocess.run(
-        [sys.executable, "-c", KILLED_DURING_A_FAULT], cwd=nothing_left, capture_output=True,
-        text=True, check=False, env={**os.environ, "TMPDIR": str(nothing_left)},
-    )  # fmt: skip
+        [sys.executable, "-c", KILLED_DURING_A_FAULT],
+        cwd=nothing_left,
+        capture_output=True,
+        text=True,
+        check=False,
+        env={**os.environ, "TMPDIR": str(nothing_left)},
+    )
     assert (result.returncode, result.stderr) == (-9, "")
     assert (nothing_left / "run" / "logs").exists()
     assert not (nothing_left / "run" / "data").exists()

@@ -31,10 +31,13 @@ class InterferingConnection(InProcessConnection):
 
 @pytest.mark.parametrize(
     ("before", "other"),
-    [(("SET", "k", "a"), ("PEXPIREAT", "k", "4100000000000")),
-     (("SET", "k", "a"), ("PERSIST", "k")), (("DEL", "k"), ("SET", "k", "b"))],
+    [
+        (("SET", "k", "a"), ("PEXPIREAT", "k", "4100000000000")),
+        (("SET", "k", "a"), ("PERSIST", "k")),
+        (("DEL", "k"), ("SET", "k", "b")),
+    ],
     ids=lambda words: " ".join(words),
-)  # fmt: skip
+)
 def test_transaction_is_skipped_if_the_key_changed_before_watch(
     before: tuple[str, ...], other: tuple[str, ...]
 ) -> None:

@@ -57,15 +57,11 @@ def test_server_older_than_the_model_is_refused_as_a_usage_error() -> None:
 
 # Injected bugs, by name: the affected command, and a function that alters its arguments.
 COMMAND_BUGS: dict[str, tuple[bytes, Callable[[Command], Command]]] = {
-    "inserts after": (
-        b"LINSERT", lambda c: tuple(b"AFTER" if w == b"BEFORE" else w for w in c)
-    ),
-    "adds whole numbers": (
-        b"HINCRBYFLOAT", lambda c: (*c[:3], c[3].partition(b".")[0])
-    ),
+    "inserts after": (b"LINSERT", lambda c: tuple(b"AFTER" if w == b"BEFORE" else w for w in c)),
+    "adds whole numbers": (b"HINCRBYFLOAT", lambda c: (*c[:3], c[3].partition(b".")[0])),
     "looks at two keys": (b"SINTER", lambda c: c[:3]),
     "overwrites": (b"ZADD", lambda c: tuple(w for w in c if w != b"NX")),
-}  # fmt: skip
+}
 
 
 # For each bug, a sequence of commands whose last reply exposes the bug.
@@ -217,8 +213,10 @@ def test_unrecognized_reply_is_a_violation_only_if_the_server_shares_the_models_
     Regression test: such replies were also skipped for the reference MemoryDB.
     """
     replies: list[tuple[list[str], Any]] = [
-        (["RPUSH", "k", "a"], 1), (["LLEN", "k"], "one"), (["LRANGE", "k", "0", "-1"], ["a"]),
-    ]  # fmt: skip
+        (["RPUSH", "k", "a"], 1),
+        (["LLEN", "k"], "one"),
+        (["LRANGE", "k", "0", "-1"], ["a"]),
+    ]
     ops = [
         Op(0, 0, "ok", 0, "write", [0, [command_arguments, reply]])
         for command_arguments, reply in replies
@@ -270,9 +268,12 @@ def test_failed_follow_up_read_does_not_trigger_another_follow_up_read() -> None
 
 
 @pytest.mark.parametrize(
-    ("refusal", "role"), [("wrong number of arguments for 'hkeys' command", None),
-                          ("WRONGTYPE Operation against a key", "replica")],
-)  # fmt: skip
+    ("refusal", "role"),
+    [
+        ("wrong number of arguments for 'hkeys' command", None),
+        ("WRONGTYPE Operation against a key", "replica"),
+    ],
+)
 def test_arity_error_is_not_attributed_to_a_role(refusal: str, role: str | None) -> None:
     """Any node may reject a wrong number of arguments.
 

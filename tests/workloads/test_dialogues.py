@@ -34,8 +34,12 @@ from tests.support.exploration import amount, seeds, soak
 from tests.support.scripted_runs import AZS, fault, operation, partition, simulate
 from tests.support.verdicts import violation_ids
 
-SIMULATED = {"target": "memorydb", "environment": "simulated", "time_limit_s": 3.0,
-             "options": {"lease-ms": "200", "backoff-ms": "350"}}  # fmt: skip
+SIMULATED = {
+    "target": "memorydb",
+    "environment": "simulated",
+    "time_limit_s": 3.0,
+    "options": {"lease-ms": "200", "backoff-ms": "350"},
+}
 
 
 def run_dialogues(folder: Path, **spec_fields) -> Results:
@@ -51,17 +55,27 @@ KEY = "{d}a"
 BUGS = {
     # Slow disks lose nothing, so only the time of the reply shows this bug.
     "deletions-not-tracked": (
-        VISIBLE_BEFORE_DURABLE, fault("slow-disk", 0.1, 1.5, fsync_ms=50),
-        [["a", [["SET", KEY, "1"]], AWAIT_REPLY], ["b", [["GET", KEY]], AWAIT_REPLY],
-         ["a", [["DEL", KEY]], 5], ["b", [["GET", KEY]], AWAIT_REPLY]],
+        VISIBLE_BEFORE_DURABLE,
+        fault("slow-disk", 0.1, 1.5, fsync_ms=50),
+        [
+            ["a", [["SET", KEY, "1"]], AWAIT_REPLY],
+            ["b", [["GET", KEY]], AWAIT_REPLY],
+            ["a", [["DEL", KEY]], 5],
+            ["b", [["GET", KEY]], AWAIT_REPLY],
+        ],
     ),
     "lease-not-checked": (
-        CONTRADICTION, partition("log", 0.3, 1.5, "primary", AZS),
-        [["a", [["SET", KEY, "1"]], AWAIT_REPLY], [MOVE, [], 1500],
-         ["b", [["SET", KEY, "2"]], AWAIT_REPLY], [PAUSE, [], 1],
-         ["a", [["GET", KEY]], AWAIT_REPLY]],
+        CONTRADICTION,
+        partition("log", 0.3, 1.5, "primary", AZS),
+        [
+            ["a", [["SET", KEY, "1"]], AWAIT_REPLY],
+            [MOVE, [], 1500],
+            ["b", [["SET", KEY, "2"]], AWAIT_REPLY],
+            [PAUSE, [], 1],
+            ["a", [["GET", KEY]], AWAIT_REPLY],
+        ],
     ),
-}  # fmt: skip
+}
 
 
 @pytest.mark.system
@@ -71,8 +85,13 @@ def test_scripted_dialogue_fails_only_with_the_bug_enabled(
     tmp_path: Path, bug: str, seed: int
 ) -> None:
     kind, planned, steps = BUGS[bug]
-    spec_fields = {"workload": "dialogues", "time_limit_s": 1.6, "options": SIMULATED["options"],
-             "operations": [operation(0.2, 0, "dialogue", [0, steps])], "seed": seed}  # fmt: skip
+    spec_fields = {
+        "workload": "dialogues",
+        "time_limit_s": 1.6,
+        "options": SIMULATED["options"],
+        "operations": [operation(0.2, 0, "dialogue", [0, steps])],
+        "seed": seed,
+    }
     broken = simulate(tmp_path, planned, bug=bug, **spec_fields).results.claims["dialogues"]
     assert kind in broken.evidence["violations"]
     correct = simulate(tmp_path, planned, **spec_fields).results.claims["dialogues"]
@@ -114,10 +133,15 @@ def test_generated_dialogues_find_a_bug(
 def test_generated_dialogues_are_valid_across_a_failover(tmp_path: Path, seed: int) -> None:
     """A nightly run outlasts the early scenarios, whose FLUSHALL may leave no keys to compare."""
     results = simulate(
-        tmp_path, fault("slow-disk", 0.1, 0.5, fsync_ms=20),
-        partition("log", 0.7, 1.4, "primary", AZS), workload="dialogues", concurrency=30,
-        time_limit_s=amount(1.6, 4), options=SIMULATED["options"], seed=seed,
-    ).results  # fmt: skip
+        tmp_path,
+        fault("slow-disk", 0.1, 0.5, fsync_ms=20),
+        partition("log", 0.7, 1.4, "primary", AZS),
+        workload="dialogues",
+        concurrency=30,
+        time_limit_s=amount(1.6, 4),
+        options=SIMULATED["options"],
+        seed=seed,
+    ).results
     assert results.valid is True, results.why
     assert results.claims["dialogues"].evidence["replies"] > 500
 
@@ -249,10 +273,14 @@ def test_replies_of_replicas_do_not_hide_an_outage(tmp_path: Path) -> None:
     dialogues = [operation(0.1 * n, 0, "dialogue", [3 * n + 1, steps]) for n in range(1, 14)]
     grudge = {node: list(AZS) for node in ("n1", "n2", "n3")}
     done = simulate(
-        tmp_path, fault("partition-log", 0.2, 1.4, kind="log", grudge=grudge),
-        workload="dialogues", time_limit_s=1.5, options=SIMULATED["options"],
-        operations=dialogues, max_unavailable_s=0.5,
-    )  # fmt: skip
+        tmp_path,
+        fault("partition-log", 0.2, 1.4, kind="log", grudge=grudge),
+        workload="dialogues",
+        time_limit_s=1.5,
+        options=SIMULATED["options"],
+        operations=dialogues,
+        max_unavailable_s=0.5,
+    )
     pairs = done.recorded.pairs
     assert all(pair.type == "ok" for pair in pairs)
     parts = [Dialogues.primary_part(pair).type for pair in pairs]

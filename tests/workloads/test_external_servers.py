@@ -33,8 +33,15 @@ def port(tmp_path: Path) -> Iterator[int]:
 
 
 def run_on_server(folder: Path, port: int, workload: str) -> pipeline.Results:
-    spec = Spec(environment="external", addresses=addresses([port]), nodes=1, workload=workload,
-                seed=1, rate=200, time_limit_s=1)  # fmt: skip
+    spec = Spec(
+        environment="external",
+        addresses=addresses([port]),
+        nodes=1,
+        workload=workload,
+        seed=1,
+        rate=200,
+        time_limit_s=1,
+    )
     return pipeline.run(spec, Run(folder / "run"))
 
 

@@ -97,9 +97,15 @@ def scripted_operations(nodes: int) -> list[PlannedOperation]:
     ids=["before commit", "subscriber skipped", "subscription outlives slot"],
 )
 def test_injected_delivery_bugs_are_detected(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, owner: Any, method: str, faulty_method: Any,
-    scenario: str, kind: str, seed: int,
-) -> None:  # fmt: skip
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    owner: Any,
+    method: str,
+    faulty_method: Any,
+    scenario: str,
+    kind: str,
+    seed: int,
+) -> None:
     given = {
         "operations": scripted_operations(SCENARIOS[scenario][1]),
         "concurrency": 13,

@@ -29,8 +29,14 @@ VARIANTS = {
 def test_each_variant_is_used_with_any_number_of_clients(
     tmp_path: Path, workload: str, concurrency: int
 ) -> None:
-    spec = Spec(target="memorydb", environment="simulated", workload=workload, rate=100,
-                time_limit_s=3, concurrency=concurrency)  # fmt: skip
+    spec = Spec(
+        target="memorydb",
+        environment="simulated",
+        workload=workload,
+        rate=100,
+        time_limit_s=3,
+        concurrency=concurrency,
+    )
     run = plan_run(tmp_path, spec.directory_name)
     execute(spec, run)
     recorded = Recorded(read_history(run.history)[0])

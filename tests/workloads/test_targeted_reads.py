@@ -19,8 +19,17 @@ pytestmark = pytest.mark.system
 def run_and_get_client_pairs(
     folder: Path, workload: str, nemesis: str, **spec_fields
 ) -> list[Pair]:
-    spec = Spec(target="memorydb", environment="simulated", workload=workload, nemesis=nemesis,
-                rate=200, time_limit_s=3, interval_s=0.7, seed=1, **spec_fields)  # fmt: skip
+    spec = Spec(
+        target="memorydb",
+        environment="simulated",
+        workload=workload,
+        nemesis=nemesis,
+        rate=200,
+        time_limit_s=3,
+        interval_s=0.7,
+        seed=1,
+        **spec_fields,
+    )
     run = plan_run(folder, spec.directory_name)
     pipeline.execute(spec, run)
     return [p for p in pipeline.judge(run).recorded.pairs if isinstance(p.invoke.process, int)]

@@ -187,9 +187,14 @@ def any_write_ends_every_watch(original: Callable[..., None]) -> Callable[..., N
     ids=lambda value: getattr(value, "__name__", ""),
 )
 def test_server_that_breaks_a_transaction_rule_is_detected(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, broken: Any, owner: Any, method: str,
-    claim: str, seed: int,
-) -> None:  # fmt: skip
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    broken: Any,
+    owner: Any,
+    method: str,
+    claim: str,
+    seed: int,
+) -> None:
     monkeypatch.setattr(owner, method, broken(getattr(owner, method)))
     assert run_scenarios(tmp_path, seed).claims[claim].valid is False
 

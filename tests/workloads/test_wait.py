@@ -27,8 +27,15 @@ from tests.support.scripted_runs import NODES, operation, partition, simulate
 def test_writes_acknowledged_by_all_replicas_of_a_shard_are_checked(
     tmp_path: Path, workload: str
 ) -> None:
-    spec = Spec(target="memorydb", environment="simulated", workload=workload, nodes=6, rate=100,
-                time_limit_s=2.5, options={"shards": "2"})  # fmt: skip
+    spec = Spec(
+        target="memorydb",
+        environment="simulated",
+        workload=workload,
+        nodes=6,
+        rate=100,
+        time_limit_s=2.5,
+        options={"shards": "2"},
+    )
     run = plan_run(tmp_path, spec.directory_name)
     execute(spec, run)
     claims = pipeline.judge(run).results.claims
@@ -54,16 +61,28 @@ def settle_hiding_writes_from_wait(settle: Any, is_forgotten: Callable[[Outcome]
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize(
     ("workload", "write", "is_forgotten"),
-    [("wait", operation(0.35, 0, "write", [0, 1], how=EXEC),
-      lambda outcome: outcome.reply is None),  # a transaction: its replies are not in `outcome`
-     ("sessions", operation(0.35, 0, "append", [0, MOVED_ELEMENT_OFFSET], how=WOKEN),
-      lambda outcome: b"MOVE" in outcome.effects[0][0])],
+    [
+        (
+            "wait",
+            operation(0.35, 0, "write", [0, 1], how=EXEC),
+            lambda outcome: outcome.reply is None,
+        ),  # a transaction: its replies are not in `outcome`
+        (
+            "sessions",
+            operation(0.35, 0, "append", [0, MOVED_ELEMENT_OFFSET], how=WOKEN),
+            lambda outcome: b"MOVE" in outcome.effects[0][0],
+        ),
+    ],
     ids=["EXEC", "BLMOVE"],
-)  # fmt: skip
+)
 def test_wait_that_ignores_a_write_is_detected(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workload: str, write: Any, is_forgotten: Any,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    workload: str,
+    write: Any,
+    is_forgotten: Any,
     seed: int,
-) -> None:  # fmt: skip
+) -> None:
     """A client waits for all replicas while one is partitioned, and then reads from each node."""
     cut = partition("one", 0.3, 0.8, "replica 1", ["primary", "replica 2"])
     reads = [operation(at, 0, "read", [0, None], node=node) for at in (0.2, 0.4) for node in NODES]

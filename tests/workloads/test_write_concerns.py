@@ -59,9 +59,17 @@ def run(folder, workload, *faults, seed=1, **options):
     """Simulate a run with few clients, which keeps the searches short."""
     options["answers_as"] = "redis-7.0" if workload == "commands" else None
     return simulate(
-        folder, *faults, target="redis-model", workload=workload, write_concern="wait=2",
-        seed=seed, time_limit_s=4, rate=80, concurrency=3, **options,
-    )  # fmt: skip
+        folder,
+        *faults,
+        target="redis-model",
+        workload=workload,
+        write_concern="wait=2",
+        seed=seed,
+        time_limit_s=4,
+        rate=80,
+        concurrency=3,
+        **options,
+    )
 
 
 def required_results(history, record, concern):

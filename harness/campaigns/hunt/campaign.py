@@ -299,10 +299,14 @@ class Hunt:
         self._options, self._folder = state.asked, folder
         self._generator, self._listener = generator, listener
         self._state = HuntState(
-            asked=state.asked, cpu_s=state.overhead_cpu_s, overhead_cpu_s=state.overhead_cpu_s,
-            shrinking_s=state.shrinking_s, jobs=state.jobs, refused=dict(state.refused),
+            asked=state.asked,
+            cpu_s=state.overhead_cpu_s,
+            overhead_cpu_s=state.overhead_cpu_s,
+            shrinking_s=state.shrinking_s,
+            jobs=state.jobs,
+            refused=dict(state.refused),
             unexercised=Unexercised.of(generator.choices(), generator.marks()),
-        )  # fmt: skip
+        )
         self._groups = FailureGroups(folder, simulated=state.asked.simulated)
         self._avoidance, self._sweep = Avoidance(), SweepSchedule(state.asked.fixed)
         self._server = ""  # its name and version

@@ -421,9 +421,13 @@ def can_simulate(spec: Spec) -> bool:
     if not hasattr(target, "hunting") or features_of(target).runs_binary:
         return False
     probe = Spec(
-        target=spec.target, environment=SIMULATED, nodes=spec.nodes, binary=spec.binary,
-        program=spec.program, options=spec.options,
-    )  # fmt: skip
+        target=spec.target,
+        environment=SIMULATED,
+        nodes=spec.nodes,
+        binary=spec.binary,
+        program=spec.program,
+        options=spec.options,
+    )
     try:
         assemble(probe, DRY_RUN_FOLDER)
     except UsageError:
@@ -485,5 +489,10 @@ def _scenario_fields(scenario: HuntScenario) -> Fields:
     """Return all fields that a scenario sets."""
     nemesis, parameters = parse_nemesis(scenario.nemesis)
     faults = {"nemesis": nemesis, "fault_parameters": parameters, "storm": scenario.storm}
-    return {**scenario_setup(scenario), **faults, **scenario.settings, **scenario.paced,
-            **scenario.bounds}  # fmt: skip
+    return {
+        **scenario_setup(scenario),
+        **faults,
+        **scenario.settings,
+        **scenario.paced,
+        **scenario.bounds,
+    }

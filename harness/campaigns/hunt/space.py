@@ -70,8 +70,12 @@ BOUND_PRESERVING_FIELDS = frozenset({"target", "environment", "bug"})
 # These spec fields make a claim about the server as the user configured it. Small thresholds would
 # break the claim, because they cause slow failovers and errors such as BUSY.
 FIELDS_PINNING_THRESHOLDS = (
-    "max_unavailable_s", "max_recovery_s", "max_p99_s", "application", "driver",
-)  # fmt: skip
+    "max_unavailable_s",
+    "max_recovery_s",
+    "max_p99_s",
+    "application",
+    "driver",
+)
 # The results folder for `assemble` calls that only validate a spec and write nothing.
 DRY_RUN_FOLDER = Path("/nonexistent")
 # values for the fields of a `Spec`, plus `cycles`, the number of fault cycles

@@ -48,9 +48,12 @@ class SweepSchedule:
         if self._best.keys() != {*PARTS}:
             total = max(total, *(each.total for each in parts))
         return SweepCoverage(
-            part="1/1", total=total, planned=total, tried=sum(each.tried for each in parts),
+            part="1/1",
+            total=total,
+            planned=total,
+            tried=sum(each.tried for each in parts),
             skipped=sum(each.skipped for each in parts),
-        )  # fmt: skip
+        )
 
     def apply(self, spec: Spec, number: int, in_flight: Iterable[Spec]) -> Spec:
         """Add a run's part to its spec, so that the run's own command repeats it."""

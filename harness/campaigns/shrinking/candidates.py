@@ -184,9 +184,13 @@ def _to_planned_operation(pair: Pair, clients: int) -> PlannedOperation:
     # remainder identifies the client.
     assert isinstance(invoke.process, int)
     return PlannedOperation(
-        at_s=invoke.time / 1e9, client=invoke.process % clients, f=invoke.f, value=invoke.value,
-        node=invoke.node, how=invoke.how,
-    )  # fmt: skip
+        at_s=invoke.time / 1e9,
+        client=invoke.process % clients,
+        f=invoke.f,
+        value=invoke.value,
+        node=invoke.node,
+        how=invoke.how,
+    )
 
 
 def check_simulated(run: Run) -> CheckedRun:

@@ -151,10 +151,15 @@ def shrink(
     before = _measure_candidate(original, len(generated))
     after = _measure_candidate(candidate, len(candidate.operations or ()))
     return ShrinkResult(
-        claim=violation.claim, id=violation.id, kind=violation.kind, before=before,
-        after=before if candidate == original else after, trials=trials.count, results=results,
+        claim=violation.claim,
+        id=violation.id,
+        kind=violation.kind,
+        before=before,
+        after=before if candidate == original else after,
+        trials=trials.count,
+        results=results,
         rate=rate,
-    )  # fmt: skip
+    )
 
 
 def _search_simulated(

@@ -50,10 +50,21 @@ SHARDS_OPTION = "shards"  # the target option that sets the number of shards
 GENERATOR_FIELDS = ("rate", "interval_s", "rest_s")
 # Spec fields that may matter to the violation, but have a default.
 OPTIONAL_FIELDS = (
-    "timeout_s", "clients", "value_size", "keys", "write_concern", "max_loss_s",
-    "max_unavailable_s", "max_recovery_s", "max_p99_s", "require_ok", "require_faults",
-    "beyond_tolerance", "world", "storm",
-)  # fmt: skip
+    "timeout_s",
+    "clients",
+    "value_size",
+    "keys",
+    "write_concern",
+    "max_loss_s",
+    "max_unavailable_s",
+    "max_recovery_s",
+    "max_p99_s",
+    "require_ok",
+    "require_faults",
+    "beyond_tolerance",
+    "world",
+    "storm",
+)
 
 
 def minimize(trials: CandidateRunner, candidate: Candidate, shards: Sequence[Shard]) -> Candidate:

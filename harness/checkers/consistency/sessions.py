@@ -364,8 +364,10 @@ def _explain_cycle(ops: Operations, guarantee: str, cycle: Sequence[Edge]) -> Se
             clauses.append(clause)
             shown |= dict.fromkeys(operations)
         elif INITIAL not in (before, after):
-            clauses.append(f"reads show that {ops.who(before)} {ops.wrote(before)} before "
-                           f"{ops.who(after)} {ops.wrote(after)}")  # fmt: skip
+            clauses.append(
+                f"reads show that {ops.who(before)} {ops.wrote(before)} before "
+                f"{ops.who(after)} {ops.wrote(after)}"
+            )
             shown |= dict.fromkeys((before, after))
     return SessionViolation("; ".join(clauses), sorted(shown))
 

@@ -66,8 +66,13 @@ def counterexample(violation: Violation, key: Hashable) -> Witness:
         name: clock.template_fields(value) if isinstance(value, Call) else value
         for name, value in {**violation.fields, "wrong": wrong, "first": first}.items()
     }
-    fields |= {"on": subject("key", keys), "label": "element ", "is_last": True,
-               "value": next(iter(elements), None), "elements": elements}  # fmt: skip
+    fields |= {
+        "on": subject("key", keys),
+        "label": "element ",
+        "is_last": True,
+        "value": next(iter(elements), None),
+        "elements": elements,
+    }
     type = TYPES[violation.id]
     diagnosis = Diagnosis(
         id=type.id,

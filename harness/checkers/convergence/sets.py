@@ -113,8 +113,9 @@ class _SetCheck:
     def _missing_element_violation(self, element: Hashable, read: Call) -> Violation:
         proof, other = self._presence_proofs[element], self._last_final_with.get(element)
         if other is not None:  # the element exists, but not on every replica
-            return Violation("final-read-lacks-element", read, proof, [element], [other],
-                             {"other": other})  # fmt: skip
+            return Violation(
+                "final-read-lacks-element", read, proof, [element], [other], {"other": other}
+            )
         acknowledged = (a for a in self._adds_by_element[element] if a.end < read.start)
         if add := next(acknowledged, None):
             return Violation("element-lost", read, add, [element])

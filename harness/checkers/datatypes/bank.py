@@ -134,8 +134,9 @@ class _TransferList:
         self._bank = bank
         self._findings = findings
         self._pairs = pairs
-        self._reads = [p for p in pairs if p.invoke.f == "read" and p.type == "ok"
-                       and has_transfer_list(p)]  # fmt: skip
+        self._reads = [
+            p for p in pairs if p.invoke.f == "read" and p.type == "ok" and has_transfer_list(p)
+        ]
         self._by_number = {
             transfer_of(p.invoke)[NUMBER_FIELD]: p for p in pairs if p.invoke.f != "read"
         }
@@ -192,9 +193,13 @@ class _TransferList:
             for account, balance in _returned_balances(p).items():
                 if account in possible and balance not in possible[account]:
                     self._findings.report(
-                        IMPOSSIBLE_BALANCE, [(p, _describe_operation(p))], key=self._bank,
-                        wrong=p, value=balance, account=account,
-                    )  # fmt: skip
+                        IMPOSSIBLE_BALANCE,
+                        [(p, _describe_operation(p))],
+                        key=self._bank,
+                        wrong=p,
+                        value=balance,
+                        account=account,
+                    )
 
     def _report_decision(self, pair: Pair, *, refused: bool) -> None:
         rows = [(pair, _describe_operation(pair))]

@@ -89,8 +89,11 @@ class FencingTokens:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         final = recorded.final_values
-        reads: dict[Hashable, Pair] = {key_of(p.invoke): p for p in recorded.primary_pairs
-                 if p.invoke.f == "read" and p.type == "ok"}  # fmt: skip
+        reads: dict[Hashable, Pair] = {
+            key_of(p.invoke): p
+            for p in recorded.primary_pairs
+            if p.invoke.f == "read" and p.type == "ok"
+        }
         findings = Findings(recorded)
         grants = grants_of(recorded)
         for lock, lock_grants in grants.items():
@@ -99,9 +102,13 @@ class FencingTokens:
             if final is not None and lock in final and final[lock] < highest.token:
                 rows = [highest.row(), (reads[lock], f"read the last token, {final[lock]}")]
                 findings.report(
-                    GRANT_FORGOTTEN, rows, key=lock, first=highest.pair, wrong=reads[lock],
+                    GRANT_FORGOTTEN,
+                    rows,
+                    key=lock,
+                    first=highest.pair,
+                    wrong=reads[lock],
                     last=final[lock],
-                )  # fmt: skip
+                )
         count = sum(map(len, grants.values()))
         evidence: dict[str, Any] = {"grants": count}
         if findings:

@@ -149,9 +149,12 @@ class QueueAccounting:
                 f"all {evidence['acknowledged']:,} acknowledged elements were popped once, in "
                 "order, or are still in the queue"
             )
-            + (f" ({excused} may have been popped by a client that got no reply)"
-               if excused else ""),
-        )  # fmt: skip
+            + (
+                f" ({excused} may have been popped by a client that got no reply)"
+                if excused
+                else ""
+            ),
+        )
 
 
 class _QueueHistory:
@@ -167,8 +170,11 @@ class _QueueHistory:
         self.open_pops = sorted(
             p.invoke.index for p in pairs if p.invoke.f == "pop" and p.type == "info"
         )
-        self._empty_pops = [p for p in pairs if p.invoke.f == "pop" and _completed_value(p) is None
-                       and p.type == "ok"]  # fmt: skip
+        self._empty_pops = [
+            p
+            for p in pairs
+            if p.invoke.f == "pop" and _completed_value(p) is None and p.type == "ok"
+        ]
         self._reads = [p for p in pairs if p.invoke.f == "read" and p.type == "ok"]
         self._findings = findings
         self.elements: dict[Any, _Element] = {
@@ -202,9 +208,11 @@ class _QueueHistory:
             if not e.returned:
                 continue
             uses = [(p, f"pop {e.name}") for p in e.pops]
-            left = [(p, f"read {e.name} among the remaining elements")
-                    for p in e.reads if e.pops and e.pops[0].done is not None
-                    and p.invoke.index > e.pops[0].done.index]  # fmt: skip
+            left = [
+                (p, f"read {e.name} among the remaining elements")
+                for p in e.reads
+                if e.pops and e.pops[0].done is not None and p.invoke.index > e.pops[0].done.index
+            ]
             rows = [*_push_rows(e), *uses, *left]
             first = min((*e.pops, *e.reads), key=lambda p: p.done.index if p.done else OPEN)
             shown = rows if uses else [*rows, (first, f"read {e.name}")]
@@ -264,24 +272,34 @@ class _QueueHistory:
     def _report_overtaking(self, e: _Element, earlier: _Element, read: Pair | None = None) -> None:
         assert earlier.push is not None
         assert e.push is not None
-        rows = [*_push_rows(earlier), *_push_rows(e), *((p, f"pop {e.name}") for p in e.pops[:1]),
-                *((p, f"pop {earlier.name}") for p in earlier.pops[:1])]  # fmt: skip
+        rows = [
+            *_push_rows(earlier),
+            *_push_rows(e),
+            *((p, f"pop {e.name}") for p in e.pops[:1]),
+            *((p, f"pop {earlier.name}") for p in earlier.pops[:1]),
+        ]
         if read is not None:
             rows.append((read, f"read {e.name} before {earlier.name}"))
         elif not earlier.pops:
             rows += [(p, f"read {earlier.name}, still in the queue") for p in earlier.reads[-1:]]
         self._report_violation(
-            QUEUE_REORDERED, *rows, value=e.name, first=earlier.push, wrong=read or e.pops[0],
-            earlier=earlier.name, push=e.push,
-        )  # fmt: skip
+            QUEUE_REORDERED,
+            *rows,
+            value=e.name,
+            first=earlier.push,
+            wrong=read or e.pops[0],
+            earlier=earlier.name,
+            push=e.push,
+        )
 
     def check_empty_pops(self) -> None:
         """Report pops that returned nothing although the queue cannot have been empty.
 
         Each pop with unknown outcome may explain one element that no operation returned.
         """
-        entered = sorted((e for e in self.elements.values() if e.entered_by != OPEN),
-                         key=lambda e: e.entered_by)  # fmt: skip
+        entered = sorted(
+            (e for e in self.elements.values() if e.entered_by != OPEN), key=lambda e: e.entered_by
+        )
         starts = [e.entered_by for e in entered]
         for pop in self._empty_pops:
             assert pop.done is not None
@@ -312,8 +330,9 @@ class _QueueHistory:
         entered = sorted(e.entered_by for e in self.elements.values())
         called = sorted(p.invoke.index for p in self.pushes if p.type != "fail")
         left_call = sorted(p.invoke.index for e in self.elements.values() for p in e.pops[:1])
-        left_ret = sorted(p.done.index for e in self.elements.values()
-                          for p in e.pops[:1] if p.done is not None)  # fmt: skip
+        left_ret = sorted(
+            p.done.index for e in self.elements.values() for p in e.pops[:1] if p.done is not None
+        )
         for p in self.pushes:
             value = None if p.done is None or p.type != "ok" else payload_of(p.done)
             if not isinstance(value, list) or value[1] is None or p.done is None:
@@ -327,9 +346,14 @@ class _QueueHistory:
             max_length = bisect_left(called, ret) - bisect_left(left_ret, call)
             if not min_length <= length <= max_length:
                 self._report_violation(
-                    WRONG_LENGTH, (p, f"push {value[0]}, length {length}"), value=value[0], wrong=p,
-                    length=length, least=min_length, most=max_length,
-                )  # fmt: skip
+                    WRONG_LENGTH,
+                    (p, f"push {value[0]}, length {length}"),
+                    value=value[0],
+                    wrong=p,
+                    length=length,
+                    least=min_length,
+                    most=max_length,
+                )
 
     def check_losses(self) -> int:
         """Report lost elements, and return the number that indeterminate pops excuse.
@@ -337,8 +361,11 @@ class _QueueHistory:
         Acknowledged elements that no operation returned are lost if they outnumber the
         indeterminate pops.
         """
-        missing = [e for e in self.elements.values()
-                   if not e.returned and e.push is not None and e.push.type == "ok"]  # fmt: skip
+        missing = [
+            e
+            for e in self.elements.values()
+            if not e.returned and e.push is not None and e.push.type == "ok"
+        ]
         open_pop_count = len(self.open_pops)
         if len(missing) <= open_pop_count:
             return len(missing)
@@ -347,10 +374,19 @@ class _QueueHistory:
             self._report_violation(
                 ELEMENT_LOST,
                 *_push_rows(e),
-                *((p, f"read {format_count(len(_completed_value(p)), 'element')}, without {e.name}")
-                  for p in self._reads[-1:]),
-                value=e.name, first=e.push, lost=[e.push], open_pops=open_pop_count,
-            )  # fmt: skip
+                *(
+                    (
+                        p,
+                        f"read {format_count(len(_completed_value(p)), 'element')}, without "
+                        f"{e.name}",
+                    )
+                    for p in self._reads[-1:]
+                ),
+                value=e.name,
+                first=e.push,
+                lost=[e.push],
+                open_pops=open_pop_count,
+            )
         return 0
 
 

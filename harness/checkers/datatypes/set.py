@@ -244,9 +244,15 @@ class _SetHistory:
         self._reported.add(element)
         rows = [*self._add_rows(element), (read, self._describe_read(read, "with", element))]
         self._findings.report(
-            type, rows, key=self._key, value=element, first=self._adds.get(element), wrong=read,
-            label=self._noun, **fields,
-        )  # fmt: skip
+            type,
+            rows,
+            key=self._key,
+            value=element,
+            first=self._adds.get(element),
+            wrong=read,
+            label=self._noun,
+            **fields,
+        )
 
     def check_absences(self, final: list[int] | None) -> None:
         """Report the elements that are missing from a read, each once."""

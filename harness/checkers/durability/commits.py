@@ -67,9 +67,17 @@ class DurableCommits:
                     lost.add(write.invoke.index)
                     rows = [(write, f"wrote {self._label}{value}"), (read, f"read {brief(final)}")]
                     findings.report(
-                        TYPES["commit-lost"], rows, key=key, value=value, first=write, wrong=read,
-                        lost=[write], label=self._label, final=final, is_list=history.is_list,
-                    )  # fmt: skip
+                        TYPES["commit-lost"],
+                        rows,
+                        key=key,
+                        value=value,
+                        first=write,
+                        wrong=read,
+                        lost=[write],
+                        label=self._label,
+                        final=final,
+                        is_list=history.is_list,
+                    )
         commits = {p.invoke.index for each in keys.values() for p in each.acknowledged.values()}
         evidence = {"acknowledged": len(commits)}
         if findings:

@@ -222,11 +222,15 @@ def _report_term_loss(
     if successor is not None:
         involved[successor.op.index] = successor.pair, "the next primary's first write"
     findings.report(
-        TYPES["loss-window"], involved.values(), lost=[write.pair for write in lost],
-        writes=len(lost), oldest=oldest.pair, newest=newest.pair,
+        TYPES["loss-window"],
+        involved.values(),
+        lost=[write.pair for write in lost],
+        writes=len(lost),
+        oldest=oldest.pair,
+        newest=newest.pair,
         successor=successor.pair if successor else None,
         severity=window.seconds,  # the check's reason cites the longest window
-    )  # fmt: skip
+    )
     return Loss(
         writes=len(lost),
         node=oldest.node,

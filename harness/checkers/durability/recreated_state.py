@@ -49,9 +49,14 @@ class CreatedOnce:
                 if pair.type == "ok" or not self._concern:
                     rows = [(first, f"created the {what}"), (pair, f"found no {what}")]
                     findings.report(
-                        STATE_RECREATED, rows, first=first, wrong=pair, lost=[first],
-                        cause=self._noun, what=what,
-                    )  # fmt: skip
+                        STATE_RECREATED,
+                        rows,
+                        first=first,
+                        wrong=pair,
+                        lost=[first],
+                        cause=self._noun,
+                        what=what,
+                    )
                 elif not unknown_reason and not _is_on_former_primary(recorded, first, done):
                     unknown_reason = (
                         f"operation {pair.invoke.index} recreated the {what} on {done.node} "

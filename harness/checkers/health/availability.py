@@ -119,9 +119,14 @@ class Availability:
 
     def _operations(self, recorded: Recorded, locked_out: Sequence[Window]) -> PrimaryOperations:
         return PrimaryOperations(
-            recorded, self._reads, self._keys_of, self._primary_part, self._wrote, self._waits_s,
+            recorded,
+            self._reads,
+            self._keys_of,
+            self._primary_part,
+            self._wrote,
+            self._waits_s,
             locked_out,
-        )  # fmt: skip
+        )
 
     def _writes(
         self,

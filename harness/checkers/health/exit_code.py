@@ -70,9 +70,13 @@ class ExitCode:
             )
             evidence |= {"unfinished": True, "possible": [possible], "guide": GUIDE}
         return Verdict(
-            valid=valid, why=why, evidence=evidence, judged=False,
-            headline=headline, of_application=True,
-        )  # fmt: skip
+            valid=valid,
+            why=why,
+            evidence=evidence,
+            judged=False,
+            headline=headline,
+            of_application=True,
+        )
 
 
 def _excuse_expired_password(verdict: Verdict, recorded: Recorded) -> Verdict:
@@ -81,9 +85,12 @@ def _excuse_expired_password(verdict: Verdict, recorded: Recorded) -> Verdict:
         for spot in (event.what for event in recorded.events.of(BlindSpot)):
             if spot.what.startswith(PROGRAM_LOGIN_REFUSED):
                 return msgspec.structs.replace(
-                    verdict, valid=UNKNOWN, headline=spot.what, reasons=(Reason.BLIND_SPOT,),
+                    verdict,
+                    valid=UNKNOWN,
+                    headline=spot.what,
+                    reasons=(Reason.BLIND_SPOT,),
                     why=f"{PROGRAM_LOGIN_REFUSED}, which may explain this: {verdict.why}",
-                )  # fmt: skip
+                )
     return verdict
 
 

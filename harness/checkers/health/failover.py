@@ -72,12 +72,16 @@ class FailsOver:
             )
         rows = [
             {
-                "node": each.node, "shard": each.shard, "from": each.since, "to": each.until,
-                "replaced_by": each.replaced_by, "excused": excuse,
+                "node": each.node,
+                "shard": each.shard,
+                "from": each.since,
+                "to": each.until,
+                "replaced_by": each.replaced_by,
+                "excused": excuse,
                 "server_reason": _server_reason(each),
             }
             for each, excuse in outages
-        ]  # fmt: skip
+        ]
         why = "; ".join([verdict.why, *clauses])
         return replace(
             verdict,

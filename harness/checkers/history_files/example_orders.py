@@ -160,8 +160,10 @@ def _find_order(
     """
     if not ops or len(ops) > MAX_OPERATIONS:
         return None
-    predecessors = [sum(1 << j for j, other in enumerate(ops) if _precedes(other, one, preserved))
-              for one in ops]  # fmt: skip
+    predecessors = [
+        sum(1 << j for j, other in enumerate(ops) if _precedes(other, one, preserved))
+        for one in ops
+    ]
     needed = sum(1 << i for i, one in enumerate(ops) if one.known)
 
     order_search = _OrderSearch(ops, model)
@@ -178,8 +180,9 @@ def _find_order(
         state_text(model, state).removeprefix(f"{operations.DEFAULT_KEY}: ") for state in states
     ]
     ordered = [ops[i] for i in found]
-    order = Order(order=[one.call for one in ordered], leaves=texts[-1], next=[], words="",
-                  states=texts)  # fmt: skip
+    order = Order(
+        order=[one.call for one in ordered], leaves=texts[-1], next=[], words="", states=texts
+    )
     how = f"explains all replies: {ORDER_DESCRIPTIONS[_preserved_order(ordered)]}"
     if isinstance(model, SnapshotIsolation):
         how = (
@@ -188,9 +191,11 @@ def _find_order(
         )
     where = "O" if key is None else f"key {key}: o"
     return Witness(
-        operations=list(dict.fromkeys(one.call for one in ops)), orders=[order], key=key,
+        operations=list(dict.fromkeys(one.call for one in ops)),
+        orders=[order],
+        key=key,
         sentence=f"{where}ne order of the operations {how}",
-    )  # fmt: skip
+    )
 
 
 def _preserved_order(order: Sequence[SearchOp]) -> int:

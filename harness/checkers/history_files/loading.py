@@ -318,11 +318,22 @@ class HistoryUnderCheck:
     def _cache_key(self) -> list[Any]:
         how = self.how
         # Models that read a file in the same way share its cache.
-        declared = [(f, each) for model in declarations(how.model) for f, each in model.items()
-                    if each != signature_of({}, f)]  # fmt: skip
-        return [self._formats[0].about, str(self.file), self.ours, how.independent,
-                how.nil_is_a_value, how.observe_differed, repr(how.options),
-                repr(declared)]  # fmt: skip
+        declared = [
+            (f, each)
+            for model in declarations(how.model)
+            for f, each in model.items()
+            if each != signature_of({}, f)
+        ]
+        return [
+            self._formats[0].about,
+            str(self.file),
+            self.ours,
+            how.independent,
+            how.nil_is_a_value,
+            how.observe_differed,
+            repr(how.options),
+            repr(declared),
+        ]
 
     @property
     def _is_cacheable(self) -> bool:

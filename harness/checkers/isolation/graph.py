@@ -38,9 +38,14 @@ ORDERS: Final = (PROCESS, REALTIME)
 IMPLIED: Final = 32  # edge kind: a version order that an isolation level implies; see `axioms`
 KEYTIME: Final = 64  # edge kind: real-time order between transactions that use the same key
 KINDS: Final = {
-    WW: "ww", WR: "wr", RW: "rw", PROCESS: "process", REALTIME: "realtime", IMPLIED: "implied",
+    WW: "ww",
+    WR: "wr",
+    RW: "rw",
+    PROCESS: "process",
+    REALTIME: "realtime",
+    IMPLIED: "implied",
     KEYTIME: "realtime",
-}  # fmt: skip
+}
 Successors = list[dict[int, int]]  # by node: {successor: bit mask of edge kinds}
 MAX_CYCLE_STARTS: Final = 200  # start nodes that the search for a shortest cycle tries
 MAX_VISITED_NODES: Final = 200_000  # nodes that the search for a shortest cycle may visit in total

@@ -51,97 +51,132 @@ class Level(NamedTuple):
 
 _LEVEL_DEFINITIONS: Final = (
     Level(
-        "read-uncommitted", "Two transactions' writes take effect in the same order on all keys "
-        "(no dirty writes).",
-        "Adya 1999", WW, (), ("thin-air", "duplicate-elements", "cyclic-versions"),
+        "read-uncommitted",
+        "Two transactions' writes take effect in the same order on all keys (no dirty writes).",
+        "Adya 1999",
+        WW,
+        (),
+        ("thin-air", "duplicate-elements", "cyclic-versions"),
     ),
     Level(
-        "read-committed", "A transaction reads only its own writes and committed data.",
-        "Adya 1999", WW | WR, ("read-uncommitted",),
+        "read-committed",
+        "A transaction reads only its own writes and committed data.",
+        "Adya 1999",
+        WW | WR,
+        ("read-uncommitted",),
         ("G1a", "G1b", "dirty-update", "incompatible-order", "future-read", "internal"),
     ),
     Level(
         "monotonic-atomic-view",
         "Once a transaction has read one write of another transaction, it sees all of that "
         "transaction's writes.",
-        "Bailis et al. 2014", WW | WR, ("read-committed",),
+        "Bailis et al. 2014",
+        WW | WR,
+        ("read-committed",),
         sees="the transactions that its transaction has already read from",
     ),
     Level(
         "strong-session-read-committed",
         "Monotonic atomic view, in an order that is consistent with each client's own order of "
         "transactions.",
-        "Biswas & Enea 2019", WW | WR | PROCESS, ("monotonic-atomic-view",),
+        "Biswas & Enea 2019",
+        WW | WR | PROCESS,
+        ("monotonic-atomic-view",),
         sees="the transactions that its transaction has already read from",
     ),
     Level(
         "read-atomic",
         "A transaction sees all or none of another transaction's writes, and sees the earlier "
         "writes of the same client.",
-        "Biswas & Enea 2019", WW | WR | PROCESS, ("strong-session-read-committed",),
+        "Biswas & Enea 2019",
+        WW | WR | PROCESS,
+        ("strong-session-read-committed",),
         ("non-repeatable-read",),
         sees="the transactions that its transaction reads from, and the earlier transactions of "
         "the same client",
     ),
     Level(
-        "causal", "A transaction that sees another transaction also sees everything that causally "
+        "causal",
+        "A transaction that sees another transaction also sees everything that causally "
         "precedes that transaction.",
-        "Biswas & Enea 2019", WW | WR | PROCESS, ("read-atomic",),
+        "Biswas & Enea 2019",
+        WW | WR | PROCESS,
+        ("read-atomic",),
         sees="all transactions that precede its transaction through wr and process edges",
     ),
     Level(
         "snapshot-isolation",
         "A transaction reads from one snapshot, and commits only if no other transaction has "
         "changed the keys that it writes since the snapshot.",
-        "Cerone & Gotsman 2018", DATA, ("monotonic-atomic-view",),
-        ("non-repeatable-read", "lost-update"), snapshots=True,
+        "Cerone & Gotsman 2018",
+        DATA,
+        ("monotonic-atomic-view",),
+        ("non-repeatable-read", "lost-update"),
+        snapshots=True,
     ),
     Level(
         "repeatable-read",
         "Like serializable, except that a range query may miss another transaction's writes "
         "(phantoms).",
-        "Adya 1999", DATA, ("monotonic-atomic-view",), ("non-repeatable-read", "lost-update"),
+        "Adya 1999",
+        DATA,
+        ("monotonic-atomic-view",),
+        ("non-repeatable-read", "lost-update"),
         items=True,
     ),
     Level(
-        "serializable", "The result is the same as if the transactions had run one at a time, in "
-        "some order.",
-        "Adya 1999", DATA, ("snapshot-isolation", "repeatable-read"),
+        "serializable",
+        "The result is the same as if the transactions had run one at a time, in some order.",
+        "Adya 1999",
+        DATA,
+        ("snapshot-isolation", "repeatable-read"),
     ),
     Level(
         "strong-partition-serializable",
         "Serializable, and each key is also linearizable. If two transactions use the same key and "
         "one ended before the other began, the earlier one comes first, unless both only read the "
         "same version. A transaction uses the keys that it wrote or is known to have read.",
-        "Abadi 2019", DATA | KEYTIME, ("serializable",),
+        "Abadi 2019",
+        DATA | KEYTIME,
+        ("serializable",),
     ),
     Level(
         "strong-session-snapshot-isolation",
         "Snapshot isolation, and a transaction sees the earlier transactions of the same client.",
-        "Daudjee & Salem 2006", DATA | PROCESS, ("snapshot-isolation", "causal"), snapshots=True,
+        "Daudjee & Salem 2006",
+        DATA | PROCESS,
+        ("snapshot-isolation", "causal"),
+        snapshots=True,
     ),
     Level(
-        "strong-session-serializable", "Serializable, in an order that preserves each client's "
-        "own order of transactions.",
-        "Daudjee & Salem 2006", DATA | PROCESS,
+        "strong-session-serializable",
+        "Serializable, in an order that preserves each client's own order of transactions.",
+        "Daudjee & Salem 2006",
+        DATA | PROCESS,
         ("serializable", "strong-session-snapshot-isolation"),
     ),
     Level(
         "strong-snapshot-isolation",
         "Snapshot isolation, and a transaction sees every transaction that committed before it "
         "began.",
-        "Daudjee & Salem 2006", DATA | PROCESS | REALTIME, ("strong-session-snapshot-isolation",),
+        "Daudjee & Salem 2006",
+        DATA | PROCESS | REALTIME,
+        ("strong-session-snapshot-isolation",),
         snapshots=True,
     ),
     Level(
         "strict-serializable",
         "Serializable, in an order that is consistent with real time, so the database as a whole "
         "is linearizable.",
-        "Herlihy & Wing 1990", DATA | PROCESS | REALTIME,
-        ("strong-session-serializable", "strong-partition-serializable",
-         "strong-snapshot-isolation"),
+        "Herlihy & Wing 1990",
+        DATA | PROCESS | REALTIME,
+        (
+            "strong-session-serializable",
+            "strong-partition-serializable",
+            "strong-snapshot-isolation",
+        ),
     ),
-)  # fmt: skip
+)
 # The weakest level comes first.
 LEVELS: Final[Mapping[str, Level]] = {level.name: level for level in _LEVEL_DEFINITIONS}
 

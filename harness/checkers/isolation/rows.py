@@ -58,9 +58,12 @@ class Rows:
                     )
         # Keys for which a read of the empty list is a real value, rather than a synonym for nil.
         self._empty_list_keys = lists | {
-            key for t in transactions if not t.aborted for kind, key, value in t.steps
+            key
+            for t in transactions
+            if not t.aborted
+            for kind, key, value in t.steps
             if kind == "w" and value == ()
-        }  # fmt: skip
+        }
         self._initial = initial
         # By key: each transaction's last write, which other transactions may have read.
         self._versions_by_key: dict[Hashable, list[Any]] = {}

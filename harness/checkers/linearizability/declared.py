@@ -133,10 +133,11 @@ def decide(problem: Problem) -> dict[int, Outcome]:
     for k, entries, outcome in zip(covered, keys.entries, outcomes, strict=True):
         found[k] = replace(outcome, order=[])
         transitions = [
-            _Transition(e.f, e.value, e.known, e.ret == OPEN,
-                        *register.versions(e.f, e.value, e.known))
+            _Transition(
+                e.f, e.value, e.known, e.ret == OPEN, *register.versions(e.f, e.value, e.known)
+            )
             for e in entries
-        ]  # fmt: skip
+        ]
         if outcome.valid:
             state = initial = register.init()
             is_searched = outcome.how != "zones"

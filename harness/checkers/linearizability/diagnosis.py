@@ -207,11 +207,16 @@ class Diagnoser:
             last = None
         value: Any = stuck.value
         return self._build_diagnosis(
-            "not-linearizable", stuck, last, impossible=impossible, size=len(self._core),
-            did=action_text(stuck), command=value[0][0] if sent_command(stuck) else None,
+            "not-linearizable",
+            stuck,
+            last,
+            impossible=impossible,
+            size=len(self._core),
+            did=action_text(stuck),
+            command=value[0][0] if sent_command(stuck) else None,
             # A synthetic operation, such as an expiry, was not issued by a client.
             by_client=stuck.pair is not None and stuck.f != "expire",
-        )  # fmt: skip
+        )
 
     def _diagnose_unwritten_value(self, stuck: Entry) -> Diagnosed | None:
         found = find_unwritten_value(self._history, self._core, stuck)
@@ -226,10 +231,13 @@ class Diagnoser:
         assert stuck.pair.done is not None
         is_later = write.invoke.index > stuck.pair.done.index
         return self._build_diagnosis(
-            "read-before-write" if is_later else "aborted-read", stuck, value=found.value,
-            write=write, write_start=self._timeline.time(write.invoke.time, write.invoke.index),
+            "read-before-write" if is_later else "aborted-read",
+            stuck,
+            value=found.value,
+            write=write,
+            write_start=self._timeline.time(write.invoke.time, write.invoke.index),
             collection=collection,
-        )  # fmt: skip
+        )
 
     def _contradict_each_other(self, e: Entry, stuck: Entry) -> bool:
         """Return whether `e` and the later `stuck` contradict each other on their own."""

@@ -129,8 +129,9 @@ def _decide_or_prepare(
         return outcome if is_plain_fifo and last is None else Outcome(False, "fifo")
     if outcome.valid and is_plain_fifo:
         return outcome
-    if len(elements) > MAX_ELEMENTS or any(e.f == "read" and e.known and e is not last
-                                        for e in entries):  # fmt: skip
+    if len(elements) > MAX_ELEMENTS or any(
+        e.f == "read" and e.known and e is not last for e in entries
+    ):
         return None
     # `_PushOrderAttempt` indexes tables by queue length, so a history with an impossible length is
     # left to the general search.
@@ -257,9 +258,18 @@ class _QueueElement:
     """
 
     __slots__ = (
-        "after", "earlier", "in_call", "in_ret", "latest", "length", "out_call", "out_ret", "pop",
-        "push", "taken",
-    )  # fmt: skip
+        "after",
+        "earlier",
+        "in_call",
+        "in_ret",
+        "latest",
+        "length",
+        "out_call",
+        "out_ret",
+        "pop",
+        "push",
+        "taken",
+    )
 
     def __init__(self, push: Entry, pop: Entry | None, final_index: int | None, last: int) -> None:
         self.push, self.pop = push, pop
@@ -515,8 +525,9 @@ class _PushOrderAttempt:
         # whenever it can. The next returned length limits their number.
         fixed = (step.gone if step.element.length else leave for step in self._steps[::-1])
         limits = [*accumulate(fixed, min, initial=leave)][::-1]
-        returns = [*accumulate((step.element.in_ret for step in self._steps[::-1]), min,
-                               initial=OPEN)][::-1]  # fmt: skip
+        returns = [
+            *accumulate((step.element.in_ret for step in self._steps[::-1]), min, initial=OPEN)
+        ][::-1]
         empty_pops = sorted(self._empty_pops, key=lambda e: -e.call)
         found: list[Entry] = []
         gone = 0

@@ -139,8 +139,9 @@ class SubsetChecker:
         budget.
         """
         numbers: dict[DistinctOp, int] = {}
-        op_numbers = array("i", [numbers.setdefault((e.f, e.value, e.known), len(numbers))
-                             for e in entries])  # fmt: skip
+        op_numbers = array(
+            "i", [numbers.setdefault((e.f, e.value, e.known), len(numbers)) for e in entries]
+        )
         encoded = EncodedModel(model, list(numbers), len(entries), Budget())
         texts = encoded.string_tables() if encoded.needs_step else None
         # Shrinking changes the values of operations only if the model allows removing a value from

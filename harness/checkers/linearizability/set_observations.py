@@ -149,8 +149,11 @@ class SetObservations:
 
     def presence_observations(self) -> list[tuple[Entry, Hashable]]:
         """Return (operation, element) for each observation of an element as present."""
-        seen = [(e, element) for e, element, is_present in self.queries
-                if is_present and element is not SIZE]  # fmt: skip
+        seen = [
+            (e, element)
+            for e, element, is_present in self.queries
+            if is_present and element is not SIZE
+        ]
         return seen + [(s.entry, element) for s in self.snapshots for element in s.members]
 
     def find_contradictory_element(self) -> tuple[Hashable, ...]:

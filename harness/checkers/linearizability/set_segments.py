@@ -93,13 +93,16 @@ class _SegmentSearch:
         self._query_mask = sum(self._queries)
         self._changes = [
             _SetChange(
-                bit, self._entry_for_bit(bit).call, element, adds,
+                bit,
+                self._entry_for_bit(bit).call,
+                element,
+                adds,
                 self._queries_requiring(element, not adds),
                 change_bits.get((element, False), 0) if adds else 0,
                 0 if adds else change_bits.get((element, True), 0),
             )
             for (element, adds), bit in change_bits.items()
-        ]  # fmt: skip
+        ]
         self._order: list[int] = []
 
     def _entry_for_bit(self, bit: int) -> Entry:
@@ -172,9 +175,11 @@ class _SegmentSearch:
         possible = [
             c
             for c in self._changes
-            if c.bit & pending and c.call <= due and not c.after & pending
+            if c.bit & pending
+            and c.call <= due
+            and not c.after & pending
             and (not c.spoils & pending or c.unless & pending)
-        ]  # fmt: skip
+        ]
         pending_queries = pending & self._query_mask
         subject, result = self._queries.get(pending_queries & -pending_queries, (None, None))
         if subject is SIZE:

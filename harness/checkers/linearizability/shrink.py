@@ -531,9 +531,10 @@ class _Shrinker:
             versions_of = _make_versions_lookup(self.core, self.model)
             found = {id(e) for e in reads}
             reads += [
-                e for e in self.core
+                e
+                for e in self.core
                 if id(e) not in found and (versions := versions_of(e)) and versions[1] is KEEP
-            ]  # fmt: skip
+            ]
         reads.sort(key=lambda e: e.ret, reverse=True)
         # One read often suffices. The read at which the key was refuted tends to be the first
         # wrong read, and so gives a shorter counterexample than the last read.

@@ -226,8 +226,11 @@ class _SnapshotOrderSearch:
         at_guess = is_placed.find(0, cursors.guess)
         self._cursors = _Cursors(
             len(is_placed) if at_guess < 0 else at_guess,
-            _next_unplaced(self._by_call, cursors.by_call, is_placed), at_ret, at_begun, at_ended,
-        )  # fmt: skip
+            _next_unplaced(self._by_call, cursors.by_call, is_placed),
+            at_ret,
+            at_begun,
+            at_ended,
+        )
         self._begun.update(begun)
         self._members, self._now = members, now
         return step

@@ -214,8 +214,16 @@ def _report(findings: Findings, violation: Violation, pair_at: Callable[[int], P
     first_pair = pair_at(first.call) if first else None
     is_lost_write = violation.id == _LOST and first and not first.poll
     findings.report(
-        TYPES[violation.id], rows, key=wrong.key, value=wrong.value, position=wrong.position,
-        first=first_pair, wrong=pair_at(wrong.call), other=first and (first.position, first.value),
-        lost=[first_pair] if first_pair and is_lost_write else [], first_did=first and first.verb,
-        wrong_did=wrong.verb, after=wrong.poll and wrong.poll.after,
-    )  # fmt: skip
+        TYPES[violation.id],
+        rows,
+        key=wrong.key,
+        value=wrong.value,
+        position=wrong.position,
+        first=first_pair,
+        wrong=pair_at(wrong.call),
+        other=first and (first.position, first.value),
+        lost=[first_pair] if first_pair and is_lost_write else [],
+        first_did=first and first.verb,
+        wrong_did=wrong.verb,
+        after=wrong.poll and wrong.poll.after,
+    )

@@ -45,10 +45,14 @@ class ReplicasMatchPrimary:
             for each in found.differences:
                 time = event.time if each.time is None else each.time
                 findings.report(
-                    REPLICA_DIVERGED, key=each.key, nodes=[each.node, each.primary], time=time,
-                    cause=_cause(recorded, each, time), difference=each,
+                    REPLICA_DIVERGED,
+                    key=each.key,
+                    nodes=[each.node, each.primary],
+                    time=time,
+                    cause=_cause(recorded, each, time),
+                    difference=each,
                     leaderless=found.leaderless,
-                )  # fmt: skip
+                )
             findings.count(REPLICA_DIVERGED, found.count - len(found.differences))
         keys_on_primary = sum(event.what.held for event in shards)
         replicas = sorted({name for event in shards for name in event.what.replicas})

@@ -150,9 +150,15 @@ class GrowingPrefixes:
         for each in prefix_violations(reads):
             rows = [_read_row(recorded, each.earlier), _read_row(recorded, each.later)]
             findings.report(
-                REPLICA_WENT_BACK, rows, key=each.key, first=rows[0][0], wrong=rows[1][0],
-                earlier=each.earlier, read=each.later, lacking=len(each.lost),
-            )  # fmt: skip
+                REPLICA_WENT_BACK,
+                rows,
+                key=each.key,
+                first=rows[0][0],
+                wrong=rows[1][0],
+                earlier=each.earlier,
+                read=each.later,
+                lacking=len(each.lost),
+            )
         replicas = sorted({r.node for r in reads if r.role == "replica" and r.value})
         nodes = sorted({r.node for r in reads})
         evidence: dict[str, Any] = {"reads": len(reads), "nodes": nodes}
@@ -443,8 +449,14 @@ class Converged:
     ) -> None:
         """Report that the last reads of one key differ."""
         rows = [_read_row(recorded, r) for r in reads]
-        findings.report(NOT_CONVERGED, rows, key=reads[0].key, after_s=after_s, reads=reads,
-                        moment=recorded.healing_clause)  # fmt: skip
+        findings.report(
+            NOT_CONVERGED,
+            rows,
+            key=reads[0].key,
+            after_s=after_s,
+            reads=reads,
+            moment=recorded.healing_clause,
+        )
 
     def _agreement(
         self, recorded: Recorded, reads: list[list[Read]], took_s: float, evidence: dict[str, Any]

@@ -154,9 +154,14 @@ class SampledValues:
         findings = Findings(recorded)
         for read in wrong:
             findings.report(
-                NEVER_WRITTEN, key=read.key, nodes=[read.node], time=read.replied,
-                value=read.value, more=[row_of(read)], read=read,
-            )  # fmt: skip
+                NEVER_WRITTEN,
+                key=read.key,
+                nodes=[read.node],
+                time=read.replied,
+                value=read.value,
+                more=[row_of(read)],
+                read=read,
+            )
         evidence = {"reads": len(reads), "with_values": len(with_values)}
         if findings:
             return findings.verdict(evidence)
@@ -196,10 +201,15 @@ class SampledConvergence(Converged):
     ) -> None:
         values = {r.node: _shown(r.value[0] if r.value else None) for r in reads}
         findings.report(
-            NOT_CONVERGED, key=reads[0].key, nodes=list(values), time=reads[-1].time,
+            NOT_CONVERGED,
+            key=reads[0].key,
+            nodes=list(values),
+            time=reads[-1].time,
             more=[_row(r.node, r.called, r.time, values[r.node]) for r in reads],
-            after_s=after_s, moment=recorded.healing_clause, values=values,
-        )  # fmt: skip
+            after_s=after_s,
+            moment=recorded.healing_clause,
+            values=values,
+        )
 
 
 def measure_sampled_staleness(recorded: Recorded) -> tuple[list[ReadStaleness], int]:

@@ -42,9 +42,13 @@ class NoSplitBrain:
             if found := concurrent_primaries(event.what.reads):
                 holder, other = found
                 findings.report(
-                    SEVERAL_PRIMARIES, nodes=[holder.node, other.node], time=other.replied,
-                    shard=event.what.shard, holder=holder.node, other=other.node,
-                )  # fmt: skip
+                    SEVERAL_PRIMARIES,
+                    nodes=[holder.node, other.node],
+                    time=other.replied,
+                    shard=event.what.shard,
+                    holder=holder.node,
+                    other=other.node,
+                )
         for each in seen:
             for stale_read in each.served:
                 findings.report(

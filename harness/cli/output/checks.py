@@ -90,9 +90,11 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
         found: dict[str, tuple[Valid, str]] = {}
         for name, claim in self.results.claims.items():
             models = claim.evidence.get("models")
-            found |= {name: (claim.valid, claim.why)} if models is None else {
-                model: (result["valid"], result["why"]) for model, result in models.items()
-            }  # fmt: skip
+            found |= (
+                {name: (claim.valid, claim.why)}
+                if models is None
+                else {model: (result["valid"], result["why"]) for model, result in models.items()}
+            )
         return found
 
     @property

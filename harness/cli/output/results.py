@@ -227,22 +227,30 @@ class Outputs:
         self.finished.append(outcome)
         self._checked_runs.append(_CheckedRun(results, folder, record, summary))
         properties = {
-            "seed": str(spec.seed), "verdict": summary.verdict, "report": report,
+            "seed": str(spec.seed),
+            "verdict": summary.verdict,
+            "report": report,
             "outcome": summary.outcome,
-            "again": record.command, "version": record.target.version,
+            "again": record.command,
+            "version": record.target.version,
             "faults": label_faults(spec.faults, results.tested),
             "required": describe_requirements(results),
-        }  # fmt: skip
+        }
         application = results.application
         if application is not None:
             properties["application"] = application.result
         if results.simulation:
             properties["simulation"] = results.simulation
         run.suite = Suite(
-            name=run.name, results=results, properties=properties, began=run.started_at,
-            seconds=run.seconds, forgiven=outcome.known, allow_unknown=self.gate.allow_unknown,
+            name=run.name,
+            results=results,
+            properties=properties,
+            began=run.started_at,
+            seconds=run.seconds,
+            forgiven=outcome.known,
+            allow_unknown=self.gate.allow_unknown,
             summary=summary,
-        )  # fmt: skip
+        )
         self._write_junit()
         is_clean = results.valid is True and (application is None or application.valid is True)
         row = Row(

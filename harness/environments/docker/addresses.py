@@ -73,9 +73,13 @@ class AddressKeeper:
             with ThreadPoolExecutor() as pool:
                 for _ in range(count):
                     pool.submit(
-                        self._client.containers.run, image, [sleep, str(PLACEHOLDER_LIFETIME_S)],
-                        network=name, labels={PLACEHOLDER_LABEL: owner}, detach=True,
-                    )  # fmt: skip
+                        self._client.containers.run,
+                        image,
+                        [sleep, str(PLACEHOLDER_LIFETIME_S)],
+                        network=name,
+                        labels={PLACEHOLDER_LABEL: owner},
+                        detach=True,
+                    )
 
     def remove_placeholders(self) -> None:
         """Remove the placeholders and their image, including those of a killed run."""

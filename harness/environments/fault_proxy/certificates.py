@@ -27,8 +27,11 @@ VALIDITY: Final = datetime.timedelta(days=30)
 SKEW: Final = datetime.timedelta(days=1)  # allows for clock skew in containers
 HOSTS: Final = ("127.0.0.1", "::1")
 # Usual locations of the system's trusted CAs, in case OpenSSL reports none.
-SYSTEM_CA_FILES: Final = ("/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt",
-                 "/etc/ssl/cert.pem")  # fmt: skip
+SYSTEM_CA_FILES: Final = (
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/cert.pem",
+)
 
 Key = ec.EllipticCurvePrivateKey
 
@@ -87,10 +90,16 @@ def _sign_certificate(
 
 def _ca_extensions(key: Key) -> list[tuple[x509.ExtensionType, bool]]:
     usage = x509.KeyUsage(
-        digital_signature=True, key_cert_sign=True, crl_sign=True, content_commitment=False,
-        key_encipherment=False, data_encipherment=False, key_agreement=False, encipher_only=False,
+        digital_signature=True,
+        key_cert_sign=True,
+        crl_sign=True,
+        content_commitment=False,
+        key_encipherment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        encipher_only=False,
         decipher_only=False,
-    )  # fmt: skip
+    )
     return [
         (x509.BasicConstraints(ca=True, path_length=0), True),
         (usage, True),

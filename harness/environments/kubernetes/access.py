@@ -100,10 +100,13 @@ class ForwardedAccess(DirectAccess):
             pipe = child_end.fileno()
             self._process = subprocess.Popen(
                 python_command("harness.environments.kubernetes.forwarder", str(pipe), *selection),
-                stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, bufsize=0,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.DEVNULL,
+                bufsize=0,
                 start_new_session=True,  # the clean-up after Ctrl-C needs the port-forwards
                 pass_fds=[pipe],
-            )  # fmt: skip
+            )
         threading.Thread(target=login.serve, args=[own_end], daemon=True).start()
         threading.Thread(target=self._read_output, daemon=True).start()
 

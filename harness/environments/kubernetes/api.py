@@ -188,10 +188,13 @@ class Api:
     async def websocket(self, path: str, **params: Any) -> AsyncIterator[Any]:
         """Open a stream in which the first byte of each message is a channel number."""
         connect = partial(
-            self._client.open_websocket, url=path, namespace=self.selection.namespace,
-            params=params, subprotocols=["v4.channel.k8s.io"],
+            self._client.open_websocket,
+            url=path,
+            namespace=self.selection.namespace,
+            params=params,
+            subprotocols=["v4.channel.k8s.io"],
             max_message_size_bytes=MAX_MESSAGE_BYTES,
-        )  # fmt: skip
+        )
         with self._translating_errors():
             # The timeout includes the retries, so that a partition's lease cannot lapse unnoticed.
             async with (
@@ -208,9 +211,12 @@ class Api:
         """Run a shell script in a container, and return its output."""
         output = {STDOUT: b"", STDERR: b"", STATUS: b""}
         async with self.websocket(
-            f"pods/{pod}/exec", container=container, command=["sh", "-c", script],
-            stdout=True, stderr=True,
-        ) as stream:  # fmt: skip
+            f"pods/{pod}/exec",
+            container=container,
+            command=["sh", "-c", script],
+            stdout=True,
+            stderr=True,
+        ) as stream:
             while not output[STATUS]:
                 message = await stream.receive_bytes(REQUEST_TIMEOUT_S)
                 output[message[0]] += message[1:]

@@ -154,10 +154,15 @@ class KubernetesEnvironment(RealTimeEnvironment):
 
     def _member(self, slot: Slot) -> Member:
         return Member(
-            kind="pod", name=slot.pod.name, addresses=slot.ips, ports=slot.pod.ports, native=slot,
-            aliases=slot.aliases(self._domain), started_at=slot.pod.started_at,
+            kind="pod",
+            name=slot.pod.name,
+            addresses=slot.ips,
+            ports=slot.pod.ports,
+            native=slot,
+            aliases=slot.aliases(self._domain),
+            started_at=slot.pod.started_at,
             forward=partial(self._access.address, slot) if self.uses_tunnels else None,
-        )  # fmt: skip
+        )
 
     def adopt(self, process: str) -> None:
         if self.given.only_listed:
@@ -205,9 +210,11 @@ class KubernetesEnvironment(RealTimeEnvironment):
         for process in self.processes:
             await self.link(process)
         loops = (
-            self._tracker.run(self._on_change), self._update_proxy(), self._update_network(),
+            self._tracker.run(self._on_change),
+            self._update_proxy(),
+            self._update_network(),
             self._network.renew_leases(),
-        )  # fmt: skip
+        )
         self._tasks = [asyncio.create_task(each) for each in loops]
 
     def _on_change(self, pod: Pod) -> None:
@@ -253,9 +260,17 @@ class KubernetesEnvironment(RealTimeEnvironment):
     def exec_prefix(self, process: str) -> list[str]:
         (slot, port), selection = self._servers[process], self._selection
         return [
-            "kubectl", "--context", selection.context, "--namespace", selection.namespace,
-            "exec", slot.pod.name, "--container", slot.pod.container_at(port).name, "--",
-        ]  # fmt: skip
+            "kubectl",
+            "--context",
+            selection.context,
+            "--namespace",
+            selection.namespace,
+            "exec",
+            slot.pod.name,
+            "--container",
+            slot.pod.container_at(port).name,
+            "--",
+        ]
 
     async def state(self, process: str) -> str:
         slot, port = self._servers[process]

@@ -166,9 +166,11 @@ def resolve(name: str) -> Context:
     user = _user(find("user", references.user)) if references.user else User()
     if urlsplit(cluster.server).scheme == "http":  # kubectl sends credentials only over TLS
         user = User(
-            as_user=user.as_user, as_uid=user.as_uid, as_groups=user.as_groups,
+            as_user=user.as_user,
+            as_uid=user.as_uid,
+            as_groups=user.as_groups,
             as_user_extra=user.as_user_extra,
-        )  # fmt: skip
+        )
     elif not user.methods and not user.plugin:
         raise find("context", name).error("it has no credentials; log in to the cluster")
     proxy = cluster.proxy_url or _proxy_from_environment(cluster.server)

@@ -169,11 +169,14 @@ def _run_plugin(plugin: Plugin, cluster: Cluster, timeout_s: float) -> bytes:
         raise UsageError(f"{name} has interactiveMode Always; run the harness in a terminal")
     try:
         return subprocess.run(
-            [program, *plugin.args], env=_plugin_environment(plugin, cluster, is_interactive),
-            stdin=None if is_interactive else subprocess.DEVNULL, stdout=subprocess.PIPE,
+            [program, *plugin.args],
+            env=_plugin_environment(plugin, cluster, is_interactive),
+            stdin=None if is_interactive else subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
             stderr=None if os.isatty(2) else subprocess.PIPE,  # a prompt must appear at once
-            timeout=timeout_s, check=True,
-        ).stdout  # fmt: skip
+            timeout=timeout_s,
+            check=True,
+        ).stdout
     except subprocess.CalledProcessError as e:
         problem, errors = f"exited with code {e.returncode}", e.stderr
     except subprocess.TimeoutExpired as e:

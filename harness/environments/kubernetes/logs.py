@@ -65,9 +65,12 @@ class PodLogs:
 
     def _record_exit(self, run: ContainerRun, pod: Pod, code: int | None) -> None:
         run.exit = run.exit or Exit(
-            process=run.container, code=code or 0, code_known=code is not None, time=self._now(),
+            process=run.container,
+            code=code or 0,
+            code_known=code is not None,
+            time=self._now(),
             expected=pod.is_deleted,
-        )  # fmt: skip
+        )
 
     async def _follow(self, run: ContainerRun) -> None:
         """Stream a log until its container exits, and resume after interruptions."""
@@ -84,9 +87,15 @@ class PodLogs:
             seen_until = "".join(run.lines[-1:]).partition(" ")[0]
             try:
                 await self._api.follow(
-                    f"pods/{run.pod.name}/log", on_line, None, on_open, container=run.container,
-                    follow=True, timestamps=True, sinceSeconds=math.ceil(self._now() / 1e9),
-                )  # fmt: skip
+                    f"pods/{run.pod.name}/log",
+                    on_line,
+                    None,
+                    on_open,
+                    container=run.container,
+                    follow=True,
+                    timestamps=True,
+                    sinceSeconds=math.ceil(self._now() / 1e9),
+                )
                 if run.slot.pod.is_deleted:
                     run.slot.ended_logs.add((run.pod.uid, run.container))
                     return

@@ -46,10 +46,12 @@ async def provide_container(api: Api, pod: Pod, image: str, *, dry_run: bool = F
     name = f"{CONTAINER}-{len(earlier) + 1}"
     capabilities = {"drop": ["ALL"], "add": ["NET_ADMIN"]}
     container = {
-        "name": name, "image": image, "imagePullPolicy": "IfNotPresent",
+        "name": name,
+        "image": image,
+        "imagePullPolicy": "IfNotPresent",
         "command": ["sh", "-c", IDLE_SCRIPT],
         "securityContext": {"runAsUser": 0, "runAsNonRoot": False, "capabilities": capabilities},
-    }  # fmt: skip
+    }
     await api.request(
         "PATCH",
         f"pods/{pod.name}/ephemeralcontainers",

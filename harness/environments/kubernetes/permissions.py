@@ -54,13 +54,19 @@ async def _is_allowed(api: Api, permission: str, pods: Sequence[Pod]) -> bool:
     verb, path = permission.split()
     resource, _, subresource = path.partition("/")
     attributes = {
-        "namespace": api.selection.namespace, "verb": verb, "resource": resource,
-        "subresource": subresource, "name": pods[0].name if pods else "",
-    }  # fmt: skip
+        "namespace": api.selection.namespace,
+        "verb": verb,
+        "resource": resource,
+        "subresource": subresource,
+        "name": pods[0].name if pods else "",
+    }
     review = await api.request(
-        "POST", "selfsubjectaccessreviews", version="authorization.k8s.io/v1", namespace=None,
+        "POST",
+        "selfsubjectaccessreviews",
+        version="authorization.k8s.io/v1",
+        namespace=None,
         json={"spec": {"resourceAttributes": attributes}},
-    )  # fmt: skip
+    )
     return bool(review["status"]["allowed"])
 
 

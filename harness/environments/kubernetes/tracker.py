@@ -156,10 +156,15 @@ class PodTracker:
             try:
                 await self._refresh(on_change)
                 await self._api.follow(
-                    "pods", on_line, WATCH_TIMEOUT_S, watch=True, resourceVersion=self._version,
-                    labelSelector=self._api.selection.selector, timeoutSeconds=WATCH_S,
+                    "pods",
+                    on_line,
+                    WATCH_TIMEOUT_S,
+                    watch=True,
+                    resourceVersion=self._version,
+                    labelSelector=self._api.selection.selector,
+                    timeoutSeconds=WATCH_S,
                     allowWatchBookmarks=True,
-                )  # fmt: skip
+                )
                 self._error = None
             except ApiError as e:
                 if e.status == HTTPStatus.GONE:  # the server has discarded that version

@@ -24,8 +24,17 @@ from harness.printing import echo
 SSH_G_TIMEOUT_S = 10.0
 FILE = Path("~/.ssh/config")
 # The settings that the harness uses.
-USED_SETTINGS = ("hostname", "user", "port", "identityfile", "proxyjump", "proxycommand",
-        "userknownhostsfile", "globalknownhostsfile", "hostkeyalias")  # fmt: skip
+USED_SETTINGS = (
+    "hostname",
+    "user",
+    "port",
+    "identityfile",
+    "proxyjump",
+    "proxycommand",
+    "userknownhostsfile",
+    "globalknownhostsfile",
+    "hostkeyalias",
+)
 
 
 _HOST = re.compile(r"(?P<host>\[[^\]]+\]|[^:\s]+)(?::(?P<port>\d+))?")
@@ -118,8 +127,11 @@ def _read_settings(login: Login, file: Path | None) -> dict[str, Any]:
         used = (file or FILE).expanduser()
         if not used.is_file():
             return {}
-        echo("warning: ssh is not installed, so Include directives and some Match conditions in "
-        f"{used} are ignored", err=True)  # fmt: skip
+        echo(
+            "warning: ssh is not installed, so Include directives and some Match conditions in "
+            f"{used} are ignored",
+            err=True,
+        )
         try:
             config = paramiko.SSHConfig.from_path(str(used))
         except (paramiko.SSHException, OSError) as e:
@@ -135,9 +147,14 @@ def _run_ssh_g(login: Login, file: Path | None) -> str:
     argv += ["-p", str(login.port)] if login.port else []
     try:
         done = subprocess.run(
-            [*argv, "--", login.host], stdin=subprocess.DEVNULL, capture_output=True, text=True,
-            errors="replace", timeout=SSH_G_TIMEOUT_S, check=False,
-        )  # fmt: skip
+            [*argv, "--", login.host],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            errors="replace",
+            timeout=SSH_G_TIMEOUT_S,
+            check=False,
+        )
     except subprocess.TimeoutExpired as e:
         raise UsageError(
             f"--hosts {login.name}: `ssh -G` timed out after {SSH_G_TIMEOUT_S:g} s"

@@ -51,8 +51,9 @@ class Hosts:
         logins = parse_hosts(options.place.hosts)
         self.folder = f"{scripts.RUN_FOLDER_PREFIX}{tag}"
         self.table = table_name(tag)
-        self.by_node = {f"n{i}": HostConnection(login, options.place)
-                        for i, login in enumerate(logins, 1)}  # fmt: skip
+        self.by_node = {
+            f"n{i}": HostConnection(login, options.place) for i, login in enumerate(logins, 1)
+        }
         self.network = network
         self.addresses: dict[str, tuple[str, ...]] = {}  # the SSH address comes first
         # A script prefix that aborts the script if the host's cleanup watchdog has already undone

@@ -25,8 +25,11 @@ def server_archive(binary: Path) -> bytes:
 def package_archive() -> bytes:
     """Return an archive of this package and its dependencies, as installed on this machine."""
     start = f"{PACKAGES}/"
-    own = {name.removeprefix(start): path for name, path in package_files().items()
-           if name.startswith(start)}  # fmt: skip
+    own = {
+        name.removeprefix(start): path
+        for name, path in package_files().items()
+        if name.startswith(start)
+    }
     return _create_archive(own)
 
 

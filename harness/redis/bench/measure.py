@@ -174,8 +174,17 @@ class Results(msgspec.Struct, kw_only=True):
         return notice.removesuffix(" or pass --binary")  # `harness bench` has no such option
 
 
-def run_load(port: int, *, clients: int, seconds: float, percent: int, size: int, keys: int,
-             rate: float = 0.0, host: str = "127.0.0.1") -> tuple[Any, ...]:  # fmt: skip
+def run_load(
+    port: int,
+    *,
+    clients: int,
+    seconds: float,
+    percent: int,
+    size: int,
+    keys: int,
+    rate: float = 0.0,
+    host: str = "127.0.0.1",
+) -> tuple[Any, ...]:
     """Run the native load generator against a server.
 
     `percent` is the share of reads, and `size` the value size in bytes.
@@ -264,15 +273,20 @@ def _measure_points(
     for clients in plan.clients:
         for mix, percent in MIXES.items():
             for server in running:
-                apply_load = partial(run_load, server.port, clients=clients, percent=percent,
-                                 size=size, keys=keys)  # fmt: skip
+                apply_load = partial(
+                    run_load, server.port, clients=clients, percent=percent, size=size, keys=keys
+                )
                 apply_load(seconds=WARM_UP_S)
                 took_s, reads, writes, *_ = apply_load(seconds=plan.seconds)
                 point = Point(
-                    server=server.name, mix=mix, size=size, clients=clients,
+                    server=server.name,
+                    mix=mix,
+                    size=size,
+                    clients=clients,
                     rate=(reads[0] + writes[0]) / took_s,
-                    reads=Latency(*reads), writes=Latency(*writes),
-                )  # fmt: skip
+                    reads=Latency(*reads),
+                    writes=Latency(*writes),
+                )
                 progress(
                     f"{mix:6} {size:>6} bytes {clients:>4} clients  {server.name:10}"
                     f"{point.rate:>10,.0f} /s"
@@ -296,9 +310,14 @@ def _measure_snapshot(plan: Plan, server: Server, progress: Progress) -> Snapsho
             began_s = time.monotonic() - started
             try:
                 result = run_load(
-                    server.port, clients=SNAPSHOT_LOAD_CLIENTS, seconds=1.0, percent=MIXES["80:20"],
-                    size=size, keys=plan.keys_of(size), rate=SNAPSHOT_LOAD_REQUESTS_PER_S,
-                )  # fmt: skip
+                    server.port,
+                    clients=SNAPSHOT_LOAD_CLIENTS,
+                    seconds=1.0,
+                    percent=MIXES["80:20"],
+                    size=size,
+                    keys=plan.keys_of(size),
+                    rate=SNAPSHOT_LOAD_REQUESTS_PER_S,
+                )
             except EnvironmentFailed as e:
                 failed.append(e)
                 return
@@ -331,9 +350,13 @@ def _measure_snapshot(plan: Plan, server: Server, progress: Progress) -> Snapsho
         with server.client() as client:
             fork_ms = client.info("stats")["latest_fork_usec"] / 1000
     return SnapshotLatencies(
-        server=server.name, memory_mb=memory / 1e6, begins_s=begins, ends_s=ends,
-        longest=longest, fork_ms=fork_ms,
-    )  # fmt: skip
+        server=server.name,
+        memory_mb=memory / 1e6,
+        begins_s=begins,
+        ends_s=ends,
+        longest=longest,
+        fork_ms=fork_ms,
+    )
 
 
 async def _measure_remote_log(progress: Progress) -> list[RemoteLogPoint]:
@@ -358,17 +381,28 @@ async def _measure_remote_log(progress: Progress) -> list[RemoteLogPoint]:
 
                 async def measure_load(percent: int, keys: int) -> tuple[Any, ...]:
                     return await asyncio.to_thread(
-                        run_load, port, host=host, clients=REMOTE_LOG_CLIENTS,
-                        seconds=REMOTE_LOG_DURATION_S, percent=percent, size=100, keys=keys,
-                    )  # fmt: skip
+                        run_load,
+                        port,
+                        host=host,
+                        clients=REMOTE_LOG_CLIENTS,
+                        seconds=REMOTE_LOG_DURATION_S,
+                        percent=percent,
+                        size=100,
+                        keys=keys,
+                    )
 
                 took_s, _, writes, *_ = await measure_load(0, REMOTE_LOG_KEYS)
                 _, reads, *_ = await measure_load(100, REMOTE_LOG_KEYS)
                 _, hot, *_ = await measure_load(80, 1)
                 found.append(
-                    RemoteLogPoint(round_trip_ms=round_trip_ms, rate=writes[0] / took_s,
-                         writes=Latency(*writes), reads=Latency(*reads), hot=Latency(*hot))
-                )  # fmt: skip
+                    RemoteLogPoint(
+                        round_trip_ms=round_trip_ms,
+                        rate=writes[0] / took_s,
+                        writes=Latency(*writes),
+                        reads=Latency(*reads),
+                        hot=Latency(*hot),
+                    )
+                )
         finally:
             await target.close()
             await env.close()

@@ -138,6 +138,10 @@ def _remote_log_plot(results: Results) -> Markup | None:
         REMOTE_LOG_LINES[2]: [(a.round_trip_ms, a.reads.p50) for a in results.away],
     }
     return plot(
-        "p50, ms", lines, size=(480, 260), x_label="round trip to the log, ms", logarithmic=False,
+        "p50, ms",
+        lines,
+        size=(480, 260),
+        x_label="round trip to the log, ms",
+        logarithmic=False,
         x_ticks=[a.round_trip_ms for a in results.away],
-    )  # fmt: skip
+    )

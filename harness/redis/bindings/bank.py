@@ -58,8 +58,10 @@ class RedisBank(Bank, UsesCommands):
     minimum: Mapping[str, int] = {**Bank.minimum, "transfer-script": 10}
     blind = Bank.blind | {"transfer-script"}
     forms: Mapping[str, Form] = {
-        "read": "exec", "transfer": "exec", "transfer-script": "plain-script",
-    }  # fmt: skip
+        "read": "exec",
+        "transfer": "exec",
+        "transfer-script": "plain-script",
+    }
     append_action = "RPUSH"
     required_commands = f"GET SET RPUSH LRANGE {TRANSACTION}"
     optional_commands = {"transfers by WATCH": f"{WATCHING} MGET", "transfers by script": "EVAL"}
@@ -120,8 +122,10 @@ class RedisBank(Bank, UsesCommands):
             reply = await connection.call(
                 "EVAL", _TRANSFER, 3, *pair, list_key, INITIAL_BALANCE, amount, number
             )
-            moved, *after = (replies.integer("EVAL", each, least=0)
-                             for each in replies.array("EVAL", reply, length=3))  # fmt: skip
+            moved, *after = (
+                replies.integer("EVAL", each, least=0)
+                for each in replies.array("EVAL", reply, length=3)
+            )
             return op.completed(
                 "ok", value=[bank, {**transfer, "amount": moved, "balances": after}]
             )
@@ -147,9 +151,10 @@ async def _transfer_with_watch(
         return op.completed("ok", value=[bank, seen], role=role)
     after = [before[0] - amount, before[1] + amount]
     result, _ = await transaction(
-        connection, *(("SET", name, value) for name, value in zip(pair, after, strict=True)),
+        connection,
+        *(("SET", name, value) for name, value in zip(pair, after, strict=True)),
         ("RPUSH", list_key, number),
-    )  # fmt: skip
+    )
     if result is None:
         return op.completed("fail", error=WATCH_ABORT)
     *stored, length = result

@@ -117,8 +117,9 @@ class ColdKeys:
             found, role = await with_roles(connection, *[("GET", name) for name in names])
             seen = [self._is_present(*each) for each in zip(numbers, found, strict=True)]
             return op.completed("ok", value=[batch, COMPLETE if all(seen) else None], role=role)
-        writes = [("SET", name, self._values.stored(n))
-                  for name, n in zip(names, numbers, strict=True)]  # fmt: skip
+        writes = [
+            ("SET", name, self._values.stored(n)) for name, n in zip(names, numbers, strict=True)
+        ]
         found = await connection.calls(*writes)
         errors = [reply for reply in found if isinstance(reply, Exception)]
         if len(errors) == len(found):

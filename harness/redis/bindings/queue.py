@@ -51,8 +51,19 @@ MOVED = "the list of BLMOVE"  # The name of BLMOVE's destination list in message
 POLL_PERCENT = 8  # The percentage of the operations that poll CLIENT LIST for blocked clients.
 ABORTED = EXEC_ABORT  # Names the way of pushing in a transaction that an invalid command aborts.
 # The ways to push an element, used in turn. Each must wake blocked clients.
-PUSHES = ("RPUSH", "EXEC", "RPUSH", "EVAL", "RPUSH", "LMOVE",
-          "RPUSH", "EXEC", "LMOVE", "EVAL", ABORTED)  # fmt: skip
+PUSHES = (
+    "RPUSH",
+    "EXEC",
+    "RPUSH",
+    "EVAL",
+    "RPUSH",
+    "LMOVE",
+    "RPUSH",
+    "EXEC",
+    "LMOVE",
+    "EVAL",
+    ABORTED,
+)
 # The command for a queue's first push. RENAMENX succeeds only if the queue does not exist yet.
 FIRST_PUSH = "RENAMENX"
 # The variants of pushes that move the element from a temporary list.
@@ -90,9 +101,13 @@ class RedisQueue(Queue, UsesCommands):
         **{f"pushes by {name}": name for name in ("LMOVE", FIRST_PUSH)},
     }
     commands_by_kind = {
-        "EXEC": TRANSACTION, ABORTED: TRANSACTION, "EVAL": "EVAL", "LMOVE": "LMOVE",
-        FIRST_PUSH: FIRST_PUSH, "BLMOVE": "SET",
-    }  # fmt: skip
+        "EXEC": TRANSACTION,
+        ABORTED: TRANSACTION,
+        "EVAL": "EVAL",
+        "LMOVE": "LMOVE",
+        FIRST_PUSH: FIRST_PUSH,
+        "BLMOVE": "SET",
+    }
 
     def __init__(self, options: WorkloadOptions) -> None:
         super().__init__(options)

@@ -90,6 +90,9 @@ class RedisReplicaReads(ReplicaReads, UsesCommands):
         )
         seen = self.options.values.numbers("LRANGE", reply)
         if self.options.values.number("GET", stored) != (seen[-1] if seen else None):
-            raise WrongReply("EXEC", [seen[-3:], stored], "the last value of the list, as every "
-                             "transaction that appends one stores it, too")  # fmt: skip
+            raise WrongReply(
+                "EXEC",
+                [seen[-3:], stored],
+                "the last value of the list, as every transaction that appends one stores it, too",
+            )
         return op.completed("ok", value=[key, seen], role=role)

@@ -70,8 +70,11 @@ ABORTED: Final = WATCH_ABORT
 # pause between WATCH and MULTI.
 PIPELINE: Final = "in one pipeline"
 WATCH_HOLD_S: Final[Mapping[str, float]] = {
-    "one by one": 0.0, "held for 20 ms": 0.02, "held for 100 ms": 0.1, "held for 1 s": 1.0,
-}  # fmt: skip
+    "one by one": 0.0,
+    "held for 20 ms": 0.02,
+    "held for 100 ms": 0.1,
+    "held for 1 s": 1.0,
+}
 WATCH_VARIANTS: Final = (PIPELINE, PIPELINE, *WATCH_HOLD_S)
 # Ways to abandon a transaction on a connection before the real transaction is sent.
 DISCARDED: Final = "after DISCARD"
@@ -180,10 +183,13 @@ async def send_in_pipeline(
     # Each command maps to its expected reply. BLPOP waits on an empty list until it times out, so
     # the server has to resume the pipeline after blocking.
     before = {
-        ("ECHO", private_key): private_key, ("SET", private_key, "5"): "OK",
-        ("INCR", private_key): 6, ("GET", private_key): "6",
-        ("BLPOP", f"{private_key}-", BLOCK_TIMEOUT_S): None, ("STRLEN", private_key): 1,
-    }  # fmt: skip
+        ("ECHO", private_key): private_key,
+        ("SET", private_key, "5"): "OK",
+        ("INCR", private_key): 6,
+        ("GET", private_key): "6",
+        ("BLPOP", f"{private_key}-", BLOCK_TIMEOUT_S): None,
+        ("STRLEN", private_key): 1,
+    }
     after = {
         ("APPEND", private_key, "7"): 2,
         ("GETSET", private_key, "8"): "67",

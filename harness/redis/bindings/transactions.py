@@ -114,9 +114,12 @@ class RedisTransactions(TransactionWorkload, UsesCommands):
     blind: frozenset[str] = frozenset()
     protected: frozenset[str] = frozenset()
     forms: Mapping[str, Form] = {
-        "txn": "exec", "read": "exec", "watched": "exec", "script": "plain-script",
+        "txn": "exec",
+        "read": "exec",
+        "watched": "exec",
+        "script": "plain-script",
         PLAIN: "command",
-    }  # fmt: skip
+    }
     optional_commands: Mapping[str, str] = {
         "transactions as scripts": "EVAL HSET",
         "transactions as functions": "FCALL FUNCTION",
@@ -126,13 +129,16 @@ class RedisTransactions(TransactionWorkload, UsesCommands):
         "transactions inside a pipeline": PIPELINE_COMMANDS,
     }
     commands_by_kind = {
-        "script": "EVAL HSET", "watched": "WATCH", "mget": "MGET", WITH_ERROR: "HSET",
+        "script": "EVAL HSET",
+        "watched": "WATCH",
+        "mget": "MGET",
+        WITH_ERROR: "HSET",
         IN_PIPELINE: PIPELINE_COMMANDS,
         **dict.fromkeys((DISCARDED, REFUSED), "WATCH DISCARD HSET"),
         **dict.fromkeys(
             (transaction_scripts.FUNCTION, transaction_scripts.FAILING_FUNCTION), "FCALL FUNCTION"
         ),
-    }  # fmt: skip
+    }
 
     def __init__(self, options: WorkloadOptions) -> None:
         super().__init__(options)
@@ -216,8 +222,10 @@ class RedisTransactions(TransactionWorkload, UsesCommands):
         if op.f == "mget":
             reply, role = await with_role(connection, "MGET", *self.keys_of(op))
             values = replies.array("MGET", reply, length=len(steps))
-            read = [["r", k, self._values.number("MGET", v)]
-                    for (_, k, _), v in zip(steps, values, strict=True)]  # fmt: skip
+            read = [
+                ["r", k, self._values.number("MGET", v)]
+                for (_, k, _), v in zip(steps, values, strict=True)
+            ]
             return op.completed("ok", value=[group, read], role=role)
         parts = [self._commands_for_step(group, step) for step in steps]
         commands = [command for part in parts for command in part]

@@ -30,19 +30,36 @@ BEFORE_NO_OP: Final = "before a write that changes nothing"
 WOKEN: Final = "BLMOVE that was woken"
 # Half of the writes are plain (None): one command, sent on its own.
 WRITE_VARIANTS: Final = (
-    None, None, None, None, None, EXEC, EXEC_WITH_ERROR, SCRIPT, FAILING_SCRIPT, BEFORE_NO_OP,
-)  # fmt: skip
+    None,
+    None,
+    None,
+    None,
+    None,
+    EXEC,
+    EXEC_WITH_ERROR,
+    SCRIPT,
+    FAILING_SCRIPT,
+    BEFORE_NO_OP,
+)
 FORMS: Final[Mapping[str, Form]] = {
-    EXEC: "exec", EXEC_WITH_ERROR: "exec", SCRIPT: "plain-script", FAILING_SCRIPT: "plain-script",
-}  # fmt: skip
+    EXEC: "exec",
+    EXEC_WITH_ERROR: "exec",
+    SCRIPT: "plain-script",
+    FAILING_SCRIPT: "plain-script",
+}
 VARIANT_COMMANDS: Final[Mapping[str, str]] = {
-    EXEC: TRANSACTION, EXEC_WITH_ERROR: f"{TRANSACTION} HSET", SCRIPT: "EVAL",
-    FAILING_SCRIPT: "EVAL HSET", BEFORE_NO_OP: "DEL",
-}  # fmt: skip
+    EXEC: TRANSACTION,
+    EXEC_WITH_ERROR: f"{TRANSACTION} HSET",
+    SCRIPT: "EVAL",
+    FAILING_SCRIPT: "EVAL HSET",
+    BEFORE_NO_OP: "DEL",
+}
 OPTIONAL_COMMANDS: Final[Mapping[str, str]] = {
-    "writes in transactions": TRANSACTION, "writes in scripts": "EVAL",
-    "writes before a failing command": "HSET", "writes before a command without effect": "DEL",
-}  # fmt: skip
+    "writes in transactions": TRANSACTION,
+    "writes in scripts": "EVAL",
+    "writes before a failing command": "HSET",
+    "writes before a command without effect": "DEL",
+}
 BLOCK_TIMEOUT_S: Final = 0.2
 PUSH_DELAY_S: Final = 0.002  # gives BLMOVE time to block before the push wakes it
 

@@ -31,12 +31,17 @@ PROBES: Final = 24  # per migration
 # In templates, {key} is the main key, {other} any key, {keys} {n} keys, and {new} a unique number.
 BLOCKING: Final = {
     "list": (
-        "BLPOP {keys} {s}", "BRPOP {keys} {s}", "BLMPOP {s} {n} {keys} {side} COUNT {count}",
-        "BLMOVE {key} {other} {side} LEFT {s}", "BLMOVE {key} {other} {side} RIGHT {s}",
+        "BLPOP {keys} {s}",
+        "BRPOP {keys} {s}",
+        "BLMPOP {s} {n} {keys} {side} COUNT {count}",
+        "BLMOVE {key} {other} {side} LEFT {s}",
+        "BLMOVE {key} {other} {side} RIGHT {s}",
         "BRPOPLPUSH {key} {other} {s}",
     ),
     "zset": (
-        "BZPOPMIN {keys} {s}", "BZPOPMAX {keys} {s}", "BZMPOP {s} {n} {keys} MIN COUNT {count}",
+        "BZPOPMIN {keys} {s}",
+        "BZPOPMAX {keys} {s}",
+        "BZMPOP {s} {n} {keys} MIN COUNT {count}",
         "BZMPOP {s} {n} {keys} MAX COUNT {count}",
     ),
     "stream": ("XREAD COUNT {count} BLOCK {ms} STREAMS {keys} {ids}",),
@@ -44,7 +49,7 @@ BLOCKING: Final = {
         "XREADGROUP GROUP {group} c{count} COUNT {count} BLOCK {ms} STREAMS {keys} {ids}",
         "XREADGROUP GROUP {group} c{count} COUNT {count} BLOCK {ms} NOACK STREAMS {keys} {ids}",
     ),
-}  # fmt: skip
+}
 ADDITIONS: Final = {
     "list": ("RPUSH {key} e{new}", "LPUSH {key} e{new} f{new}", "RPUSH {key} e{new} f{new} g{new}"),
     "zset": ("ZADD {key} {new} e{new}", "ZADD {key} {new} e{new} -{new} f{new}"),
@@ -53,28 +58,52 @@ ADDITIONS: Final = {
 }
 TYPED_CHANGES: Final = {
     "list": (
-        "LMOVE {other} {key} {side} LEFT", "SORT {other} ALPHA STORE {key}", "LPOP {key} {count}",
-        "LTRIM {key} 1 0", "LPUSHX {key} e{new}", "LSET {key} 0 e{new}", "LMPOP 1 {key} {side}",
-        "RPOPLPUSH {other} {key}", "RPOP {key}", "RPUSHX {key} e{new}", "LREM {key} 0 e{count}",
-        "LINSERT {key} BEFORE e{count} e{new}", "SORT {other} BY nosort STORE {key}",
+        "LMOVE {other} {key} {side} LEFT",
+        "SORT {other} ALPHA STORE {key}",
+        "LPOP {key} {count}",
+        "LTRIM {key} 1 0",
+        "LPUSHX {key} e{new}",
+        "LSET {key} 0 e{new}",
+        "LMPOP 1 {key} {side}",
+        "RPOPLPUSH {other} {key}",
+        "RPOP {key}",
+        "RPUSHX {key} e{new}",
+        "LREM {key} 0 e{count}",
+        "LINSERT {key} BEFORE e{count} e{new}",
+        "SORT {other} BY nosort STORE {key}",
     ),
     "zset": (
-        "ZUNIONSTORE {key} 1 {other}", "ZINTERSTORE {key} 1 {other}", "ZDIFFSTORE {key} 1 {other}",
-        "ZRANGESTORE {key} {other} 0 -1", "ZINCRBY {key} 1 e{new}", "ZPOPMIN {key} {count}",
-        "ZREMRANGEBYRANK {key} 0 -1", "GEOADD {key} 1 1 e{new}", "ZREM {key} e{count}",
-        "ZADD {key} XX 1 e{new}", "ZADD {key} INCR 1 e{new}", "ZMPOP 1 {key} MAX",
-        "ZREMRANGEBYSCORE {key} 0 inf", "GEORADIUS {other} 1 1 30000 km STORE {key}",
+        "ZUNIONSTORE {key} 1 {other}",
+        "ZINTERSTORE {key} 1 {other}",
+        "ZDIFFSTORE {key} 1 {other}",
+        "ZRANGESTORE {key} {other} 0 -1",
+        "ZINCRBY {key} 1 e{new}",
+        "ZPOPMIN {key} {count}",
+        "ZREMRANGEBYRANK {key} 0 -1",
+        "GEOADD {key} 1 1 e{new}",
+        "ZREM {key} e{count}",
+        "ZADD {key} XX 1 e{new}",
+        "ZADD {key} INCR 1 e{new}",
+        "ZMPOP 1 {key} MAX",
+        "ZREMRANGEBYSCORE {key} 0 inf",
+        "GEORADIUS {other} 1 1 30000 km STORE {key}",
         "GEOSEARCHSTORE {key} {other} FROMLONLAT 1 1 BYRADIUS 30000 km",
     ),
     "stream": (
-        "XGROUP DESTROY {key} {group}", "XGROUP CREATE {key} {group} $ MKSTREAM",
-        "XTRIM {key} MAXLEN 0", "XADD {key} MAXLEN 0 {new}-0 f v",
-        "XGROUP DELCONSUMER {key} {group} c{count}", "XGROUP SETID {key} {group} 0",
-        "XGROUP SETID {key} {group} $", "XDEL {key} {count}-0", "XSETID {key} {new}-0",
-        "XADD {key} NOMKSTREAM {new}-0 f v", "XTRIM {key} MINID {new}",
+        "XGROUP DESTROY {key} {group}",
+        "XGROUP CREATE {key} {group} $ MKSTREAM",
+        "XTRIM {key} MAXLEN 0",
+        "XADD {key} MAXLEN 0 {new}-0 f v",
+        "XGROUP DELCONSUMER {key} {group} c{count}",
+        "XGROUP SETID {key} {group} 0",
+        "XGROUP SETID {key} {group} $",
+        "XDEL {key} {count}-0",
+        "XSETID {key} {new}-0",
+        "XADD {key} NOMKSTREAM {new}-0 f v",
+        "XTRIM {key} MINID {new}",
         "XREADGROUP GROUP {group} c{count} COUNT 1 STREAMS {key} >",
     ),
-}  # fmt: skip
+}
 GENERIC_CHANGES: Final = (
     "DEL {key}", "UNLINK {key}", "SET {key} {new}", "RENAME {other} {key}", "RENAME {key} {other}",
     "RENAMENX {other} {key}", "COPY {other} {key}", "COPY {other} {key} REPLACE", "PERSIST {key}",
@@ -86,15 +115,26 @@ GENERIC_CHANGES: Final = (
     "SORT {other} ALPHA STORE {key}", "GETDEL {key}", "GETEX {key} PXAT 1", "RENAME {key} {key}",
 )  # fmt: skip
 DATABASE_CHANGES: Final = (
-    "SWAPDB 0 1", "SWAPDB 1 0", "MOVE {key} {other_db}", "COPY {other} {key} DB {other_db} REPLACE",
-)  # fmt: skip
+    "SWAPDB 0 1",
+    "SWAPDB 1 0",
+    "MOVE {key} {other_db}",
+    "COPY {other} {key} DB {other_db} REPLACE",
+)
 AWAITED_WRITES: Final = (
-    "INCR @a", "INCR @a; GET @a", "MULTI; INCR @a; EXEC", "EVAL redis.call('INCR',KEYS[1]) 1 @a",
-)  # fmt: skip
+    "INCR @a",
+    "INCR @a; GET @a",
+    "MULTI; INCR @a; EXEC",
+    "EVAL redis.call('INCR',KEYS[1]) 1 @a",
+)
 PROBE_COMMANDS: Final = (
-    "EXISTS {keys}", "MGET {keys}", "TOUCH {keys}", "LMPOP {n} {keys} LEFT", "SETRANGE {key} -1 x",
-    "EVAL return {n} {keys}", "SPUBLISH {key} m",
-)  # fmt: skip
+    "EXISTS {keys}",
+    "MGET {keys}",
+    "TOUCH {keys}",
+    "LMPOP {n} {keys} LEFT",
+    "SETRANGE {key} -1 x",
+    "EVAL return {n} {keys}",
+    "SPUBLISH {key} m",
+)
 _TEMPLATES: Final = itertools.chain(
     *BLOCKING.values(), *TYPED_CHANGES.values(), GENERIC_CHANGES, PROBE_COMMANDS, ["SSUBSCRIBE"]
 )
@@ -216,10 +256,17 @@ class ScenarioGenerator:
     def _fill(self, template: str, keys: list[str], **fields: Any) -> str:
         rng = self._rng
         return template.format(
-            key=keys[0], keys=" ".join(keys), n=len(keys), other=pick(rng, KEYS), group=GROUP,
-            new=next(self._numbers), side=pick(rng, ("LEFT", "RIGHT")), count=rng.randint(1, 3),
-            sync=pick(rng, ("SYNC", "ASYNC")), **fields,
-        )  # fmt: skip
+            key=keys[0],
+            keys=" ".join(keys),
+            n=len(keys),
+            other=pick(rng, KEYS),
+            group=GROUP,
+            new=next(self._numbers),
+            side=pick(rng, ("LEFT", "RIGHT")),
+            count=rng.randint(1, 3),
+            sync=pick(rng, ("SYNC", "ASYNC")),
+            **fields,
+        )
 
     def _type(self) -> str:
         return self._main_type if chance(self._rng, 85) else pick(self._rng, TYPES)

@@ -152,9 +152,14 @@ def report(findings: Findings, pair: Pair, found: Violation, node: str, rows: li
     cause = "blocking pop" if name.startswith("B") else name
     number = Numbered(*pair.value).number
     findings.report(
-        TYPES[found.id], [(pair, f"scenario {number}")], nodes=[node], more=rows,
-        cause=cause, command=found.command, detail=found.detail,
-    )  # fmt: skip
+        TYPES[found.id],
+        [(pair, f"scenario {number}")],
+        nodes=[node],
+        more=rows,
+        cause=cause,
+        command=found.command,
+        detail=found.detail,
+    )
 
 
 def _check_wakeup(

@@ -131,9 +131,11 @@ class Blocking(UsesCommands):
     async def prepare(self, connection: RedisConnection) -> None:
         """Refuse a server whose blocked clients cannot be observed, and detect its features."""
         listed, unblocked, cluster, waitaof = await connection.calls(
-            ("CLIENT", "LIST", "ID", 1), ("CLIENT", "UNBLOCK", 0), ("INFO", "cluster"),
+            ("CLIENT", "LIST", "ID", 1),
+            ("CLIENT", "UNBLOCK", 0),
+            ("INFO", "cluster"),
             ("COMMAND", "INFO", "WAITAOF"),
-        )  # fmt: skip
+        )
         if isinstance(listed, Exception) or unblocked != 0:
             raise UsageError(
                 "--workload blocking requires CLIENT LIST ID and CLIENT UNBLOCK, as in Redis 6.2 "

@@ -58,8 +58,11 @@ def blocked_samples(recorded: Recorded) -> list[BlockedSample]:
     # Redis and Valkey also pause all writes during a planned failover or a slot migration.
     tags: list[Tag] = ["holds-writes"] if recorded.fenced else ["holds-writes", "hands-over"]
     pauses = Faults.of(recorded).tagged(*tags).possible_periods()
-    completion_index = {p.invoke.index: p.done.index for p in recorded.pairs
-                if p.done is not None and p.type != "info"}  # fmt: skip
+    completion_index = {
+        p.invoke.index: p.done.index
+        for p in recorded.pairs
+        if p.done is not None and p.type != "info"
+    }
     return [
         BlockedSample(
             p.invoke.index,
@@ -227,10 +230,17 @@ class _QueueHistory:
                 what = "nothing" if got is None else str(got)
                 self._findings.report(
                     WAITER_OVERTAKEN,
-                    [(earlier, f"pop {what}"), (later, f"pop {number_of(later)}"),
-                     *self._push_report_rows(later), *self._push_report_rows(earlier)],
-                    key=self._key, value=number_of(later), first=earlier, wrong=later,
-                )  # fmt: skip
+                    [
+                        (earlier, f"pop {what}"),
+                        (later, f"pop {number_of(later)}"),
+                        *self._push_report_rows(later),
+                        *self._push_report_rows(earlier),
+                    ],
+                    key=self._key,
+                    value=number_of(later),
+                    first=earlier,
+                    wrong=later,
+                )
         return len(compared)
 
     def _ordered_pairs(self, samples: Sequence[BlockedSample]) -> Iterator[tuple[Pair, Pair]]:
@@ -276,9 +286,11 @@ class _QueueHistory:
         if earlier_push.invoke.index > later.done.index:
             return True
         # Otherwise the later pop overtook if it received the older of the two elements.
-        return later_push is not None and later_push.done is not None and (
-            later_push.done.index < earlier_push.invoke.index
-        )  # fmt: skip
+        return (
+            later_push is not None
+            and later_push.done is not None
+            and (later_push.done.index < earlier_push.invoke.index)
+        )
 
     def _earliest_timeout(self, pop: Pair) -> int:
         """Return the earliest time at which a pop can have timed out."""
@@ -292,8 +304,9 @@ class _QueueHistory:
         Elements that were queued before the pop began are covered by the check `queue`. Returns the
         number of empty pops.
         """
-        pushes = sorted((p.done.index, element, p) for element, p in self._pushes.items()
-                        if p.done is not None)  # fmt: skip
+        pushes = sorted(
+            (p.done.index, element, p) for element, p in self._pushes.items() if p.done is not None
+        )
         empty = [p for p in self._pops if optional_number_of(p) is None]
         for pop in empty:
             assert pop.done is not None
@@ -324,8 +337,10 @@ class _QueueHistory:
             The number of operations that were certainly blocked when an element arrived.
         """
         compared = 0
-        pushes = sorted((p for p in self._pushes.values() if p.done is not None),
-                        key=lambda p: p.done.index if p.done else OPEN)  # fmt: skip
+        pushes = sorted(
+            (p for p in self._pushes.values() if p.done is not None),
+            key=lambda p: p.done.index if p.done else OPEN,
+        )
         for read in self._nexts:
             assert read.done is not None
             seen = [self._pushes[v] for v in elements_of(read) if v in self._pushes]
@@ -334,8 +349,14 @@ class _QueueHistory:
                 is_comparable = fenced or push.done.node == read.done.node
                 if is_comparable and push.done.index < read.invoke.index:
                     self._report(NEXT_ELEMENT_OLD, read, f"read {elements_of(read)}", push)
-            blocked_since = min((sample.ret for sample in samples if sample.node == read.done.node
-                         and read.invoke.index in sample.blocked), default=OPEN)  # fmt: skip
+            blocked_since = min(
+                (
+                    sample.ret
+                    for sample in samples
+                    if sample.node == read.done.node and read.invoke.index in sample.blocked
+                ),
+                default=OPEN,
+            )
             waited_until = min(self._earliest_timeout(read), read.done.time)
             first_push = next(
                 (

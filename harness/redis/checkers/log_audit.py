@@ -218,9 +218,14 @@ class LogAudit:
         for read in sampled_reads(recorded):
             if any(e not in logged.entry_of for e in self._workload.shown(completion_of(read))):
                 findings.report(
-                    UNCOMMITTED_AT_REPLICA, key=read.key, nodes=[read.node], time=read.replied,
-                    value=read.value, more=[row_of(read)], read=read,
-                )  # fmt: skip
+                    UNCOMMITTED_AT_REPLICA,
+                    key=read.key,
+                    nodes=[read.node],
+                    time=read.replied,
+                    value=read.value,
+                    more=[row_of(read)],
+                    read=read,
+                )
 
     def _successes_agree(self, recorded: Recorded, logged: _LogIndex) -> bool:
         """Return whether the columns prove that the primary's successes agree with the log.

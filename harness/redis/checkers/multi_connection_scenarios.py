@@ -94,10 +94,13 @@ class LinearizableScenarios:
         self._model.slack_ms = math.ceil(clocks.since(0) / 1e6)
         is_simulated = recorded.record is not None and recorded.record.environment.runs_models
         run = _SharedRunContext(
-            Flushes(recorded), syncs if self._logged else None, _fault_free_until(recorded, syncs),
+            Flushes(recorded),
+            syncs if self._logged else None,
+            _fault_free_until(recorded, syncs),
             max(0, clocks.usual // 10**6 - SIMULATED_CLOCK_ERROR_MS) if is_simulated else 0,
-            _delays_bounded_until(recorded, syncs) if self._logged else 0, self._closes,
-        )  # fmt: skip
+            _delays_bounded_until(recorded, syncs) if self._logged else 0,
+            self._closes,
+        )
         self.unexplained, self.unchecked = Findings(recorded), 0
         checked = undecided = replies = wrote = demoted = 0
         known = Counter[str]()

@@ -79,10 +79,13 @@ class HeldElements:
                 counts["acknowledged"] += len(queue.acknowledged)
             else:
                 counts["unread"] += any(
-                    p.invoke.f == "pop" and p.type == "ok" and optional_number_of(p) is not None
+                    p.invoke.f == "pop"
+                    and p.type == "ok"
+                    and optional_number_of(p) is not None
                     and holder is not None
-                    for p in pairs for holder in [self._holder(p.invoke.how or "")]
-                )  # fmt: skip
+                    for p in pairs
+                    for holder in [self._holder(p.invoke.how or "")]
+                )
         evidence = dict(counts)
         if findings:
             return findings.verdict(evidence)

@@ -51,14 +51,22 @@ class Flushes:
         nodes: set[str | None] = {None, *transcript.nodes.values()}
         nodes.update(node for since, _, node in self._terms if earliest_start <= since <= end)
         return [
-            Action("do", -1, (each.sent - latest_start) // 1000 - 1,
-                   None if each.answered is None else (each.answered - earliest_start) // 1000 + 2,
-                   ((FLUSHES[0],),), (UNKNOWN,))
+            Action(
+                "do",
+                -1,
+                (each.sent - latest_start) // 1000 - 1,
+                None if each.answered is None else (each.answered - earliest_start) // 1000 + 2,
+                ((FLUSHES[0],),),
+                (UNKNOWN,),
+            )
             for each in self._flushes
             if each.by != pair.invoke.index and each.sent <= end
-            if (each.node in nodes or transcript.several if each.answered is None
-                else each.answered >= earliest_start)
-        ]  # fmt: skip
+            if (
+                each.node in nodes or transcript.several
+                if each.answered is None
+                else each.answered >= earliest_start
+            )
+        ]
 
 
 def _flushes_in_scenario(pair: Pair) -> Iterator[Flush]:

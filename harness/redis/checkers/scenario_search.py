@@ -106,9 +106,13 @@ class LinearizationSearch:
     """
 
     def __init__(
-        self, model: Any, lines: Sequence[Sequence[Action]], others: Sequence[Action],
-        circumstances: ScenarioConditions, tainting: Iterable[tuple[int, Any]] = (),
-    ) -> None:  # fmt: skip
+        self,
+        model: Any,
+        lines: Sequence[Sequence[Action]],
+        others: Sequence[Action],
+        circumstances: ScenarioConditions,
+        tainting: Iterable[tuple[int, Any]] = (),
+    ) -> None:
         """Prepare a search.
 
         Args:

@@ -75,9 +75,12 @@ class PendingEntries:
             changes = self._owner_changes(pairs)
             claimed += any(change.pair.invoke.f == "claim" for change in changes)
             # If changes overlap or are indeterminate, their order is unknown: skip the entry.
-            sequential = all(a.pair.type == "ok" and a.pair.done is not None
-                          and a.pair.done.index < b.pair.invoke.index
-                          for a, b in pairwise(changes))  # fmt: skip
+            sequential = all(
+                a.pair.type == "ok"
+                and a.pair.done is not None
+                and a.pair.done.index < b.pair.invoke.index
+                for a, b in pairwise(changes)
+            )
             if sequential and changes:
                 for pair in pairs:
                     _check_reply(entry, pair, changes, findings)
@@ -154,9 +157,13 @@ def _check_reply(entry: int, pair: Pair, changes: list[_OwnerChange], findings: 
             (who for who, entries in entries_by_consumer(pair) if entry in entries), None
         )
     # The reply may reflect the last completed change, or any change in flight.
-    before = [i for i, change in enumerate(changes)
-              if change.pair.type == "ok" and change.pair.done is not None
-              and change.pair.done.index < pair.invoke.index]  # fmt: skip
+    before = [
+        i
+        for i, change in enumerate(changes)
+        if change.pair.type == "ok"
+        and change.pair.done is not None
+        and change.pair.done.index < pair.invoke.index
+    ]
     if not before:
         return
     possible = [c for c in changes[before[-1] :] if c.pair.invoke.index < pair.done.index]
@@ -170,9 +177,11 @@ def _check_reply(entry: int, pair: Pair, changes: list[_OwnerChange], findings: 
             else WRONG_CONSUMER
         )
         _report_pending_violation(findings, kind, entry, pair, possible, consumer)
-    elif times is not None and consumer is not None and not any(
-        change.consumer == consumer and change.times == times for change in possible
-    ):  # fmt: skip
+    elif (
+        times is not None
+        and consumer is not None
+        and not any(change.consumer == consumer and change.times == times for change in possible)
+    ):
         expected = possible[-1].times
         _report_pending_violation(
             findings,
@@ -196,13 +205,24 @@ def _report_pending_violation(
     **fields: Any,
 ) -> None:
     """Report a violation. `consumer` is the entry's owner according to the reply of `pair`."""
-    last = changes[0] if pair.invoke.f != "claim" else next(
-        change for change in reversed(changes) if change.pair.invoke.index < pair.invoke.index
-    )  # fmt: skip
+    last = (
+        changes[0]
+        if pair.invoke.f != "claim"
+        else next(
+            change for change in reversed(changes) if change.pair.invoke.index < pair.invoke.index
+        )
+    )
     reply = "it was not pending" if consumer is None else f"it was pending for {consumer}"
     reply += f", delivered {fields['times']} times" if "times" in fields else ""
     rows = [(change.pair, change.what) for change in changes if change.pair is not pair]
     findings.report(
-        type, [*rows, (pair, reply)], key=key_of(pair.invoke), value=entry, first=last.pair,
-        wrong=pair, change=last.what, consumer=consumer, **fields,
-    )  # fmt: skip
+        type,
+        [*rows, (pair, reply)],
+        key=key_of(pair.invoke),
+        value=entry,
+        first=last.pair,
+        wrong=pair,
+        change=last.what,
+        consumer=consumer,
+        **fields,
+    )

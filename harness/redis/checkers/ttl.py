@@ -109,9 +109,13 @@ class ExpiryTimes:
                 consistent.setdefault(key_of(p.invoke), []).append(p)
         for key, key_reads in consistent.items():
             self._check_ttls_agree(sets[key], key_reads, clocks, findings)
-        evidence: dict[str, Any] = {"keys": len(sets), "seen_present": present,
-                                    "seen_absent": expired, "read_before_deadline": read_before,
-                                    "read_after_deadline": read_after}  # fmt: skip
+        evidence: dict[str, Any] = {
+            "keys": len(sets),
+            "seen_present": present,
+            "seen_absent": expired,
+            "read_before_deadline": read_before,
+            "read_after_deadline": read_after,
+        }
         if findings:
             return findings.verdict(evidence, _relative_ttl_note(recorded, findings))
         if not present:

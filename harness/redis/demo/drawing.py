@@ -146,11 +146,20 @@ def _render_svg(
     layouts: Sequence[Layout], width: int, height: int, *, alone: bool = False
 ) -> Markup:
     svg = render_fragment(
-        TEMPLATE, layouts=layouts, width=width, height=height, alone=alone,
-        style=style() if alone else "", text_width=text_metrics.width,
-        WIDTH=WIDTH, MARGIN=MARGIN if alone else 0, PADDING=PADDING, COLUMN=COLUMN_WIDTH,
-        BETWEEN=COLUMN_GAP, CONCLUSION_LINE=CONCLUSION_LINE,
-    )  # fmt: skip
+        TEMPLATE,
+        layouts=layouts,
+        width=width,
+        height=height,
+        alone=alone,
+        style=style() if alone else "",
+        text_width=text_metrics.width,
+        WIDTH=WIDTH,
+        MARGIN=MARGIN if alone else 0,
+        PADDING=PADDING,
+        COLUMN=COLUMN_WIDTH,
+        BETWEEN=COLUMN_GAP,
+        CONCLUSION_LINE=CONCLUSION_LINE,
+    )
     return Markup(svg)
 
 

@@ -72,23 +72,62 @@ _WRITER_AND_READER_HEADINGS: Final = {"A": "Client A writes", "B": "Client B rea
 _WRITER_HEADING: Final = {"A": "Client A, at the primary"}
 
 DEMO_RUNS: Final = (
-    DemoRun("demo-redis", "redis", LostRead, "invalid", _FAILOVER_HEADING, (
-        PanelSpec("{}", _WRITER_AND_READER_HEADINGS, ["OK", "2", "OK", "0", "2", "1"],
-             "B read 2, and then the failover lost it."),
-    )),
-    DemoRun("demo-memorydb", "memorydb", NoLostRead, "valid", _FAILOVER_HEADING, (
-        PanelSpec("{}", _WRITER_AND_READER_HEADINGS, ["OK", CLOSED, CLOSED, "1"],
-             "B's read blocked, so B never saw the 2."),
-    )),
-    DemoRun("demo-replicas", "memorydb", StaleReplica, "valid", "a replica falls behind", (
-        PanelSpec("{} primary", _WRITER_HEADING | {"B": "Client B, at the primary"},
-             ["1", "[1]", "2", "[1, 2]", "[1, 2]"], "Reads saw every acknowledged write."),
-        PanelSpec("{} replica", _WRITER_HEADING | {"C": "Client C, at the replica"},
-             ["1", "[1]", "2", "[1]", "[1, 2]"], "One read was stale, the next was current.",
-             check="converged", verdicts=("did not converge", "converged"),
-             details=("staleness", "sessions")),
-    ), clients=4),
-)  # fmt: skip
+    DemoRun(
+        "demo-redis",
+        "redis",
+        LostRead,
+        "invalid",
+        _FAILOVER_HEADING,
+        (
+            PanelSpec(
+                "{}",
+                _WRITER_AND_READER_HEADINGS,
+                ["OK", "2", "OK", "0", "2", "1"],
+                "B read 2, and then the failover lost it.",
+            ),
+        ),
+    ),
+    DemoRun(
+        "demo-memorydb",
+        "memorydb",
+        NoLostRead,
+        "valid",
+        _FAILOVER_HEADING,
+        (
+            PanelSpec(
+                "{}",
+                _WRITER_AND_READER_HEADINGS,
+                ["OK", CLOSED, CLOSED, "1"],
+                "B's read blocked, so B never saw the 2.",
+            ),
+        ),
+    ),
+    DemoRun(
+        "demo-replicas",
+        "memorydb",
+        StaleReplica,
+        "valid",
+        "a replica falls behind",
+        (
+            PanelSpec(
+                "{} primary",
+                _WRITER_HEADING | {"B": "Client B, at the primary"},
+                ["1", "[1]", "2", "[1, 2]", "[1, 2]"],
+                "Reads saw every acknowledged write.",
+            ),
+            PanelSpec(
+                "{} replica",
+                _WRITER_HEADING | {"C": "Client C, at the replica"},
+                ["1", "[1]", "2", "[1]", "[1, 2]"],
+                "One read was stale, the next was current.",
+                check="converged",
+                verdicts=("did not converge", "converged"),
+                details=("staleness", "sessions"),
+            ),
+        ),
+        clients=4,
+    ),
+)
 
 
 @dataclass(frozen=True)

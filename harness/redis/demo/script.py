@@ -57,8 +57,7 @@ class ScriptRecorder:
         host = "c1" if name == "A" else "c2"
         target = self._context.target
         assert isinstance(target, RedisDatabase)
-        client = Client(name, node, target.open_to(node, host, readonly=any_role),
-                        any_role)  # fmt: skip
+        client = Client(name, node, target.open_to(node, host, readonly=any_role), any_role)
         self._clients.append(client)
         await client.connection.open()
         return client
@@ -97,9 +96,13 @@ class ScriptRecorder:
         exception.
         """
         command = Command(
-            client=client.name, node=client.node, text=" ".join(map(str, arguments)),
-            operation=op.index, sent=next(self._positions), sent_ns=self._context.now(),
-        )  # fmt: skip
+            client=client.name,
+            node=client.node,
+            text=" ".join(map(str, arguments)),
+            operation=op.index,
+            sent=next(self._positions),
+            sent_ns=self._context.now(),
+        )
         self.transcript.commands.append(command)
         try:
             reply = await client.connection.call(*arguments)
@@ -140,9 +143,14 @@ class ScriptRecorder:
     def announce(self, title: str, text: str, *, is_fault: bool = True) -> None:
         """Add a notice of a fault or a recovery to the transcript that the demo shows."""
         self.transcript.notices.append(
-            Notice(title=title, text=text, position=next(self._positions),
-                   time_ns=self._context.now(), is_fault=is_fault)
-        )  # fmt: skip
+            Notice(
+                title=title,
+                text=text,
+                position=next(self._positions),
+                time_ns=self._context.now(),
+                is_fault=is_fault,
+            )
+        )
 
     def record_event(self, what: EventPayload) -> None:
         """Record an event in the history."""

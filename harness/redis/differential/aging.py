@@ -120,8 +120,11 @@ def _finding(cases: list[_Case], at: int) -> MismatchFound:
     case, copies = cases[0], ", ".join(dict.fromkeys(each.copy for each in cases))
     *writes, read = script_of([Action((*case.writes, case.copying, case.read))])
     mismatch = Mismatch(
-        comparison=CONTINUED, aspect=f"expiry of a {case.value.part}", key=case.key.decode(),
-        expected=f"no {case.value.part}", actual=f"the expired {case.value.part} after {copies}",
-    )  # fmt: skip
+        comparison=CONTINUED,
+        aspect=f"expiry of a {case.value.part}",
+        key=case.key.decode(),
+        expected=f"no {case.value.part}",
+        actual=f"the expired {case.value.part} after {copies}",
+    )
     script = [*writes, "# wait 3 s", read]
     return MismatchFound(mismatch=mismatch, at=at, script=script, trials=TRIALS, reproduced=TRIALS)

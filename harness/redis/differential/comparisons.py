@@ -83,10 +83,15 @@ class Excuses:
                 continue
             outcome.mismatches.append(
                 Mismatch(
-                    comparison=comparison, db=each.db, key=each.key, type=each.type,
-                    aspect=each.aspect, expected=each.expected, actual=each.actual,
+                    comparison=comparison,
+                    db=each.db,
+                    key=each.key,
+                    type=each.type,
+                    aspect=each.aspect,
+                    expected=each.expected,
+                    actual=each.actual,
                 )
-            )  # fmt: skip
+            )
         return outcome
 
     def _has_fresh_records(self, stream: StateDifference, now_ms: int) -> bool:
@@ -172,12 +177,18 @@ class QuietPoint:
         ]
         if before != after or not await self._still_at(position, replica):
             return None
-        return Outcome([
-            Mismatch(comparison="reads", aspect=f"reply to {name_of(read)}",
-                     expected=one[:MAX_REPLY_CHARS], actual=other[:MAX_REPLY_CHARS])
-            for read, one, other in zip(reads, before, copied, strict=True)
-            if one != other
-        ])  # fmt: skip
+        return Outcome(
+            [
+                Mismatch(
+                    comparison="reads",
+                    aspect=f"reply to {name_of(read)}",
+                    expected=one[:MAX_REPLY_CHARS],
+                    actual=other[:MAX_REPLY_CHARS],
+                )
+                for read, one, other in zip(reads, before, copied, strict=True)
+                if one != other
+            ]
+        )
 
     async def _still_at(self, position: Position, replica: Node) -> bool:
         return position == await replica.position("slave") == await self._primary.position("master")

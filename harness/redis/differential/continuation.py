@@ -141,19 +141,31 @@ def _mismatches(
     slack_ms = max(times_ms) - min(times_ms) + 2
     for at, pair in enumerate(zip(one.replies, other.replies, strict=True)):
         if pair[0] != pair[1] and (found := ReplyRules(commands[at], slack_ms).difference(*pair)):
-            yield at, Mismatch(
-                comparison=CONTINUED,
-                aspect=found.field or f"reply to {command_family(name_of(commands[at]))}",
-                expected=describe(found.expected), actual=describe(found.actual),
-            )  # fmt: skip
+            yield (
+                at,
+                Mismatch(
+                    comparison=CONTINUED,
+                    aspect=found.field or f"reply to {command_family(name_of(commands[at]))}",
+                    expected=describe(found.expected),
+                    actual=describe(found.actual),
+                ),
+            )
     # A differing value hides its metadata, and the ids from XADD * differ in every execution.
     metadata = differences(_without_entries(one.state), _without_entries(other.state), ignored=())
     for each in differences(one.state, other.state) + metadata:
         if not _is_time_shift(each, slack_ms):
-            yield (each.db, each.key, each.aspect), Mismatch(
-                comparison=CONTINUED, db=each.db, key=each.key, type=each.type,
-                aspect=each.aspect, expected=each.expected, actual=each.actual,
-            )  # fmt: skip
+            yield (
+                (each.db, each.key, each.aspect),
+                Mismatch(
+                    comparison=CONTINUED,
+                    db=each.db,
+                    key=each.key,
+                    type=each.type,
+                    aspect=each.aspect,
+                    expected=each.expected,
+                    actual=each.actual,
+                ),
+            )
 
 
 def _without_entries(state: ServerState) -> ServerState:

@@ -39,9 +39,17 @@ _UNFINISHED: Final[Tree] = (NOTE, b"an unfinished reply")
 _EXTRA: Final[Tree] = (NOTE, b"an extra reply")
 _NO_PUSH: Final[Tree] = (NOTE, b"no push")
 _TYPES: Final = {
-    "+": "a status", "-": "an error", ":": "an integer", "$": "a string", "*": "an array",
-    ",": "a double", "%": "a map", "~": "a set", "#": "a boolean", "=": "a verbatim string",
-}  # fmt: skip
+    "+": "a status",
+    "-": "an error",
+    ":": "an integer",
+    "$": "a string",
+    "*": "an array",
+    ",": "a double",
+    "%": "a map",
+    "~": "a set",
+    "#": "a boolean",
+    "=": "a verbatim string",
+}
 _UNKNOWN_COMMAND: Final = re.compile(rb"(?i)ERR unknown (command|subcommand ')")
 # The parts of an error that repeat the call.
 _ECHOED: Final = re.compile(r"(?s)(?<!\w)['`\"].*['`\"]|(?<=: ).*|-?\b\d[\d.e+-]*|\w+ HELP")

@@ -146,9 +146,13 @@ class Lockstep:
     """
 
     def __init__(
-        self, server: Server, reference: Server, clock: ServerClock, version: str,
+        self,
+        server: Server,
+        reference: Server,
+        clock: ServerClock,
+        version: str,
         bugs_met: list[KnownBug],
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.totals = ReplyTotals()
         self._server, self._reference = server, reference
         self._clock, self._version, self._bugs_met = clock, version, bugs_met

@@ -32,9 +32,16 @@ _DIGITS: Final = re.compile(rb"[-+ ]?[0-9]+")
 _HAS_FRACTIONS: Final = re.compile(r"B?Z.*|GEO.*|.*FLOAT|INCREX")
 # Fields of XINFO that describe the encoding, or whose meaning has changed between versions.
 _LOCAL_FIELDS: Final = frozenset(
-    {b"radix-tree-keys", b"radix-tree-nodes", b"entries-read", b"idle", b"inactive", b"seen-time",
-     b"active-time"}
-)  # fmt: skip
+    {
+        b"radix-tree-keys",
+        b"radix-tree-nodes",
+        b"entries-read",
+        b"idle",
+        b"inactive",
+        b"seen-time",
+        b"active-time",
+    }
+)
 NOTE: Final = ord("?")  # not a RESP type, but a description of something other than a reply
 _ARRAY, _INTEGER = b"*:"
 _MAX_COUNT_DIGITS: Final = 9
@@ -230,8 +237,13 @@ def describe(reply: Tree) -> str:
     kind, content = chr(reply[0]), reply[1]
     if content is None or kind == "_":
         return "a nil array" if kind == "*" else "nil"
-    label = {"-": "the error ", "+": "the status ", ",": "the double ", "~": "the set ",
-             "%": "the map "}.get(kind, "")  # fmt: skip
+    label = {
+        "-": "the error ",
+        "+": "the status ",
+        ",": "the double ",
+        "~": "the set ",
+        "%": "the map ",
+    }.get(kind, "")
     if isinstance(content, list):
         text = f"[{', '.join(map(describe, content))}]"
     elif reply[0] == NOTE:

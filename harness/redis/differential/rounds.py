@@ -228,9 +228,12 @@ class RoundPlan:
         # Some rounds stay in another database, so that the stream carries no SELECT for a while.
         self._home = databases - 1 if rng.random() < (0.25 if scratch else 0.5) else 0
         scope = Scope(
-            prefix=prefix, owned=True, databases=1 if self._home else databases,
-            cluster=cluster, excluded=source.missing.union(source.avoided, excluded),
-        )  # fmt: skip
+            prefix=prefix,
+            owned=True,
+            databases=1 if self._home else databases,
+            cluster=cluster,
+            excluded=source.missing.union(source.avoided, excluded),
+        )
         self._round = Round(source.grammar, rng, scope)
         self._large_key, self._volatile_key = prefix + b"large", prefix + b"volatile"
         self._actions = source.actions

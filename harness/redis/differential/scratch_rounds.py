@@ -103,9 +103,12 @@ class ScratchRounds:
         excluded = source.missing.union(source.avoided)
         for kind in next(self._watched_kinds):
             scope = Scope(
-                self._prefix, owned=True, databases=source.databases, excluded=excluded,
+                self._prefix,
+                owned=True,
+                databases=source.databases,
+                excluded=excluded,
                 dense=self._rng.random() < 0.5,
-            )  # fmt: skip
+            )
             await trials.reset()
             now_ms, actions = await trials.primary.time_ms(), []
             # Clients block on a second kind of key, which the writes may create or replace.

@@ -268,10 +268,14 @@ class ScratchServers:
             if code is None and log == self._harmless_logs.get(name):
                 continue
             crashes = find_crashes(
-                name, log.split("\n"), code=code, exited=code is not None,
-                restarted=True, damage=features.damage,
+                name,
+                log.split("\n"),
+                code=code,
+                exited=code is not None,
+                restarted=True,
+                damage=features.damage,
                 patterns=features.crash_patterns,
-            )  # fmt: skip
+            )
             if crashes:
                 # The stack trace may be incomplete, so its frames would vary between replays.
                 signal = re.search(FATAL_SIGNAL, log)

@@ -91,9 +91,20 @@ class _Probe(NamedTuple):
         )
         # EXISTS deletes an expired key, and makes the server track the key.
         return [
-            separator, there, ("WATCH", key), ("EXISTS", key), *reads, back, self.command,
-            there, *reversed(reads), back, ("MULTI",), ("EXEC",), separator,
-        ]  # fmt: skip
+            separator,
+            there,
+            ("WATCH", key),
+            ("EXISTS", key),
+            *reads,
+            back,
+            self.command,
+            there,
+            *reversed(reads),
+            back,
+            ("MULTI",),
+            ("EXEC",),
+            separator,
+        ]
 
     @staticmethod
     def parse(replies: Sequence[Any]) -> tuple[set[str], bool]:

@@ -83,9 +83,13 @@ class Sweep:
     """
 
     def __init__(
-        self, trials: Trials, source: Source, rng: random.Random, part: Part,
+        self,
+        trials: Trials,
+        source: Source,
+        rng: random.Random,
+        part: Part,
         report: Callable[[Found], None],
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._trials, self._source, self.part, self._report = trials, source, part, report
         self._excluded = Exclusions(source.missing.union(source.avoided))
         self._unspecified = Exclusions(UNSPECIFIED)
@@ -119,9 +123,12 @@ class Sweep:
 
     def coverage(self) -> SweepCoverage:
         return SweepCoverage(
-            part=str(self.part), total=self._total, planned=self._planned,
-            tried=self._tried, skipped=self._skipped,
-        )  # fmt: skip
+            part=str(self.part),
+            total=self._total,
+            planned=self._planned,
+            tried=self._tried,
+            skipped=self._skipped,
+        )
 
     async def run_next(self) -> None:
         """Run one stage of a batch. Raises `Interrupted`, after which the sweep can continue."""

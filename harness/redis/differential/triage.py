@@ -170,10 +170,16 @@ class Triage:
         self._source.avoid(trigger)
         self.store(
             MismatchFound(
-                mismatch=mismatch, at=observed.at, script=script, last_write=name, trials=trials,
-                reproduced=reproduced, event=event, trigger=trigger,
+                mismatch=mismatch,
+                at=observed.at,
+                script=script,
+                last_write=name,
+                trials=trials,
+                reproduced=reproduced,
+                event=event,
+                trigger=trigger,
             )
-        )  # fmt: skip
+        )
 
     def _trigger(self, mismatch: Mismatch, command: Command, actions: Sequence[Action]) -> str:
         """Return the narrowest form of a shrunk script's last command that is worth avoiding."""

@@ -10,8 +10,11 @@ from harness.violations.harm import HARMS, Difference
 
 # By violation id: the class of harm, the title, and the expected and actual value.
 _COPY_DIFFERS: Final = (
-    "data", "The {copy} differs in {what}{after}", "{original}: {expected}", "{copy}: {actual}",
-)  # fmt: skip
+    "data",
+    "The {copy} differs in {what}{after}",
+    "{original}: {expected}",
+    "{copy}: {actual}",
+)
 _TEMPLATES: Final = {
     "saved-data-unloadable": ("crash", "The server fails on its {copy}{after}", "", "{actual}"),
     "command-crashed-server": ("crash", "A server crashes{after}", "", "{actual}"),
@@ -20,16 +23,24 @@ _TEMPLATES: Final = {
     "blocked-client-not-served": ("wrong", "A client stays blocked{after}", "{actual}", "no reply"),
     "empty-collection": ("data", "An empty {type} remains{after}", "no key", "an empty {type}"),
     "change-not-signalled": (
-        "signal", "A key changes with no {aspect}{after}", "{aspect}", "none",
+        "signal",
+        "A key changes with no {aspect}{after}",
+        "{aspect}",
+        "none",
     ),
     "copy-behaves-differently": (
-        "data", "A reloaded or copied value differs in {what}", "original: {expected}",
+        "data",
+        "A reloaded or copied value differs in {what}",
+        "original: {expected}",
         "copy: {actual}",
     ),
     "reply-mismatch": (
-        "reply", "Mismatch: {aspect}", "{reference}: {expected}", "{server}: {actual}",
+        "reply",
+        "Mismatch: {aspect}",
+        "{reference}: {expected}",
+        "{server}: {actual}",
     ),
-}  # fmt: skip
+}
 _ASPECTS: Final = {
     "existence": "whether a key exists",
     "expiry": "the expiry time of a key",
@@ -57,13 +68,19 @@ def difference_of(
     owner = f"{mismatch.type}'s " if mismatch.type else ""
     title, expected, actual = (
         each.format(
-            copy=copy, after=after, server=server or "the server", reference=mismatch.reference,
-            original="primary" if copy == "replica" else "original", type=mismatch.type,
-            aspect=mismatch.aspect, expected=mismatch.expected, actual=mismatch.actual,
+            copy=copy,
+            after=after,
+            server=server or "the server",
+            reference=mismatch.reference,
+            original="primary" if copy == "replica" else "original",
+            type=mismatch.type,
+            aspect=mismatch.aspect,
+            expected=mismatch.expected,
+            actual=mismatch.actual,
             what=_ASPECTS.get(mismatch.aspect, f"the {owner}{mismatch.aspect}"),
         )
         for each in templates
-    )  # fmt: skip
+    )
     # A script shows where the mismatch is. Without a script, the summary must.
     key = mismatch.key and f"key {mismatch.key} in database {mismatch.db}"
     where = f"{key or 'observed'} on node {found.nodes[0]}" if found.nodes else key

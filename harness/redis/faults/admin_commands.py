@@ -416,8 +416,10 @@ SETTINGS: Mapping[str, str] = {
 INTRUSIVE_SETTINGS: Mapping[str, str] = {"appendonly": "no", "repl-backlog-size": "16384"}
 # The values for servers that already have the value above.
 OTHER_VALUES: Mapping[str, str] = {
-    "appendfsync": "everysec", "appendonly": "yes", "repl-backlog-size": "1048576",
-}  # fmt: skip
+    "appendfsync": "everysec",
+    "appendonly": "yes",
+    "repl-backlog-size": "1048576",
+}
 # `maxmemory` can evict keys, so it is never chosen at random.
 ALL_SETTINGS = (*SETTINGS, *INTRUSIVE_SETTINGS, "maxmemory")
 # The buffers of the connection that queries the memory usage, which are freed afterwards.
@@ -553,9 +555,14 @@ async def _restore_command(
     credentials = system.target.options.credentials
     host, port = system.env.control_address(node)
     request = {
-        "host": host, "port": port, "username": credentials.username, "ssl": credentials.tls,
-        **tls_arguments(credentials), "setting": setting, "value": value,
-    }  # fmt: skip
+        "host": host,
+        "port": port,
+        "username": credentials.username,
+        "ssl": credentials.tls,
+        **tls_arguments(credentials),
+        "setting": setting,
+        "value": value,
+    }
     if credentials.command:
         request["password_command"] = credentials.command.command
     # The clean-up may run days later, when the address leads to another server.

@@ -100,9 +100,13 @@ class Arguments:
     """
 
     def __init__(
-        self, values: Values, command: CommandDoc, kind: str, shape: Shape,
+        self,
+        values: Values,
+        command: CommandDoc,
+        kind: str,
+        shape: Shape,
         dumps: Sequence[bytes] = (),
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.keys: list[bytes] = []
         self._values = values
         self._choose = values.choose

@@ -18,28 +18,39 @@ _CALL, PCALL = _BODY % b"call", _BODY % b"pcall"
 # Passes numeric arguments as Lua numbers, which the server must convert back to strings.
 PCALL_WITH_NUMBERS: Final = b"for i,a in ipairs(ARGV) do ARGV[i]=tonumber(a) or a end " + PCALL
 SCRIPTS: Final = (
-    _CALL, PCALL, _CALL, PCALL,
+    _CALL,
+    PCALL,
+    _CALL,
+    PCALL,
     b"redis.setresp(3) " + PCALL,
     b"redis.replicate_commands() " + _CALL,
     b"#!lua\n" + PCALL,
     b"#!lua flags=allow-oom,allow-stale\n" + _CALL,
     b"#!lua flags=no-writes\n" + PCALL,
-)  # fmt: skip
+)
 INVALID_SCRIPTS: Final = (
-    b"return (", b"#!lua", b"#!x\nreturn 1", b"#!lua flags=x\nreturn 1", b"#!lua x=1\nreturn 1",
+    b"return (",
+    b"#!lua",
+    b"#!x\nreturn 1",
+    b"#!lua flags=x\nreturn 1",
+    b"#!lua x=1\nreturn 1",
     b'#!lua "\nreturn 1',
-)  # fmt: skip
+)
 # Keeps the server busy for a few milliseconds. It counts because a script's clock stands still.
 DELAY_SCRIPT: Final = b"for i=1,400000 do end"
 LIBRARIES: Final = (b"fuzz0", b"fuzz1", b"fuzz2")
 _REGISTER: Final = b"redis.register_function('%s',function() end)"
 INVALID_LIBRARIES: Final = (
     *INVALID_SCRIPTS,
-    b"#!lua\n", b"#!lua name=a-b\n", b"#!x name=fuzz0\n", b"#!lua name=fuzz0 name=fuzz1\n",
-    b"#!lua name=fuzz0\nreturn", b"#!lua name=fuzz0\n" + _REGISTER % b"a-b",
+    b"#!lua\n",
+    b"#!lua name=a-b\n",
+    b"#!x name=fuzz0\n",
+    b"#!lua name=fuzz0 name=fuzz1\n",
+    b"#!lua name=fuzz0\nreturn",
+    b"#!lua name=fuzz0\n" + _REGISTER % b"a-b",
     b"#!lua name=fuzz0\n" + _REGISTER % b"twice" * 2,
     b"#!lua name=fuzz0\n" + _REGISTER % b"fuzz1",  # may collide with another library's function
-)  # fmt: skip
+)
 _CALLS: Final = (b"EVAL", b"EVAL_RO", b"EVALSHA", b"EVALSHA_RO", b"FCALL", b"FCALL_RO")
 
 

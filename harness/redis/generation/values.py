@@ -45,12 +45,29 @@ BOUNDARY_FLOATS: Final = pool(
 )
 _LETTERS: Final = pool("a b c d e f ab abc")
 VALUE_CLASSES: Final = (
-    _LETTERS, _LETTERS, INTEGERS, INTEGERS, BOUNDARY_INTEGERS, FLOATS,
-    (b"", b"", b"a\0b", b"$1\r\nb\r\n", b"\x80\xff", b"\0", b"007", b"+5", b" 1", b"-0", b"1e3",
-     "é漢🙂".encode()),
+    _LETTERS,
+    _LETTERS,
+    INTEGERS,
+    INTEGERS,
+    BOUNDARY_INTEGERS,
+    FLOATS,
+    (
+        b"",
+        b"",
+        b"a\0b",
+        b"$1\r\nb\r\n",
+        b"\x80\xff",
+        b"\0",
+        b"007",
+        b"+5",
+        b" 1",
+        b"-0",
+        b"1e3",
+        "é漢🙂".encode(),
+    ),
     # around the limits for compression, embedded strings, listpacks and one-byte lengths
     tuple(b"x" * size for size in (9, 21, 44, 45, 63, 64, 65, 256)),
-)  # fmt: skip
+)
 GROUPS, CONSUMERS = pool("g g g h"), pool("alice alice bob carol")
 STRING_KINDS: Final = ("number", "string", "bitmap")
 
@@ -151,8 +168,15 @@ class Values(ABC):
         ids = self.stream_ids(key)
         ms, sequence = self.pick(ids[-self.pick(self.recent_ids) :])
         if self.wants_boundary():
-            return self.choose((
-                b"0", b"0-1", b"%d" % ms, b"%d-%d" % (ms, sequence + 1), b"%d" % (ms + 100),
-                b"%d-%s" % (ms, UINT64_MAX), b"%s-%s" % (UINT64_MAX, UINT64_MAX),
-            ))  # fmt: skip
+            return self.choose(
+                (
+                    b"0",
+                    b"0-1",
+                    b"%d" % ms,
+                    b"%d-%d" % (ms, sequence + 1),
+                    b"%d" % (ms + 100),
+                    b"%d-%s" % (ms, UINT64_MAX),
+                    b"%s-%s" % (UINT64_MAX, UINT64_MAX),
+                )
+            )
         return b"%d-%d" % (ms, sequence)

@@ -208,8 +208,9 @@ class BypassProbe:
     async def _record_foreign_clients(self, server: str, listed: str) -> None:
         """Record the connections of other programs, from the reply to CLIENT LIST."""
         own = _own_addresses()
-        clients = [dict(f.split("=", 1) for f in line.split() if "=" in f)
-                   for line in listed.splitlines()]  # fmt: skip
+        clients = [
+            dict(f.split("=", 1) for f in line.split() if "=" in f) for line in listed.splitlines()
+        ]
         # Behind NAT our own addresses are not listed, and foreign clients cannot be identified.
         if not any(client.get("addr") in own for client in clients):
             return

@@ -29,9 +29,14 @@ MAX_SAMPLED_KEYS: Final = 6  # how many of the run's keys are queried on every n
 MAX_LISTED_KEYS: Final = 1000  # per slot
 MAX_REPORTED_PROBLEMS: Final = 10
 _QUERIES: Final = (
-    ("CLUSTER", "MYID"), ("CLUSTER", "SLOTS"), ("CLUSTER", "SHARDS"), ("CLUSTER", "NODES"),
-    ("ROLE",), ("INFO", "replication"), ("READWRITE",),
-)  # fmt: skip
+    ("CLUSTER", "MYID"),
+    ("CLUSTER", "SLOTS"),
+    ("CLUSTER", "SHARDS"),
+    ("CLUSTER", "NODES"),
+    ("ROLE",),
+    ("INFO", "replication"),
+    ("READWRITE",),
+)
 _NOT_SERVED_ERRORS: Final = (rx.MovedError, rx.ClusterDownError)
 # A node that returns one of these errors still owns the slot, which is migrating.
 _MIGRATION_ERRORS: Final = (rx.AskError, rx.TryAgainError)
@@ -107,10 +112,13 @@ async def check_reported_topology(
             )
         if not (problems or silent) or elapsed > deadline.ns:
             return RoutesSeen(
-                nodes=list(reports), silent=silent, wrong=problems[:MAX_REPORTED_PROBLEMS],
-                count=len(problems), after_ms=elapsed // 1_000_000,
+                nodes=list(reports),
+                silent=silent,
+                wrong=problems[:MAX_REPORTED_PROBLEMS],
+                count=len(problems),
+                after_ms=elapsed // 1_000_000,
                 unsteady=_is_topology_flapping(late_polls),
-            )  # fmt: skip
+            )
         await asyncio.sleep(POLL_INTERVAL_S)
 
 
@@ -264,8 +272,10 @@ def _parse_shards(reply: Any) -> SlotView | None:
     for shard in map(replies.pairs_to_dict, reply):
         members = [replies.pairs_to_dict(each) for each in shard["nodes"]]
         # A failed primary is still listed as a master, alongside its successor.
-        primaries = sorted((each for each in members if each["role"] == "master"),
-                           key=lambda each: each.get("health") != "online")  # fmt: skip
+        primaries = sorted(
+            (each for each in members if each["role"] == "master"),
+            key=lambda each: each.get("health") != "online",
+        )
         primary = str(primaries[0]["id"]) if primaries else ""
         replicas = [str(each["id"]) for each in members if each["role"] != "master"]
         slots = list(map(int, shard["slots"]))

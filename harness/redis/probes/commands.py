@@ -28,9 +28,22 @@ TIMEOUT_S: Final = 5.0
 SHORT_TIMEOUT_S: Final = 1.0  # after a first timeout, because a server may ignore many commands
 GET_ATTEMPTS, GET_PAUSE_S = 2, 0.2
 _ON_ONE_KEY: Final = (
-    "GET", "MGET", "STRLEN", "EXISTS", "TYPE", "PTTL", "DEL", "UNLINK", "WATCH", "SMEMBERS", "LPOP",
-    "ECHO", "SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE",
-)  # fmt: skip
+    "GET",
+    "MGET",
+    "STRLEN",
+    "EXISTS",
+    "TYPE",
+    "PTTL",
+    "DEL",
+    "UNLINK",
+    "WATCH",
+    "SMEMBERS",
+    "LPOP",
+    "ECHO",
+    "SUBSCRIBE",
+    "PSUBSCRIBE",
+    "SSUBSCRIBE",
+)
 # The arguments with which a command has no effect beyond its own connection.
 HARMLESS_ARGUMENTS: Final[Mapping[str, Sequence[Any]]] = {
     **dict.fromkeys(("PING", "ROLE", "TIME", "DBSIZE", "MULTI", "UNWATCH"), ()),
@@ -73,8 +86,15 @@ _CONTAINERS: Final = ("CLUSTER", "CLIENT", "COMMAND", "CONFIG", "DEBUG")
 # A server that has these commands may still reject their probes, because of the absent key, the
 # subcommand or the fractional timeout. So only the error's wording shows that they are missing.
 _MAY_FAIL: Final = (
-    "RENAME", "RENAMENX", "COPY", "FCALL", "XACK", "XREADGROUP", "BLPOP", *_CONTAINERS,
-)  # fmt: skip
+    "RENAME",
+    "RENAMENX",
+    "COPY",
+    "FCALL",
+    "XACK",
+    "XREADGROUP",
+    "BLPOP",
+    *_CONTAINERS,
+)
 _RETURN_OK: Final = frozenset({"MULTI", "WATCH", "UNWATCH", "SELECT", "RENAME"})
 _NO_REPLY: Final = object()  # the server closed the connection, or the reply timed out
 

@@ -236,8 +236,9 @@ async def _wait_for_catch_up(
             role, replica_id, offset = await replica.replication_position()
             follows = not primary_id or not replica_id or replica_id == primary_id
             if role == "primary":
-                raise CannotCompare(f"{replica.name} and {primary.name} both claim to be the "
-                                    "primary")  # fmt: skip
+                raise CannotCompare(
+                    f"{replica.name} and {primary.name} both claim to be the primary"
+                )
             if offset >= target_offset and follows:
                 break
             if now_s() > deadline:

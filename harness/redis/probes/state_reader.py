@@ -185,8 +185,10 @@ class StateReader:
                 }
                 for aspect, command in (("vector", "VEMB"), ("attributes", "VGETATTR")):
                     found = await self._query([(command, key, e) for e in _as_bytes(state.value)])
-                    metadata[aspect] = {(e,): streams.as_tuple(reply) for e, reply
-                                        in zip(state.value, found, strict=True)}  # fmt: skip
+                    metadata[aspect] = {
+                        (e,): streams.as_tuple(reply)
+                        for e, reply in zip(state.value, found, strict=True)
+                    }
                 states[key] = replace(state, metadata=metadata)
 
     async def _supports(self, *command: Any) -> bool:

@@ -34,8 +34,12 @@ from harness.registry import load
 CANDIDATE_COMMANDS: Final = 6
 # The ways to make a valid call invalid.
 OTHER_TYPE, ABSENT_KEY, TOO_FEW_ARGUMENTS, TOO_MANY_ARGUMENTS, INVALID_VALUE = INVALID_KINDS = (
-    "a key of another type", "an absent key", "too few words", "a word too many", "nonsense",
-)  # fmt: skip
+    "a key of another type",
+    "an absent key",
+    "too few words",
+    "a word too many",
+    "nonsense",
+)
 # How often to try one way of making a call invalid before giving up on that way.
 CORRUPTION_ATTEMPTS: Final = 4
 KEY_PLACEHOLDER: Final = "a key"
@@ -49,8 +53,10 @@ BOUNDARY_PERCENT, BOUNDARY_SHARE = 20, 0.5
 # Sets need several members and keys in order to overlap. A read of several streams usually fails,
 # because one of them lacks the consumer group.
 REPEATS_BY_GROUP: Final = {
-    "set": (1, 2, 2, *[3] * 9), "sorted-set": (1, 2, 2, 3, 3, 5), "stream": (1, 1, 1, 2),
-}  # fmt: skip
+    "set": (1, 2, 2, *[3] * 9),
+    "sorted-set": (1, 2, 2, 3, 3, 5),
+    "stream": (1, 1, 1, 2),
+}
 TIMEOUT_MS: Final = 10  # of blocking commands
 INVALID_PERCENT: Final = 10  # share of all commands that are made invalid
 # Share of the writes whose key is read next. After an invalid call, it is always read.
@@ -62,18 +68,32 @@ ALWAYS_READ_BACK: Final = frozenset(
 )
 # String commands that also suit numbers. APPEND is excluded, because it would make them too long.
 ANY_STRING_COMMANDS: Final = frozenset(
-    {"GET", "SET", "MGET", "MSET", "MSETNX", "GETSET", "GETDEL", "GETEX", "SETEX", "PSETEX",
-     "SETNX", "STRLEN"}
-)  # fmt: skip
+    {
+        "GET",
+        "SET",
+        "MGET",
+        "MSET",
+        "MSETNX",
+        "GETSET",
+        "GETDEL",
+        "GETEX",
+        "SETEX",
+        "PSETEX",
+        "SETNX",
+        "STRLEN",
+    }
+)
 # Replacements for an argument of an invalid call.
 INVALID_ARGUMENTS: Final = ("x", "", "-1", "1.5", "99999999999999999999", "inf")
 # With SHORT_TTLS, keys may expire during the run.
 LONG_TTLS: Final[TtlChoices] = {
-    "seconds": ("1000", "100000", "100000", "-1"), "milliseconds": ("1000000", "100000000", "-1"),
-}  # fmt: skip
+    "seconds": ("1000", "100000", "100000", "-1"),
+    "milliseconds": ("1000000", "100000000", "-1"),
+}
 SHORT_TTLS: Final[TtlChoices] = {
-    "seconds": ("1", "2", "1000", "-1"), "milliseconds": ("50", "200", "600", "1000000", "-1"),
-}  # fmt: skip
+    "seconds": ("1", "2", "1000", "-1"),
+    "milliseconds": ("50", "200", "600", "1000000", "-1"),
+}
 # The command that reads a whole value, by the group in COMMAND DOCS.
 READ_COMMANDS: Final[Mapping[str, Sequence[str]]] = {
     **WHOLE_KEY_READS,
@@ -84,10 +104,14 @@ READ_COMMANDS: Final[Mapping[str, Sequence[str]]] = {
 
 # A command that modifies a value without changing its type, by type.
 CHANGE_COMMANDS: Final[Mapping[str, Sequence[str]]] = {
-    "string": ("SETRANGE", "0", "7"), "list": ("RPUSH", "w"), "hash": ("HSET", "a", "7"),
-    "set": ("SADD", "w"), "sorted-set": ("ZINCRBY", "1", "a"), "hyperloglog": ("PFADD", "w"),
+    "string": ("SETRANGE", "0", "7"),
+    "list": ("RPUSH", "w"),
+    "hash": ("HSET", "a", "7"),
+    "set": ("SADD", "w"),
+    "sorted-set": ("ZINCRBY", "1", "a"),
+    "hyperloglog": ("PFADD", "w"),
     "stream": ("XTRIM", "MAXLEN", "3"),
-}  # fmt: skip
+}
 
 
 # The stages that fill an ordered collection, remove single elements, and then remove ranges across
@@ -147,9 +171,13 @@ class CommandGenerator:
     """Generates random calls of the commands that the server has and the model supports."""
 
     def __init__(
-        self, model: Any, commands: Sequence[CommandDoc], *,
-        of_fields: bool = False, boundaries: bool = False,
-    ) -> None:  # fmt: skip
+        self,
+        model: Any,
+        commands: Sequence[CommandDoc],
+        *,
+        of_fields: bool = False,
+        boundaries: bool = False,
+    ) -> None:
         """Create a generator for `commands`.
 
         Args:
@@ -168,9 +196,16 @@ class CommandGenerator:
         self._by_name = by_name
 
     def generate(
-        self, rng: random.Random, known: Any, names: Sequence[str], *,
-        reads: bool, time_ms: int, times: TtlChoices, counts: OutcomeCounts = NO_COUNTS,
-    ) -> GeneratedCommand:  # fmt: skip
+        self,
+        rng: random.Random,
+        known: Any,
+        names: Sequence[str],
+        *,
+        reads: bool,
+        time_ms: int,
+        times: TtlChoices,
+        counts: OutcomeCounts = NO_COUNTS,
+    ) -> GeneratedCommand:
         """Generate a read or a write on the keys `names`.
 
         The arguments `known`, `times` and `counts` are described in `GenerationContext`.
@@ -259,9 +294,13 @@ class CommandGenerator:
         return fallback
 
     def _calls(
-        self, command: CommandDoc, rng: random.Random, context: GenerationContext,
-        kind: str | None = None, boundary_share: float = 0.0,
-    ) -> Iterator[tuple[list[Word], str]]:  # fmt: skip
+        self,
+        command: CommandDoc,
+        rng: random.Random,
+        context: GenerationContext,
+        kind: str | None = None,
+        boundary_share: float = 0.0,
+    ) -> Iterator[tuple[list[Word], str]]:
         """Yield a few calls that the model may support, each with its kind of keys.
 
         With a `boundary_share`, each call has at least one boundary value.
@@ -350,8 +389,10 @@ class CommandGenerator:
             return [["TYPE", key]]
         pending = [
             ["XREADGROUP", "GROUP", group.name, consumer.decode(), "STREAMS", key, "0"]
-            for group in contents.groups if group.pending for consumer in dict.fromkeys(CONSUMERS)
-        ]  # fmt: skip
+            for group in contents.groups
+            if group.pending
+            for consumer in dict.fromkeys(CONSUMERS)
+        ]
         return [self.read_back(known, key, time_ms), ["PTTL", key], *pending]
 
     def effective_write(

@@ -28,18 +28,30 @@ TtlChoices = Mapping[str, Sequence[str]]
 
 # The number of keys for each kind of data. The first five kinds have the type string.
 KEYS_PER_KIND: Final = {
-    "number": 2, "string": 2, "bitmap": 2, "payload": 2, "hyperloglog": 2, "list": 2, "hash": 2,
-    "set": 3, "sorted-set": 3, "geo": 2, "stream": 2,
-}  # fmt: skip
+    "number": 2,
+    "string": 2,
+    "bitmap": 2,
+    "payload": 2,
+    "hyperloglog": 2,
+    "list": 2,
+    "hash": 2,
+    "set": 3,
+    "sorted-set": 3,
+    "geo": 2,
+    "stream": 2,
+}
 TYPE_BY_KIND: Final = {**dict.fromkeys((*STRING_KINDS, "payload"), "string"), "geo": "sorted-set"}
 # Most members come from this small pool, so that collections overlap.
 COMMON_MEMBERS: Final = pool("a b c a b c d 1 2 3.5")
 COMMON_STRINGS: Final = pool("a b 1 2 abcabc xaybzc")
 # Large values as [pattern, size in bytes], by the placeholder that the generator handles instead.
 PAYLOADS: Final = {
-    b"<binary>": ["\x00\x80\xff", 1_000], b"<lines>": ["key: value\r\n", 5_000],
-    b"<utf-8>": ["\xc3\xa9", 20_000], b"<json>": ['{"a": 1}', 100_000], b"<nul>": ["\0", 3_000],
-}  # fmt: skip
+    b"<binary>": ["\x00\x80\xff", 1_000],
+    b"<lines>": ["key: value\r\n", 5_000],
+    b"<utf-8>": ["\xc3\xa9", 20_000],
+    b"<json>": ['{"a": 1}', 100_000],
+    b"<nul>": ["\0", 3_000],
+}
 PAYLOAD_PERCENT: Final = 4  # share of the list, hash and stream values that are large payloads
 EXPIRY_TIMES_MS: Final = (4_000_000_000_000, 4_100_000_000_000, 1000)  # none falls within a run
 TTL_COMMANDS: Final = ("TTL", "PTTL", "PERSIST", "EXPIRETIME", "PEXPIRETIME")
@@ -122,10 +134,12 @@ class KeyPool:
         """
         contents = self.contents_of(name)
         return [
-            key for key in self.names
-            if (other := self.contents_of(key)) and key not in self.of("payload")
+            key
+            for key in self.names
+            if (other := self.contents_of(key))
+            and key not in self.of("payload")
             and (contents is None or other.kind != contents.kind)
-        ]  # fmt: skip
+        ]
 
     def absent_keys(self) -> Sequence[str]:
         """Return the keys that do not exist."""

@@ -30,15 +30,18 @@ SHORT_TTL_MS: Final = 30
 # yet. The workload `blocking` also sends EXEC just before and at the expiry time.
 EXPIRY_DELAYS_MS: Final = (2, 2, 8, 30)
 # Commands that may modify the watched key between WATCH and MULTI.
-KEY_CHANGES: Final = (
-    ("EXPIRE", "100000"), ("PERSIST",), ("PEXPIREAT", "4000000000000"), ("DEL",)
-)  # fmt: skip
+KEY_CHANGES: Final = (("EXPIRE", "100000"), ("PERSIST",), ("PEXPIREAT", "4000000000000"), ("DEL",))
 
 
 def generate_watched(
-    rng: random.Random, key: str, read: Sequence[Word], change: Sequence[Word],
-    write: Sequence[Word] | None, *, may_expire: bool,
-) -> list[Any]:  # fmt: skip
+    rng: random.Random,
+    key: str,
+    read: Sequence[Word],
+    change: Sequence[Word],
+    write: Sequence[Word] | None,
+    *,
+    may_expire: bool,
+) -> list[Any]:
     """Generate a WATCH scenario: [WATCH, key, first command, command inside MULTI/EXEC].
 
     The first command reads or modifies the key, outside the transaction. It is sent after WATCH,
@@ -112,9 +115,11 @@ async def _await_expiry(connection: RedisConnection, key: str, seed: str) -> boo
 
 
 async def _send_first_command(
-    connection: RedisConnection, command: Sequence[Word], encode: Callable[[Word], bytes],
+    connection: RedisConnection,
+    command: Sequence[Word],
+    encode: Callable[[Word], bytes],
     first_replies: list[Any],
-) -> None:  # fmt: skip
+) -> None:
     """Send a command and append its reply. Raises the error if the node did not execute it."""
     (reply,) = await connection.calls([*map(encode, command)])
     if isinstance(reply, Exception) and (

@@ -372,9 +372,14 @@ class CommandsWorkload(KeyedWorkload, UsesCommands):
                 return "write", write, None
             reads = True
             generated = self._generator.generate(
-                rng, known, names, reads=reads, time_ms=time_ms, times=LONG_TTLS,
+                rng,
+                known,
+                names,
+                reads=reads,
+                time_ms=time_ms,
+                times=LONG_TTLS,
                 counts=counts,
-            )  # fmt: skip
+            )
         elif share < self._scripts_percent:
             script, strings = pick(rng, SCRIPTS), names[:STRING_KEYS]
             return "script", ["EVAL", script, "1", pick(rng, strings), pick(rng, strings)], None
@@ -386,9 +391,14 @@ class CommandsWorkload(KeyedWorkload, UsesCommands):
             )
         else:
             generated = (self._expiring_generator if may_expire else self._generator).generate(
-                rng, known, names, reads=reads, time_ms=time_ms,
-                times=SHORT_TTLS if may_expire else LONG_TTLS, counts=counts,
-            )  # fmt: skip
+                rng,
+                known,
+                names,
+                reads=reads,
+                time_ms=time_ms,
+                times=SHORT_TTLS if may_expire else LONG_TTLS,
+                counts=counts,
+            )
         read_back_index = None if generated.read_back is None else names.index(generated.read_back)
         return kind_of(generated.words, reads=reads), generated.words, read_back_index
 

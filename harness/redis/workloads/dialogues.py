@@ -229,11 +229,14 @@ class Dialogues(UsesCommands):
             )
             return op.completed("info" if in_flight else "fail", error=executor.error[:160])
         transcript = Transcript(
-            heard=list(self._normalize_step_results(steps, executor.heard)), nodes=executor.nodes,
-            began_ms=began_ms, took=round(executor.elapsed_us),
+            heard=list(self._normalize_step_results(steps, executor.heard)),
+            nodes=executor.nodes,
+            began_ms=began_ms,
+            took=round(executor.elapsed_us),
             several=has_several_shards or len(pool.topology().shards) > 1,
-            demoted="replica" in roles, outlived=executor.outlived,
-        )  # fmt: skip
+            demoted="replica" in roles,
+            outlived=executor.outlived,
+        )
         value = msgspec.json.decode(msgspec.json.encode(transcript))
         return op.completed("ok", value=[number, value])
 

@@ -117,8 +117,10 @@ class MessagesOfChannels(KeyedWorkload, UsesCommands):
     }
     reads = frozenset({"listen", "read"})
     forms: Mapping[str, Form] = {
-        "publish-exec": "exec", "publish-script": "plain-script", ABORTED_PUBLISH: "exec",
-    }  # fmt: skip
+        "publish-exec": "exec",
+        "publish-script": "plain-script",
+        ABORTED_PUBLISH: "exec",
+    }
     minimum: Mapping[str, int] = {"publish": 10, "publish-exec": 5, "publish-script": 5}
     least_timeout_s = LISTEN_MS[-1] / 1000 + 2 * FINAL_REPLY_TIMEOUT_S
     required_commands = "PUBLISH SUBSCRIBE UNSUBSCRIBE PING|message RPUSH LRANGE"

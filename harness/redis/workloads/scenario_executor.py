@@ -44,8 +44,11 @@ REFUSAL_CODES: Final = DEFINITE_CODES["command"] - {"WRONGTYPE", "NOSCRIPT", "EX
 # Other errors that mean "not executed": a script used a key of another shard, or a command was
 # renamed, or an ACL denied a command in a script (the wording changed in Redis 7.2).
 REFUSAL_TEXTS: Final = (
-    "non local key", "unknown command", "The user executing the script", "ACL failure in script",
-)  # fmt: skip
+    "non local key",
+    "unknown command",
+    "The user executing the script",
+    "ACL failure in script",
+)
 CLUSTER_DOWN_TEXT: Final = "The cluster is down"
 REPLY_TIMEOUT_S: Final = 0.7
 PRIMARY_POLL_S: Final = 0.02

@@ -44,9 +44,16 @@ from harness.redis.workloads.command_values import KEYS_PER_KIND
 KEY_POOL_NAMES: Final = tuple(KEYS[i] for count in KEYS_PER_KIND.values() for i in range(count))
 # The relative frequency of scenarios for each Redis command group, such as `list`.
 GROUP_WEIGHTS: Final = {
-    "string": 4, "list": 3, "set": 2, "sorted-set": 3, "hash": 2, "stream": 4, "bitmap": 1,
-    "geo": 1, "hyperloglog": 1,
-}  # fmt: skip
+    "string": 4,
+    "list": 3,
+    "set": 2,
+    "sorted-set": 3,
+    "hash": 2,
+    "stream": 4,
+    "bitmap": 1,
+    "geo": 1,
+    "hyperloglog": 1,
+}
 # LCS is slow, PFCOUNT writes although it is flagged read-only, and blocking commands are built
 # separately by `_blocking_command`.
 EXCLUDED_PREFIXES: Final = ("LCS", "PFCOUNT", "BL", "BR", "BZ")
@@ -69,8 +76,12 @@ REPLICA_READ_DELAYS_MS: Final = (5, 10, 20, 35)  # Delays between a write and a 
 SHORT_TTL_MS: Final = 160  # a TTL that is longer than a commit takes
 PAUSES_MS: Final = (70, 70, 250, 450)
 # Commands that a server may reject when they are queued; it must then abort the transaction.
-REJECTED_COMMANDS: Final = (["GET"], ["EXISTS", OTHER_SLOT_KEY], ["MGET", KEYS[0], OTHER_SLOT_KEY],
-                   ["MGET", KEYS[0], OTHER_SLOT_KEY, KEYS[1]])  # fmt: skip
+REJECTED_COMMANDS: Final = (
+    ["GET"],
+    ["EXISTS", OTHER_SLOT_KEY],
+    ["MGET", KEYS[0], OTHER_SLOT_KEY],
+    ["MGET", KEYS[0], OTHER_SLOT_KEY, KEYS[1]],
+)
 PRIMARY_CHANGE_WAIT_MS: Final = 1000
 BLOCK_TIMEOUTS_MS: Final = (10, 60, 150, 400)
 AFTER_DISCONNECT_MS: Final = 35  # delay after closing a connection, so that the server notices
@@ -84,11 +95,21 @@ REWRITTEN_COMMANDS: Final = (
 )  # fmt: skip
 # Sets up a pending stream entry, a state that random commands rarely reach.
 PENDING_ENTRY_SETUP: Final = (
-    ["XADD", KEYS[0], "1-1", "f", "v"], ["XADD", KEYS[0], "2-1", "f", "w"],
+    ["XADD", KEYS[0], "1-1", "f", "v"],
+    ["XADD", KEYS[0], "2-1", "f", "w"],
     ["XGROUP", "CREATE", KEYS[0], GROUPS[0].decode(), "0"],
-    ["XREADGROUP", "GROUP", GROUPS[0].decode(), CONSUMERS[0].decode(), "COUNT", "1",
-     "STREAMS", KEYS[0], ">"],
-)  # fmt: skip
+    [
+        "XREADGROUP",
+        "GROUP",
+        GROUPS[0].decode(),
+        CONSUMERS[0].decode(),
+        "COUNT",
+        "1",
+        "STREAMS",
+        KEYS[0],
+        ">",
+    ],
+)
 REVEALING_COMMAND_ATTEMPTS: Final = 3  # attempts to find a command whose reply reveals a change
 
 

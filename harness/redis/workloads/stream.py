@@ -293,13 +293,20 @@ class Stream(RedisQueue):
         consumer = op.how or CONSUMERS[0]
         names = [name] if self.options.concern else keys_to_block_on(op, name)
         command = [
-            "XREADGROUP", "GROUP", GROUP, consumer, "COUNT", 1,
+            "XREADGROUP",
+            "GROUP",
+            GROUP,
+            consumer,
+            "COUNT",
+            1,
             # If writes must be confirmed with WAIT, do not block; see `RedisQueue.prepare` for the
             # reason.
             *([] if self.options.concern else ["BLOCK", round(POP_TIMEOUT_S * 1000)]),
             *(["NOACK"] if consumer in NOACK_CONSUMERS else []),
-            "STREAMS", *names, *[">"] * len(names),
-        ]  # fmt: skip
+            "STREAMS",
+            *names,
+            *[">"] * len(names),
+        ]
         try:
             reply = await self._call_blocking(connection, op, *command)
         except rx.ResponseError as e:
@@ -370,8 +377,10 @@ class Stream(RedisQueue):
             if error_code(e) != "NOGROUP":
                 raise
             reply = []
-        pending = [replies.array("XPENDING", each, length=4)[:2]
-                   for each in replies.array("XPENDING", reply)]  # fmt: skip
+        pending = [
+            replies.array("XPENDING", each, length=4)[:2]
+            for each in replies.array("XPENDING", reply)
+        ]
         entries, role = await with_role(connection, "XRANGE", name, "-", "+")
         elements = dict(parse_entries(self._values, "XRANGE", entries))
         found: dict[str, list[Any]] = {}

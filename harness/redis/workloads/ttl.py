@@ -48,9 +48,9 @@ TOUCH_STATEMENTS = {
     "APPEND": "redis.call('APPEND', KEYS[1], '')",
     "SETRANGE": "redis.call('SETRANGE', KEYS[1], 0, string.sub(v, 1, 1))",
     "INCR": "if tostring(tonumber(v)) == v then "
-            "redis.call('INCRBY', KEYS[1], 1) redis.call('INCRBY', KEYS[1], -1) end",
+    "redis.call('INCRBY', KEYS[1], 1) redis.call('INCRBY', KEYS[1], -1) end",
     "RENAME": "redis.call('RENAME', KEYS[1], KEYS[2]) redis.call('RENAME', KEYS[2], KEYS[1])",
-}  # fmt: skip
+}
 _TOUCH_SCRIPT = "local v = redis.call('GET', KEYS[1]) if v then {} end return v"
 
 
@@ -117,8 +117,11 @@ class Ttl(UsesCommands):
         },
     }
     commands_by_kind = {
-        "left": "PTTL", "touch": "EVAL", **{how: how for how in TOUCH_STATEMENTS}, "INCR": "INCRBY",
-    }  # fmt: skip
+        "left": "PTTL",
+        "touch": "EVAL",
+        **{how: how for how in TOUCH_STATEMENTS},
+        "INCR": "INCRBY",
+    }
 
     def __init__(self, options: WorkloadOptions) -> None:
         super().__init__(options)

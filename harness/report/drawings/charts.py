@@ -21,12 +21,19 @@ CHAR_WIDTH = 6.8  # approximate, in px
 COLOURS: Final = tuple(
     f"light-dark({light}, {dark})"
     for light, dark in (
-        ("#2f6fde", "#74a7ff"), ("#c2570c", "#ff9d57"), ("#0f7a5e", "#4cc3a0"),
-        ("#a032b4", "#e08af0"), ("#7a5c10", "#d8b45a"), ("#5a6b7b", "#a9b8c6"),
+        ("#2f6fde", "#74a7ff"),
+        ("#c2570c", "#ff9d57"),
+        ("#0f7a5e", "#4cc3a0"),
+        ("#a032b4", "#e08af0"),
+        ("#7a5c10", "#d8b45a"),
+        ("#5a6b7b", "#a9b8c6"),
     )
-)  # fmt: skip
-RATES: Final = {"ok": ("succeeded", COLOURS[0]), "fail": ("failed", COLOURS[1]),
-                "info": ("unknown", COLOURS[3])}  # fmt: skip
+)
+RATES: Final = {
+    "ok": ("succeeded", COLOURS[0]),
+    "fail": ("failed", COLOURS[1]),
+    "info": ("unknown", COLOURS[3]),
+}
 
 
 def nice_step(span: float, count: int = 8) -> float:
@@ -46,8 +53,10 @@ def static_chart(series: Mapping[str, Any], lanes: Sequence[Lane] = ()) -> Marku
     top = 2 * (CHART_HEIGHT + GAP)
     height = top + LANE_HEIGHT * len(lanes) + 20
     step = nice_step(end_s, 10)
-    parts = [f'<svg class="still" viewBox="0 0 {WIDTH} {height}" role="img" '
-             'aria-label="latency, throughput and faults over time">']  # fmt: skip
+    parts = [
+        f'<svg class="still" viewBox="0 0 {WIDTH} {height}" role="img" '
+        'aria-label="latency, throughput and faults over time">'
+    ]
     for k in range(int(end_s / step) + 1):
         x = _x_position(k * step, end_s)
         parts.append(f'<path class="grid" d="M{x:.1f} 0V{height - 18}"/>')
@@ -79,9 +88,11 @@ def _svg_text(x: float, y: float, text: str, anchor: str = "start", colour: str 
 
 
 def _plot_lines(
-    lines: Mapping[str, tuple[str, Mapping[int, float]]], series: Mapping[str, Any], end_s: float,
+    lines: Mapping[str, tuple[str, Mapping[int, float]]],
+    series: Mapping[str, Any],
+    end_s: float,
     top: float,
-) -> Iterator[str]:  # fmt: skip
+) -> Iterator[str]:
     """Yield the SVG paths and legend of a line chart.
 
     Args:

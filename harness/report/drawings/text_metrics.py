@@ -20,10 +20,18 @@ FONT_SIZE_PX: Final = 12
 _NUMBER: Final = re.compile(r"-?\d+(?:(?:[.,-]|e[+-]?| at )\d+)*")
 # Characters by width, in hundredths of an em.
 _WIDTHS: Final = {
-    29: "ijlIJ'", 36: " .,:;-f/\\!|", 42: "()[]rt!", 51: "\"`_*–", 55: "csz?",
-    60: "kvxyFLP", 64: "abdeghnopquESTY0123456789{}$", 71: "ABCKRXVZ", 79: "DGHNOQU&",
-    87: "wM+=<>~#^→←×", 100: "mW%@…",
-}  # fmt: skip
+    29: "ijlIJ'",
+    36: " .,:;-f/\\!|",
+    42: "()[]rt!",
+    51: '"`_*–',
+    55: "csz?",
+    60: "kvxyFLP",
+    64: "abdeghnopquESTY0123456789{}$",
+    71: "ABCKRXVZ",
+    79: "DGHNOQU&",
+    87: "wM+=<>~#^→←×",
+    100: "mW%@…",
+}
 _BY_CHARACTER: Final = {c: width / 100 for width, characters in _WIDTHS.items() for c in characters}
 
 

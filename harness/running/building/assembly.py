@@ -197,9 +197,13 @@ def build(
     any_node = routing_of(spec, target) == "any"
     prefix = key_prefix(env, folder, spec.key_prefix)
     system = System(
-        env, target, spec.beyond_tolerance, any_node=any_node, concurrency=spec.concurrency,
+        env,
+        target,
+        spec.beyond_tolerance,
+        any_node=any_node,
+        concurrency=spec.concurrency,
         filler_prefix=None if workload.sees_all_keys else f"{prefix}filler:",
-    )  # fmt: skip
+    )
     if fixed_faults is None:
         full_plan = generate_plan(spec, system, list(resolved.faults.values()), workload.depends_on)
     else:
@@ -211,10 +215,18 @@ def build(
     rules.check_faults(spec, faults)
     _intercept_system_calls(env, faults)
     return RunParts(
-        spec=spec, env=env, target=target, workload=workload, system=system, plan=full_plan,
-        faults=faults, concern=resolved.concern, prefix=prefix, protocol=resolved.protocol,
+        spec=spec,
+        env=env,
+        target=target,
+        workload=workload,
+        system=system,
+        plan=full_plan,
+        faults=faults,
+        concern=resolved.concern,
+        prefix=prefix,
+        protocol=resolved.protocol,
         worker=_worker_type(resolved, env, folder),
-    )  # fmt: skip
+    )
 
 
 def validate_variant(parts: RunParts, spec: Spec, folder: Path) -> None:
@@ -225,9 +237,13 @@ def validate_variant(parts: RunParts, spec: Spec, folder: Path) -> None:
     workload = parts.workload
     if spec.workload != parts.spec.workload:
         workload = _checked_workload(
-            resolve(spec, plan=()), parts.env, parts.target, folder,
-            moving=any(f.traits.moves_slots for f in parts.faults), fault_free=not parts.faults,
-        )  # fmt: skip
+            resolve(spec, plan=()),
+            parts.env,
+            parts.target,
+            folder,
+            moving=any(f.traits.moves_slots for f in parts.faults),
+            fault_free=not parts.faults,
+        )
     if spec.plan is None and spec.nemesis != ALL:
         enough_s = VALIDATED_INTERVALS * max(spec.fault_interval_s, spec.rest_s or 0, 0.3)
         spec = spec.changed(**spec.lasting(min(spec.time_limit_s, enough_s))) or spec
@@ -344,11 +360,19 @@ def _create_workload(
     fault_free: bool,
 ) -> Workload:
     return make_workload(
-        spec, env.nodes, target.describe(), key_prefix(env, folder, spec.key_prefix),
-        promises=target.features.promises, owned=isinstance(env, CanStart),
-        replicas_of=partial(_replica_count, target), kind=kind, moving=moving, protocol=protocol,
-        leaderless=routing_of(spec, target) == "any", fault_free=fault_free,
-    )  # fmt: skip
+        spec,
+        env.nodes,
+        target.describe(),
+        key_prefix(env, folder, spec.key_prefix),
+        promises=target.features.promises,
+        owned=isinstance(env, CanStart),
+        replicas_of=partial(_replica_count, target),
+        kind=kind,
+        moving=moving,
+        protocol=protocol,
+        leaderless=routing_of(spec, target) == "any",
+        fault_free=fault_free,
+    )
 
 
 def _given_addresses(spec: Spec) -> Sequence[Address]:

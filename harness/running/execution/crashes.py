@@ -58,9 +58,14 @@ def _failed_restart(
         return None
     after, until = (max(0, run.since_begin(exits[i].time)) for i in (stopped, -1))
     return Crashed(
-        process=exits[-1].process, kind="restart", cause=causes.pop(), quote=reasons[-1],
-        fatal=True, after=after, until=until,
-    )  # fmt: skip
+        process=exits[-1].process,
+        kind="restart",
+        cause=causes.pop(),
+        quote=reasons[-1],
+        fatal=True,
+        after=after,
+        until=until,
+    )
 
 
 def _is_due_to_damage(run: RunContext, exit: Exit) -> bool:
@@ -105,9 +110,14 @@ def _process_events(
             continue
         unexpected = exit is not None and not exit.expected
         crashes = find_crashes(
-            process, log, code=code, exited=unexpected, restarted=after is not None,
-            damage=features.damage, patterns=features.crash_patterns,
-        )  # fmt: skip
+            process,
+            log,
+            code=code,
+            exited=unexpected,
+            restarted=after is not None,
+            damage=features.damage,
+            patterns=features.crash_patterns,
+        )
         if unexpected:
             quote = next((each.quote for each in crashes if each.fatal), "")
             quote = quote or tail("\n".join(log), 1)[:MAX_QUOTE_CHARS]

@@ -173,12 +173,16 @@ class DriverClient(Client):
         options, process = self.options, self._process
         process.client = None
         settings = {
-            "host": self.address[0], "port": self.address[1], "node": options.node,
-            "workload": options.workload, "parameters": dict(options.parameters),
+            "host": self.address[0],
+            "port": self.address[1],
+            "node": options.node,
+            "workload": options.workload,
+            "parameters": dict(options.parameters),
             "prefix": options.prefix,
             "timeout_ms": round(options.timeout_s * PROGRAM_TIMEOUT_SHARE * 1000),
-            "options": dict(options.options), "user": options.credentials.username,
-        }  # fmt: skip
+            "options": dict(options.options),
+            "user": options.credentials.username,
+        }
         timeout_s = options.timeout_s
         try:
             timeout_s += START_TIMEOUT_S if await process.ensure_idle() else 0
@@ -217,9 +221,12 @@ class DriverWorker(Worker):
     """A worker whose client is a user's program."""
 
     def __init__(
-        self, new_process: Callable[[], DriverProcess], database: Database, workload: Workload,
+        self,
+        new_process: Callable[[], DriverProcess],
+        database: Database,
+        workload: Workload,
         options: WorkerOptions,
-    ) -> None:  # fmt: skip
+    ) -> None:
         super().__init__(database, workload, options)
         self._process = new_process()
 

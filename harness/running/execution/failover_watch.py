@@ -139,9 +139,13 @@ class FailoverWatch:
         if not is_required:
             if is_down or status.reason:
                 sample = FailoverAwaited(
-                    primary=term.primary, since=now, until=now, timing=policy.timing, status=status,
+                    primary=term.primary,
+                    since=now,
+                    until=now,
+                    timing=policy.timing,
+                    status=status,
                     excused=_excuse(shard, term, policy, state) if is_down else "unconfirmed",
-                )  # fmt: skip
+                )
                 term.excused = self._add_excused(excused, sample)
             return
         voters = voters or set(policy.monitors)

@@ -117,9 +117,12 @@ async def _survey(
         with contextlib.suppress(UsageError):  # other options may suit this workload
             workloads[name] = make_workload(
                 replace(spec, workload=name, timeout_s=None, write_concern="none", concurrency=2),
-                run.env.nodes, run.target.describe(), protocol=run.parts.protocol,
-                promises=run.target.features.promises, owned=isinstance(run.env, CanStart),
-            )  # fmt: skip
+                run.env.nodes,
+                run.target.describe(),
+                protocol=run.parts.protocol,
+                promises=run.target.features.promises,
+                owned=isinstance(run.env, CanStart),
+            )
     for name, workload in list(workloads.items()):
         try:  # a workload that refuses these servers must not probe them either
             if isinstance(workload, RestrictsTargets):

@@ -115,9 +115,13 @@ class UserProgram:
         async with self.hide.written(self._log_path) as log:
             try:
                 process = await asyncio.create_subprocess_exec(
-                    *self._argv, stdin=pipe if talks else none, stdout=pipe if talks else log,
-                    stderr=log, env=self._env, start_new_session=True,
-                )  # fmt: skip
+                    *self._argv,
+                    stdin=pipe if talks else none,
+                    stdout=pipe if talks else log,
+                    stderr=log,
+                    env=self._env,
+                    start_new_session=True,
+                )
             except OSError as e:
                 raise UsageError(f"{self._flag}: cannot run {self._argv[0]!r}: {e.strerror}") from e
             try:

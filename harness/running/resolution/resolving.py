@@ -217,10 +217,15 @@ def _credentials(spec: Spec, password: str | None) -> Credentials:
     if password and spec.environment == "simulated":
         password = SIMULATED_PASSWORD
     return Credentials(
-        username=spec.username, password=password, tls=spec.tls, tls_ca=spec.tls_ca,
-        tls_cert=spec.tls_cert, tls_key=spec.tls_key, sentinel_username=spec.sentinel_user,
+        username=spec.username,
+        password=password,
+        tls=spec.tls,
+        tls_ca=spec.tls_ca,
+        tls_cert=spec.tls_cert,
+        tls_key=spec.tls_key,
+        sentinel_username=spec.sentinel_user,
         sentinel_password=os.environ.get(SENTINEL_PASSWORD_VARIABLE) or None,
-    )  # fmt: skip
+    )
 
 
 def _target_class(spec: Spec, kind: type[Database]) -> type[Database]:
@@ -383,9 +388,13 @@ def workload_of(record: RunRecord) -> Workload:
     """Recreate the workload of a stored run. Raises `UsageError` if its class no longer exists."""
     nodes = record.nodes or node_names(record.spec.node_count)
     return make_workload(
-        record.spec, nodes, record.target, record.prefix, promises=recorded_guarantees(record),
+        record.spec,
+        nodes,
+        record.target,
+        record.prefix,
+        promises=recorded_guarantees(record),
         protocol=(record.asked or ResolvedSpec()).protocol,
-    )  # fmt: skip
+    )
 
 
 def known_faults(spec: Spec) -> list[Fault]:

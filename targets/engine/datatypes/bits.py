@@ -283,8 +283,9 @@ def _parse_field_type(arg: bytes) -> tuple[bool, int]:
 
 def _read_field(value: bytes | bytearray, o: _BitfieldOperation) -> int:
     end = o.offset + o.width
-    part = bytes(value[o.offset >> 3 : (end + 7) >> 3]).ljust(((end + 7) >> 3) - (o.offset >> 3),
-                                                             b"\0")  # fmt: skip
+    part = bytes(value[o.offset >> 3 : (end + 7) >> 3]).ljust(
+        ((end + 7) >> 3) - (o.offset >> 3), b"\0"
+    )
     number = int.from_bytes(part) >> (-end & 7) & ((1 << o.width) - 1)
     return number - (1 << o.width) if o.signed and number >> (o.width - 1) else number
 

@@ -100,9 +100,10 @@ def _make_hexpire_command(
             arg = cmd[3].upper()
             condition = frozenset({arg} & {b"NX", b"XX", b"GT", b"LT"})
             fields = _parse_fields(
-                call, cmd[4 if condition else 3 :], "ERR Parameter `numFields` should be greater "
-                "than 0"
-            )  # fmt: skip
+                call,
+                cmd[4 if condition else 3 :],
+                "ERR Parameter `numFields` should be greater than 0",
+            )
         value = lookup_hash(call, cmd[1])
         is_past = expiry_ms <= call.time_ms
         ignores_conditions = condition and is_past and call.has_bug(known_bugs.PAST_FIELD_EXPIRY)

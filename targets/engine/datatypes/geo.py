@@ -305,8 +305,10 @@ def _run_search(call: Call, s: _SearchQuery) -> Any:
         raise Error("ERR the ANY argument requires COUNT argument")
     with_details = s.with_dist or s.with_hash or s.with_coord
     if s.store is not None and with_details:
-        raise Error("ERR STORE option in GEORADIUS is not compatible with WITHDIST, WITHHASH and "
-                    "WITHCOORD options")  # fmt: skip
+        raise Error(
+            "ERR STORE option in GEORADIUS is not compatible with WITHDIST, WITHHASH and "
+            "WITHCOORD options"
+        )
     found = [] if s.source is None else _find_matches(call, s, s.source)
     if s.store is not None:
         return _store_results(call, s, found)
@@ -407,8 +409,9 @@ def _parse_geosearch(call: Call, cmd: Command, *, storing: bool) -> _SearchQuery
     if s.radius is None and s.width is None:
         raise Error("ERR exactly one of BYRADIUS and BYBOX can be specified for GEOSEARCH")
     if store is not None and (s.with_dist or s.with_hash or s.with_coord):
-        raise Error("ERR GEOSEARCHSTORE is not compatible with WITHDIST, WITHHASH and WITHCOORD "
-                    "options")  # fmt: skip
+        raise Error(
+            "ERR GEOSEARCHSTORE is not compatible with WITHDIST, WITHHASH and WITHCOORD options"
+        )
     return s
 
 

@@ -46,8 +46,10 @@ def _max_score(target: float, value: float) -> float:
 
 
 _AGGREGATES: dict[bytes, Callable[[float, float], float]] = {
-    b"SUM": _sum_scores, b"MIN": _min_score, b"MAX": _max_score,
-}  # fmt: skip
+    b"SUM": _sum_scores,
+    b"MIN": _min_score,
+    b"MAX": _max_score,
+}
 
 
 def _input_keys(call: Call, cmd: Command, index: int) -> Sequence[bytes]:

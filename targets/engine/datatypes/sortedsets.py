@@ -314,8 +314,10 @@ def _check_bounds(query: RangeQuery) -> None:
 
 
 _RANGE_RESOLVERS: dict[str, Callable[[SortedSet, bytes, bytes], IndexRange]] = {
-    "rank": _range_by_rank, "score": _range_by_score, "lex": _range_by_lex,
-}  # fmt: skip
+    "rank": _range_by_rank,
+    "score": _range_by_score,
+    "lex": _range_by_lex,
+}
 
 
 def _select_range(value: SortedSet, query: RangeQuery) -> list[tuple[float, bytes]]:

@@ -142,17 +142,34 @@ def xclaim_effect(
 ) -> Command:
     """Return the XCLAIM that replicates the delivery of an entry to a consumer."""
     return (
-        b"XCLAIM", key, name, pending.consumer, b"0", entry_id, b"TIME", b"%d" % pending.time_ms,
-        b"RETRYCOUNT", b"%d" % pending.count, b"FORCE", b"JUSTID", b"LASTID",
+        b"XCLAIM",
+        key,
+        name,
+        pending.consumer,
+        b"0",
+        entry_id,
+        b"TIME",
+        b"%d" % pending.time_ms,
+        b"RETRYCOUNT",
+        b"%d" % pending.count,
+        b"FORCE",
+        b"JUSTID",
+        b"LASTID",
         id_text(group.last_id),
-    )  # fmt: skip
+    )
 
 
 def setid_effect(key: bytes, name: bytes, group: ConsumerGroup) -> Command:
     """Return the XGROUP SETID that replicates a consumer group's new position."""
     return (
-        b"XGROUP", b"SETID", key, name, id_text(group.last_id), b"ENTRIESREAD", b"%d" % group.read,
-    )  # fmt: skip
+        b"XGROUP",
+        b"SETID",
+        key,
+        name,
+        id_text(group.last_id),
+        b"ENTRIESREAD",
+        b"%d" % group.read,
+    )
 
 
 def mark_consumer_seen(call: Call, group: ConsumerGroup, consumer: bytes) -> bool:

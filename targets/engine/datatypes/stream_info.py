@@ -38,15 +38,17 @@ def _xinfo_stream(call: Call, cmd: Command) -> Any:
                 raise Error(_SUBCOMMAND_SYNTAX)
             limit = integer(cmd[5])
             limit = DEFAULT_FULL_COUNT if limit < 0 else limit
-    reply = Map([
-        (b"length", len(stream)),
-        (b"radix-tree-keys", len(stream.blocks)),
-        (b"radix-tree-nodes", len(stream.blocks) + 1),
-        (b"last-generated-id", id_text(stream.last_id)),
-        (b"max-deleted-entry-id", id_text(stream.max_deleted)),
-        (b"entries-added", stream.added),
-        (b"recorded-first-entry-id", id_text(stream.first_id)),
-    ])  # fmt: skip
+    reply = Map(
+        [
+            (b"length", len(stream)),
+            (b"radix-tree-keys", len(stream.blocks)),
+            (b"radix-tree-nodes", len(stream.blocks) + 1),
+            (b"last-generated-id", id_text(stream.last_id)),
+            (b"max-deleted-entry-id", id_text(stream.max_deleted)),
+            (b"entries-added", stream.added),
+            (b"recorded-first-entry-id", id_text(stream.first_id)),
+        ]
+    )
     if full:
         found = ids_in_range(stream, FIRST_ID, LAST_ID, limit)
         reply.append(
@@ -92,14 +94,14 @@ def _full_group_reply(
 def _full_consumer_reply(group: ConsumerGroup, consumer: bytes, limit: int) -> Map:
     ids = group.pending_of(consumer)
     pending = [(entry_id, group.pending[entry_id]) for entry_id in ids[: limit or None]]
-    return Map([
-        (b"name", consumer),
-        (b"seen-time", group.consumers[consumer]),
-        (b"pel-count", len(ids)),
-        (b"pending", [
-            [id_text(entry_id), p.time_ms, p.count] for entry_id, p in pending
-        ]),
-    ])  # fmt: skip
+    return Map(
+        [
+            (b"name", consumer),
+            (b"seen-time", group.consumers[consumer]),
+            (b"pel-count", len(ids)),
+            (b"pending", [[id_text(entry_id), p.time_ms, p.count] for entry_id, p in pending]),
+        ]
+    )
 
 
 @COMMANDS.command("XINFO|GROUPS", 3, "readonly", KEY_AT_TWO)
@@ -108,16 +110,18 @@ def _xinfo_groups(call: Call, cmd: Command) -> Any:
     # Redis 6.2 lacks the last two fields, entries-read and lag.
     field_count = 6 if call.version.since((7, 0), (0, 0)) else 4
     return [
-        Map([
-            (b"name", name),
-            (b"consumers", len(group.consumers)),
-            (b"pending", len(group.pending)),
-            (b"last-delivered-id", id_text(group.last_id)),
-            (b"entries-read", None if group.read == ENTRIES_READ_UNKNOWN else group.read),
-            (b"lag", reported_lag(call, stream, group)),
-        ][:field_count])
+        Map(
+            [
+                (b"name", name),
+                (b"consumers", len(group.consumers)),
+                (b"pending", len(group.pending)),
+                (b"last-delivered-id", id_text(group.last_id)),
+                (b"entries-read", None if group.read == ENTRIES_READ_UNKNOWN else group.read),
+                (b"lag", reported_lag(call, stream, group)),
+            ][:field_count]
+        )
         for name, group in stream.groups.items()
-    ]  # fmt: skip
+    ]
 
 
 @COMMANDS.command("XINFO|CONSUMERS", 4, "readonly", KEY_AT_TWO)
@@ -130,10 +134,12 @@ def _xinfo_consumers(call: Call, cmd: Command) -> Any:
         )
     counts = group.pending_counts()
     return [
-        Map([
-            (b"name", consumer),
-            (b"pending", counts[consumer]),
-            (b"idle", max(0, call.time_ms - seen)),
-        ])
+        Map(
+            [
+                (b"name", consumer),
+                (b"pending", counts[consumer]),
+                (b"idle", max(0, call.time_ms - seen)),
+            ]
+        )
         for consumer, seen in group.consumers.items()
-    ]  # fmt: skip
+    ]

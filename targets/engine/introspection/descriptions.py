@@ -51,6 +51,12 @@ def _info_entry(table: Table, name: bytes) -> Any:
     categories = Members(Simple(f"@{each}".encode()) for each in categories_of(entry))
     parts = [_info_entry(table, part) for part in _subcommands(table, name)]
     return [
-        name.lower(), entry.arity, flags, *entry.keys, categories, list(command_tips(entry.name)),
-        [], parts,
-    ]  # fmt: skip
+        name.lower(),
+        entry.arity,
+        flags,
+        *entry.keys,
+        categories,
+        list(command_tips(entry.name)),
+        [],
+        parts,
+    ]

@@ -12,8 +12,13 @@ from targets.engine.introspection.syntax import GROUPS, RANDOM, UNORDERED
 
 Argument = dict[str, Any]
 _TYPES: Final = {
-    "": "string", "i": "integer", "d": "double", "t": "unix-time", "p": "pattern", "k": "key",
-}  # fmt: skip
+    "": "string",
+    "i": "integer",
+    "d": "double",
+    "t": "unix-time",
+    "p": "pattern",
+    "k": "key",
+}
 _TOKENS: Final = re.compile(r"\)\+|[\[\]()|]|[^\s\[\]()|]+")
 
 
@@ -71,9 +76,13 @@ def _parse_group(tokens: _NotationTokenizer) -> Argument:
     options = _parse_alternatives(tokens)
     if len(options) == 1:
         return options[0][0] if len(options[0]) == 1 else _block_argument(options[0])
-    return {"name": _compound_name(options), "type": "oneof", "arguments": [
-        option[0] if len(option) == 1 else _block_argument(option) for option in options
-    ]}  # fmt: skip
+    return {
+        "name": _compound_name(options),
+        "type": "oneof",
+        "arguments": [
+            option[0] if len(option) == 1 else _block_argument(option) for option in options
+        ],
+    }
 
 
 def _block_argument(parts: list[Argument]) -> Argument:

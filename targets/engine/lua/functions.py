@@ -47,9 +47,11 @@ _WRONG_NAME: Final = (
     "one character long"
 )
 _REGISTER_ARGUMENT_TYPES: Final = {  # the arguments of redis.register_function, and their types
-    b"function_name": "string", b"callback": "function", b"description": "string",
+    b"function_name": "string",
+    b"callback": "function",
+    b"description": "string",
     b"flags": "table",
-}  # fmt: skip
+}
 Libraries = dict[bytes, Library]
 IsLate = Callable[[], bool]
 # The functions that recently validated libraries registered, by library code.

@@ -235,12 +235,16 @@ class Interpreter:
     def _version_table(self, version: Version) -> Any:
         """Return the Lua table that selects the server version that environment.lua emulates."""
         major, minor, patch = number = reported_redis_version(version)
-        return self.lua.table_from({
-            b"text": b"%d.%d.%d" % number, b"number": major << 16 | minor << 8 | patch,
-            b"valkey": version.kind == "valkey", b"clock": version.since((7, 4), (8, 0)),
-            b"lenient": not version.since((7, 0), (0, 0)),
-            b"shortest": version.since((7, 2), (7, 2)),
-        })  # fmt: skip
+        return self.lua.table_from(
+            {
+                b"text": b"%d.%d.%d" % number,
+                b"number": major << 16 | minor << 8 | patch,
+                b"valkey": version.kind == "valkey",
+                b"clock": version.since((7, 4), (8, 0)),
+                b"lenient": not version.since((7, 0), (0, 0)),
+                b"shortest": version.since((7, 2), (7, 2)),
+            }
+        )
 
     # --- callbacks from Lua
 

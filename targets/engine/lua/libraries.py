@@ -29,16 +29,24 @@ MAX_FORMAT_BYTES = 1 << 16
 MAX_DEPTH = 1000
 MAX_MSGPACK_DEPTH = 16
 CJSON_DEFAULTS = {
-    "encode_max_depth": MAX_DEPTH, "decode_max_depth": MAX_DEPTH, "encode_invalid_numbers": False,
+    "encode_max_depth": MAX_DEPTH,
+    "decode_max_depth": MAX_DEPTH,
+    "encode_invalid_numbers": False,
     "encode_keep_buffer": True,
-}  # fmt: skip
+}
 _DELIMITERS = (b",", b"[", b"{")  # every nested JSON value follows one of these
 _STRING = re.compile(rb'"(?:[^"\\]|\\.)*+"', re.DOTALL)
 _ESCAPES = {  # the backslash comes first, since the other escapes contain it
-    b"\\": b"\\\\", b'"': b'\\"', b"/": b"\\/",
+    b"\\": b"\\\\",
+    b'"': b'\\"',
+    b"/": b"\\/",
     **{bytes([code]): b"\\u%04x" % code for code in (*range(32), 127)},
-    b"\b": b"\\b", b"\f": b"\\f", b"\n": b"\\n", b"\r": b"\\r", b"\t": b"\\t",
-}  # fmt: skip
+    b"\b": b"\\b",
+    b"\f": b"\\f",
+    b"\n": b"\\n",
+    b"\r": b"\\r",
+    b"\t": b"\\t",
+}
 _UNESCAPED_BYTES = bytes(code for code in range(256) if bytes([code]) not in _ESCAPES)
 
 
@@ -463,8 +471,11 @@ def _msgpack_encode(tables: TableOperations, value: Any, depth: int, size: SizeL
     if isinstance(value, bool):
         return b"\xc3" if value else b"\xc2"
     if isinstance(value, int | float):
-        whole = float(value) == math.floor(value) and -(2**63) <= value < 2**63 \
-            if math.isfinite(value) else False  # fmt: skip
+        whole = (
+            float(value) == math.floor(value) and -(2**63) <= value < 2**63
+            if math.isfinite(value)
+            else False
+        )
         return _msgpack_integer(int(value)) if whole else _msgpack_double(value)
     if isinstance(value, bytes):
         return _msgpack_length_header(len(value), 0xA0, 32, (0xD9, 0xDA, 0xDB)) + value
@@ -505,8 +516,11 @@ def _msgpack_integer(number: int) -> bytes:
         return bytes([number])
     if -32 <= number < 0:
         return bytes([number & 0xFF])
-    kinds = ((0xCC, 1), (0xCD, 2), (0xCE, 4), (0xCF, 8)) if number > 0 else (
-        (0xD0, 1), (0xD1, 2), (0xD2, 4), (0xD3, 8))  # fmt: skip
+    kinds = (
+        ((0xCC, 1), (0xCD, 2), (0xCE, 4), (0xCF, 8))
+        if number > 0
+        else ((0xD0, 1), (0xD1, 2), (0xD2, 4), (0xD3, 8))
+    )
     for kind, size in kinds:
         bits = 8 * size - (number < 0)
         if -(1 << bits) <= number < 1 << bits:
@@ -541,14 +555,30 @@ def _msgpack_decode_values(
 
 
 _MSGPACK_NUMBER_FORMATS = {
-    0xCA: ">f", 0xCB: ">d", 0xCC: ">B", 0xCD: ">H", 0xCE: ">I", 0xCF: ">Q", 0xD0: ">b",
-    0xD1: ">h", 0xD2: ">i", 0xD3: ">q",
-}  # fmt: skip
+    0xCA: ">f",
+    0xCB: ">d",
+    0xCC: ">B",
+    0xCD: ">H",
+    0xCE: ">I",
+    0xCF: ">Q",
+    0xD0: ">b",
+    0xD1: ">h",
+    0xD2: ">i",
+    0xD3: ">q",
+}
 # By type byte: the width of the length field, and whether a string, array or map follows.
 _MSGPACK_SIZED_TYPES = {
-    0xC4: (1, "s"), 0xC5: (2, "s"), 0xC6: (4, "s"), 0xD9: (1, "s"), 0xDA: (2, "s"), 0xDB: (4, "s"),
-    0xDC: (2, "a"), 0xDD: (4, "a"), 0xDE: (2, "m"), 0xDF: (4, "m"),
-}  # fmt: skip
+    0xC4: (1, "s"),
+    0xC5: (2, "s"),
+    0xC6: (4, "s"),
+    0xD9: (1, "s"),
+    0xDA: (2, "s"),
+    0xDB: (4, "s"),
+    0xDC: (2, "a"),
+    0xDD: (4, "a"),
+    0xDE: (2, "m"),
+    0xDF: (4, "m"),
+}
 
 
 def _msgpack_decode(

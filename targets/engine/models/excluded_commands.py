@@ -38,9 +38,24 @@ _EXCLUDED_COMMANDS: Final = frozenset(RANDOM) - {
     "XNACK",  # the engine executes these commands, but may return a different one of several errors
 }
 _EXCLUDED_OPTIONS: Final = frozenset(
-    {"*", "~", "BY", "GET", "GT", "LT", "DB", "BYLEX", "TIME", "IDLE", "ANY", "BYPOLYGON",
-     "IDMP", "IDMPAUTO", "IFNE"}
-)  # fmt: skip
+    {
+        "*",
+        "~",
+        "BY",
+        "GET",
+        "GT",
+        "LT",
+        "DB",
+        "BYLEX",
+        "TIME",
+        "IDLE",
+        "ANY",
+        "BYPOLYGON",
+        "IDMP",
+        "IDMPAUTO",
+        "IFNE",
+    }
+)
 
 
 def avoided_bugs(version: Version) -> list[KnownBug]:

@@ -42,10 +42,17 @@ _NONDETERMINISTIC_OPTIONS: Final[Mapping[str, frozenset[str]]] = {
     "BITFIELD": frozenset({"FAIL"}),
     **dict.fromkeys(("EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT"), frozenset({"GT", "LT"})),
     **dict.fromkeys(
-        ("GEOSEARCH", "GEOSEARCHSTORE", "GEORADIUS", "GEORADIUS_RO", "GEORADIUSBYMEMBER",
-         "GEORADIUSBYMEMBER_RO"), frozenset({"COUNT", "BYPOLYGON"}),
+        (
+            "GEOSEARCH",
+            "GEOSEARCHSTORE",
+            "GEORADIUS",
+            "GEORADIUS_RO",
+            "GEORADIUSBYMEMBER",
+            "GEORADIUSBYMEMBER_RO",
+        ),
+        frozenset({"COUNT", "BYPOLYGON"}),
     ),
-}  # fmt: skip
+}
 
 
 _BY_LEX: Final = frozenset(
@@ -53,22 +60,54 @@ _BY_LEX: Final = frozenset(
 )
 # Commands that write only the first key that they name, and those that write only the second.
 _WRITING_FIRST: Final = frozenset(
-    {"BITOP", "GEOSEARCHSTORE", "SDIFFSTORE", "SINTERSTORE", "SUNIONSTORE", "ZDIFFSTORE",
-     "ZINTERSTORE", "ZRANGESTORE", "ZUNIONSTORE"}
-)  # fmt: skip
+    {
+        "BITOP",
+        "GEOSEARCHSTORE",
+        "SDIFFSTORE",
+        "SINTERSTORE",
+        "SUNIONSTORE",
+        "ZDIFFSTORE",
+        "ZINTERSTORE",
+        "ZRANGESTORE",
+        "ZUNIONSTORE",
+    }
+)
 _WRITING_SECOND: Final = frozenset({"COPY", "GEORADIUS", "GEORADIUSBYMEMBER", "SORT"})
 # Writes that name several keys but move no data between them.
 _INDEPENDENT: Final = frozenset(
-    {"BLMPOP", "BLPOP", "BRPOP", "BZMPOP", "BZPOPMAX", "BZPOPMIN", "DEL", "LMPOP", "MSET", "MSETEX",
-     "MSETNX", "UNLINK", "XREADGROUP", "ZMPOP"}
-)  # fmt: skip
+    {
+        "BLMPOP",
+        "BLPOP",
+        "BRPOP",
+        "BZMPOP",
+        "BZPOPMAX",
+        "BZPOPMIN",
+        "DEL",
+        "LMPOP",
+        "MSET",
+        "MSETEX",
+        "MSETNX",
+        "UNLINK",
+        "XREADGROUP",
+        "ZMPOP",
+    }
+)
 # Errors with the code ERR that the stored data cause. Any other ERR rejects the arguments.
 _DATA_ERRORS: Final = (
-    "ERR no such key", "ERR index out of range", "ERR hash value is not", "ERR increment",
-    "ERR resulting score", "ERR could not decode requested", "ERR One or more scores",
-    "ERR The ID specified in X", "ERR The XGROUP subcommand requires", "ERR The entries_added",
-    "ERR The stream has exhausted", "ERR asked quantization", "ERR not supported for this module",
-)  # fmt: skip
+    "ERR no such key",
+    "ERR index out of range",
+    "ERR hash value is not",
+    "ERR increment",
+    "ERR resulting score",
+    "ERR could not decode requested",
+    "ERR One or more scores",
+    "ERR The ID specified in X",
+    "ERR The XGROUP subcommand requires",
+    "ERR The entries_added",
+    "ERR The stream has exhausted",
+    "ERR asked quantization",
+    "ERR not supported for this module",
+)
 # Errors for a value that no version accepts, as opposed to an option that a newer one may have.
 _INVALID_VALUE_ERRORS: Final = (
     "ERR count should be greater", "ERR COUNT must be > 0", "ERR numkeys should be greater",

@@ -18,12 +18,23 @@ from targets.engine.introspection.syntax import UNORDERED
 FIELDS_SLACK_MS: Final = 60_000
 # Commands that return a TTL or an expiry time, with the unit in milliseconds.
 TTL_REPLY_UNITS_MS: Final = {
-    "TTL": 1000, "PTTL": 1, "EXPIRETIME": 1000, "PEXPIRETIME": 1,
-    "HTTL": 1000, "HPTTL": 1, "HEXPIRETIME": 1000, "HPEXPIRETIME": 1,
-}  # fmt: skip
+    "TTL": 1000,
+    "PTTL": 1,
+    "EXPIRETIME": 1000,
+    "PEXPIRETIME": 1,
+    "HTTL": 1000,
+    "HPTTL": 1,
+    "HEXPIRETIME": 1000,
+    "HPEXPIRETIME": 1,
+}
 _PAIR_REPLY_COMMANDS: Final = ("HGETALL",)
-GEO_SEARCH_COMMANDS: Final = ("GEOSEARCH", "GEORADIUS", "GEORADIUS_RO", "GEORADIUSBYMEMBER",
-                    "GEORADIUSBYMEMBER_RO")  # fmt: skip
+GEO_SEARCH_COMMANDS: Final = (
+    "GEOSEARCH",
+    "GEORADIUS",
+    "GEORADIUS_RO",
+    "GEORADIUSBYMEMBER",
+    "GEORADIUSBYMEMBER_RO",
+)
 # Fields of XINFO GROUPS that are not compared. XREADGROUP reaches the log and replicas only with
 # the entries that it delivers. So a server that restarted or was promoted may have lost the count
 # of entries read, and idle consumers.

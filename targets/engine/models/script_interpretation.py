@@ -52,8 +52,14 @@ _ON_ANY_TYPE: Final = frozenset({"DEL", "EXISTS", "TYPE", "UNLINK"})
 # Commands that reply in an unspecified order. Such a reply is fully determined only if it has at
 # most this many elements.
 _UNORDERED: Final = {
-    "HGETALL": 2, "HKEYS": 1, "HVALS": 1, "SDIFF": 1, "SINTER": 1, "SMEMBERS": 1, "SUNION": 1,
-}  # fmt: skip
+    "HGETALL": 2,
+    "HKEYS": 1,
+    "HVALS": 1,
+    "SDIFF": 1,
+    "SINTER": 1,
+    "SMEMBERS": 1,
+    "SUNION": 1,
+}
 # determined only without options
 _EXPIRING: Final = frozenset({"EXPIRE", "EXPIREAT", "PEXPIRE", "PEXPIREAT"})
 _DETERMINED_BY_VALUE: Final = """

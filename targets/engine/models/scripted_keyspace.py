@@ -41,9 +41,24 @@ from targets.engine.values import Hash
 FUNCTION: Final = "FUNCTION"
 # Errors with which a server refuses a script, so that no part of it was executed.
 _REFUSED: Final = frozenset(
-    {"ASK", "BUSY", "CLUSTERDOWN", "CROSSSLOT", "LOADING", "MASTERDOWN", "MISCONF", "MOVED",
-     "NOAUTH", "NOPERM", "NOREPLICAS", "NOSCRIPT", "OOM", "READONLY", "TRYAGAIN"}
-)  # fmt: skip
+    {
+        "ASK",
+        "BUSY",
+        "CLUSTERDOWN",
+        "CROSSSLOT",
+        "LOADING",
+        "MASTERDOWN",
+        "MISCONF",
+        "MOVED",
+        "NOAUTH",
+        "NOPERM",
+        "NOREPLICAS",
+        "NOSCRIPT",
+        "OOM",
+        "READONLY",
+        "TRYAGAIN",
+    }
+)
 _DELETED: Final = b"deleted"  # Stored in place of the SHA-1 of a library that was deleted.
 _OTHERS: Final = b"*"  # stands for the names of all libraries that are not listed
 

@@ -83,9 +83,13 @@ SAME_ENGINE: Final = (
 # Commands that set a TTL, with the index of the TTL argument and its unit in milliseconds.
 # `_TTL_OPTIONS` has the options that set a TTL, with their units.
 _TTL_COMMANDS: Final = {
-    "EXPIRE": (2, 1000), "PEXPIRE": (2, 1), "SETEX": (2, 1000), "PSETEX": (2, 1),
-    "HEXPIRE": (2, 1000), "HPEXPIRE": (2, 1),
-}  # fmt: skip
+    "EXPIRE": (2, 1000),
+    "PEXPIRE": (2, 1),
+    "SETEX": (2, 1000),
+    "PSETEX": (2, 1),
+    "HEXPIRE": (2, 1000),
+    "HPEXPIRE": (2, 1),
+}
 _TTL_OPTIONS: Final = {"EX": 1000, "PX": 1}
 
 

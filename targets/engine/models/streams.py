@@ -54,9 +54,13 @@ Rule = Callable[["Keyspace", "SentCommand"], bool]
 _ID: Final = re.compile(r"([0-9]{1,20})-([0-9]{1,20})")
 # The fields of XINFO STREAM that are the same on all nodes and versions.
 _STREAM_FIELDS: Final = (
-    "length", "last-generated-id", "max-deleted-entry-id", "entries-added", "first-entry",
+    "length",
+    "last-generated-id",
+    "max-deleted-entry-id",
+    "entries-added",
+    "first-entry",
     "last-entry",
-)  # fmt: skip
+)
 # The options of XCFGSET, as XINFO STREAM names them, with their largest values.
 _MAX_SETTING_VALUES: Final = {"idmp-duration": 86_400, "idmp-maxsize": 10_000}
 

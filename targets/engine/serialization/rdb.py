@@ -114,10 +114,17 @@ def _encode_stream(stream: Stream) -> bytes:
             encode_string(_encode_stream_id(block_entries[0][0])),
             encode_string(_encode_stream_block(block_entries)),
         ]
-    parts += [encode_length(n) for n in (
-        len(stream), *stream.last_id, *stream.first_id, *stream.max_deleted, stream.added,
-        len(stream.groups),
-    )]  # fmt: skip
+    parts += [
+        encode_length(n)
+        for n in (
+            len(stream),
+            *stream.last_id,
+            *stream.first_id,
+            *stream.max_deleted,
+            stream.added,
+            len(stream.groups),
+        )
+    ]
     for name, group in stream.groups.items():
         parts += [
             encode_string(name),

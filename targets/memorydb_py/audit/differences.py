@@ -259,6 +259,11 @@ async def _read_keys(
         elif dump is not None:
             ttl_argument = b"%d" % max(0, int(expires_at))
             held[key] = (
-                b"RESTORE", key, ttl_argument, dump.encode("latin-1"), b"REPLACE", b"ABSTTL"
-            )  # fmt: skip
+                b"RESTORE",
+                key,
+                ttl_argument,
+                dump.encode("latin-1"),
+                b"REPLACE",
+                b"ABSTTL",
+            )
     return held

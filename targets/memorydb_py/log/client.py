@@ -43,9 +43,15 @@ class LogClient:
         self._positions = NodePositions(name, self._azs)
         self._directory = NodeDirectory(self._azs)
         self._connections = AzConnections(
-            host, NodeHello(name, log), secret, self._azs, self._requests, self._following,
-            self._positions, self._directory,
-        )  # fmt: skip
+            host,
+            NodeHello(name, log),
+            secret,
+            self._azs,
+            self._requests,
+            self._following,
+            self._positions,
+            self._directory,
+        )
 
     def append(self, after: Id, batch: Batch) -> asyncio.Future[None]:
         return self._requests.append(after, batch)

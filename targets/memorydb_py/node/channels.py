@@ -19,9 +19,16 @@ from targets.memorydb_py.log.interface import Directory
 from targets.memorydb_py.node.connection import Connection
 
 SUBSCRIBER_COMMANDS = (
-    "SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE", "UNSUBSCRIBE", "PUNSUBSCRIBE", "SUNSUBSCRIBE", "PING",
-    "QUIT", "RESET",
-)  # fmt: skip
+    "SUBSCRIBE",
+    "PSUBSCRIBE",
+    "SSUBSCRIBE",
+    "UNSUBSCRIBE",
+    "PUNSUBSCRIBE",
+    "SUNSUBSCRIBE",
+    "PING",
+    "QUIT",
+    "RESET",
+)
 Listeners = dict[bytes, dict[int, Connection]]
 
 

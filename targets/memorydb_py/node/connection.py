@@ -56,9 +56,19 @@ class Connection(Session):
     """
 
     __slots__ = (
-        "active_ns", "has_waited", "last_command", "library", "name", "positions", "readonly",
-        "replies_wanted", "since", "subscriptions", "tracking", "user",
-    )  # fmt: skip
+        "active_ns",
+        "has_waited",
+        "last_command",
+        "library",
+        "name",
+        "positions",
+        "readonly",
+        "replies_wanted",
+        "since",
+        "subscriptions",
+        "tracking",
+        "user",
+    )
 
     def __init__(self, server: Server[Any], number: int, user: User, *, trusted: bool) -> None:
         super().__init__(server, number, trusted=trusted)

@@ -122,8 +122,9 @@ class Node:
         self.statistics = Statistics()
         self.turns = SessionScheduler(host.spent_ns, thresholds)
         self.cluster = ClusterView(context, host.name, thresholds)
-        self.shard = Shard(host, engine, log, tracker, settings, self, lane, context.objects,
-                           context.slots)  # fmt: skip
+        self.shard = Shard(
+            host, engine, log, tracker, settings, self, lane, context.objects, context.slots
+        )
         # ACL rules may name commands that `restricted-commands` hides, so one file suits all nodes.
         users = Users({**commands, **self.table}, settings.requirepass, context.users)
         self.guard = AclEnforcer(

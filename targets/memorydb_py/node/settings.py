@@ -178,12 +178,18 @@ _STRING_OPTIONS = (
     "notify-keyspace-events",
 )
 _OPTION_BOUNDS = {
-    "drift-percent": (0, 50), "lease-ms": (50, 60_000), "max-record-bytes": (1, 512 << 20),
-    "busy-reply-threshold": (0, 2**40), "slowlog-log-slower-than": (-1, 2**40),
-    "slowlog-max-len": (0, 2**40), "latency-monitor-threshold": (0, 2**40),
-    "tracking-table-max-keys": (0, 2**40), "native-front": (0, 1), "timeout": (0, 2**31),
+    "drift-percent": (0, 50),
+    "lease-ms": (50, 60_000),
+    "max-record-bytes": (1, 512 << 20),
+    "busy-reply-threshold": (0, 2**40),
+    "slowlog-log-slower-than": (-1, 2**40),
+    "slowlog-max-len": (0, 2**40),
+    "latency-monitor-threshold": (0, 2**40),
+    "tracking-table-max-keys": (0, 2**40),
+    "native-front": (0, 1),
+    "timeout": (0, 2**31),
     "restricted-commands": (0, 1),
-}  # fmt: skip
+}
 
 
 def _parse_integer_option(name: str, text: str) -> int:

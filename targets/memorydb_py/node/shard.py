@@ -100,8 +100,19 @@ class Shard:
             self.step_down,
             settings.thresholds,
         )
-        self.follower = Follower(host, engine, log, self.progress, tracker, self.moves,
-                                 self.election, settings, lane, owner, objects)  # fmt: skip
+        self.follower = Follower(
+            host,
+            engine,
+            log,
+            self.progress,
+            tracker,
+            self.moves,
+            self.election,
+            settings,
+            lane,
+            owner,
+            objects,
+        )
 
     @property
     def slots(self) -> Ownership:

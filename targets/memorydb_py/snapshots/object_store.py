@@ -243,8 +243,11 @@ async def serve_objects(host: Host, store: ObjectStore, secret: bytes) -> None:
 
 async def _execute_request(store: ObjectStore, request: list[Any]) -> list[Any]:
     calls: dict[str, Callable[..., Awaitable[Any]]] = {
-        "names": store.names, "get": store.get, "put": store.put, "delete": store.delete,
-    }  # fmt: skip
+        "names": store.names,
+        "get": store.get,
+        "put": store.put,
+        "delete": store.delete,
+    }
     try:
         method, *arguments = request
         return [True, await calls[method](*arguments)]

@@ -24,9 +24,14 @@ from targets.memorydb_py.slots.migrations import ENCODED_ALL_SLOTS_OWNED
 from targets.memorydb_py.thresholds import DEFAULTS, Thresholds
 
 POSITION, LOG_CHECKSUM, DATA_CHECKSUM, LEADER, VERSION, MOVES, FORMAT = (
-    b"memorydb-position", b"memorydb-log-checksum", b"memorydb-data-checksum", b"memorydb-leader",
-    b"memorydb-version", b"memorydb-moves", b"memorydb-format",
-)  # fmt: skip
+    b"memorydb-position",
+    b"memorydb-log-checksum",
+    b"memorydb-data-checksum",
+    b"memorydb-leader",
+    b"memorydb-version",
+    b"memorydb-moves",
+    b"memorydb-format",
+)
 NEWEST_FORMAT = 3
 
 
@@ -83,16 +88,19 @@ def build_snapshot(
     moves: bytes,
 ) -> Snapshot:
     """Build a snapshot from `body`, an RDB file without its header and checksum."""
-    file = rdb_file.assemble_file(body, {
-        b"redis-ver": b"7.0.15",
-        FORMAT: b"3" if rdb_file.has_functions(body) else b"2",
-        VERSION: b"%d" % version,
-        POSITION: b"%d.%d" % id,
-        LOG_CHECKSUM: b"%08x" % checksum,
-        LEADER: (leader or "").encode(),
-        MOVES: moves,
-        DATA_CHECKSUM: hashlib.sha256(body).hexdigest().encode(),
-    })  # fmt: skip
+    file = rdb_file.assemble_file(
+        body,
+        {
+            b"redis-ver": b"7.0.15",
+            FORMAT: b"3" if rdb_file.has_functions(body) else b"2",
+            VERSION: b"%d" % version,
+            POSITION: b"%d.%d" % id,
+            LOG_CHECKSUM: b"%08x" % checksum,
+            LEADER: (leader or "").encode(),
+            MOVES: moves,
+            DATA_CHECKSUM: hashlib.sha256(body).hexdigest().encode(),
+        },
+    )
     return Snapshot(
         id=id, checksum=checksum, leader=leader, version=version, moves=moves, file=file
     )

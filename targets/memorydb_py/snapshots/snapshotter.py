@@ -175,9 +175,13 @@ class Snapshotter:
                 self._distrusted[snapshot_name(start.id)] = None
             return None
         snapshot = build_snapshot(
-            replica.engine.rdb(), replica.id, replica.checksum, replica.leader, self._version,
+            replica.engine.rdb(),
+            replica.id,
+            replica.checksum,
+            replica.leader,
+            self._version,
             replica.moves.encode(),
-        )  # fmt: skip
+        )
         name = snapshot_name(snapshot.id)
         keys, needed_after = len(replica.engine.keys), replica.moves.trim_limit
         # Verification builds another copy of the data, so free this copy first.

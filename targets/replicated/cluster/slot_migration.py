@@ -64,8 +64,11 @@ class AtomicSlotMigrator:
         )
         jobs = await self._control.ask(node, "CLUSTER", *subcommand)
         migrations = [pairs_to_dict(job) for job in jobs]
-        return [f"{migration.get('slot_ranges') or migration.get('slots')} at {node}"
-                for migration in migrations if not _has_ended(migration)]  # fmt: skip
+        return [
+            f"{migration.get('slot_ranges') or migration.get('slots')} at {node}"
+            for migration in migrations
+            if not _has_ended(migration)
+        ]
 
 
 def _has_ended(migration: Mapping[str, Any]) -> bool:

@@ -169,11 +169,17 @@ def _psync_command(node: Node, session: ReplicaSession, command: Command) -> Non
 @COMMANDS.command("INFO", -1)
 def _info_command(node: Node, session: ReplicaSession, command: Command) -> None:
     replication_info = node.replication()
-    lines = ["# Server", "redis_version:7.0.0", "redis_mode:standalone", "# Replication",
-             f"role:{replication_info['role']}", f"connected_slaves:{len(node.primary.replicas)}",
-             f"master_replid:{replication_info['master_replid']}",
-             f"master_replid2:{replication_info['master_replid2']}",
-             f"master_repl_offset:{replication_info['master_repl_offset']}"]  # fmt: skip
+    lines = [
+        "# Server",
+        "redis_version:7.0.0",
+        "redis_mode:standalone",
+        "# Replication",
+        f"role:{replication_info['role']}",
+        f"connected_slaves:{len(node.primary.replicas)}",
+        f"master_replid:{replication_info['master_replid']}",
+        f"master_replid2:{replication_info['master_replid2']}",
+        f"master_repl_offset:{replication_info['master_repl_offset']}",
+    ]
     session.reply("\r\n".join([*lines, ""]).encode(), node.position())
 
 

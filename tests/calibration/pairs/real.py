@@ -119,9 +119,14 @@ def library_ignores_invalidations(variant):
 @fails("callers", "availability")
 def library_never_reconnects(variant):
     results = variant.run(
-        RESTART, driver=program(variant, "reconnecting_driver"), nodes=1, rate=20, time_limit_s=4,
-        options=DURABLE, max_unavailable_s=5 if variant.broken else LONG_S,
-    )  # fmt: skip
+        RESTART,
+        driver=program(variant, "reconnecting_driver"),
+        nodes=1,
+        rate=20,
+        time_limit_s=4,
+        options=DURABLE,
+        max_unavailable_s=5 if variant.broken else LONG_S,
+    )
     if variant.broken:
         assert results.claims["callers"].evidence["stuck"] == list(range(10))
         assert results.application.result == "failed"
@@ -158,9 +163,17 @@ def provider_never_replaces_a_node(variant):
     stubs = variant.folder / "service"
     with managed_service(stubs, "primary", failover) as service:
         return variant.run(
-            workload="set", nodes=",".join(service.addresses), username="harness",
-            password_command=f"cat {stubs}/token", tls=True,
-            tls_ca=service.variables["SSL_CERT_FILE"], nemesis="provider",
-            fault_commands={"provider": f"request={stubs}/{request}"}, concurrency=2, rate=50,
-            time_limit_s=3, overtime_s=LONG_S, max_degraded_s=2 if variant.broken else LONG_S,
-        )  # fmt: skip
+            workload="set",
+            nodes=",".join(service.addresses),
+            username="harness",
+            password_command=f"cat {stubs}/token",
+            tls=True,
+            tls_ca=service.variables["SSL_CERT_FILE"],
+            nemesis="provider",
+            fault_commands={"provider": f"request={stubs}/{request}"},
+            concurrency=2,
+            rate=50,
+            time_limit_s=3,
+            overtime_s=LONG_S,
+            max_degraded_s=2 if variant.broken else LONG_S,
+        )

@@ -51,9 +51,12 @@ def injected_bug(variant, name, *more_operations):
     if variant.broken:
         bug.inject(variant.patch)
     return variant.simulate(
-        *bug.faults, operations=[*bug.operations, *more_operations], workload=bug.workload,
-        time_limit_s=bug.time_limit_s, concurrency=20,
-    )  # fmt: skip
+        *bug.faults,
+        operations=[*bug.operations, *more_operations],
+        workload=bug.workload,
+        time_limit_s=bug.time_limit_s,
+        concurrency=20,
+    )
 
 
 def break_replies(variant, name, alter):
@@ -164,9 +167,13 @@ def transactions_read_a_stale_copy(variant):
 @fails("consistency", "durable")
 def commits_lost_in_a_restart(variant):
     return variant.simulate(
-        RESTART, target=MODEL, workload="list-append", consistency="serializable",
-        options={} if variant.broken else DURABLE, max_recovery_s=3,
-    )  # fmt: skip
+        RESTART,
+        target=MODEL,
+        workload="list-append",
+        consistency="serializable",
+        options={} if variant.broken else DURABLE,
+        max_recovery_s=3,
+    )
 
 
 @fails("aborts")
@@ -309,17 +316,26 @@ def replicas_invent_a_consumer(variant):
 def wait_counts_disconnected_replicas(variant):
     script = [operation(0.1, 0, "write", [0, 1]), operation(0.4, 0, "write", [0, 3])]
     return deliberate_bug(
-        variant, "wait-counts-what-was-sent", *LOSSY_FAILOVER, target=MODEL, workload="wait",
+        variant,
+        "wait-counts-what-was-sent",
+        *LOSSY_FAILOVER,
+        target=MODEL,
+        workload="wait",
         operations=[*script, operation(0.8, 1, "read", [0, None])],
-    )  # fmt: skip
+    )
 
 
 @fails("acknowledged")
 def write_concern_counts_disconnected_replicas(variant):
     return deliberate_bug(
-        variant, "wait-counts-what-was-sent", *LOSSY_FAILOVER, target=MODEL, workload="counter",
-        write_concern="wait=2", time_limit_s=3,
-    )  # fmt: skip
+        variant,
+        "wait-counts-what-was-sent",
+        *LOSSY_FAILOVER,
+        target=MODEL,
+        workload="counter",
+        write_concern="wait=2",
+        time_limit_s=3,
+    )
 
 
 # --- Roles and slots
@@ -421,9 +437,14 @@ def read_only_after_a_failover(variant):
         Node, "denied", lambda denied, node: NOREPLICAS if node.host.name == "n2" else denied(node)
     )
     return variant.simulate(
-        fault("failover", 0.5, 0.7, to="n2"), target=MODEL, workload="set", time_limit_s=3,
-        write_concern="wait=2", max_recovery_s=3, max_unavailable_s=2,
-    )  # fmt: skip
+        fault("failover", 0.5, 0.7, to="n2"),
+        target=MODEL,
+        workload="set",
+        time_limit_s=3,
+        write_concern="wait=2",
+        max_recovery_s=3,
+        max_unavailable_s=2,
+    )
 
 
 @fails("performance")

@@ -53,8 +53,12 @@ def fail_with_signatures(*signatures: Signature, with_ids: bool = True):
 
     def answer(spec: Spec) -> Outcome:
         signature = signatures[spec.seed // 1000 % len(signatures)]
-        return Outcome(spec=spec, verdict=False, violations=[(signature.claim, signature.kind)],
-                       signatures=[signature] if with_ids else [])  # fmt: skip
+        return Outcome(
+            spec=spec,
+            verdict=False,
+            violations=[(signature.claim, signature.kind)],
+            signatures=[signature] if with_ids else [],
+        )
 
     return answer
 
@@ -65,9 +69,10 @@ AT_THE_END = Signature(
     kind="acknowledged writes are missing from the last reads",
 )
 AFTER_FAILOVER = Signature(
-    claim="linearizable", id="lost-write",
+    claim="linearizable",
+    id="lost-write",
     kind="a new or restarted primary lacks what was there before",
-)  # fmt: skip
+)
 UNEXPLAINED = "no order of the operations explains the answers"
 DUPLICATED = Signature(claim="linearizable", id="duplicated-write", kind=UNEXPLAINED)
 ABORTED = Signature(claim="linearizable", id="aborted-read", kind=UNEXPLAINED)
@@ -78,9 +83,12 @@ def test_failures_are_grouped_by_id_and_cause(tmp_path: Path) -> None:
     answer = fail_with_signatures(AT_THE_END, AFTER_FAILOVER, DUPLICATED, ABORTED, *crashes)
     found = run_hunt(tmp_path, answer=answer, runs=12)
     assert {group.folder: group.times for group in found.groups} == {
-        "linearizable-lost-write": 4, "linearizable-duplicated-write": 2,
-        "linearizable-aborted-read": 2, "crashes-crash-a": 2, "crashes-crash-b": 2,
-    }  # fmt: skip
+        "linearizable-lost-write": 4,
+        "linearizable-duplicated-write": 2,
+        "linearizable-aborted-read": 2,
+        "crashes-crash-a": 2,
+        "crashes-crash-b": 2,
+    }
 
 
 def test_a_hunt_without_ids_is_resumed_with_its_groups(tmp_path: Path) -> None:
@@ -210,9 +218,12 @@ def test_hunt_with_only_unknown_runs_exits_with_2(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("text", "expected_error"),
-    [(None, "cannot read hunt.json"), ("{", "is not a valid state file"),
-     ('{"format": 2, "asked": {"spec": {}, "fixed": [], "simulated": true}}', "update harness")],
-)  # fmt: skip
+    [
+        (None, "cannot read hunt.json"),
+        ("{", "is not a valid state file"),
+        ('{"format": 2, "asked": {"spec": {}, "fixed": [], "simulated": true}}', "update harness"),
+    ],
+)
 def test_folder_without_a_readable_hunt_state_is_rejected(
     tmp_path: Path, text: str | None, expected_error: str
 ) -> None:

@@ -127,8 +127,11 @@ def test_gaps_and_unknown_reasons_accumulate(hunt) -> None:
     hunt(runs.__getitem__, runs=3)
     state = hunt(runs.__getitem__, runs=5)
     assert state.unexercised.by_kind() == {
-        "workload": ["set"], "fault": ["pause"], "setting": ["a=2"], "command": ["MOVE"],
-    }  # fmt: skip
+        "workload": ["set"],
+        "fault": ["pause"],
+        "setting": ["a=2"],
+        "command": ["MOVE"],
+    }
     assert state.known_bugs == ["a (redis 1)"]
     assert [*state.unknown_reasons.items()] == [
         ("a node stalled for N s", 2),

@@ -78,11 +78,17 @@ def test_a_replica_can_replace_a_dead_link_before_the_deadline_for_recovery(
 def test_every_scenario_can_be_planned(target: str, tmp_path: Path) -> None:
     for scenario in hunt_config_of(target, server="Valkey 9.1.0").simulated.trials:
         spec = Spec(
-            target=target, environment="simulated", binary=str(binary_named(VALKEY)),
-            workload=scenario.workloads[0], concurrency=6, nodes=scenario.nodes,
-            nemesis=scenario.nemesis, storm=scenario.storm, options=dict(scenario.options),
+            target=target,
+            environment="simulated",
+            binary=str(binary_named(VALKEY)),
+            workload=scenario.workloads[0],
+            concurrency=6,
+            nodes=scenario.nodes,
+            nemesis=scenario.nemesis,
+            storm=scenario.storm,
+            options=dict(scenario.options),
             **scenario.settings,
-        )  # fmt: skip
+        )
         assert assemble(spec, tmp_path).plan.faults
 
 

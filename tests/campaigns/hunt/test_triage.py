@@ -103,9 +103,12 @@ def test_a_fault_free_failure_describes_its_group(tmp_path: Path) -> None:
 
 def test_data_loss_is_minimized_first_and_duplicates_never(tmp_path: Path, monkeypatch) -> None:
     failures = [
-        failure("a", error="1"), failure("b", error="1", trigger="SET"),
-        failure("c", error="2"), failure("d", error="2"), failure("e", "lost-write"),
-    ]  # fmt: skip
+        failure("a", error="1"),
+        failure("b", error="1", trigger="SET"),
+        failure("c", error="2"),
+        failure("d", error="2"),
+        failure("e", "lost-write"),
+    ]
     minimized = []
 
     def isolated(job, *args):
@@ -222,9 +225,14 @@ def with_script(script: str, **mismatch) -> MismatchFound:
     lines = script.split("; ")
     last = lines[-1].split()[0]
     return MismatchFound(
-        mismatch=Mismatch(key="k", **mismatch), at=1, script=lines, last_write=last, trigger=last,
-        trials=1, reproduced=1,
-    )  # fmt: skip
+        mismatch=Mismatch(key="k", **mismatch),
+        at=1,
+        script=lines,
+        last_write=last,
+        trigger=last,
+        trials=1,
+        reproduced=1,
+    )
 
 
 POWER = PowerLoss.tags
@@ -235,11 +243,15 @@ SCRIPTED_BUGS = {
     ),
     "vector-set-rewrite": with_script(
         "VADD k VALUES 1 1 a; CONFIG SET aof-use-rdb-preamble no; BGREWRITEAOF",
-        comparison="aof-rewrite", aspect="signal 11", failure=True,
+        comparison="aof-rewrite",
+        aspect="signal 11",
+        failure=True,
     ),
     "vector-update": with_script(
         "VADD k VALUES 1 1 a; VADD k VALUES 1 2 a",
-        comparison="replica", type="vectorset", aspect="vector",
+        comparison="replica",
+        type="vectorset",
+        aspect="vector",
     ),
     "empty-vector-attribute": with_script(
         'VADD k VALUES 1 1 a SETATTR ""', comparison="rdb", type="vectorset", aspect="attributes"
@@ -256,7 +268,7 @@ SCRIPTED_BUGS = {
     "keepttl-on-expired-field": with_script(
         KEEPTTL, comparison="replies", aspect="result of HSETEX", command="HGETALL"
     ),
-}  # fmt: skip
+}
 
 
 @pytest.mark.parametrize("id", SCRIPTED_BUGS)
@@ -322,9 +334,18 @@ def test_the_text_of_a_server_identifies_a_bug_without_a_script(fields, id: str)
 def test_a_match_needs_the_faults_and_settings(reference: str, symptoms, other_values) -> None:
     identify = catalogue_of("redis").identify
     unrelated = FailureFacts(
-        server="Valkey 9.1.0", check="durable", rank="wrong", error="", quote="", trigger="",
-        fault_tags=frozenset(), settings={}, write_concern="none", mismatch=None, script=[],
-    )  # fmt: skip
+        server="Valkey 9.1.0",
+        check="durable",
+        rank="wrong",
+        error="",
+        quote="",
+        trigger="",
+        fault_tags=frozenset(),
+        settings={},
+        write_concern="none",
+        mismatch=None,
+        script=[],
+    )
     found = replace(unrelated, **symptoms)
     assert reference in identify(found)
     assert not identify(replace(found, server="Valkey 99.0.0"))
@@ -361,9 +382,14 @@ def test_a_script_of_one_command_links_all_comparisons(setup: list[str]) -> None
 
 def test_a_divergence_has_the_same_symptom_in_every_workload() -> None:
     divergence = events.Difference(
-        key="k", primary="n1", node="n2", at_primary="1", at_node="2", type="hash",
+        key="k",
+        primary="n1",
+        node="n2",
+        at_primary="1",
+        at_node="2",
+        type="hash",
         aspect="field-expiry",
-    )  # fmt: skip
+    )
     other = replace(divergence, key="other", type="set", aspect="value")
     run = redis_8_run(events.ReplicasCompared(differences=[other, divergence], count=2))
     found = checked_clues(run, "copies", ReplicasMatchPrimary())

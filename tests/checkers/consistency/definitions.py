@@ -9,8 +9,16 @@ from typing import Any, Final, NamedTuple
 from harness.history import History
 from harness.history.operations import Pair
 
-MODELS: Final = ("sequential", "causal-convergence", "causal-memory", "causal", "read-your-writes",
-                 "monotonic-reads", "monotonic-writes", "writes-follow-reads")  # fmt: skip
+MODELS: Final = (
+    "sequential",
+    "causal-convergence",
+    "causal-memory",
+    "causal",
+    "read-your-writes",
+    "monotonic-reads",
+    "monotonic-writes",
+    "writes-follow-reads",
+)
 
 
 class Step(NamedTuple):
@@ -149,10 +157,15 @@ def _is_causal_memory(past: Mapping[Step, set[Step]]) -> bool:
         )
 
     return all(
-        can_complete_order(process, (), frozenset(s for s in past if s.wrote is not None
-                                       or (s.process == process and s.completed)))
+        can_complete_order(
+            process,
+            (),
+            frozenset(
+                s for s in past if s.wrote is not None or (s.process == process and s.completed)
+            ),
+        )
         for process in {step.process for step in past}
-    )  # fmt: skip
+    )
 
 
 def _is_causally_convergent(past: Mapping[Step, set[Step]]) -> bool:

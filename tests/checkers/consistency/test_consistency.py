@@ -41,17 +41,33 @@ def keyed_history(*operations: tuple) -> History:
 
 
 CAUSAL_EXAMPLES = {
-    "memory": [(0, "write", "x", 1), (1, "write", "x", 2), (0, "read", "x", 2),
-               (1, "read", "x", 1)],
+    "memory": [
+        (0, "write", "x", 1),
+        (1, "write", "x", 2),
+        (0, "read", "x", 2),
+        (1, "read", "x", 1),
+    ],
     # Client 1 reads y, so it sees all writes of client 0. It may still read 2 from x if all clients
     # order that write last. Causal memory forbids that order, because client 1 wrote x before it
     # read z, which client 0 had not yet written.
-    "convergence": [(1, "write", "x", 2), (1, "read", "z", None), (0, "write", "z", 1),
-                    (0, "write", "x", 1), (0, "write", "y", 1), (1, "read", "y", 1),
-                    (1, "read", "x", 2)],
-    "neither": [(0, "write", "x", 1), (0, "write", "y", 1), (1, "read", "y", 1),
-                (1, "write", "x", 2), (2, "read", "x", 2), (2, "read", "x", 1)],
-}  # fmt: skip
+    "convergence": [
+        (1, "write", "x", 2),
+        (1, "read", "z", None),
+        (0, "write", "z", 1),
+        (0, "write", "x", 1),
+        (0, "write", "y", 1),
+        (1, "read", "y", 1),
+        (1, "read", "x", 2),
+    ],
+    "neither": [
+        (0, "write", "x", 1),
+        (0, "write", "y", 1),
+        (1, "read", "y", 1),
+        (1, "write", "x", 2),
+        (2, "read", "x", 2),
+        (2, "read", "x", 1),
+    ],
+}
 
 
 def mutated_causal_example(seed: int) -> History:
@@ -101,24 +117,41 @@ WRITES = (0, "append", 1), (0, "append", 2)
 @pytest.mark.parametrize(
     ("operations", "broken", "why"),
     [
-        ([WRITES[0], (0, "read", []), (1, "read", [1])], {"read-your-writes"},
-         "client 0 read [] from x, without 1, which it had appended before"),
-        ([*WRITES, (1, "read", [1, 2]), (1, "read", [1])], {"monotonic-reads"},
-         "client 1 read [1] from x, without 2, after it had read [1, 2] from x"),
-        ([*WRITES, (1, "read", [2])], {"monotonic-writes"},
-         "client 1 read [2] from x, without 1, which client 0 had appended before it appended 2"),
-        ([WRITES[0], (1, "read", [1]), (1, "append", 2), (2, "read", [2])],
-         {"writes-follow-reads"},
-         "client 2 read [2] from x, without 1, which client 1 had seen before it appended 2"),
-        ([(0, "write", 1), (1, "write", 2), (2, "read", 2), (2, "read", 1), (2, "read", 2)],
-         {"monotonic-reads"}, "client 2 read 2 from x after it had read 1 from x"),
+        (
+            [WRITES[0], (0, "read", []), (1, "read", [1])],
+            {"read-your-writes"},
+            "client 0 read [] from x, without 1, which it had appended before",
+        ),
+        (
+            [*WRITES, (1, "read", [1, 2]), (1, "read", [1])],
+            {"monotonic-reads"},
+            "client 1 read [1] from x, without 2, after it had read [1, 2] from x",
+        ),
+        (
+            [*WRITES, (1, "read", [2])],
+            {"monotonic-writes"},
+            "client 1 read [2] from x, without 1, which client 0 had appended before it appended 2",
+        ),
+        (
+            [WRITES[0], (1, "read", [1]), (1, "append", 2), (2, "read", [2])],
+            {"writes-follow-reads"},
+            "client 2 read [2] from x, without 1, which client 1 had seen before it appended 2",
+        ),
+        (
+            [(0, "write", 1), (1, "write", 2), (2, "read", 2), (2, "read", 1), (2, "read", 2)],
+            {"monotonic-reads"},
+            "client 2 read 2 from x after it had read 1 from x",
+        ),
         # The compare-and-set took effect, so it must have read 1, which was never written.
-        ([(1, "cas", [1, 4], "info"), (0, "read", 4)], set(consistency.MODELS[4:]),
-         "read 1 from x, which was never written"),
+        (
+            [(1, "cas", [1, 4], "info"), (0, "read", 4)],
+            set(consistency.MODELS[4:]),
+            "read 1 from x, which was never written",
+        ),
         ([*WRITES, (1, "read", [1, 2]), (2, "read", [1])], set(), ""),
     ],
     ids=["own-write", "backwards", "writes", "reads", "register", "swap", "none"],
-)  # fmt: skip
+)
 def test_violations_are_explained(operations: list, broken: set[str], why: str) -> None:
     built_history = single_key_history(*operations)
     verdicts = {
@@ -133,11 +166,16 @@ def test_violations_are_explained(operations: list, broken: set[str], why: str) 
 
 @pytest.mark.parametrize(
     ("name", "holding", "why"),
-    [("memory", {"causal-memory", "causal"}, ""),
-     ("convergence", {"causal-convergence", "causal"},
-      "the first operation read nothing from z, and so did not see the write of the second"),
-     ("neither", set(), "which causally follows the first, read the value of the second")],
-)  # fmt: skip
+    [
+        ("memory", {"causal-memory", "causal"}, ""),
+        (
+            "convergence",
+            {"causal-convergence", "causal"},
+            "the first operation read nothing from z, and so did not see the write of the second",
+        ),
+        ("neither", set(), "which causally follows the first, read the value of the second"),
+    ],
+)
 def test_causal_models_differ(name: str, holding: set[str], why: str) -> None:
     sessions = Sessions(keyed_history(*CAUSAL_EXAMPLES[name]).pairs(), keyed=True)
     verdicts = {model: sessions.judge(model) for model in consistency.MODELS[:4]}
@@ -152,21 +190,45 @@ def test_causal_models_differ(name: str, holding: set[str], why: str) -> None:
 @pytest.mark.parametrize(
     ("operations", "why", "shown"),
     [
-        (CAUSAL_EXAMPLES["neither"],
-         "and client 2's [r x 1] (event 10), which causally follows the first, "
-         "read the value of the second", [0, 2, 4, 6, 10]),
-        ([(0, "write", "x", 1), (0, "write", "y", 1), (1, "read", "y", 1), (1, "read", "x", None)],
-         "client 1 (event 6) read nothing from x, which client 0 (event 0) set to 1; ",
-         [0, 2, 4, 6]),
-        ([(0, "append", "x", 1), (0, "write", "y", 1), (1, "read", "y", 1), (1, "read", "x", [])],
-         "client 1 (event 6) read x without 1, which client 0 (event 0) appended;", [0, 2, 4, 6]),
-        ([(0, "append", "x", 1), (0, "append", "x", 2), (1, "read", "x", [2, 1])],
-         "because client 1 read [2, 1] from x", [0, 2, 4]),
-        ([(0, "read", "x", 2), (0, "write", "y", 1), (1, "read", "y", 1), (1, "write", "x", 2)],
-         "client 1 (event 6) wrote 2 to x, which client 0 (event 0) read; ", [0, 2, 4, 6]),
+        (
+            CAUSAL_EXAMPLES["neither"],
+            "and client 2's [r x 1] (event 10), which causally follows the first, "
+            "read the value of the second",
+            [0, 2, 4, 6, 10],
+        ),
+        (
+            [
+                (0, "write", "x", 1),
+                (0, "write", "y", 1),
+                (1, "read", "y", 1),
+                (1, "read", "x", None),
+            ],
+            "client 1 (event 6) read nothing from x, which client 0 (event 0) set to 1; ",
+            [0, 2, 4, 6],
+        ),
+        (
+            [
+                (0, "append", "x", 1),
+                (0, "write", "y", 1),
+                (1, "read", "y", 1),
+                (1, "read", "x", []),
+            ],
+            "client 1 (event 6) read x without 1, which client 0 (event 0) appended;",
+            [0, 2, 4, 6],
+        ),
+        (
+            [(0, "append", "x", 1), (0, "append", "x", 2), (1, "read", "x", [2, 1])],
+            "because client 1 read [2, 1] from x",
+            [0, 2, 4],
+        ),
+        (
+            [(0, "read", "x", 2), (0, "write", "y", 1), (1, "read", "y", 1), (1, "write", "x", 2)],
+            "client 1 (event 6) wrote 2 to x, which client 0 (event 0) read; ",
+            [0, 2, 4, 6],
+        ),
     ],
     ids=["replaced", "initial", "append", "order", "cycle"],
-)  # fmt: skip
+)
 def test_causal_violations_are_explained(operations: list, why: str, shown: list[int]) -> None:
     verdict = consistency.check(keyed_history(*operations), "causal", keyed=True)
     assert verdict.valid is False

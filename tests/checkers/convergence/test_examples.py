@@ -109,11 +109,15 @@ def test_concurrent_last_reads_that_differ_are_never_valid(
     model: str, results: tuple, marks: set[int], expected: object
 ) -> None:
     events = [
-        ("invoke", 0, "add", 1), ("info", 0, "add", 1),
-        ("invoke", 1, "add", 2), ("info", 1, "add", 2),
-        ("invoke", 2, "read", None), ("invoke", 3, "read", None),
-        ("ok", 2, "read", results[0]), ("ok", 3, "read", results[1]),
-    ]  # fmt: skip
+        ("invoke", 0, "add", 1),
+        ("info", 0, "add", 1),
+        ("invoke", 1, "add", 2),
+        ("info", 1, "add", 2),
+        ("invoke", 2, "read", None),
+        ("invoke", 3, "read", None),
+        ("ok", 2, "read", results[0]),
+        ("ok", 3, "read", results[1]),
+    ]
     history = History(Op(i, i, *event) for i, event in enumerate(events))
     verdict = convergence.check(history.pairs(), model, final_reads=marks)
     assert verdict.valid == expected

@@ -54,18 +54,37 @@ def read_with_balances(first: int, second: int, *numbers: int) -> tuple:
 @pytest.mark.parametrize(
     ("rows", "kind"),
     [
-        ([transfer_with_balances(0, 0, [8, 12]), read_with_balances(8, 12, 0),
-          transfer_with_balances(1, 1, [10, 10]), read_with_balances(10, 10, 0, 1)], None),
-        ([transfer_with_balances(0, 0, [8, 12]), transfer_with_balances(1, 0, [6, 14]),
-          read_with_balances(6, 14, 0, 1), read_with_balances(6, 14, 1, 0)],
-         bank.TRANSFERS_REORDERED),
-        ([transfer_with_balances(0, 0, [8, 12]), transfer_with_balances(1, 1, [10, 10]),
-          transfer_with_balances(2, 0, [8, 12]), read_with_balances(8, 12, 2, 1, 0)],
-         bank.TRANSFERS_REORDERED),
+        (
+            [
+                transfer_with_balances(0, 0, [8, 12]),
+                read_with_balances(8, 12, 0),
+                transfer_with_balances(1, 1, [10, 10]),
+                read_with_balances(10, 10, 0, 1),
+            ],
+            None,
+        ),
+        (
+            [
+                transfer_with_balances(0, 0, [8, 12]),
+                transfer_with_balances(1, 0, [6, 14]),
+                read_with_balances(6, 14, 0, 1),
+                read_with_balances(6, 14, 1, 0),
+            ],
+            bank.TRANSFERS_REORDERED,
+        ),
+        (
+            [
+                transfer_with_balances(0, 0, [8, 12]),
+                transfer_with_balances(1, 1, [10, 10]),
+                transfer_with_balances(2, 0, [8, 12]),
+                read_with_balances(8, 12, 2, 1, 0),
+            ],
+            bank.TRANSFERS_REORDERED,
+        ),
         ([transfer_with_balances(0, 0, [8, 12]), read_with_balances(9, 11, 0)], bank.WRONG_BALANCE),
         ([transfer_with_balances(0, 0, [8, 11]), read_with_balances(8, 12, 0)], bank.WRONG_BALANCE),
     ],
-)  # fmt: skip
+)
 def test_the_list_determines_the_order_and_the_balances(
     rows: list[tuple], kind: str | None
 ) -> None:

@@ -58,8 +58,10 @@ def test_each_violation_of_a_counter_is_found(rows: Any, final: int, kind: str) 
 
 
 def test_overlapping_increments_must_not_return_the_same_sum() -> None:
-    rows = [Row("add", "ok", [0, 1], [0, [1, 1]], 0, 10),
-            Row("add", "ok", [0, 1], [0, [1, 1]], 5, 20)]  # fmt: skip
+    rows = [
+        Row("add", "ok", [0, 1], [0, [1, 1]], 0, 10),
+        Row("add", "ok", [0, 1], [0, [1, 1]], 5, 20),
+    ]
     verdict = CounterAccounting().check(overlapping(rows, final=[(0, 2)]))
     assert verdict.evidence["violations"] == {claim.DUPLICATE_SUM: 1}
 

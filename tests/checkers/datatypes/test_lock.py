@@ -51,8 +51,10 @@ def test_each_violation_of_fencing_tokens_is_found(rows: Any, last: int, kind: s
 
 def test_overlapping_grants_may_have_any_order_but_no_equal_tokens() -> None:
     def check_overlapping_grants(one: int, other: int) -> Any:
-        rows = [Row("acquire", "ok", [0, [1, None]], [0, [1, one]], 0, 10),
-                Row("acquire", "ok", [0, [2, None]], [0, [2, other]], 5, 20)]  # fmt: skip
+        rows = [
+            Row("acquire", "ok", [0, [1, None]], [0, [1, one]], 0, 10),
+            Row("acquire", "ok", [0, [2, None]], [0, [2, other]], 5, 20),
+        ]
         return FencingTokens().check(overlapping(rows, final=[(0, 2)]))
 
     assert check_overlapping_grants(2, 1).valid is True
@@ -184,10 +186,12 @@ def test_every_reply_about_a_lease_is_checked(rows: Any, last: int, valid: bool)
     ids=["late", "early", "same token", "never"],
 )
 def test_leases_with_a_minimum_ttl_must_end_but_not_early(attempts: Any, valid: Any) -> None:
-    recorded = overlapping([
-        Row(*acquire(owner, token), at_ms, at_ms + 1)
-        for owner, (at_ms, token) in enumerate([(0, 1), *attempts])
-    ])  # fmt: skip
+    recorded = overlapping(
+        [
+            Row(*acquire(owner, token), at_ms, at_ms + 1)
+            for owner, (at_ms, token) in enumerate([(0, 1), *attempts])
+        ]
+    )
     assert LinearizableLeases(LEASE_MS, may_end_late=True).check(recorded).valid == valid
     assert LinearizableLeases(LEASE_MS).check(recorded).valid is False
 

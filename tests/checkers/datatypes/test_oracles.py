@@ -358,8 +358,16 @@ def generate_history(workload: OracleWorkload, rng: random.Random) -> list[Row]:
     history = [rows[i] for i in sorted(rows)]
     if workload.final is not None and rng.random() < 0.8:
         last = max(r.ret or r.call for r in history)
-        history.append(Row("read", "ok", [0, None], [0, workload.serve(state, "read", None)],
-                        last + 1, last + 2))  # fmt: skip
+        history.append(
+            Row(
+                "read",
+                "ok",
+                [0, None],
+                [0, workload.serve(state, "read", None)],
+                last + 1,
+                last + 2,
+            )
+        )
     for _ in range(rng.choice((0, 0, 1, 1, 1, 2))):
         answered = [k for k, row in enumerate(history) if row.type == "ok"]
         if answered:

@@ -25,8 +25,18 @@ def check_queue(*rows: tuple, left: list[int]) -> Verdict:
 
 
 def test_a_queue_without_losses_is_valid() -> None:
-    verdict = check_queue(push(1, 1), push(2, 2), push(3, type="fail"), pop(1), pop(2), pop(None),
-                    push(4, type="info"), pop(4), push(5, 1), left=[5])  # fmt: skip
+    verdict = check_queue(
+        push(1, 1),
+        push(2, 2),
+        push(3, type="fail"),
+        pop(1),
+        pop(2),
+        pop(None),
+        push(4, type="info"),
+        pop(4),
+        push(5, 1),
+        left=[5],
+    )
     assert verdict.valid is True, verdict.why
 
 
@@ -82,9 +92,12 @@ def test_a_pop_of_unknown_outcome_may_have_emptied_the_queue() -> None:
 
 
 def test_overlapping_pushes_may_be_popped_in_any_order() -> None:
-    rows = [Row("push", "ok", [0, 1], [0, 1], 0, 10), Row("push", "ok", [0, 2], [0, 2], 5, 20),
-            Row("pop", "ok", [0, None], [0, 2], 30, 31),
-            Row("pop", "ok", [0, None], [0, 1], 40, 41)]  # fmt: skip
+    rows = [
+        Row("push", "ok", [0, 1], [0, 1], 0, 10),
+        Row("push", "ok", [0, 2], [0, 2], 5, 20),
+        Row("pop", "ok", [0, None], [0, 2], 30, 31),
+        Row("pop", "ok", [0, None], [0, 1], 40, 41),
+    ]
     assert QueueAccounting().check(overlapping(rows, final=[(0, [])])).valid is True
 
 

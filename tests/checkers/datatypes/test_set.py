@@ -76,13 +76,17 @@ def test_a_loss_cites_the_add_the_read_that_saw_it_and_the_read_that_lacks_it() 
         "the read by client 1000 at n1 at 0.007 s"
     )
     assert [row["what"] for row in finding["rows"]] == [
-        "add 2", "read 2 elements with 2", "read 1 element without 2",
-    ]  # fmt: skip
+        "add 2",
+        "read 2 elements with 2",
+        "read 1 element without 2",
+    ]
 
 
 def test_a_read_that_overlaps_the_add_is_not_stale() -> None:
-    rows = [Row("add", "ok", [0, 1], [0, [1, True]], 0, 10),
-            Row("read", "ok", [0, None], [0, []], 5, 20)]  # fmt: skip
+    rows = [
+        Row("add", "ok", [0, 1], [0, [1, True]], 0, 10),
+        Row("read", "ok", [0, None], [0, []], 5, 20),
+    ]
     assert SetAccounting().check(overlapping(rows, final=[(0, [1])])).valid is True
 
 

@@ -34,15 +34,24 @@ CASES = {
     "an acknowledged write is gone": ([write(1), write(2), read(2)], 1, False, 0),
     "confirmed by the final read": ([write(1), write(2, "info"), read(2)], 2, True, 1),
     "confirmed only after another node has answered": (
-        [write(1), write(2, "info"), read(2), read(1)], 2, True, 1,
+        [write(1), write(2, "info"), read(2), read(1)],
+        2,
+        True,
+        1,
     ),
     "confirmed by a later write, then gone": (
-        [write(1), write(2, "info"), read(2), cas(2, 3, 2)], 1, False, 1,
+        [write(1), write(2, "info"), read(2), cas(2, 3, 2)],
+        1,
+        False,
+        1,
     ),
     "a comparison that failed wrote nothing, and confirms nothing": (
-        [write(1), write(2, "info"), read(2), cas(9, 3, 2)], 1, True, 2,
+        [write(1), write(2, "info"), read(2), cas(9, 3, 2)],
+        1,
+        True,
+        2,
     ),
-}  # fmt: skip
+}
 
 
 @pytest.mark.parametrize("case", CASES)
@@ -86,9 +95,12 @@ def read_balances(answer: dict) -> tuple:
 
 
 def txn(f: str, type: str, *steps: list) -> tuple:
-    return f, type, [0, [[what, k, None if what == "r" else v] for what, k, v in steps]], [
-        0, [list(step) for step in steps]
-    ]  # fmt: skip
+    return (
+        f,
+        type,
+        [0, [[what, k, None if what == "r" else v] for what, k, v in steps]],
+        [0, [list(step) for step in steps]],
+    )
 
 
 def operation_on_key_0(f: str, type: str, argument: object, result: object) -> tuple:
@@ -299,9 +311,14 @@ def test_a_transaction_is_confirmed_as_a_whole() -> None:
 
 @pytest.mark.parametrize(
     ("elements", "valid"),
-    [((1, 2, 3), True), ((1, 3), False), ((2, 1, 3), False), ((1, 2, 3, 3), False),
-     ((1, 2, 3, 9), False)],
-)  # fmt: skip
+    [
+        ((1, 2, 3), True),
+        ((1, 3), False),
+        ((2, 1, 3), False),
+        ((1, 2, 3, 3), False),
+        ((1, 2, 3, 9), False),
+    ],
+)
 @pytest.mark.parametrize("workload", ["sessions", "replica-reads"])
 def test_an_unconfirmed_element_excuses_no_other_defect(workload, elements, valid) -> None:
     rows = [append(1, 1), append(2, 2), append(3, 3, "info"), read_list(*elements)]

@@ -45,9 +45,13 @@ def check_loss(
 # A split brain: n1 is partitioned after writing 1, and still acknowledges 2, 3 and 6. n2 is
 # promoted and acknowledges 4 and 5.
 SPLIT_BRAIN_WRITES: list[AcknowledgedWrite] = [
-    (1, "n1", 100), (2, "n1", 300), (3, "n1", 500), (4, "n2", 1300), (6, "n1", 1400),
+    (1, "n1", 100),
+    (2, "n1", 300),
+    (3, "n1", 500),
+    (4, "n2", 1300),
+    (6, "n1", 1400),
     (5, "n2", 1500),
-]  # fmt: skip
+]
 
 
 def test_all_lost_writes_are_in_the_evidence() -> None:

@@ -39,8 +39,9 @@ def count_writes_at_risk(
     Args:
         later: The primaries after n1, each as (start time in ms, node).
     """
-    run = overlapping([*(write("k", at, at + 1) for at in range(500, 10_000, 1000)),
-                       read("k", 20_000)])  # fmt: skip
+    run = overlapping(
+        [*(write("k", at, at + 1) for at in range(500, 10_000, 1000)), read("k", 20_000)]
+    )
     changes = [(ms * MS, "s1", node) for ms, node in [(0, "n1"), *later]]
     ops = list(run.history)
     for ms, event in [*events, (21_000, Primaries(changes=changes))]:
@@ -118,8 +119,16 @@ def test_without_lag_samples_the_faults_determine_the_writes_at_risk(
     [("partition-one", {}), ("pause", {"victim": "n2"}), ("kill", {"victim": "n2"})],
 )
 def test_every_lost_write_was_at_risk(tmp_path: Path, kind: str, arguments: Any) -> None:
-    spec = Spec(target="redis-model", environment="simulated", workload="set", nodes=2, rate=50,
-                time_limit_s=8, beyond_tolerance=True, seed=1)  # fmt: skip
+    spec = Spec(
+        target="redis-model",
+        environment="simulated",
+        workload="set",
+        nodes=2,
+        rate=50,
+        time_limit_s=8,
+        beyond_tolerance=True,
+        seed=1,
+    )
     faults = (
         PlannedFault(at_s=2, fault=kind, arguments=arguments, until_s=6),
         PlannedFault(at_s=4, fault="partition-one", arguments={}, until_s=7),

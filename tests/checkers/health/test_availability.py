@@ -230,10 +230,18 @@ def test_unavailability_limit_is_unknown_if_the_slot_owners_are_truncated(end: s
 
 def test_a_shard_that_receives_no_writes_is_not_unavailable() -> None:
     """A period in which no client wrote to a shard is not an outage of that shard."""
-    rows = [Row("write", type, [key, i], [key, i], at, at + 1) for i, (key, type, at) in enumerate([
-        ("a", "fail", 0), ("a", "fail", 300), ("b", "ok", 310), ("b", "ok", 5000),
-        ("a", "ok", 5001),
-    ])]  # fmt: skip
+    rows = [
+        Row("write", type, [key, i], [key, i], at, at + 1)
+        for i, (key, type, at) in enumerate(
+            [
+                ("a", "fail", 0),
+                ("a", "fail", 300),
+                ("b", "ok", 310),
+                ("b", "ok", 5000),
+                ("a", "ok", 5001),
+            ]
+        )
+    ]
     history = overlapping(rows).history
     owned = SlotsSeen(owners={"n1": f"0-{slot_of('b')}=s1 {slot_of('b') + 1}-16383=s2"})
     more = operations(owned, None, len(history), history[-1].time + 1)
@@ -259,8 +267,9 @@ def test_failures_without_a_success_between_them_are_one_outage(
     tries = [("a", "ok", 0), *(("a", "fail", at) for at in range(2000, 11_000, 2000))]
     tries += [("b", "ok", at) for at in range(500, 22_500, 1000)]
     tries += [("a", last, 22_000), ("a", "ok", 22_001)]
-    rows = [Row("write", type, [key, i], [key, i], at, at) for i, (key, type, at) in
-            enumerate(tries)]  # fmt: skip
+    rows = [
+        Row("write", type, [key, i], [key, i], at, at) for i, (key, type, at) in enumerate(tries)
+    ]
     history = overlapping(rows).history
     owned = SlotsSeen(owners={"n1": f"0-{slot_of('b')}=s1 {slot_of('b') + 1}-16383=s2"})
     more = operations(owned, None, len(history), history[-1].time + 1)

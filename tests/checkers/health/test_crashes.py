@@ -251,9 +251,13 @@ class Refusing(RedisModel):
 
 def run_simulation(folder: Path, target: str, nemesis: str = "none") -> tuple[Spec, Results]:
     spec = Spec(
-        target=f"{__name__}:{target}", environment="simulated", nemesis=nemesis, time_limit_s=6,
-        rate=50, seed=1,
-    )  # fmt: skip
+        target=f"{__name__}:{target}",
+        environment="simulated",
+        nemesis=nemesis,
+        time_limit_s=6,
+        rate=50,
+        seed=1,
+    )
     return spec, pipeline.run(spec, Run(folder / "run"))
 
 

@@ -23,9 +23,14 @@ def history_with_error(error: str, call: int, ret: int) -> Recorded:
 @pytest.mark.parametrize("prefix", ["", "connect: "])
 @pytest.mark.parametrize(
     ("call", "ret", "outside"),
-    [(10, 900, True), (900, 1100, False), (900, 2100, False), (1900, 2100, False),
-     (2100, 3000, True)],
-)  # fmt: skip
+    [
+        (10, 900, True),
+        (900, 1100, False),
+        (900, 2100, False),
+        (1900, 2100, False),
+        (2100, 3000, True),
+    ],
+)
 def test_an_unanswered_request_is_suspect_unless_it_overlaps_a_fault(
     prefix: str, call: int, ret: int, outside: bool
 ) -> None:
@@ -47,9 +52,13 @@ def test_a_few_timeouts_after_faults_are_reported_but_do_not_explain_outages() -
 @pytest.mark.parametrize("error", [DRIVER_FAILED, DRIVER_TIMED_OUT, "no leader"])
 def test_only_errors_of_the_database_are_attributed_to_it(error: str) -> None:
     record = RunRecord(
-        spec=Spec(rate=77), command="", started="", target=TargetInfo(target="custom", version=""),
-        environment=EnvironmentInfo(environment="local"), versions={},
-    )  # fmt: skip
+        spec=Spec(rate=77),
+        command="",
+        started="",
+        target=TargetInfo(target="custom", version=""),
+        environment=EnvironmentInfo(environment="local"),
+        versions={},
+    )
     results = judge(history_with_error(error, 10, 4000), record, Register())
     text = "\n".join([*results.warnings, results.claims["availability"].why])
     assert "tested little" in text

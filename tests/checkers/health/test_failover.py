@@ -132,9 +132,13 @@ def test_an_outage_is_reported_even_if_a_stored_run_recorded_no_wait(cause):
 
 def test_an_excused_outage_quotes_the_servers_even_after_another_failover():
     wait = FailoverAwaited(
-        primary="n2", since=10 * S, until=70 * S, timing=TIMING, status=PERMANENT,
+        primary="n2",
+        since=10 * S,
+        until=70 * S,
+        timing=TIMING,
+        status=PERMANENT,
         excused="no-majority",
-    )  # fmt: skip
+    )
     verdict = check(4, [*fault("kill", 10, 70), (99, wait)], replaced_at_s=4)
     replaced, excused = verdict.evidence["outages"]
     assert verdict.valid is True

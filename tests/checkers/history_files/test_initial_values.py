@@ -112,9 +112,13 @@ def test_values_come_from_a_file_and_unused_keys_are_reported(
     ],
 )
 def test_unsupported_uses_are_errors(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], model: str, operation: tuple, values: str,
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    model: str,
+    operation: tuple,
+    values: str,
     error: str,
-) -> None:  # fmt: skip
+) -> None:
     path = tmp_path / "h.json"
     path.write_text(jsonl(operation))
     code, output = run_check(path, capsys, "--model", model, "--initial-per-key", values)
@@ -129,10 +133,14 @@ def test_replacing_nil_by_initial_values_keeps_every_verdict() -> None:
     for seed in seeds(150):
         rng = random.Random(seed)
         plain, level = generate_transactions(rng), rng.choice(list(LEVELS))
-        with_values = history([
-            replace(t, steps=[(f, key, first[key] if v is None else v) for f, key, v in t.steps])
-            for t in plain
-        ])  # fmt: skip
+        with_values = history(
+            [
+                replace(
+                    t, steps=[(f, key, first[key] if v is None else v) for f, key, v in t.steps]
+                )
+                for t in plain
+            ]
+        )
         found = Isolation(level, initial=initial).check(Recorded(with_values))
         json.dumps(found.evidence)
         assert found.valid == Isolation(level).check(Recorded(history(plain))).valid, seed

@@ -82,7 +82,10 @@ def test_more_files_than_descriptors_can_be_checked(tmp_path: Path, options: lis
     done = subprocess.run(
         [sys.executable, "-m", "harness", "check", ".", "--model", "register", *options],
         preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_NOFILE, (20, 20)),
-        cwd=tmp_path, capture_output=True, text=True, check=False,
-    )  # fmt: skip
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     assert done.returncode == 0, done.stdout + done.stderr
     assert "60 histories: 60 valid" in done.stdout

@@ -46,11 +46,15 @@ def write_register_history(
         f, state = ("write", value) if writes else ("read", state)
         events.append((call, "invoke", process, f, value if writes else None))
         events.append((ret, "ok", process, f, state))
-    path.write_text("".join(
-        json.dumps({"index": i, "time": i, "type": kind, "process": process, "f": f,
-                    "value": value}) + "\n"
-        for i, (_, kind, process, f, value) in enumerate(sorted(events, key=lambda e: e[0]))
-    ))  # fmt: skip
+    path.write_text(
+        "".join(
+            json.dumps(
+                {"index": i, "time": i, "type": kind, "process": process, "f": f, "value": value}
+            )
+            + "\n"
+            for i, (_, kind, process, f, value) in enumerate(sorted(events, key=lambda e: e[0]))
+        )
+    )
 
 
 def check_history_file(path: Path, model: str) -> FileCheckResult:
@@ -88,12 +92,18 @@ def test_an_order_explains_all_replies(tmp_path: Path, seed: int, model: str) ->
 
 def test_an_unknown_outcome_takes_effect_only_if_observed(tmp_path: Path) -> None:
     path = tmp_path / "a.jsonl"
-    events = [("invoke", 0, "write", 1), ("invoke", 1, "write", 2), ("invoke", 2, "read", None),
-              ("ok", 2, "read", 2)]  # fmt: skip
-    path.write_text("".join(
-        json.dumps(dict(zip(("type", "process", "f", "value"), event, strict=True))) + "\n"
-        for event in events
-    ))  # fmt: skip
+    events = [
+        ("invoke", 0, "write", 1),
+        ("invoke", 1, "write", 2),
+        ("invoke", 2, "read", None),
+        ("ok", 2, "read", 2),
+    ]
+    path.write_text(
+        "".join(
+            json.dumps(dict(zip(("type", "process", "f", "value"), event, strict=True))) + "\n"
+            for event in events
+        )
+    )
     (witness,) = orders(check_history_file(path, "register"))
     assert witness.orders[0].order == [1, 2]
     assert witness.operations == [0, 1, 2]
@@ -111,10 +121,13 @@ def test_only_small_valid_histories_have_an_order(tmp_path: Path) -> None:
 
 def write_concurrent_transactions(path: Path, *steps: list[list[Any]]) -> None:
     """Write a history in which all transactions are concurrent."""
-    path.write_text("".join(
-        json.dumps({"type": kind, "process": i, "f": "txn", "value": txn_steps}) + "\n"
-        for kind in ("invoke", "ok") for i, txn_steps in enumerate(steps)
-    ))  # fmt: skip
+    path.write_text(
+        "".join(
+            json.dumps({"type": kind, "process": i, "f": "txn", "value": txn_steps}) + "\n"
+            for kind in ("invoke", "ok")
+            for i, txn_steps in enumerate(steps)
+        )
+    )
 
 
 def test_a_write_skew_is_explained_by_snapshots(tmp_path: Path) -> None:
@@ -143,8 +156,9 @@ def test_snapshots_do_not_explain_a_lost_update() -> None:
 
 def test_transactions_of_a_serializable_history_are_in_one_order(tmp_path: Path) -> None:
     path = tmp_path / "a.jsonl"
-    write_concurrent_transactions(path, [["r", "x", 2]], [["append", "l", 1], ["w", "x", 1]],
-                 [["r", "l", [1]], ["w", "x", 2]])  # fmt: skip
+    write_concurrent_transactions(
+        path, [["r", "x", 2]], [["append", "l", 1], ["w", "x", 1]], [["r", "l", [1]], ["w", "x", 2]]
+    )
     (witness,) = orders(check_history_file(path, "serializable"))
     assert witness.orders[0].order == [1, 2, 0]
     assert witness.orders[0].states == ["l: [1], x: 1", "l: [1], x: 2", "l: [1], x: 2"]

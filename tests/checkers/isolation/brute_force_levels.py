@@ -146,9 +146,11 @@ def _has_execution(txns: Sequence[Txn], order: str | None, serial: bool) -> bool
         if running and serial:
             continue
         for txn in txns:
-            if (_can_run_next(txn, txns, done, order)
-                    and all(txn != other for other, _, _ in running)
-                    and _reads_match_snapshot(txn, now)):  # fmt: skip
+            if (
+                _can_run_next(txn, txns, done, order)
+                and all(txn != other for other, _, _ in running)
+                and _reads_match_snapshot(txn, now)
+            ):
                 begun = (txn, data, frozenset(_written_values(txn.steps, now).items()))
                 states.append((done, running | {begun}, data))
     return False
@@ -207,8 +209,9 @@ def _visible_transactions(txn: Txn, level: str, placed: Mapping[Txn, set[Txn]]) 
         if not own or own[0][0] == "append":  # otherwise the read returns only its own write
             version = views.index(value)
             sources = writers[key][:version]  # a list reveals all of its appenders
-            reads.append((sources if isinstance(value, tuple) else sources[-1:],
-                          writers[key][version:]))  # fmt: skip
+            reads.append(
+                (sources if isinstance(value, tuple) else sources[-1:], writers[key][version:])
+            )
     sees = {other for other in placed if _precedes(other, txn, AXIOMS[level])}
     sees.update(*(sources for sources, _ in reads))
     if level == "causal":

@@ -154,9 +154,11 @@ class CycleVerifier:
             assert any(
                 a[:2] == ["r", str(seen["key"])]
                 and (a[2] == seen["value"] or _list_contains(a[2], seen["value"]))
-                and b[:2] == ["r", key] and b[2] != later and not _list_contains(b[2], later)
+                and b[:2] == ["r", key]
+                and b[2] != later
+                and not _list_contains(b[2], later)
                 for a, b in combinations(map(list, steps), 2)
-            )  # fmt: skip
+            )
 
 
 def _list_contains(seen: Any, value: Any) -> bool:

@@ -137,8 +137,12 @@ def _level_holds_for_committed(level: str, txns: Sequence[Txn]) -> bool:
     if level.startswith("strong-session") and "committed" not in level:
         before = _session_order(txns)
     elif level.startswith("str"):
-        before = {(i, j) for i, a in enumerate(txns) for j, b in enumerate(txns)
-                  if a.kind == "ok" and a.ended < b.began}  # fmt: skip
+        before = {
+            (i, j)
+            for i, a in enumerate(txns)
+            for j, b in enumerate(txns)
+            if a.kind == "ok" and a.ended < b.began
+        }
     else:
         before = set()
     if level.endswith("snapshot-isolation"):
@@ -146,8 +150,10 @@ def _level_holds_for_committed(level: str, txns: Sequence[Txn]) -> bool:
             _is_snapshot_execution(order, txns, before) for order in _begins_and_commits(len(txns))
         )
     if level == "strong-partition-serializable":
-        return any(_is_serial(order, txns) and _respects_real_time_per_key(order, txns)
-                   for order in _total_orders(len(txns), set()))  # fmt: skip
+        return any(
+            _is_serial(order, txns) and _respects_real_time_per_key(order, txns)
+            for order in _total_orders(len(txns), set())
+        )
     if level.endswith("serializable"):
         return any(_is_serial(order, txns) for order in _total_orders(len(txns), before))
     sessions = (
@@ -160,8 +166,12 @@ def _level_holds_for_committed(level: str, txns: Sequence[Txn]) -> bool:
 
 
 def _session_order(txns: Sequence[Txn]) -> set[tuple[int, int]]:
-    return {(i, j) for i, a in enumerate(txns) for j, b in enumerate(txns)
-            if i < j and a.process == b.process and a.kind == "ok"}  # fmt: skip
+    return {
+        (i, j)
+        for i, a in enumerate(txns)
+        for j, b in enumerate(txns)
+        if i < j and a.process == b.process and a.kind == "ok"
+    }
 
 
 def _total_orders(count: int, before: set[tuple[int, int]]) -> Iterator[tuple[int, ...]]:

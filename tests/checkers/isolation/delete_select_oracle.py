@@ -60,8 +60,11 @@ def within(value: Any, bounds: Sequence[int | None] | None) -> bool:
 
 
 def _select_rows(state: Mapping[Any, Any], where: Mapping[str, Any]) -> list[list[Any]]:
-    return [[k, v] for k, v in sorted(state.items())
-            if within(k, where.get("keys")) and within(v, where.get("values"))]  # fmt: skip
+    return [
+        [k, v]
+        for k, v in sorted(state.items())
+        if within(k, where.get("keys")) and within(v, where.get("values"))
+    ]
 
 
 def _reads_match_snapshot(txn: Txn, snapshot: State) -> bool:
@@ -96,8 +99,11 @@ def _has_mvcc_execution(txns: Sequence[Txn], order: str | None, serial: bool) ->
         now = dict(data)
         for i, snapshot in running:
             before = dict(snapshot)
-            writes = {k: (v, i) for k, v in _writes(txns[i]).items()
-                      if v is not None or before.get(k, (None,))[0] is not None}  # fmt: skip
+            writes = {
+                k: (v, i)
+                for k, v in _writes(txns[i]).items()
+                if v is not None or before.get(k, (None,))[0] is not None
+            }
             # First committer wins: no written key may have changed since the snapshot.
             if all(now.get(key) == before.get(key) for key in writes):
                 committed = frozenset((now | writes).items())
@@ -147,8 +153,13 @@ def _possible_visible_sets(
     for step, key, fits in _external_reads(txn, {key for t in txns for key in _writes(t)}):
         steps.append(step)
         key_versions = [(None, -1), *versions.get(key, ())]
-        reads.append([({key_versions[i][1]} - {-1}, {other for _, other in key_versions[i + 1 :]})
-                      for i in range(len(key_versions)) if fits(key_versions[i][0])])  # fmt: skip
+        reads.append(
+            [
+                ({key_versions[i][1]} - {-1}, {other for _, other in key_versions[i + 1 :]})
+                for i in range(len(key_versions))
+                if fits(key_versions[i][0])
+            ]
+        )
     if not _reads_own_writes(txn):
         return
     known = {i for i in placed if _precedes(txns[i], txn, AXIOMS[level])}
@@ -194,8 +205,11 @@ def _reads_own_writes(txn: Txn) -> bool:
     for f, key, value in txn.steps if txn.known else ():
         if f == "select":
             rows = dict(value)
-            if any(rows.get(k) != (v if within(k, key.get("keys")) and within(v, key.get("values"))
-                                   else None) for k, v in own.items()):  # fmt: skip
+            if any(
+                rows.get(k)
+                != (v if within(k, key.get("keys")) and within(v, key.get("values")) else None)
+                for k, v in own.items()
+            ):
                 return False
         elif f != "r":
             own[key] = value

@@ -75,13 +75,19 @@ RING = [[["r", f"a{i}", None], ["w", f"a{(i + 1) % 5}", 1]] for i in range(5)]
         ("strict-serializable", [[["r", "x", 1]], [["w", "x", 1]]], []),
         ("strong-session-serializable", [[["w", "x", 1]], [["r", "x", None]]], []),
         ("serializable", [[["w", "x", 1], ["w", "y", 1]], [["r", "x", 1], ["r", "y", None]]], []),
-        ("serializable", [[["r", "x", None], ["w", "y", 1]], [["r", "y", None], ["w", "x", 1]]],
-         []),
-        ("serializable", [[["append", "l", 1], ["append", "m", 1]],
-                          [["append", "l", 2], ["r", "m", []]]], [[["r", "l", [1, 2]]]]),
+        (
+            "serializable",
+            [[["r", "x", None], ["w", "y", 1]], [["r", "y", None], ["w", "x", 1]]],
+            [],
+        ),
+        (
+            "serializable",
+            [[["append", "l", 1], ["append", "m", 1]], [["append", "l", 2], ["r", "m", []]]],
+            [[["r", "l", [1, 2]]]],
+        ),
     ],
     ids=["stale", "replaced", "early", "session", "read-skew", "write-skew", "appends"],
-)  # fmt: skip
+)
 def test_a_two_transaction_cycle_is_preferred_to_a_longer_cycle(
     level: str, pair: list[Steps], others: list[Steps]
 ) -> None:
@@ -133,11 +139,15 @@ def test_explanations_of_consistency_violations_are_true() -> None:
             for fields in random_operations(random.Random(seed))
             for kind in ("invoke", "ok")
         ]
-        single = History(Op(i, i, kind, who, f, [key, value])
-                         for i, (kind, who, f, key, value) in enumerate(events))  # fmt: skip
+        single = History(
+            Op(i, i, kind, who, f, [key, value])
+            for i, (kind, who, f, key, value) in enumerate(events)
+        )
         steps = {"read": "r", "write": "w", "append": "append"}
-        clauses = ExplanationVerifier(Op(i, i, kind, who, "txn", [[steps[f], key, value]])
-                          for i, (kind, who, f, key, value) in enumerate(events))  # fmt: skip
+        clauses = ExplanationVerifier(
+            Op(i, i, kind, who, "txn", [[steps[f], key, value]])
+            for i, (kind, who, f, key, value) in enumerate(events)
+        )
         sessions = Sessions(single.pairs(), keyed=True)
         for model in ("sequential", "causal-convergence", "causal"):
             result = sessions.judge(model)

@@ -230,8 +230,11 @@ def test_verdicts_on_faulty_stores_agree_with_brute_force(seeds: range) -> None:
 def public_isolation_cases() -> list[dict]:
     if not MANIFEST.exists():
         return []
-    return [e for e in json.loads(MANIFEST.read_text())
-            if e["format"].startswith(("awdit", "plume", "polysi"))]  # fmt: skip
+    return [
+        e
+        for e in json.loads(MANIFEST.read_text())
+        if e["format"].startswith(("awdit", "plume", "polysi"))
+    ]
 
 
 @pytest.mark.skipif(not MANIFEST.exists(), reason=NO_PUBLIC_HISTORIES)
@@ -302,38 +305,58 @@ def test_a_transaction_of_unknown_outcome_may_take_effect_later() -> None:
     """The transaction may then take effect after later transactions of its own process."""
     sessions = [[[(W, "x", 1)], [(R, "x", None)]], [[(R, "x", 1)]]]
     recorded = history_of_sessions(*sessions, kinds={(0, 0): "info"})
-    later = History([Op(op.index, op.time, op.type, op.process % 100, op.f, op.value)
-                     for op in recorded])  # fmt: skip
+    later = History(
+        [Op(op.index, op.time, op.type, op.process % 100, op.f, op.value) for op in recorded]
+    )
     assert valid_levels(later) == ALL
 
 
 def history_of_intervals(*transactions: tuple[int, int, list]) -> History:
     """Return a history of (begin, end, steps) transactions, each in its own session."""
-    events = [(at, kind, i, steps) for i, (begin, end, steps) in enumerate(transactions)
-              for at, kind in ((begin, "invoke"), (end, "ok"))]  # fmt: skip
+    events = [
+        (at, kind, i, steps)
+        for i, (begin, end, steps) in enumerate(transactions)
+        for at, kind in ((begin, "invoke"), (end, "ok"))
+    ]
     ordered = sorted(events, key=lambda event: event[0])
-    return History(Op(i, at, kind, process, "txn", [list(step) for step in steps])
-                   for i, (at, kind, process, steps) in enumerate(ordered))  # fmt: skip
+    return History(
+        Op(i, at, kind, process, "txn", [list(step) for step in steps])
+        for i, (at, kind, process, steps) in enumerate(ordered)
+    )
 
 
 @pytest.mark.parametrize(
     ("transactions", "valid"),
     [
         # A reader sees the second of two consecutive writes, but not the first.
-        ([(1, 2, [(W, "x", 1)]), (3, 4, [(W, "y", 1)]), (0, 5, [(R, "y", 1), (R, "x", None)])],
-         True),
+        (
+            [(1, 2, [(W, "x", 1)]), (3, 4, [(W, "y", 1)]), (0, 5, [(R, "y", 1), (R, "x", None)])],
+            True,
+        ),
         # Two transactions read the same version of x. The only serial order reverses them.
-        ([(0, 5, [(R, "y", None), (W, "z", 1)]), (1, 2, [(R, "x", None), (W, "y", 1)]),
-          (3, 4, [(R, "x", None), (R, "z", None)])], True),
+        (
+            [
+                (0, 5, [(R, "y", None), (W, "z", 1)]),
+                (1, 2, [(R, "x", None), (W, "y", 1)]),
+                (3, 4, [(R, "x", None), (R, "z", None)]),
+            ],
+            True,
+        ),
         # As in the previous case, but the two transactions write x instead of reading it.
-        ([(0, 5, [(R, "y", None), (W, "z", 1)]), (1, 2, [(W, "x", 1), (W, "y", 1)]),
-          (3, 4, [(W, "x", 2), (R, "z", None)])], False),
+        (
+            [
+                (0, 5, [(R, "y", None), (W, "z", 1)]),
+                (1, 2, [(W, "x", 1), (W, "y", 1)]),
+                (3, 4, [(W, "x", 2), (R, "z", None)]),
+            ],
+            False,
+        ),
         # Reads of x go backwards while a write of x is in flight.
         ([(0, 5, [(W, "x", 1)]), (1, 2, [(R, "x", 1)]), (3, 4, [(R, "x", None)])], False),
         ([(0, 1, [(W, "x", 1)]), (2, 3, [(R, "x", None)])], False),
     ],
     ids=["reversed", "same-version", "written", "backwards", "stale"],
-)  # fmt: skip
+)
 def test_strong_partition_serializability_requires_real_time_order_per_key(
     transactions: list, valid: bool
 ) -> None:
@@ -358,8 +381,9 @@ def test_a_stronger_level_may_be_decided_first(monkeypatch: pytest.MonkeyPatch) 
     decide = checker._run_native_checker
     monkeypatch.setattr(checker, "_run_native_checker", limited)
     monkeypatch.setattr(Levels, "_serial_levels", ())
-    reverse = history_of_intervals((1, 2, [(W, "x", 1)]), (3, 4, [(W, "y", 1)]),
-                      (0, 5, [(R, "y", 1), (R, "x", None)]))  # fmt: skip
+    reverse = history_of_intervals(
+        (1, 2, [(W, "x", 1)]), (3, 4, [(W, "y", 1)]), (0, 5, [(R, "y", 1), (R, "x", None)])
+    )
     assert Levels(reverse.pairs()).holds("serializable") is True
     assert Levels(reverse.pairs(), timed=False).holds("serializable") == "unknown"
     stale = history_of_intervals((0, 1, [(W, "x", 1)]), (2, 3, [(R, "x", None)]))
@@ -458,8 +482,12 @@ def test_check_accepts_an_isolation_level(
 
 def test_writes_may_take_effect_in_another_order_than_they_completed() -> None:
     """The write that completed first must take effect last, which only a search finds."""
-    sessions = [[[(W, "x", 1)]], [[(W, "x", 2)]], [[(R, "x", 2), (W, "y", 1)]],
-                [[(R, "y", 1), (R, "x", 1)]]]  # fmt: skip
+    sessions = [
+        [[(W, "x", 1)]],
+        [[(W, "x", 2)]],
+        [[(R, "x", 2), (W, "y", 1)]],
+        [[(R, "y", 1), (R, "x", 1)]],
+    ]
     assert isolation.check(history_of_sessions(*sessions), "serializable").valid is True
     others = [[[(W, "z", i)]] for i in range(150)]
     assert isolation.check(history_of_sessions(*sessions, *others), "serializable").valid is True

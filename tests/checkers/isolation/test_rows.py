@@ -238,8 +238,9 @@ def test_an_initial_value_is_not_suggested_for_histories_with_selects(
 ) -> None:
     path = tmp_path / "a.json"
     for step, advised in ((["r", 1, 7], True), (["select", {}, [[1, 7]]], False)):
-        events = [{"type": kind, "process": 0, "f": "txn", "value": [step]}
-               for kind in ("invoke", "ok")]  # fmt: skip
+        events = [
+            {"type": kind, "process": 0, "f": "txn", "value": [step]} for kind in ("invoke", "ok")
+        ]
         path.write_text("\n".join(map(json.dumps, events)))
         assert run_command(["check", str(path), "--model", "serializable"]) == 1
         assert ("--initial" in capsys.readouterr().out) is advised
@@ -297,8 +298,9 @@ def test_deletes_and_selects_are_parsed_from_files(
         ops = delete_select_oracle.generate(random.Random(seed), selects=True)
         if not delete_select_oracle.has_evidence(ops):
             continue
-        value = [{"type": op.type, "process": op.process, "f": "txn", "value": op.value}
-                 for op in ops]  # fmt: skip
+        value = [
+            {"type": op.type, "process": op.process, "f": "txn", "value": op.value} for op in ops
+        ]
         text = "\n".join(map(json.dumps, value))
         if suffix == "edn":
             text = text.replace("null", "nil").replace('":', '"').replace('"keys"', ":keys")
@@ -317,10 +319,13 @@ def test_rows_with_repeated_values_get_the_verdict_of_the_oracle(tmp_path: Path)
     codes: Counter[tuple[bool, int]] = Counter()
     for seed in seeds(150):
         ops = delete_select_oracle.generate(random.Random(seed), selects=True)
-        mapped = [replace(op, value=map_integers(op.value, lambda n: n if n < 2 else 2 + n // 5))
-                for op in ops]  # fmt: skip
-        value = [{"type": op.type, "process": op.process, "f": "txn", "value": op.value}
-                 for op in mapped]  # fmt: skip
+        mapped = [
+            replace(op, value=map_integers(op.value, lambda n: n if n < 2 else 2 + n // 5))
+            for op in ops
+        ]
+        value = [
+            {"type": op.type, "process": op.process, "f": "txn", "value": op.value} for op in mapped
+        ]
         path.write_text("\n".join(map(json.dumps, value)))
         txns = delete_select_oracle.transactions(mapped)
         if delete_select_oracle.has_evidence(mapped):

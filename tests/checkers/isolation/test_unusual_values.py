@@ -51,9 +51,18 @@ FAILED_ATTEMPTS: list[OutcomeAndSteps] = [("fail", [[W, 1, 5]]), ("fail", [[W, 1
         ([*FAILED_ATTEMPTS, ("ok", [[R, 1, 5]])], None, "G1a"),
         ([("fail", [[W, 1, 0]]), ("ok", [[R, 1, 0]])], 0, ""),
     ],
-    ids=["nil-and-empty", "deleted", "aborted-empty", "object", "own", "written-empty", "retried",
-         "never-done", "aborted-initial"],
-)  # fmt: skip
+    ids=[
+        "nil-and-empty",
+        "deleted",
+        "aborted-empty",
+        "object",
+        "own",
+        "written-empty",
+        "retried",
+        "never-done",
+        "aborted-initial",
+    ],
+)
 def test_file_and_memory_checks_give_the_expected_verdict(
     tmp_path: Path, done: list[OutcomeAndSteps], initial: Any, name: str
 ) -> None:

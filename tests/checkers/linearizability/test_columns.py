@@ -50,27 +50,43 @@ def test_columns_return_the_values_of_the_history() -> None:
 
 @pytest.mark.parametrize("model", [Register(), FifoQueue(), ListAppend()])
 def test_values_that_are_equal_in_python_are_equal_in_every_algorithm(model: Model) -> None:
-    f, read = {"Register": ("write", "read"), "FifoQueue": ("enqueue", "dequeue"),
-               "ListAppend": ("append", "read")}[type(model).__name__]  # fmt: skip
+    f, read = {
+        "Register": ("write", "read"),
+        "FifoQueue": ("enqueue", "dequeue"),
+        "ListAppend": ("append", "read"),
+    }[type(model).__name__]
     for more in ([], [("invoke", 5, f, [1, 2])]):
         for seen in (1.0, True):
             shown = [seen] if f == "append" else seen
-            ops = [("invoke", 0, f, 1), ("ok", 0, f, [1, 1] if f == "append" else 1),
-                   ("invoke", 0, read, None), ("ok", 0, read, shown), *more]  # fmt: skip
+            ops = [
+                ("invoke", 0, f, 1),
+                ("ok", 0, f, [1, 1] if f == "append" else 1),
+                ("invoke", 0, read, None),
+                ("ok", 0, read, shown),
+                *more,
+            ]
             assert check(history(*ops), model).valid is True
 
 
 def test_failed_operations_are_left_out_and_a_failed_cas_is_kept_on_request() -> None:
     recorded = history(
-        ("invoke", 0, "cas", [1, 2]), ("fail", 0, "cas", [1, 2]),
-        ("invoke", 0, "cas", [1, 2]), ("fail", 0, "cas", [1, 2], "aborted"),
-        ("invoke", 0, "write", 3), ("fail", 0, "write", 3),
-    )  # fmt: skip
+        ("invoke", 0, "cas", [1, 2]),
+        ("fail", 0, "cas", [1, 2]),
+        ("invoke", 0, "cas", [1, 2]),
+        ("fail", 0, "cas", [1, 2], "aborted"),
+        ("invoke", 0, "write", 3),
+        ("fail", 0, "write", 3),
+    )
     assert len(columns(recorded)) == 0
     table = columns(recorded, observe_differed=True)
     assert [table.value(row) for row in range(len(table))] == [(1, 2, DIFFERED)]
-    extended = [*recorded, Op(6, 6, "invoke", 0, "write", 1), Op(7, 7, "ok", 0, "write", 1),
-           Op(8, 8, "invoke", 0, "cas", [1, 2]), Op(9, 9, "fail", 0, "cas", [1, 2])]  # fmt: skip
+    extended = [
+        *recorded,
+        Op(6, 6, "invoke", 0, "write", 1),
+        Op(7, 7, "ok", 0, "write", 1),
+        Op(8, 8, "invoke", 0, "cas", [1, 2]),
+        Op(9, 9, "fail", 0, "cas", [1, 2]),
+    ]
     assert check(History(extended), CasRegister()).valid is True
     verdict = check(History(extended), CasRegister(), observe_differed=True)
     assert verdict.valid is False
@@ -106,8 +122,9 @@ def test_columns_and_entries_get_the_same_outcome(name: str) -> None:
             op.index = op.time = index
         table = columns(recorded, independent=True, observe_differed=True)
         _, outcomes = decide_columns(table, model, Budget())
-        expected = {k: decide_entries(entries, model, Budget()).valid for k, entries in
-                    enumerate(keys)}  # fmt: skip
+        expected = {
+            k: decide_entries(entries, model, Budget()).valid for k, entries in enumerate(keys)
+        }
         for k, outcome in zip(table.keys, outcomes, strict=True):
             assert outcome.valid is expected[k]
             verdicts.add(outcome.valid)
@@ -141,9 +158,16 @@ class MinimalModel:
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "name",
-    ["register", "cas-register", "cas-register-that-keeps-to-itself", "mutex", "lock", "counter",
-     "fifo-queue"],
-)  # fmt: skip
+    [
+        "register",
+        "cas-register",
+        "cas-register-that-keeps-to-itself",
+        "mutex",
+        "lock",
+        "counter",
+        "fifo-queue",
+    ],
+)
 def test_a_model_need_not_declare_the_versions_of_its_operations(name: str) -> None:
     model, random_request, random_reply = MODEL_CASES[name]
     rng = random_for(f"plain {name}")
@@ -154,10 +178,17 @@ def test_a_model_need_not_declare_the_versions_of_its_operations(name: str) -> N
 
 
 def test_a_small_state_space_is_precomputed() -> None:
-    register, distinct_ops = CasRegister(), [
-        ("read", 1, True), ("write", 1, True), ("write", 2, False), ("cas", (1, 2, 1), True),
-        ("cas", (1, 2, DIFFERED), True), ("read", 7, True),
-    ]  # fmt: skip
+    register, distinct_ops = (
+        CasRegister(),
+        [
+            ("read", 1, True),
+            ("write", 1, True),
+            ("write", 2, False),
+            ("cas", (1, 2, 1), True),
+            ("cas", (1, 2, DIFFERED), True),
+            ("read", 7, True),
+        ],
+    )
     found = EncodedModel(MinimalModel(register), distinct_ops, 1000, Budget())
     none, one, two = found._id_by_state[None], found._id_by_state[1], found._id_by_state[2]
     assert (none, found.states) == (0, 3)
@@ -245,8 +276,22 @@ def test_the_core_releases_the_gil() -> None:
         before = counted[0]
         began = time.monotonic()
         while time.monotonic() - began < 0.2:
-            _core.check(*arrays[:3], None, *arrays[3:], 7, True, None, None, None, 5_000_000,
-                        1 << 30, None, False, False, 1)  # fmt: skip
+            _core.check(
+                *arrays[:3],
+                None,
+                *arrays[3:],
+                7,
+                True,
+                None,
+                None,
+                None,
+                5_000_000,
+                1 << 30,
+                None,
+                False,
+                False,
+                1,
+            )
         assert counted[0] > before + 1000
     finally:
         stop.set()
@@ -271,11 +316,24 @@ def test_the_core_releases_the_gil() -> None:
 )
 def test_inconsistent_columns_are_refused(changed: dict, error: str | None) -> None:
     arguments = {
-        "call": array("q", [0, 2]), "ret": array("q", [1, 3]), "key": None, "letter": None,
-        "requires": array("i", [-1, 1]), "installs": array("i", [1, -1]), "states": 2,
-        "recurs": True, "step": None, "reaches": None, "texts": None, "configurations": 100,
-        "bytes": 1 << 20, "over": None, "zones": True, "orders": False, "threads": 1,
-    } | changed  # fmt: skip
+        "call": array("q", [0, 2]),
+        "ret": array("q", [1, 3]),
+        "key": None,
+        "letter": None,
+        "requires": array("i", [-1, 1]),
+        "installs": array("i", [1, -1]),
+        "states": 2,
+        "recurs": True,
+        "step": None,
+        "reaches": None,
+        "texts": None,
+        "configurations": 100,
+        "bytes": 1 << 20,
+        "over": None,
+        "zones": True,
+        "orders": False,
+        "threads": 1,
+    } | changed
     if error is None:
         assert _core.check(**arguments)[0] == 2
         return

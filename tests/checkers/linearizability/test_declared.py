@@ -137,9 +137,17 @@ def test_a_false_declaration_names_its_operation(write_role: int, message: str) 
     model = Floats()
     model.register_roles = {"read": READ, "write": write_role}
     with pytest.raises(declared.FalseDeclaration, match=message):
-        check(History([Op(0, 0, "invoke", 0, "write", 1), Op(1, 1, "ok", 0, "write", 1),
-                       Op(2, 2, "invoke", 0, "read", None), Op(3, 3, "ok", 0, "read", 1)]),
-              model)  # fmt: skip
+        check(
+            History(
+                [
+                    Op(0, 0, "invoke", 0, "write", 1),
+                    Op(1, 1, "ok", 0, "write", 1),
+                    Op(2, 2, "invoke", 0, "read", None),
+                    Op(3, 3, "ok", 0, "read", 1),
+                ]
+            ),
+            model,
+        )
 
 
 def test_the_replayed_order_is_a_linearization(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -95,9 +95,18 @@ def r(value, call, ret) -> Entry:
         ([w(1, 0, 1), w(2, 2, 3), r(1, 4, 5)], False),
         ([w(1, 0), w(2, 0), r(1, 1, 2), r(2, 3, 4), r(1, 5, 6)], False),
     ],
-    ids=["plain", "stale", "thin-air", "unknown-then-gone", "unknown-late", "tie", "tie-concurrent",
-         "overwritten", "back-and-forth"],
-)  # fmt: skip
+    ids=[
+        "plain",
+        "stale",
+        "thin-air",
+        "unknown-then-gone",
+        "unknown-late",
+        "tie",
+        "tie-concurrent",
+        "overwritten",
+        "back-and-forth",
+    ],
+)
 @pytest.mark.parametrize("zones", [True, False])
 def test_small_register_histories_get_the_expected_verdict(
     entries: list[Entry], valid: bool, zones: bool
@@ -169,8 +178,13 @@ def intractable_history() -> list[Entry]:
     """
     entries = [Entry("cas", (i % 5, 5 + i), True, i, 1000 + i) for i in range(30)]
     entries += [w(i % 5, 100 + i, 2000 + i) for i in range(40)]
-    return [*entries, r(99, 3000, 3001), Entry("write", 99, False, 2999, OPEN), r(3, 3002, 3003),
-            r(99, 3004, 3005)]  # fmt: skip
+    return [
+        *entries,
+        r(99, 3000, 3001),
+        Entry("write", 99, False, 2999, OPEN),
+        r(3, 3002, 3003),
+        r(99, 3004, 3005),
+    ]
 
 
 def as_history(entries: list[Entry]) -> History:
@@ -211,8 +225,11 @@ def test_the_time_budget_holds_for_many_hard_keys() -> None:
 
 
 def test_a_counter_may_be_read_as_a_float() -> None:
-    entries = [Entry("add", 1, False, 0, OPEN), Entry("add", 1, False, 1, OPEN),
-               Entry("read", 2.0, True, 5, 6)]  # fmt: skip
+    entries = [
+        Entry("add", 1, False, 0, OPEN),
+        Entry("add", 1, False, 1, OPEN),
+        Entry("read", 2.0, True, 5, 6),
+    ]
     assert decide_by_key({1: entries}, Counter(), BUDGET)[1].valid is True
 
 
@@ -220,8 +237,10 @@ def test_priorities_are_compared_only_within_one_key() -> None:
     ops = []
     for key, value in (("a", 1), ("b", "x")):
         for f, result in (("insert", value), ("remove-min", value)):
-            ops += [("invoke", 0, f, [key, None if f == "remove-min" else value]),
-                    ("ok", 0, f, [key, result])]  # fmt: skip
+            ops += [
+                ("invoke", 0, f, [key, None if f == "remove-min" else value]),
+                ("ok", 0, f, [key, result]),
+            ]
     assert check(history(*ops), PriorityQueue(), independent=True).valid is True
 
 
@@ -304,20 +323,28 @@ def test_a_change_of_order_midway_skips_no_candidate() -> None:
 
 
 def test_failed_operations_and_unknown_reads_are_left_out() -> None:
-    verdict = check(history(
-        ("invoke", 0, "write", 1), ("fail", 0, "write", 1),
-        ("invoke", 1, "read", None), ("info", 1, "read", None),
-        ("invoke", 0, "read", None), ("ok", 0, "read", None),
-    ), Register())  # fmt: skip
+    verdict = check(
+        history(
+            ("invoke", 0, "write", 1),
+            ("fail", 0, "write", 1),
+            ("invoke", 1, "read", None),
+            ("info", 1, "read", None),
+            ("invoke", 0, "read", None),
+            ("ok", 0, "read", None),
+        ),
+        Register(),
+    )
     assert verdict.valid is True
     assert verdict.evidence["operations"] == 1
 
 
 def test_keys_are_independent() -> None:
     ops = [
-        ("invoke", 0, "write", ["a", 1]), ("ok", 0, "write", ["a", 1]),
-        ("invoke", 0, "read", ["b", None]), ("ok", 0, "read", ["b", None]),
-    ]  # fmt: skip
+        ("invoke", 0, "write", ["a", 1]),
+        ("ok", 0, "write", ["a", 1]),
+        ("invoke", 0, "read", ["b", None]),
+        ("ok", 0, "read", ["b", None]),
+    ]
     assert check(history(*ops), Register(), independent=True).valid is True
     ops += [("invoke", 0, "read", ["a", None]), ("ok", 0, "read", ["a", None])]
     verdict = check(history(*ops), Register(), independent=True)
@@ -337,8 +364,9 @@ def test_an_unsupported_operation_is_an_error() -> None:
 
 def test_a_value_without_a_key_is_an_error() -> None:
     with pytest.raises(ValueError, match=r"operation 0 \(write\): 1 is not \[key, value\]"):
-        check(history(("invoke", 0, "write", 1), ("ok", 0, "write", 1)), Register(),
-              independent=True)  # fmt: skip
+        check(
+            history(("invoke", 0, "write", 1), ("ok", 0, "write", 1)), Register(), independent=True
+        )
 
 
 def test_a_custom_model_needs_only_the_required_members() -> None:
@@ -384,17 +412,23 @@ def test_an_exception_from_the_model_propagates() -> None:
 
 
 def test_an_unknown_outcome_keeps_the_invocation_value() -> None:
-    ops = [("invoke", 0, "write", 1), ("info", 0, "write", None),
-           ("invoke", 1, "read", None), ("ok", 1, "read", 1)]  # fmt: skip
+    ops = [
+        ("invoke", 0, "write", 1),
+        ("info", 0, "write", None),
+        ("invoke", 1, "read", None),
+        ("ok", 1, "read", 1),
+    ]
     assert check(history(*ops), Register()).valid is True
 
 
 def test_equal_times_do_not_hide_the_order_of_the_history() -> None:
     """In virtual time an operation may complete and the next be invoked at one instant."""
     recorded = history(
-        ("invoke", 0, "write", 1), ("ok", 0, "write", 1),
-        ("invoke", 0, "read", None), ("ok", 0, "read", None),
-    )  # fmt: skip
+        ("invoke", 0, "write", 1),
+        ("ok", 0, "write", 1),
+        ("invoke", 0, "read", None),
+        ("ok", 0, "read", None),
+    )
     for op in recorded:
         op.time = 5
     assert check(recorded, Register()).valid is False
@@ -427,10 +461,13 @@ def test_replies_of_a_demoted_node_are_not_checked() -> None:
     from harness.checkers.linearizability import Linearizable
 
     ops = [
-        ("invoke", 0, "write", ["k", 1]), ("ok", 0, "write", ["k", 1]),
-        ("invoke", 0, "read", ["k", None]), ("ok", 0, "read", ["k", 1]),
-        ("invoke", 0, "read", ["k", None]), ("ok", 0, "read", ["k", None], None, "n2", "replica"),
-    ]  # fmt: skip
+        ("invoke", 0, "write", ["k", 1]),
+        ("ok", 0, "write", ["k", 1]),
+        ("invoke", 0, "read", ["k", None]),
+        ("ok", 0, "read", ["k", 1]),
+        ("invoke", 0, "read", ["k", None]),
+        ("ok", 0, "read", ["k", None], None, "n2", "replica"),
+    ]
     assert Linearizable(Register()).check(Recorded(history(*ops))).valid is True
     fenced = Recorded(history(*ops), fenced=True)
     assert Linearizable(Register()).check(fenced).valid is False
@@ -442,9 +479,11 @@ def test_a_run_that_observed_no_write_is_unknown() -> None:
     from harness.checkers.linearizability import Linearizable
 
     ops = [
-        ("invoke", 0, "read", ["k", None]), ("ok", 0, "read", ["k", None]),
-        ("invoke", 0, "write", ["k", 1]), ("ok", 0, "write", ["k", 1]),
-    ]  # fmt: skip
+        ("invoke", 0, "read", ["k", None]),
+        ("ok", 0, "read", ["k", None]),
+        ("invoke", 0, "write", ["k", 1]),
+        ("ok", 0, "write", ["k", 1]),
+    ]
     assert Linearizable(Register()).check(Recorded(history(*ops))).valid == "unknown"
     assert check(history(*ops), Register(), independent=True).valid is True
 
@@ -453,9 +492,11 @@ def test_a_violation_outranks_keys_that_were_not_decided() -> None:
     hard = [("invoke", p, "write", ["hard", p % 2]) for p in range(6)]
     hard += [("ok", p, "write", ["hard", p % 2]) for p in range(6)]
     easy = [
-        ("invoke", 9, "write", ["easy", 1]), ("ok", 9, "write", ["easy", 1]),
-        ("invoke", 9, "read", ["easy", None]), ("ok", 9, "read", ["easy", None]),
-    ]  # fmt: skip
+        ("invoke", 9, "write", ["easy", 1]),
+        ("ok", 9, "write", ["easy", 1]),
+        ("invoke", 9, "read", ["easy", None]),
+        ("ok", 9, "read", ["easy", None]),
+    ]
     small = Budget(configurations=1)
     undecided = check(history(*hard), Register(), independent=True, budget=small)
     assert undecided.valid == "unknown"

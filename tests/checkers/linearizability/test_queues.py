@@ -15,8 +15,9 @@ from harness.models.list_queue import ListQueue
 from tests.support.brute_force import is_linearizable_by_brute_force
 
 
-def random_queue_entries(rng: random.Random, clients: int, pushes: int, *, lengths: bool = True,
-             unknown: float = 0.0) -> list[Entry]:  # fmt: skip
+def random_queue_entries(
+    rng: random.Random, clients: int, pushes: int, *, lengths: bool = True, unknown: float = 0.0
+) -> list[Entry]:
     """Return the operations of continuously busy clients on a correct queue, and a final read.
 
     Args:

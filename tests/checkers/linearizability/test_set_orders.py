@@ -45,8 +45,13 @@ def test_arbitrary_reads_of_all_members_agree_with_brute_force():
 def test_a_slow_read_of_an_earlier_state_may_have_to_come_last():
     """The empty read matches the initial state, but fits only after both removals."""
     rows = [
-        ("add", 0, 3, 8), ("read", (0, 1), 4, 93), ("add", 1, 16, 38), ("read", (), 24, 59),
-        ("remove", (0, True), 36, 55), ("read", (0, 1), 39, 49), ("remove", (1, True), 43, 50),
-    ]  # fmt: skip
+        ("add", 0, 3, 8),
+        ("read", (0, 1), 4, 93),
+        ("add", 1, 16, 38),
+        ("read", (), 24, 59),
+        ("remove", (0, True), 36, 55),
+        ("read", (0, 1), 39, 49),
+        ("remove", (1, True), 43, 50),
+    ]
     entries = [Entry(f, value, True, call, ret) for f, value, call, ret in rows]
     assert decide_by_key({0: entries}, Set(), Budget())[0].valid is True

@@ -81,9 +81,10 @@ def test_every_kind_of_operation_reports_a_key_as_the_same_bytes() -> None:
     model = CommandModel()
     model.by_arguments = (SCRIPT,)
     operations = [
-        ("expire", ("é", 5)), ("write", (("SET", "é", "1"), None)),
+        ("expire", ("é", 5)),
+        ("write", (("SET", "é", "1"), None)),
         ("script", (("EVAL", SCRIPT, "1", "é", "é"), None)),
         ("watched", (("WATCH", "é", ("GET", "é"), ("DEL", "é")), None)),
-    ]  # fmt: skip
+    ]
     assert {key for each in operations for key in model.touched(*each)} == {"é".encode()}
     assert not model.touched("write", (("WATCH", "a"), "OK"))

@@ -54,8 +54,11 @@ def random_set_entries(rng: random.Random, clients: int, operations: int) -> lis
             elif f == "contains":
                 value = value, value in members
             else:
-                value = {"size": len(members), "any": min(members, default=None),
-                         "read": tuple(sorted(members))}[f]  # fmt: skip
+                value = {
+                    "size": len(members),
+                    "any": min(members, default=None),
+                    "read": tuple(sorted(members)),
+                }[f]
             heappush(steps, (now + rng.uniform(1, 3), client, "answer", (f, call, value)))
         else:
             if f == "add":
@@ -187,6 +190,9 @@ def test_small_sets_agree_with_brute_force() -> None:
 
 
 def test_a_removal_without_a_result_may_have_come_first() -> None:
-    entries = [Entry("remove", 0, True, 0, 1), Entry("add", 0, True, 2, 3),
-               Entry("read", (0,), True, 4, 5)]  # fmt: skip
+    entries = [
+        Entry("remove", 0, True, 0, 1),
+        Entry("add", 0, True, 2, 3),
+        Entry("read", (0,), True, 4, 5),
+    ]
     assert decide_set(entries).valid is True

@@ -109,8 +109,9 @@ def test_dropping_a_value_never_creates_a_violation(name: str) -> None:
         checked += 1
 
 
-def operation_events(process: int, f: str, value, call: int, ret: int | None, node: str = "n1",
-              read_argument=None) -> list[Op]:  # fmt: skip
+def operation_events(
+    process: int, f: str, value, call: int, ret: int | None, node: str = "n1", read_argument=None
+) -> list[Op]:
     """Return the invocation of an operation on key "k" and, if `ret` is set, its completion."""
     ops = [Op(0, call, "invoke", process, f, ["k", read_argument if f == "read" else value])]
     if ret is not None:
@@ -135,12 +136,18 @@ def test_a_read_value_that_is_missing_is_explained_in_a_sentence() -> None:
     noise = [
         operation_events(p, "read", 1, i * 1000, i * 1000 + 500) for p, i in enumerate(range(1, 40))
     ]
-    verdict = check(history(
-        operation_events(100, "write", 1, 0, 900), *noise,
-        operation_events(101, "write", 2, SECOND, None),
-        operation_events(102, "read", 2, 2 * SECOND, 2 * SECOND + 10, "n1"),
-        operation_events(103, "read", 1, 3 * SECOND, 3 * SECOND + 10, "n2"),
-    ), Register(), independent=True, of_reads=True)  # fmt: skip
+    verdict = check(
+        history(
+            operation_events(100, "write", 1, 0, 900),
+            *noise,
+            operation_events(101, "write", 2, SECOND, None),
+            operation_events(102, "read", 2, 2 * SECOND, 2 * SECOND + 10, "n1"),
+            operation_events(103, "read", 1, 3 * SECOND, 3 * SECOND + 10, "n2"),
+        ),
+        Register(),
+        independent=True,
+        of_reads=True,
+    )
     assert verdict.valid is False
     assert verdict.why == (
         "key k: client 103 read 1 at n2 at 3.000 s, after client 102 read 2 at n1 by "
@@ -160,9 +167,15 @@ def test_the_witness_of_a_lost_append_has_two_operations() -> None:
     appends = [
         operation_events(100 + p, "append", [p, p + 1], p * 100, p * 100 + 50) for p in range(30)
     ]
-    verdict = check(history(
-        *reads, *appends, operation_events(300, "read", [0, 1, 2], 9000, 9010, "n2"),
-    ), ListAppend(), independent=True)  # fmt: skip
+    verdict = check(
+        history(
+            *reads,
+            *appends,
+            operation_events(300, "read", [0, 1, 2], 9000, 9010, "n2"),
+        ),
+        ListAppend(),
+        independent=True,
+    )
     assert verdict.valid is False
     assert len(verdict.evidence["witnesses"][0]["operations"]) == 2
     assert ", without 29, although client 129 appended 29" in verdict.why
@@ -177,9 +190,14 @@ def test_a_value_that_was_never_written_is_named() -> None:
 
 
 def test_a_failed_compare_and_set_is_explained() -> None:
-    verdict = check(history(
-        operation_events(0, "write", 1, 0, 10), operation_events(1, "cas", [5, 6, 4], 20, 30),
-    ), CasRegister(), independent=True)  # fmt: skip
+    verdict = check(
+        history(
+            operation_events(0, "write", 1, 0, 10),
+            operation_events(1, "cas", [5, 6, 4], 20, 30),
+        ),
+        CasRegister(),
+        independent=True,
+    )
     assert verdict.valid is False
     assert "client 1 compared with 5 and saw 4 at n1" in verdict.why
 
@@ -190,9 +208,14 @@ def cas(old, new, seen, call, ret) -> Entry:
 
 def test_a_witness_includes_the_writer_of_the_value() -> None:
     """Without the writer of the value 2, the last two compare-and-sets look like thin-air reads."""
-    entries = with_pairs([
-        Entry("write", 1, True, 0, 1), cas(1, 2, 1, 2, 3), cas(2, 3, 2, 4, 5), cas(2, 4, 2, 6, 7),
-    ])  # fmt: skip
+    entries = with_pairs(
+        [
+            Entry("write", 1, True, 0, 1),
+            cas(1, 2, 1, 2, 3),
+            cas(2, 3, 2, 4, 5),
+            cas(2, 4, 2, 6, 7),
+        ]
+    )
     outcome = decide_entries(entries, CasRegister(), Budget())
     core = shrink_to_core(entries, CasRegister(), outcome).entries
     assert {e.value for e in core if e.f == "cas"} == {(1, 2, 1), (2, 3, 2), (2, 4, 2)}
@@ -209,26 +232,31 @@ def test_operations_that_a_witness_omits_do_not_explain_it(name: str) -> None:
         history = with_pairs(random_history(model, random_request, random_reply, rng, 8))
         entries = [
             replace(e, value=(*e.value[:2], rng.choice([e.value[0], e.value[2]])))
-            if e.f == "cas" and e.known else e
+            if e.f == "cas" and e.known
+            else e
             for e in sorted(history, key=lambda e: e.call)
-        ]  # fmt: skip
+        ]
         outcome = decide_entries(entries, model, Budget())
         if outcome.valid is not False:
             continue
         found += 1
         core = shrink_to_core(entries, model, outcome).entries
         inside = {id(e.pair) for e in core}
-        context = [replace(e, ret=OPEN) for e in entries
-                   if e.f != "read" and id(e.pair) not in inside]  # fmt: skip
+        context = [
+            replace(e, ret=OPEN) for e in entries if e.f != "read" and id(e.pair) not in inside
+        ]
         assert not brute_force(core + context, model), (core, context)
 
 
 @pytest.mark.parametrize(("wrong", "correct"), ["ab", "ba"])
 def test_a_read_of_an_unreachable_state_is_not_blamed_on_a_correct_field(wrong, correct) -> None:
-    entries = with_pairs([
-        Entry("read", (("a", 1), ("b", 1)), True, 0, 1),
-        Entry("set", (wrong, 1, False), True, 0, 1), Entry("set", (correct, 1, True), True, 0, 1),
-    ])  # fmt: skip
+    entries = with_pairs(
+        [
+            Entry("read", (("a", 1), ("b", 1)), True, 0, 1),
+            Entry("set", (wrong, 1, False), True, 0, 1),
+            Entry("set", (correct, 1, True), True, 0, 1),
+        ]
+    )
     core = shrink_to_core(entries, Hash(), decide_entries(entries, Hash(), Budget()))
     assert [(e.f, e.value) for e in core.entries] == [("set", (wrong, 1, False))]
 
@@ -244,8 +272,11 @@ def test_shrinking_a_large_violation_is_bounded() -> None:
 
 
 def test_registers_whose_values_are_lists_are_explained_as_registers() -> None:
-    ops = [operation_events(0, "write", [1], 0, 10), operation_events(1, "write", [], 20, 30),
-           operation_events(2, "read", [1], 40, 50)]  # fmt: skip
+    ops = [
+        operation_events(0, "write", [1], 0, 10),
+        operation_events(1, "write", [], 20, 30),
+        operation_events(2, "read", [1], 40, 50),
+    ]
     verdict = check(history(*ops), Register(), independent=True)
     assert verdict.valid is False
     assert ", without " not in verdict.why
@@ -268,8 +299,9 @@ def test_the_witness_of_a_long_history_is_a_short_window_if_that_suffices() -> N
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["register", "cas-register", "mutex", "lock",
-                                  "cas-register-that-keeps-to-itself"])  # fmt: skip
+@pytest.mark.parametrize(
+    "name", ["register", "cas-register", "mutex", "lock", "cas-register-that-keeps-to-itself"]
+)
 def test_a_linearizable_history_has_no_refuted_window(
     name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -326,8 +358,11 @@ def test_the_longest_prefixes_are_legal_and_can_not_be_extended(name: str) -> No
     rng = random_for(f"prefix {name}")
     found = 0
     while found < amount(8, 100):
-        entries = with_pairs(sorted(random_history(model, random_request, random_reply, rng, 8),
-                                    key=lambda e: e.call))  # fmt: skip
+        entries = with_pairs(
+            sorted(
+                random_history(model, random_request, random_reply, rng, 8), key=lambda e: e.call
+            )
+        )
         outcome = decide_entries(entries, model, Budget())
         if outcome.valid is not False:
             continue
@@ -350,10 +385,15 @@ def test_the_longest_prefixes_are_legal_and_can_not_be_extended(name: str) -> No
 
 
 def test_a_prefix_explains_why_it_cannot_be_extended() -> None:
-    verdict = check(history(
-        operation_events(0, "write", 1, 0, 10), operation_events(1, "write", 2, 20, 30),
-        operation_events(2, "read", 1, 40, 50),
-    ), Register(), independent=True)  # fmt: skip
+    verdict = check(
+        history(
+            operation_events(0, "write", 1, 0, 10),
+            operation_events(1, "write", 2, 20, 30),
+            operation_events(2, "read", 1, 40, 50),
+        ),
+        Register(),
+        independent=True,
+    )
     (prefix,) = verdict.evidence["witnesses"][0]["prefixes"]
     assert prefix["words"] == (
         "client 0 wrote 1, client 1 wrote 2; cannot be extended by client 2 read 1 "
@@ -384,8 +424,9 @@ def test_a_window_of_transactions_is_a_witness() -> None:
 
 
 def test_elements_may_be_lists() -> None:
-    verdict = check_sequential(ListAppend(), ("append", [[1, 2], None]), ("append", [[3, 4], None]),
-                   ("read", [[3, 4]]))  # fmt: skip
+    verdict = check_sequential(
+        ListAppend(), ("append", [[1, 2], None]), ("append", [[3, 4], None]), ("read", [[3, 4]])
+    )
     assert verdict.valid is False
     assert "without [1, 2], although" in verdict.why
 
@@ -400,9 +441,15 @@ def test_nil_in_a_read_of_a_set_has_a_counterexample() -> None:
 
 def test_a_window_of_a_set_does_not_begin_empty() -> None:
     verdict = check_sequential(
-        Set(), ("add", 1), ("contains", [1, True]), ("add", 2), ("remove", 2), ("add", 2),
-        *[("read", [1, 2])] * 40, ("read", [1]),
-    )  # fmt: skip
+        Set(),
+        ("add", 1),
+        ("contains", [1, True]),
+        ("add", 2),
+        ("remove", 2),
+        ("add", 2),
+        *[("read", [1, 2])] * 40,
+        ("read", [1]),
+    )
     assert verdict.valid is False
     (witness,) = verdict.evidence["witnesses"]
     assert len(witness["operations"]) > 1
@@ -410,16 +457,22 @@ def test_a_window_of_a_set_does_not_begin_empty() -> None:
 
 
 def test_the_witness_of_a_counter_keeps_updates_that_may_explain_it() -> None:
-    entries = with_pairs([
-        Entry("read", -2, True, 0, 3), Entry("add", -2, False, 1, OPEN),
-        Entry("add", (-2, -2), True, 4, 5),
-    ])  # fmt: skip
+    entries = with_pairs(
+        [
+            Entry("read", -2, True, 0, 3),
+            Entry("add", -2, False, 1, OPEN),
+            Entry("add", (-2, -2), True, 4, 5),
+        ]
+    )
     (outcome,) = decide_by_key({1: entries}, Counter(), Budget()).values()
     assert outcome.valid is False
     core = shrink_to_core(entries, Counter(), outcome)
     assert core.minimal
-    left_out = [replace(e, ret=OPEN) for e in entries
-                if e.f == "add" and all(e.pair is not x.pair for x in core.entries)]  # fmt: skip
+    left_out = [
+        replace(e, ret=OPEN)
+        for e in entries
+        if e.f == "add" and all(e.pair is not x.pair for x in core.entries)
+    ]
     assert not brute_force([*core.entries, *left_out], Counter())
 
 
@@ -489,21 +542,28 @@ def explain_core(core: list[Entry], model: Model) -> str:
 def test_reads_of_different_keys_are_not_explained_as_a_lost_value() -> None:
     """The commands belong to one object, but read different keys."""
     model = load("harness.models", "redis")()
-    entries = with_pairs([
-        Entry("write", (("MSET", "a", "1", "b", "2"), "OK"), True, 0, 1),
-        Entry("read", (("GET", "a"), "1"), True, 2, 3),
-        Entry("read", (("GET", "b"), "3"), True, 4, 5),
-    ])  # fmt: skip
+    entries = with_pairs(
+        [
+            Entry("write", (("MSET", "a", "1", "b", "2"), "OK"), True, 0, 1),
+            Entry("read", (("GET", "a"), "1"), True, 2, 3),
+            Entry("read", (("GET", "b"), "3"), True, 4, 5),
+        ]
+    )
     explanation = explain_core(entries, model)
     assert "GET b" in explanation
     assert "GET a" not in explanation
 
 
 def test_a_value_that_may_have_been_written_again_is_not_called_lost() -> None:
-    entries = with_pairs([
-        Entry("write", 4, True, 0, 1), Entry("write", 3, True, 2, 3), Entry("read", 3, True, 4, 5),
-        Entry("write", 4, False, 6, OPEN), Entry("read", 4, True, 7, 8),
-    ])  # fmt: skip
+    entries = with_pairs(
+        [
+            Entry("write", 4, True, 0, 1),
+            Entry("write", 3, True, 2, 3),
+            Entry("read", 3, True, 4, 5),
+            Entry("write", 4, False, 6, OPEN),
+            Entry("read", 4, True, 7, 8),
+        ]
+    )
     for core, lost in ((entries, False), ([*entries[:3], entries[4]], True)):
         explanation = explain_core(core, Register())
         assert ("a value that was read is missing" in explanation) is lost

@@ -28,11 +28,16 @@ BALANCE_FIELDS: Sequence[Path] = [("balances", 0), ("balances", 1)]
 # By workload and operation: the index paths that lead to the reply within a completion's value,
 # which also repeats the request.
 REPLY_PATHS: dict[str, dict[str, Sequence[Path]]] = {
-    "bank": {"read": [("0",), ("1",), ("2",), ("transfers",)],
-             "transfer": BALANCE_FIELDS, "transfer-script": BALANCE_FIELDS},
+    "bank": {
+        "read": [("0",), ("1",), ("2",), ("transfers",)],
+        "transfer": BALANCE_FIELDS,
+        "transfer-script": BALANCE_FIELDS,
+    },
     "counter": {"read": WHOLE_VALUE, "add": RESULT_FIELD},
-    "keyspace": {**dict.fromkeys(("read", "size", "any"), WHOLE_VALUE),
-                 **dict.fromkeys(("contains", "remove"), RESULT_FIELD)},
+    "keyspace": {
+        **dict.fromkeys(("read", "size", "any"), WHOLE_VALUE),
+        **dict.fromkeys(("contains", "remove"), RESULT_FIELD),
+    },
     "lock": {"read": WHOLE_VALUE, "acquire": RESULT_FIELD, "release": RESULT_FIELD},
     "queue": {"read": WHOLE_VALUE, "pop": WHOLE_VALUE, "push": RESULT_FIELD},
     "register": {"read": WHOLE_VALUE, "cas": [(2,)], "cas-watch": [(2,)]},
@@ -42,7 +47,7 @@ REPLY_PATHS: dict[str, dict[str, Sequence[Path]]] = {
     "stream": {"read": WHOLE_VALUE, "pop": WHOLE_VALUE, "ack": RESULT_FIELD, "look": RESULT_FIELD},
     "ttl": {"read": WHOLE_VALUE, "left": WHOLE_VALUE, "touch": WHOLE_VALUE},
     "wait": {"read": WHOLE_VALUE},
-}  # fmt: skip
+}
 SORTED_READ_WORKLOADS = {"set", "keyspace"}  # workloads whose reads are sorted sets
 # Commands whose replies depend on chance, on the time, or on an order that the server may choose.
 NONDETERMINISTIC_COMMANDS = {"HRANDFIELD", "SPOP", "SRANDMEMBER", "XADD", "ZRANDMEMBER"}
@@ -193,8 +198,10 @@ def _exchange_replies(one: ReplyField, other: ReplyField) -> dict[int, Op] | Non
     """Return completions in which two operations got each other's reply; None if no change."""
     if one.value == other.value or one.pair is other.pair:
         return None
-    return {one.pair.done.index: one.with_value(other.value),
-            other.pair.done.index: other.with_value(one.value)}  # fmt: skip
+    return {
+        one.pair.done.index: one.with_value(other.value),
+        other.pair.done.index: other.with_value(one.value),
+    }
 
 
 # --- corrupted times, and lost replies
@@ -216,8 +223,14 @@ def _shift_ttl(rng: random.Random, pairs: Sequence[Pair]) -> dict[int, Op] | Non
 
 def _shift_ttl_reply(rng: random.Random, pairs: Sequence[Pair]) -> dict[int, Op] | None:
     """Add some seconds to a TTL or expiry time that the `commands` workload read."""
-    timed = [p for p in pairs if p.type == "ok" and p.invoke.value[1][0][0] in TTL_UNIT_MS
-             and isinstance(p.value[1][1], int) and p.value[1][1] > 0]  # fmt: skip
+    timed = [
+        p
+        for p in pairs
+        if p.type == "ok"
+        and p.invoke.value[1][0][0] in TTL_UNIT_MS
+        and isinstance(p.value[1][1], int)
+        and p.value[1][1] > 0
+    ]
     if not timed:
         return None
     pair = rng.choice(timed)
@@ -235,8 +248,10 @@ def _shift_operation(rng: random.Random, pairs: Sequence[Pair], until: int) -> d
     by = rng.choice((-1, 1)) * rng.randint(*OPERATION_SHIFT_MS) * MS
     if pair.invoke.time + by < 0:
         return None
-    return {op.index: replace(op, time=op.time + by, process=RETIRED_PROCESS_OFFSET - 1)
-            for op in (pair.invoke, pair.done)}  # fmt: skip
+    return {
+        op.index: replace(op, time=op.time + by, process=RETIRED_PROCESS_OFFSET - 1)
+        for op in (pair.invoke, pair.done)
+    }
 
 
 def drop_replies(history: History, rng: random.Random, count: int) -> History:

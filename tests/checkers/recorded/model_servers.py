@@ -37,8 +37,11 @@ def keyspace(state: frozenset, f: str, request: Any, recorded_reply: Any) -> tup
         return [request, request in state], state - {request}
     if f == "any":  # RANDOMKEY may return any key
         return recorded_reply if recorded_reply in state else min(state, default=None), state
-    answers = {"contains": lambda: [request, request in state], "size": lambda: len(state),
-               "read": lambda: sorted(state)}  # fmt: skip
+    answers = {
+        "contains": lambda: [request, request in state],
+        "size": lambda: len(state),
+        "read": lambda: sorted(state),
+    }
     return answers[f](), state
 
 

@@ -48,8 +48,14 @@ class Step:
 def step_of(pair: Pair) -> Step:
     known = pair.type == "ok"
     request = pair.invoke.how if pair.invoke.f == "pop" else pair.invoke.value[1]
-    return Step(pair.invoke.f, request, pair.value[1] if known else None,
-                (pair.invoke.time, pair.invoke.index), return_moment(pair), known)  # fmt: skip
+    return Step(
+        pair.invoke.f,
+        request,
+        pair.value[1] if known else None,
+        (pair.invoke.time, pair.invoke.index),
+        return_moment(pair),
+        known,
+    )
 
 
 def return_moment(pair: Pair) -> Moment:
@@ -146,8 +152,11 @@ def queue_oracle(server: Server) -> Callable[[Sequence[Pair]], bool]:
         for step in steps:
             if step.f == "read" and step.known:
                 leaves |= {v: ((inf, i), (inf, i)) for i, v in enumerate(step.reply)}
-        leaves |= {step.reply: (step.call, step.ret)
-                   for step in steps if step.f == "pop" and step.reply is not None}  # fmt: skip
+        leaves |= {
+            step.reply: (step.call, step.ret)
+            for step in steps
+            if step.f == "pop" and step.reply is not None
+        }
 
         def serve(state: Any, f: str, request: Any, recorded_reply: Any) -> tuple[Any, Any]:
             if f == "push" and request in leaves:
@@ -191,13 +200,18 @@ def is_valid_ttl_history(pairs: Sequence[Pair]) -> bool:
     if not sets:
         return all(read.reply is None for read in reads)
     (set_step,) = sets
-    if any(read.f != "left" and read.reply not in (None, pairs[0].invoke.value[0])
-           for read in reads):  # fmt: skip
+    if any(
+        read.f != "left" and read.reply not in (None, pairs[0].invoke.value[0]) for read in reads
+    ):
         return False  # the workload stores each key's number as its value
     ttl = set_step.request * MS
     ends = {moment[0] for read in reads for moment in (read.call, read.ret)}
-    reported_expiries = {end + read.reply * MS for read in reads if read.f == "left" and read.reply
-            for end in (read.call[0], read.ret[0])}  # fmt: skip
+    reported_expiries = {
+        end + read.reply * MS
+        for read in reads
+        if read.f == "left" and read.reply
+        for end in (read.call[0], read.ret[0])
+    }
     errors = {
         by + rounded
         for by in (-MAX_INTERVAL_ERROR_NS, 0, MAX_INTERVAL_ERROR_NS)
@@ -261,17 +275,24 @@ def is_valid_replicated_list_history(pairs: Sequence[Pair]) -> bool:
         )
 
     for read in at_nodes:
-        earlier = [p for p in at_nodes if p.done.node == read.done.node
-                   and p.done.index < read.invoke.index]  # fmt: skip
+        earlier = [
+            p
+            for p in at_nodes
+            if p.done.node == read.done.node and p.done.index < read.invoke.index
+        ]
         if any(len(p.value[1]) > len(read.value[1]) for p in earlier):
             return False
-        if any(p.done.index < read.invoke.index and p.invoke.value[1] not in read.value[1]
-               for p in replicated):  # fmt: skip
+        if any(
+            p.done.index < read.invoke.index and p.invoke.value[1] not in read.value[1]
+            for p in replicated
+        ):
             return False
     return is_linearizable(
-        [step_of(p) for p in at_primary], (), model_servers.growing_list,
+        [step_of(p) for p in at_primary],
+        (),
+        model_servers.growing_list,
         lambda log: all(is_prefix(read, log) for read in at_nodes),
-    )  # fmt: skip
+    )
 
 
 def is_valid_replicated_register_history(pairs: Sequence[Pair]) -> bool:

@@ -216,10 +216,18 @@ def test_an_old_read_still_counts_after_many_overlapping_reads() -> None:
 
 
 def test_lost_reads_are_counted_with_where_they_were_first_seen() -> None:
-    verdict = LostReads().check(history(
-        append(1, 1, 0), append(2, 2, 2), read("n2", [1, 2], 5), read(None, [1, 2], 7),
-        read("n1", [1, 2], 15), read("n2", [1], 20), read(None, [1], 22), final_at=19,
-    ))  # fmt: skip
+    verdict = LostReads().check(
+        history(
+            append(1, 1, 0),
+            append(2, 2, 2),
+            read("n2", [1, 2], 5),
+            read(None, [1, 2], 7),
+            read("n1", [1, 2], 15),
+            read("n2", [1], 20),
+            read(None, [1], 22),
+            final_at=19,
+        )
+    )
     assert verdict.judged is False
     assert verdict.evidence["gone"] == 1
     assert verdict.evidence["first_seen_on_a_replica"] == 1
@@ -228,10 +236,15 @@ def test_lost_reads_are_counted_with_where_they_were_first_seen() -> None:
 
 def test_staleness_is_measured_from_the_first_missed_acknowledgement() -> None:
     ms = 1_000_000
-    verdict = Staleness().check(history(
-        append(1, 1, 0, 1 * ms), append(2, 2, 2 * ms, 3 * ms), append(3, 3, 4 * ms, 5 * ms),
-        read("n2", [1], 13 * ms, 14 * ms), read("n2", [1, 2, 3], 20 * ms, 21 * ms),
-    ))  # fmt: skip
+    verdict = Staleness().check(
+        history(
+            append(1, 1, 0, 1 * ms),
+            append(2, 2, 2 * ms, 3 * ms),
+            append(3, 3, 4 * ms, 5 * ms),
+            read("n2", [1], 13 * ms, 14 * ms),
+            read("n2", [1, 2, 3], 20 * ms, 21 * ms),
+        )
+    )
     assert verdict.evidence["n2"]["ms"]["max"] == 10.0
     assert verdict.evidence["n2"]["versions"]["max"] == 2
     assert "1 of 2 replica reads were stale" in verdict.why
@@ -240,9 +253,12 @@ def test_staleness_is_measured_from_the_first_missed_acknowledgement() -> None:
 def test_a_read_that_lacks_only_lost_values_is_not_stale() -> None:
     ms = 1_000_000
     built = history(
-        append(1, 1, 0), append(2, 2, 2), read("n2", [1], 50 * ms), read(None, [1], 100 * ms),
+        append(1, 1, 0),
+        append(2, 2, 2),
+        read("n2", [1], 50 * ms),
+        read(None, [1], 100 * ms),
         final_at=60 * ms,
-    )  # fmt: skip
+    )
     verdict = Staleness().check(built)
     assert verdict.evidence["n2"]["versions"]["max"] == 0
     assert (

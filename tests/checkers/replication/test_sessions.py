@@ -21,8 +21,19 @@ def sequential_history(*operations: tuple) -> Recorded:
         request = [0, value if f == "append" else None]
         ops.append(Op(len(ops), len(ops), "invoke", process, f, request, node=node))
         reply = [value, None] if f == "append" else value
-        ops.append(Op(len(ops), len(ops), "ok", process, f, [0, reply], None, node or "n1",
-                      everywhere=bool(everywhere)))  # fmt: skip
+        ops.append(
+            Op(
+                len(ops),
+                len(ops),
+                "ok",
+                process,
+                f,
+                [0, reply],
+                None,
+                node or "n1",
+                everywhere=bool(everywhere),
+            )
+        )
     return Recorded(ops)
 
 
@@ -85,8 +96,10 @@ def test_guaranteed_models_decide_the_verdict() -> None:
         verdict = ModelsByNode(prefixes=prefixes).check(sequential_history(*backwards))
         assert verdict.judged is prefixes
         assert verdict.valid is not prefixes
-    assert "reads on n2 violate monotonic-reads: client 1 read [1]" in ModelsByNode(
-        prefixes=True).check(sequential_history(*backwards)).why  # fmt: skip
+    assert (
+        "reads on n2 violate monotonic-reads: client 1 read [1]"
+        in ModelsByNode(prefixes=True).check(sequential_history(*backwards)).why
+    )
 
 
 def test_an_undecided_guarantee_is_unknown(monkeypatch: pytest.MonkeyPatch) -> None:

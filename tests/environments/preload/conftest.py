@@ -42,8 +42,15 @@ class PreloadedDisk:
         return asyncio.run(self.machine.send_command(order, value))
 
     def run(self, *argv: str) -> str:
-        done = subprocess.run(argv, env=self.env, cwd=self.data, capture_output=True, text=True,
-                              check=False, timeout=60)  # fmt: skip
+        done = subprocess.run(
+            argv,
+            env=self.env,
+            cwd=self.data,
+            capture_output=True,
+            text=True,
+            check=False,
+            timeout=60,
+        )
         assert done.returncode == 0, done.stderr
         return done.stdout
 

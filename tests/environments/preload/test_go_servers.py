@@ -32,8 +32,15 @@ def test_clock_faults_are_refused_even_with_disk_faults(tmp_path: Path) -> None:
 @pytest.mark.parametrize("no_fsync", ["false", "true"])
 def test_a_power_loss_loses_writes_only_without_fsync(tmp_path: Path, no_fsync: str) -> None:
     run = harness(
-        tmp_path, *ETCD, "--nodes=1", *sequential_plan(tmp_path, "power-all"), *OVERTIME,
-        "--option", f"unsafe-no-fsync={no_fsync}", "--env-option", "unsynced=lost",
-    )  # fmt: skip
+        tmp_path,
+        *ETCD,
+        "--nodes=1",
+        *sequential_plan(tmp_path, "power-all"),
+        *OVERTIME,
+        "--option",
+        f"unsafe-no-fsync={no_fsync}",
+        "--env-option",
+        "unsynced=lost",
+    )
     assert run.code == (no_fsync == "true"), run.out + run.err
     assert run.results["claims"]["set"]["valid"] is (no_fsync == "false")

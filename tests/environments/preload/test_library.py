@@ -160,10 +160,27 @@ def test_redis_survives_power_loss_only_with_appendfsync_always(
 ) -> None:
     folder = tmp_path / "a folder: with more"
     folder.mkdir()
-    result = harness(folder, "--workload", "set", "--nemesis", nemesis, "--option",
-                  "appendonly=yes", "--option", f"appendfsync={appendfsync}", "--time-limit", "5",
-                  "--interval", "0.8", "--rate", "200", "--seed", "1",
-                  "--env-option", "unsynced=lost")  # fmt: skip
+    result = harness(
+        folder,
+        "--workload",
+        "set",
+        "--nemesis",
+        nemesis,
+        "--option",
+        "appendonly=yes",
+        "--option",
+        f"appendfsync={appendfsync}",
+        "--time-limit",
+        "5",
+        "--interval",
+        "0.8",
+        "--rate",
+        "200",
+        "--seed",
+        "1",
+        "--env-option",
+        "unsynced=lost",
+    )
     assert result.code == code, result.out + result.err
     assert ("guarantee Under power-all faults: with appendfsync always" in result.out) == bool(code)
 
@@ -196,10 +213,27 @@ def test_a_server_that_syncs_directly_is_never_invalid(tmp_path: Path, how: str,
         f'#!/bin/sh\nLD_PRELOAD="{shim} $LD_PRELOAD" exec {find_server("redis")} "$@"\n'
     )
     binary.chmod(0o700)
-    result = harness(tmp_path, "--nodes", "1", "--binary", str(binary), "--workload", "set",
-                  "--nemesis", "power", "--option", "appendonly=yes", "--option",
-                  "appendfsync=always", "--time-limit", "3", "--interval", "0.5",
-                  "--seed", "1")  # fmt: skip
+    result = harness(
+        tmp_path,
+        "--nodes",
+        "1",
+        "--binary",
+        str(binary),
+        "--workload",
+        "set",
+        "--nemesis",
+        "power",
+        "--option",
+        "appendonly=yes",
+        "--option",
+        "appendfsync=always",
+        "--time-limit",
+        "3",
+        "--interval",
+        "0.5",
+        "--seed",
+        "1",
+    )
     assert result.code == code, result.out + result.err
     assert (
         "n1: the server synced a file with a direct system call" in result.results["why"]

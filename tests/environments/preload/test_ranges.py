@@ -73,15 +73,17 @@ class Oracle:
             at = rng.randrange(size) // PAGE * PAGE
             length = min(length, size - at)
         byte = bytes([64 + len(self.lines)])
-        self.lines.append({
-            "write": f"os.pwrite(f, {byte} * {length}, {at})",
-            "dsync": f"os.pwrite(d, {byte} * {length}, {at})",
-            "store": f"mmap.mmap(f, {length}, offset={at})[:] = {byte} * {length}",
-            "msync": f"mmap.mmap(f, 0).flush({at}, {length})",
-            "resize": f"os.ftruncate(f, {at + length})",
-            "fsync": "os.fsync(f)",
-            "fail": f"os.system({self.arm!r})\ntry: os.fsync(f)\nexcept OSError: pass",
-        }[call])  # fmt: skip
+        self.lines.append(
+            {
+                "write": f"os.pwrite(f, {byte} * {length}, {at})",
+                "dsync": f"os.pwrite(d, {byte} * {length}, {at})",
+                "store": f"mmap.mmap(f, {length}, offset={at})[:] = {byte} * {length}",
+                "msync": f"mmap.mmap(f, 0).flush({at}, {length})",
+                "resize": f"os.ftruncate(f, {at + length})",
+                "fsync": "os.fsync(f)",
+                "fail": f"os.system({self.arm!r})\ntry: os.fsync(f)\nexcept OSError: pass",
+            }[call]
+        )
         if call in ("write", "dsync", "store"):
             self.write(at, byte * length)
         if call == "resize":
@@ -128,8 +130,10 @@ def test_random_programs_lose_what_a_plain_page_cache_loses(disk, calls):
 @pytest.mark.parametrize("rewrite", ["", "m[:1] = b'x'", "os.pwrite(f, b'x', 0)"])
 def test_a_mapped_page_must_be_written_again_after_a_failed_sync(disk, rewrite):
     disk.order("sync", 1)
-    disk.python(f"{OPEN}m = mmap.mmap(f, 0)\nm[:1] = b'x'\ntry: m.flush()\nexcept OSError: pass\n"
-                f"{rewrite}\nm.flush()\nm[-1:] = b'y'\nm.flush()")  # fmt: skip
+    disk.python(
+        f"{OPEN}m = mmap.mmap(f, 0)\nm[:1] = b'x'\ntry: m.flush()\nexcept OSError: pass\n"
+        f"{rewrite}\nm.flush()\nm[-1:] = b'y'\nm.flush()"
+    )
     left = disk.cut()["f"]
     if "stored its bytes again" in str(disk.bypassed):
         pytest.skip("the kernel does not report dirty pages")
@@ -138,8 +142,10 @@ def test_a_mapped_page_must_be_written_again_after_a_failed_sync(disk, rewrite):
 
 def test_other_stores_after_a_failed_sync_are_a_named_blind_spot(disk):
     disk.order("sync", 1)
-    disk.python(f"{OPEN}m = mmap.mmap(f, 0)\nm[:1] = b'x'\ntry: m.flush()\nexcept OSError: pass\n"
-                "m[-1:] = b'y'\nm.flush()")  # fmt: skip
+    disk.python(
+        f"{OPEN}m = mmap.mmap(f, 0)\nm[:1] = b'x'\ntry: m.flush()\nexcept OSError: pass\n"
+        "m[-1:] = b'y'\nm.flush()"
+    )
     disk.cut()
     assert "'f' is mapped" in disk.bypassed[0]
 
@@ -189,8 +195,9 @@ def test_a_power_loss_follows_no_link(bench, tmp_path):
     for folder in (bench.data / "sub", tmp_path / "mine"):
         folder.mkdir()
         (folder / "f").write_text(folder.name)
-    bench.python("open('sub/f', 'w')\nos.remove('sub/f')\nos.rmdir('sub')\n"
-                 "os.symlink('../mine', 'sub')")  # fmt: skip
+    bench.python(
+        "open('sub/f', 'w')\nos.remove('sub/f')\nos.rmdir('sub')\nos.symlink('../mine', 'sub')"
+    )
     bench.cut()
     assert (tmp_path / "mine" / "f").read_text() == "mine"
 

@@ -62,9 +62,12 @@ def disk(tmp_path: Path) -> SupervisedDisk:
 @contextlib.contextmanager
 def running(disk: SupervisedDisk, *argv: str) -> Iterator[subprocess.Popen[bytes]]:
     with subprocess.Popen(
-        [*disk.prefix, *argv], cwd=disk.data, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
+        [*disk.prefix, *argv],
+        cwd=disk.data,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
         start_new_session=True,
-    ) as process:  # fmt: skip
+    ) as process:
         tree = ProcessTree(process.pid)
         try:
             yield process
@@ -106,15 +109,23 @@ def random_program(rng: random.Random) -> str:
         fd, at, data = rng.choice("fg"), rng.randrange(3000), f"b'{i},' * {rng.randint(1, 500)}"
         flags = os.O_RDWR | os.O_CREAT | rng.choice([0, os.O_APPEND, os.O_TRUNC, os.O_EXCL])
         flags |= rng.choice([0, 0, os.O_DSYNC])
-        call = rng.choice([
-            *[f"{fd} = os.open({one}, {flags})", f"os.write({fd}, {data})"] * 3,
-            f"os.pwrite({fd}, {data}, {at})", f"os.writev({fd}, [{data}, b'.'])",
-            f"os.lseek({fd}, {at}, 0)", f"os.ftruncate({fd}, {at})", f"os.truncate({one}, {at})",
-            f"os.posix_fallocate({fd}, {at}, 100_000)", f"os.fdatasync({fd})",
-            f"os.rename(os.path.abspath({one}), {other})", f"os.link({one}, {other})",
-            f"os.unlink({one}, dir_fd=os.open('.', 0))", "os.fsync(os.open('.', 0))",
-            "os.rename({!r}, {!r})".format(*rng.sample("de", 2)),
-        ])  # fmt: skip
+        call = rng.choice(
+            [
+                *[f"{fd} = os.open({one}, {flags})", f"os.write({fd}, {data})"] * 3,
+                f"os.pwrite({fd}, {data}, {at})",
+                f"os.writev({fd}, [{data}, b'.'])",
+                f"os.lseek({fd}, {at}, 0)",
+                f"os.ftruncate({fd}, {at})",
+                f"os.truncate({one}, {at})",
+                f"os.posix_fallocate({fd}, {at}, 100_000)",
+                f"os.fdatasync({fd})",
+                f"os.rename(os.path.abspath({one}), {other})",
+                f"os.link({one}, {other})",
+                f"os.unlink({one}, dir_fd=os.open('.', 0))",
+                "os.fsync(os.open('.', 0))",
+                "os.rename({!r}, {!r})".format(*rng.sample("de", 2)),
+            ]
+        )
         lines.append(f"try: {call}\nexcept OSError as e: print({i}, e.errno)")
     return "\n".join(lines)
 
@@ -136,8 +147,10 @@ def test_random_programs_lose_the_same_data_as_with_the_library(tmp_path: Path) 
 
 
 def test_truncating_a_sparse_file_is_undone(disk: SupervisedDisk) -> None:
-    disk.python("f = os.open('a', os.O_RDWR | os.O_CREAT)\nos.posix_fallocate(f, 0, 3 << 20)\n"
-                "os.write(f, b'head')\nos.pwrite(f, b'middle', 1 << 20)\nos.fsync(f)")  # fmt: skip
+    disk.python(
+        "f = os.open('a', os.O_RDWR | os.O_CREAT)\nos.posix_fallocate(f, 0, 3 << 20)\n"
+        "os.write(f, b'head')\nos.pwrite(f, b'middle', 1 << 20)\nos.fsync(f)"
+    )
     synced = disk.files()
     disk.python("os.truncate('a', 2)\nopen('a', 'ab', 0).write(b'x' * (3 << 20))")
     assert disk.cut() == synced

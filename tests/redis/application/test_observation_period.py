@@ -57,9 +57,11 @@ def run_service(monkeypatch, spec, *, injects=True, heal_error=None):
         times["healed"] = time.monotonic()
 
     for name, value in (
-        ("inject", inject), ("heal_once", heal_once), ("OBSERVATION_S", OBSERVATION_S),
+        ("inject", inject),
+        ("heal_once", heal_once),
+        ("OBSERVATION_S", OBSERVATION_S),
         ("report_progress", lambda *_: asyncio.sleep(0)),
-    ):  # fmt: skip
+    ):
         monkeypatch.setattr(phase, name, value)
     run = SimpleNamespace(
         spec=spec, now=time.monotonic_ns, begin=lambda *_: None, parts=SimpleNamespace(plan=Plan())
@@ -92,9 +94,12 @@ def test_error_while_healing_stops_the_program(monkeypatch):
 @pytest.mark.real
 def test_worker_that_dies_in_the_last_fault_fails(redis_server, tmp_path):
     spec = Spec(
-        application=shlex.join([sys.executable, "-c", DEAD_WORKER]), application_must_pass=True,
-        repeat_s=2, nodes=1, options={"appendonly": "yes", "appendfsync": "always"},
-    )  # fmt: skip
+        application=shlex.join([sys.executable, "-c", DEAD_WORKER]),
+        application_must_pass=True,
+        repeat_s=2,
+        nodes=1,
+        options={"appendonly": "yes", "appendfsync": "always"},
+    )
     kill = PlannedFault(at_s=1, until_s=2, fault="kill", arguments={"victim": "primary"})
     run = harness.plan_run(tmp_path, "dead-worker")
     results = pipeline.run(spec, run, plan=Plan(faults=[kill]))

@@ -44,10 +44,14 @@ def test_writes_belong_to_the_server_of_their_connection(discovers):
 def test_a_failover_between_unidentified_servers_is_not_examined():
     probed = timeline(
         (5, FaultBegan(fault="f", did={"requested": True, "command": "true"})),
-        (9, FaultEnded(fault="f", effective=True,
-                       effect={"new_primary_ms": 4000, "confirmed_by": "probe"})),
+        (
+            9,
+            FaultEnded(
+                fault="f", effective=True, effect={"new_primary_ms": 4000, "confirmed_by": "probe"}
+            ),
+        ),
         (30, ClientActivity()),
-    )  # fmt: skip
+    )
     for verdict in StalePrimary().check(probed), after_move(9, unmeasured="n1 refused INFO"):
         assert verdict.valid == "unknown"
         assert "not examined" in verdict.why

@@ -47,8 +47,14 @@ def test_only_the_applications_attempts_count(tmp_path: Path, target: str, retri
     (program := tmp_path / "app.py").write_text(APPLICATION)
     kill = {"at_s": 0.3, "fault": "kill", "arguments": {"victim": "n1"}, "until_s": 30}
     (plan := tmp_path / "plan.json").write_text(json.dumps([kill]))
-    spec = Spec(target=target, plan=str(plan), max_unavailable_s=1, time_limit_s=60, seed=1,
-                application=f"{sys.executable} {program} {retries}")  # fmt: skip
+    spec = Spec(
+        target=target,
+        plan=str(plan),
+        max_unavailable_s=1,
+        time_limit_s=60,
+        seed=1,
+        application=f"{sys.executable} {program} {retries}",
+    )
     verdict = pipeline.run(spec, plan_run(tmp_path / "results", "refused")).claims["availability"]
     assert verdict.valid is (not retries), verdict.why
     assert (verdict.evidence["longest_outage_s"] > 1) == retries

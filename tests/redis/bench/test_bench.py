@@ -152,18 +152,34 @@ def test_results_like_those_of_the_memorydb_paper_pass_every_comparison() -> Non
     [
         ({"spikes": [snapshot_latencies("memorydb", 30.0, None)]}, "off-box"),
         ({"spikes": [snapshot_latencies("redis", 3.0, 28.0)]}, "BGSAVE"),
-        ({"away": [remote_log_point(0, 2.0, 0.1, 2.0), remote_log_point(20, 2.5, 0.1, 21.0)]},
-         "one round trip"),
-        ({"away": [remote_log_point(0, 2.0, 0.1, 2.0), remote_log_point(20, 22.0, 20.0, 21.0)]},
-         "does not wait for"),
-        ({"away": [remote_log_point(0, 2.0, 0.1, 2.0), remote_log_point(20, 22.0, 0.1, 0.2)]},
-         "pending write waits"),
-        ({"points": [point("memorydb", m, 20_000, 0.05) for m in ("GET", "SET")]
-          + [point("redis", m, 100_000, 0.1) for m in ("GET", "SET")]}, "Peak reads"),
-        ({"points": [point("memorydb", m, 20_000, 0.05) for m in ("GET", "SET")]
-          + [point("redis", m, 100_000, 0.1) for m in ("GET", "SET")]}, "Write latency is higher"),
+        (
+            {"away": [remote_log_point(0, 2.0, 0.1, 2.0), remote_log_point(20, 2.5, 0.1, 21.0)]},
+            "one round trip",
+        ),
+        (
+            {"away": [remote_log_point(0, 2.0, 0.1, 2.0), remote_log_point(20, 22.0, 20.0, 21.0)]},
+            "does not wait for",
+        ),
+        (
+            {"away": [remote_log_point(0, 2.0, 0.1, 2.0), remote_log_point(20, 22.0, 0.1, 0.2)]},
+            "pending write waits",
+        ),
+        (
+            {
+                "points": [point("memorydb", m, 20_000, 0.05) for m in ("GET", "SET")]
+                + [point("redis", m, 100_000, 0.1) for m in ("GET", "SET")]
+            },
+            "Peak reads",
+        ),
+        (
+            {
+                "points": [point("memorydb", m, 20_000, 0.05) for m in ("GET", "SET")]
+                + [point("redis", m, 100_000, 0.1) for m in ("GET", "SET")]
+            },
+            "Write latency is higher",
+        ),
     ],
-)  # fmt: skip
+)
 def test_results_that_differ_from_the_paper_fail_the_matching_comparison(
     changed: dict[str, object], what: str
 ) -> None:
@@ -196,9 +212,24 @@ def test_a_small_benchmark_writes_its_results_and_page(
     ):
         monkeypatch.setattr(measure, constant, seconds)
     code = run_command(
-        ["bench", "--servers", "memorydb,redis", "--clients", "4", "--sizes", "100", "--keys",
-         "2000", "--seconds", "0.2", "--snapshot-mb", "5", "--results", str(tmp_path / "r")]
-    )  # fmt: skip
+        [
+            "bench",
+            "--servers",
+            "memorydb,redis",
+            "--clients",
+            "4",
+            "--sizes",
+            "100",
+            "--keys",
+            "2000",
+            "--seconds",
+            "0.2",
+            "--snapshot-mb",
+            "5",
+            "--results",
+            str(tmp_path / "r"),
+        ]
+    )
     assert code == 0
     (output_folder,) = (tmp_path / "r" / "bench").iterdir()
     saved = msgspec.json.decode((output_folder / "bench.json").read_bytes(), type=Results)
@@ -231,12 +262,31 @@ def test_invalid_options_print_a_one_line_error(
 def start_benchmark(folder: Path, *options: str) -> subprocess.Popen[str]:
     """Start a benchmark with its data in a folder, and wait until it measures reads."""
     process = subprocess.Popen(
-        [sys.executable, "-m", "harness", "bench", "--servers", "redis", "--clients", "1",
-         "--sizes", "10", "--keys", "10", "--snapshot-mb", "0", "--results", str(folder / "r"),
-         *options],
-        env=os.environ | {"TMPDIR": str(folder)}, text=True,
-        stdout=subprocess.PIPE, stderr=subprocess.PIPE, preexec_fn=restore_signal_handlers,
-    )  # fmt: skip
+        [
+            sys.executable,
+            "-m",
+            "harness",
+            "bench",
+            "--servers",
+            "redis",
+            "--clients",
+            "1",
+            "--sizes",
+            "10",
+            "--keys",
+            "10",
+            "--snapshot-mb",
+            "0",
+            "--results",
+            str(folder / "r"),
+            *options,
+        ],
+        env=os.environ | {"TMPDIR": str(folder)},
+        text=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        preexec_fn=restore_signal_handlers,
+    )
     assert process.stdout is not None
     assert "10 keys" in process.stdout.readline()
     (listener,) = [p for p in processes_using_folder(folder) if "redis-server" in p]

@@ -154,15 +154,17 @@ def test_known_bugs_are_excused_only_in_their_versions() -> None:
 
 @pytest.mark.parametrize(
     ("fields", "expected"),
-    [({"stuck": {"BLPOP @a 0": "moved"}}, ["client-not-redirected"]),
-     ({"executed": ["replica", "replica"]}, ["client-not-redirected"]),
-     ({"executed": ["replica", "replica"], "is_writable": True}, []),
-     ({"executed": ["primary", "moved"]}, []),
-     ({"watched": ["old", None]}, ["change-not-noticed"]),
-     ({"unserved": ["XREAD"]}, ["client-left-blocked"]),
-     ({"replies": {"XREAD": "-MOVED"}, "states": ["replica"]}, ["wrong-redirection"]),
-     ({"replies": {"XREAD": "-MOVED"}, "states": ["replica", "moved"]}, [])],
-)  # fmt: skip
+    [
+        ({"stuck": {"BLPOP @a 0": "moved"}}, ["client-not-redirected"]),
+        ({"executed": ["replica", "replica"]}, ["client-not-redirected"]),
+        ({"executed": ["replica", "replica"], "is_writable": True}, []),
+        ({"executed": ["primary", "moved"]}, []),
+        ({"watched": ["old", None]}, ["change-not-noticed"]),
+        ({"unserved": ["XREAD"]}, ["client-left-blocked"]),
+        ({"replies": {"XREAD": "-MOVED"}, "states": ["replica"]}, ["wrong-redirection"]),
+        ({"replies": {"XREAD": "-MOVED"}, "states": ["replica", "moved"]}, []),
+    ],
+)
 def test_lingering_clients(fields: dict[str, Any], expected: list[str]) -> None:
     found = linger_violations(Linger([], "DEL @c"), LingerResult("n1", **fields), is_calm=True)
     assert [each.id for each in found] == expected
@@ -176,11 +178,15 @@ def test_only_writers_must_leave_a_replica() -> None:
 
 @pytest.mark.parametrize(
     ("probe", "correct"),
-    [(Probe("source", "MGET @a @b"), "-TRYAGAIN"), (Probe("source", "MGET @a @c"), "-ASK target"),
-     (Probe("source", "SPUBLISH @a m"), "served"), (Probe("target", "MGET @c @c", "yes"), "served"),
-     (Probe("target", "MGET @a @b", "yes"), "-TRYAGAIN"),
-     (Probe("target", "MGET @a", "spent"), "-MOVED source")],
-)  # fmt: skip
+    [
+        (Probe("source", "MGET @a @b"), "-TRYAGAIN"),
+        (Probe("source", "MGET @a @c"), "-ASK target"),
+        (Probe("source", "SPUBLISH @a m"), "served"),
+        (Probe("target", "MGET @c @c", "yes"), "served"),
+        (Probe("target", "MGET @a @b", "yes"), "-TRYAGAIN"),
+        (Probe("target", "MGET @a", "spent"), "-MOVED source"),
+    ],
+)
 def test_a_probe_has_one_correct_outcome(probe: Probe, correct: str) -> None:
     scenario = Migration(["@a", "@b", "@c"], ["@a"], ["@b"], "@a", [probe], stale=["@c"])
     for outcome in ("served", "-TRYAGAIN", "-ASK target", "-MOVED source"):

@@ -49,9 +49,11 @@ def test_aborts_after_a_spontaneous_failover_are_not_checked(
 ) -> None:
     watched = [7, [["r", 0, None], ["w", 1, 5]]]
     primaries = Primaries(changes=[(0, "s1", "n1"), (1, "s2", "n3"), (replaced_at, "s1", "n2")])
-    ops = [Op(0, 2, "invoke", 0, "watched", watched),
-           Op(1, 9, "fail", 0, "watched", watched, ERROR),
-           *operations(primaries, None, 2, 30)]  # fmt: skip
+    ops = [
+        Op(0, 2, "invoke", 0, "watched", watched),
+        Op(1, 9, "fail", 0, "watched", watched, ERROR),
+        *operations(primaries, None, 2, 30),
+    ]
     verdict = JustifiedAborts(ERROR).check(Recorded(History(ops)))
     assert verdict.as_required().valid == valid
     assert verdict.why.endswith("not checked after a fault or failover: 1 abort") is bool(valid)

@@ -51,8 +51,10 @@ def test_outages_last_from_the_first_failure_to_the_next_reply() -> None:
         call(1, 2001, None),
     ]
     assert sorted(outages(calls)) == [
-        Outage(0, 1002 * MS, 1700 * MS), Outage(1, 1500 * MS, 2000 * MS), Outage(1, 2001 * MS, None)
-    ]  # fmt: skip
+        Outage(0, 1002 * MS, 1700 * MS),
+        Outage(1, 1500 * MS, 2000 * MS),
+        Outage(1, 2001 * MS, None),
+    ]
     verdict = CallerOutages().check(run_of(calls))
     assert verdict.evidence["never"] == [1]
     assert verdict.evidence["longest_s"] == pytest.approx(0.698)

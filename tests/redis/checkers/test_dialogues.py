@@ -166,8 +166,14 @@ def test_each_fsync_delay_applies_until_the_next_slow_disk_event() -> None:
     def ended(number: int) -> FaultEnded:
         return FaultEnded(fault="slow-disk", number=number)
 
-    fault_events = [(0, slow(0, 10)), (100, ended(0)), (100, slow(1, 20)), (200, slow(2, 5)),
-            (300, ended(1)), (400, ended(2))]  # fmt: skip
+    fault_events = [
+        (0, slow(0, 10)),
+        (100, ended(0)),
+        (100, slow(1, 20)),
+        (200, slow(2, 5)),
+        (300, ended(1)),
+        (400, ended(2)),
+    ]
     ops = [
         op
         for n, (ms, event) in enumerate(fault_events)
@@ -338,23 +344,29 @@ def test_the_first_wrong_reply_is_reported_with_the_preceding_steps() -> None:
             "Redis 6.2.6",
             """a 0-1 SET k 1 PX 1 => OK\nb 100-101 WATCH k => OK\nb 102-103 MULTI => OK
             b 102-103 GET l => QUEUED\nb 102-103 EXEC => {}""",
-            "nil", "<nil>", "stale-key-aborts-watch",
+            "nil",
+            "<nil>",
+            "stale-key-aborts-watch",
         ),
         (
             "Redis 7.0.15",
             """a 0-1 XGROUP CREATE k g 0 MKSTREAM => OK\nb 2-3 WATCH k => OK
             a 4-5 XGROUP DESTROY k g => :1\nb 6-7 MULTI => OK\nb 6-7 GET l => QUEUED
             b 6-7 EXEC => {}""",
-            "<nil>", "nil", "xgroup-misses-watchers",
+            "<nil>",
+            "nil",
+            "xgroup-misses-watchers",
         ),
         (
             "Redis 7.0.15",
             """a 0-1 RPUSH l 1 => :1\nb 2-102 BLPOP k 0.1 => {}\na 10-11 SET k 1 => OK
             a 12-13 SORT l STORE k => :1""",
-            "nil", "[k,1]", "overwrite-wakes-nobody",
+            "nil",
+            "[k,1]",
+            "overwrite-wakes-nobody",
         ),
     ],
-)  # fmt: skip
+)
 def test_a_known_bug_is_reported_only_if_it_occurred(server, text, faulty, correct, bug) -> None:
     for reply, expected in (faulty, [bug]), (correct, []):
         verdict = check_scenarios(text.format(reply), server=server, logged=False)

@@ -76,27 +76,59 @@ DELIVERED = [push(1, 10), pop("c0", 1, 30)]
 CASES = {
     "held against the order of pushes": (
         [push(1, 10), push(2, 20), *BOTH_POPS, push(3, 50), pop("c0", 3, 60)],
-        kept(c0=[2, 1, 3]), kept(c0=[1, 2, 3]), [1, 2]),
+        kept(c0=[2, 1, 3]),
+        kept(c0=[1, 2, 3]),
+        [1, 2],
+    ),
     "held against the returned lengths": (
         [push(1, 10, 20, length=1), push(2, 10, 20, length=2), *BOTH_POPS],
-        kept(c0=[2, 1]), kept(c0=[1, 2]), [1, 2]),
+        kept(c0=[2, 1]),
+        kept(c0=[1, 2]),
+        [1, 2],
+    ),
     "held out of order after a lost reply": (
         [push(1, 10), push(2, 20), pop("c0", LOST, 30), pop("c0", 2, 40)],
-        kept(c0=[2, 1]), kept(c0=[1, 2]), [1, 2]),
+        kept(c0=[2, 1]),
+        kept(c0=[1, 2]),
+        [1, 2],
+    ),
     "claimed before its delivery": (
-        [*DELIVERED, row("ack", 1, [1, True], 50), kept()], claim(20), claim(20, 35), [1]),
+        [*DELIVERED, row("ack", 1, [1, True], 50), kept()],
+        claim(20),
+        claim(20, 35),
+        [1],
+    ),
     "pending before its delivery": (
-        [*DELIVERED, kept(c0=[1])], look("c0", 1, 20), look(None, None, 20), [1]),
+        [*DELIVERED, kept(c0=[1])],
+        look("c0", 1, 20),
+        look(None, None, 20),
+        [1],
+    ),
     "claimed after NOACK": (
-        [push(1, 10), claim(40), kept(c2=[1])], pop("c1", 1, 30), pop("c0", 1, 30), [1]),
+        [push(1, 10), claim(40), kept(c2=[1])],
+        pop("c1", 1, 30),
+        pop("c0", 1, 30),
+        [1],
+    ),
     "an observed claim is undone": (
-        [*DELIVERED, claim(40, lost=True), look("c2", 2, 50)], kept(c0=[1]), kept(c2=[1]), [1]),
+        [*DELIVERED, claim(40, lost=True), look("c2", 2, 50)],
+        kept(c0=[1]),
+        kept(c2=[1]),
+        [1],
+    ),
     "an observed acknowledgement is undone": (
-        [*DELIVERED, row("ack", 1, LOST, 40), look(None, None, 50)], kept(c0=[1]), kept(), [1]),
+        [*DELIVERED, row("ack", 1, LOST, 40), look(None, None, 50)],
+        kept(c0=[1]),
+        kept(),
+        [1],
+    ),
     "only a pop with NOACK can have emptied the stream": (
         [push(1, 10), pop("c1", LOST, 20), pop("c1", None, 30), claim(50), kept(c2=[1])],
-        pop("c0", LOST, 40), pop("c0", LOST, 25), [1]),
-}  # fmt: skip
+        pop("c0", LOST, 40),
+        pop("c0", LOST, 25),
+        [1],
+    ),
+}
 
 
 @pytest.mark.parametrize("name", CASES)
@@ -116,8 +148,12 @@ def test_the_counterexample_lists_the_operations_on_its_elements() -> None:
     (finding,) = check(run_of([*START, *common, wrong])).evidence["findings"]
     assert finding["sentence"].endswith("who held elements 1, 2")
     assert [each["what"] for each in finding["rows"]] == [
-        "push 1", "push 2", "pop 1 for c0", "pop 2 for c0", "read the holders: c0 holds [2, 1]",
-    ]  # fmt: skip
+        "push 1",
+        "push 2",
+        "pop 1 for c0",
+        "pop 2 for c0",
+        "read the holders: c0 holds [2, 1]",
+    ]
 
 
 def test_indeterminate_pushes_differ_if_the_final_read_returns_one_of_them() -> None:

@@ -55,8 +55,13 @@ def test_a_write_must_not_be_visible_before_its_fsync_can_finish(
 
 
 def test_a_history_that_agrees_with_its_log_is_valid() -> None:
-    rows = [("set", "ok", 1), ("set", "fail", 2), ("set", "info", 3), ("set", "info", 4),
-            ("get", "ok", 3)]  # fmt: skip
+    rows = [
+        ("set", "ok", 1),
+        ("set", "fail", 2),
+        ("set", "info", 3),
+        ("set", "info", 4),
+        ("get", "ok", 3),
+    ]
     assert audit(rows, ["1", "3"]).valid is True
 
 
@@ -97,16 +102,25 @@ def test_divergent_nodes_log_replicas_and_snapshots_are_found(changed: dict[str,
 @pytest.mark.parametrize(
     ("number", "detail"),
     [
-        (1, "n2 differs from a replay of the transaction log in 1 key, k: it has string 1, "
-         "but the log has nothing"),
-        (7, "n2 differs from a replay of the transaction log in 7 keys, such as k: it has "
-         "string 1, but the log has nothing"),
+        (
+            1,
+            "n2 differs from a replay of the transaction log in 1 key, k: it has string 1, "
+            "but the log has nothing",
+        ),
+        (
+            7,
+            "n2 differs from a replay of the transaction log in 7 keys, such as k: it has "
+            "string 1, but the log has nothing",
+        ),
     ],
-)  # fmt: skip
+)
 def test_the_verdict_names_a_key_that_differs(number: int, detail: str) -> None:
     keys = [{"holder": "n2", "key": "k", "held": "string 1", "logged": "nothing"}]
-    wrong = {"nodes": {"n1": "other", "n2": "other"}, "unlike": {"n2": number},
-             "keys": [DifferentKey(**each) for each in keys]}  # fmt: skip
+    wrong = {
+        "nodes": {"n1": "other", "n2": "other"},
+        "unlike": {"n2": number},
+        "keys": [DifferentKey(**each) for each in keys],
+    }
     verdict = audit([("set", "ok", 1)], ["1"], MATCHING_DIGESTS | wrong)
     assert verdict.why == f"n1 has digest other, but a replay of the log has d; {detail}"
     assert verdict.evidence["different_keys"] == ["n2, k: it has string 1, but the log has nothing"]

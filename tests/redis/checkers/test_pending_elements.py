@@ -134,8 +134,9 @@ def test_runs_in_which_no_pop_holds_its_element_are_not_checked() -> None:
     assert (verdict.valid, verdict.judged) == (UNKNOWN, False)
 
 
-@pytest.mark.parametrize(("first", "then", "valid"), [("take", "move", False),
-                                                      ("move", "take", True)])  # fmt: skip
+@pytest.mark.parametrize(
+    ("first", "then", "valid"), [("take", "move", False), ("move", "take", True)]
+)
 def test_the_same_indeterminate_pop_must_explain_the_held_element_and_the_empty_queue(
     first: str, then: str, valid: bool
 ) -> None:

@@ -18,8 +18,9 @@ from tests.support.history_builders import Row, overlapping
 BOTH_PUBLISH_COMMANDS = "PUBLISH SPUBLISH"
 
 
-def publish_op(number: int, at: int, *, f: str = "publish-exec", type: str = "ok",
-              node: str = "n1") -> Row:  # fmt: skip
+def publish_op(
+    number: int, at: int, *, f: str = "publish-exec", type: str = "ok", node: str = "n1"
+) -> Row:
     """Return an operation that publishes message `number`, starting at `at` and taking 1 ms."""
     return Row(f, type, [0, number], [0, number], at, at + 1, node=node)
 
@@ -49,10 +50,16 @@ def check_delivery(*rows: Row, final: list[int], logged: bool = True) -> Verdict
 
 
 def test_a_subscriber_receives_every_message_once_and_in_order() -> None:
-    verdict = check_delivery(publish_op(0, 10), publish_op(2, 20), publish_op(4, 30),
-                    subscription_op(0, 50, heard=[0, 2, 4]), subscription_op(15, 50, heard=[2, 4]),
-                    subscription_op(0, 25, by="SUBSCRIBE a", heard=[0, 2]),
-                    subscription_op(0, 25, by="SUBSCRIBE b"), final=[0, 2, 4])  # fmt: skip
+    verdict = check_delivery(
+        publish_op(0, 10),
+        publish_op(2, 20),
+        publish_op(4, 30),
+        subscription_op(0, 50, heard=[0, 2, 4]),
+        subscription_op(15, 50, heard=[2, 4]),
+        subscription_op(0, 25, by="SUBSCRIBE a", heard=[0, 2]),
+        subscription_op(0, 25, by="SUBSCRIBE b"),
+        final=[0, 2, 4],
+    )
     assert verdict.valid is True
     assert verdict.evidence == {"subscriptions": 4, "heard": 7}
 
@@ -89,23 +96,39 @@ def test_a_replica_may_deliver_much_later() -> None:
         ([subscription_op(0, 50, heard=[2, 0])], claim.REORDERED),
         ([subscription_op(0, 50, heard=[0, 2], late=[2])], claim.AFTER_UNSUBSCRIBE),
         ([subscription_op(0, 50, by="SSUBSCRIBE a", heard=[0, 2], kept=True)], claim.OUTLIVED_SLOT),
-        ([publish_op(4, 30, type="fail"), subscription_op(0, 50, heard=[0, 2, 4])],
-         claim.UNCOMMITTED),
-        ([publish_op(4, 30, f=claim.ABORTED_PUBLISH), subscription_op(0, 50, heard=[0, 2, 4])],
-         claim.UNCOMMITTED),
+        (
+            [publish_op(4, 30, type="fail"), subscription_op(0, 50, heard=[0, 2, 4])],
+            claim.UNCOMMITTED,
+        ),
+        (
+            [publish_op(4, 30, f=claim.ABORTED_PUBLISH), subscription_op(0, 50, heard=[0, 2, 4])],
+            claim.UNCOMMITTED,
+        ),
         # The transaction that published this message also pushed to a list. That element is missing
         # from the final read, so the transaction was lost.
-        ([publish_op(4, 30, type="info"), subscription_op(0, 50, heard=[0, 2, 4])],
-         claim.UNCOMMITTED),
+        (
+            [publish_op(4, 30, type="info"), subscription_op(0, 50, heard=[0, 2, 4])],
+            claim.UNCOMMITTED,
+        ),
         # The publishing node must deliver message 2 before it confirms the unsubscription.
         ([subscription_op(0, 50, heard=[0])], claim.MISSED),
-        ([subscription_op(0, 50, node="n2", heard=[0, 2]),
-          subscription_op(0, 70, node="n2", heard=[0])], claim.MISSED),
+        (
+            [
+                subscription_op(0, 50, node="n2", heard=[0, 2]),
+                subscription_op(0, 70, node="n2", heard=[0]),
+            ],
+            claim.MISSED,
+        ),
         # A restarted replica delivers the same messages again.
-        ([subscription_op(0, 50, node="n2", heard=[0, 2]),
-          subscription_op(60, 90, node="n2", heard=[0, 2])], claim.REDELIVERED),
+        (
+            [
+                subscription_op(0, 50, node="n2", heard=[0, 2]),
+                subscription_op(60, 90, node="n2", heard=[0, 2]),
+            ],
+            claim.REDELIVERED,
+        ),
     ],
-)  # fmt: skip
+)
 def test_each_kind_of_violation_is_found(rows: list[Row], kind: str) -> None:
     verdict = check_delivery(publish_op(0, 10), publish_op(2, 20), *rows, final=[0, 2])
     assert verdict.valid is False

@@ -29,8 +29,16 @@ from targets.memorydb_py.node.commands import cluster as commands
 
 
 def run_and_check_routes(folder: Path, shards: int = 2) -> Verdict:
-    spec = Spec(target="memorydb", environment="simulated", workload="register", seed=1, rate=20,
-                time_limit_s=1, nodes=2 * shards, options={"shards": str(shards)})  # fmt: skip
+    spec = Spec(
+        target="memorydb",
+        environment="simulated",
+        workload="register",
+        seed=1,
+        rate=20,
+        time_limit_s=1,
+        nodes=2 * shards,
+        options={"shards": str(shards)},
+    )
     run = plan_run(folder, spec.directory_name)
     pipeline.execute(spec, run)
     return pipeline.judge(run).results.claims["routes"]
@@ -136,12 +144,14 @@ class FakeNodeConnection:
         role = ["master", 0, []] if self._name == "n1" else ["slave", "a", 1, "connected", 0]
         serves = self._name == "n1" or self._readonly
         return {
-            "MYID": self._name, "SLOTS": [[0, 16383, ["a", 1, "n1"], ["a", 2, "n2"]]],
+            "MYID": self._name,
+            "SLOTS": [[0, 16383, ["a", 1, "n1"], ["a", 2, "n2"]]],
             "SHARDS": rx.ResponseError("unknown subcommand"),
             "NODES": "n1 a:1 master - 0 0 1 connected 0-16383\nn2 a:2 slave n1 0 0 1 connected\n",
-            "ROLE": role, "INFO": f"role:{role[0]}\r\n",
+            "ROLE": role,
+            "INFO": f"role:{role[0]}\r\n",
             "EXISTS": 0 if serves else rx.MovedError("1 a:1"),
-        }.get(command, "OK")  # fmt: skip
+        }.get(command, "OK")
 
 
 def probe_once(overrides: dict[str, Any]) -> RoutesSeen | None:

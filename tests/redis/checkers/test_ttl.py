@@ -94,8 +94,9 @@ def with_clock_jump(recorded: Recorded, at: int, healed: int | None) -> Recorded
     """Add a 30 ms clock jump that lasts from `at` to `healed` (in ms; None if never healed)."""
     ops = recorded.history
     began = FaultBegan(fault="clock-jump", number=1, did={"node": "n1", "clock_ms": 30})
-    ended = FaultEnded(fault="clock-jump", number=1, effective=True,
-                       effect={"node": "n1", "ahead_ms": 30.0})  # fmt: skip
+    ended = FaultEnded(
+        fault="clock-jump", number=1, effective=True, effect={"node": "n1", "ahead_ms": 30.0}
+    )
     ops += operations(began, None, 0, at * MS)
     if healed is not None:
         ops += operations(ended, None, 0, healed * MS)
@@ -214,9 +215,11 @@ def test_late_expiries_on_redis_6_get_a_note_on_relative_ttls(
 @pytest.mark.parametrize(("later", "valid"), [(75, True), (30, False)])
 def test_all_remaining_ttls_imply_one_expiry_time(later: int, valid: bool) -> None:
     """A SET that takes 80 ms allows a range of expiry times, but all TTL replies must agree."""
-    rows = [Row("set", "ok", [0, 100], [0, 100], 0, 80),
-             Row("left", "ok", [0, None], [0, 95], 81, 82),
-             Row("left", "ok", [0, None], [0, later], 100, 101)]  # fmt: skip
+    rows = [
+        Row("set", "ok", [0, 100], [0, 100], 0, 80),
+        Row("left", "ok", [0, None], [0, 95], 81, 82),
+        Row("left", "ok", [0, None], [0, later], 100, 101),
+    ]
     verdict = ExpiryTimes().check(overlapping(rows, clock_error_ms=2))
     assert (claim.TTL_CHANGED not in verdict.evidence.get("violations", {})) is valid
 

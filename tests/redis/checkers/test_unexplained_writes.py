@@ -111,9 +111,16 @@ def concurrent_history(rng: random.Random) -> list[Row]:
     for i in range(25):
         a, b = rng.sample("abcd", 2)
         text = rng.choices(
-            [f"GET {a}", f"SET {a} {i}", f"COPY {a} {b} REPLACE", f"SET {a} {i} NOSUCH",
-             "GET z", f"SET z {i}"], (8, 4, 3, 1, 2, 2),
-        )[0]  # fmt: skip
+            [
+                f"GET {a}",
+                f"SET {a} {i}",
+                f"COPY {a} {b} REPLACE",
+                f"SET {a} {i} NOSUCH",
+                "GET z",
+                f"SET z {i}",
+            ],
+            (8, 4, 3, 1, 2, 2),
+        )[0]
         name, key, *arguments = text.split()
         reply: Any = data.get(key)
         if name == "SET":

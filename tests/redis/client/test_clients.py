@@ -70,9 +70,16 @@ def test_other_errors_of_exec_are_indeterminate(text: str) -> None:
 
 @pytest.mark.parametrize(
     "error",
-    [TimeoutError(), rx.TimeoutError("x"), rx.ConnectionError("closed"), ConnectionResetError(),
-     EOFError(), parse_error_reply("ERR something new"), ValueError("odd")],
-)  # fmt: skip
+    [
+        TimeoutError(),
+        rx.TimeoutError("x"),
+        rx.ConnectionError("closed"),
+        ConnectionResetError(),
+        EOFError(),
+        parse_error_reply("ERR something new"),
+        ValueError("odd"),
+    ],
+)
 def test_other_errors_are_info_for_writes_and_fail_for_reads(error: Exception) -> None:
     assert outcome_of(error, read=False)[0] == "info"
     assert outcome_of(error, read=True)[0] == "fail"

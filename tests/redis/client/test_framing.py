@@ -44,8 +44,13 @@ class FlappingServer:
             ids = f"{self.term}\r\nmaster_replid2:0" if self.renews_id else "0"
             text = f"# Replication\r\nrole:{role}\r\nmaster_replid:{ids}\r\n"
             return f"${len(text)}\r\n{text}\r\n"
-        replies = {"ROLE": f"*1\r\n+{role}", "GET": f"+{self.role}", "MULTI": "+OK",
-                   "SET": "+QUEUED", "EXEC": f"*1\r\n+{self.role}"}  # fmt: skip
+        replies = {
+            "ROLE": f"*1\r\n+{role}",
+            "GET": f"+{self.role}",
+            "MULTI": "+OK",
+            "SET": "+QUEUED",
+            "EXEC": f"*1\r\n+{self.role}",
+        }
         return (replies.get(name) or f"+{arguments[0]}") + "\r\n"
 
     async def serve(self, reader, writer):
@@ -193,8 +198,13 @@ def test_an_interrupted_split_write_is_never_completed(is_cancelled):
 
 
 def test_percentiles_omit_the_operations_that_the_client_delayed():
-    rows = [("read", None, 1), ("read", "bare", 1), ("read", "split", 9), ("read", "confirmed", 8),
-            ("write", "split", 2)]  # fmt: skip
+    rows = [
+        ("read", None, 1),
+        ("read", "bare", 1),
+        ("read", "split", 9),
+        ("read", "confirmed", 8),
+        ("write", "split", 2),
+    ]
     ops = []
     for i, (f, how, ms) in enumerate(rows):
         ops.append(Op(2 * i, i * 10**7, "invoke", 0, f))

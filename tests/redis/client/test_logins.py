@@ -38,15 +38,38 @@ class Server:
 def create_certificate(folder: Path) -> list[str]:
     """Create a key and a self-signed certificate, and return the server options for TLS."""
     key, file = folder / "key.pem", folder / "cert.pem"
-    argv = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256",
-            "-nodes", "-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost",
-            "-keyout", key, "-out", file]  # fmt: skip
+    argv = [
+        "openssl",
+        "req",
+        "-x509",
+        "-newkey",
+        "ec",
+        "-pkeyopt",
+        "ec_paramgen_curve:P-256",
+        "-nodes",
+        "-subj",
+        "/CN=localhost",
+        "-addext",
+        "subjectAltName=DNS:localhost",
+        "-keyout",
+        key,
+        "-out",
+        file,
+    ]
     try:
         subprocess.run(argv, check=True, capture_output=True)
     except OSError:
         skip_unless_available(False, "openssl is not installed")
-    return ["--tls-cert-file", str(file), "--tls-key-file", str(key), "--tls-ca-cert-file",
-            str(file), "--tls-auth-clients", "no"]  # fmt: skip
+    return [
+        "--tls-cert-file",
+        str(file),
+        "--tls-key-file",
+        str(key),
+        "--tls-ca-cert-file",
+        str(file),
+        "--tls-auth-clients",
+        "no",
+    ]
 
 
 @pytest.fixture(scope="module")
@@ -57,10 +80,24 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
     endpoints = Server(reserved.take(), reserved.take(), str(folder / "a b.sock"))
     # The Redis binary from the Python wheel is built without TLS, so use another binary.
     process = redis_process(
-        binary("redis-7.0"), folder, endpoints.port, "--tls-port", str(endpoints.tls_port),
-        "--unixsocket", endpoints.path, "--requirepass", PASSWORD, "--user", "Zoë", "on",
-        f">{PASSWORD.replace(' ', '')}", "~*", "&*", "+@all", *create_certificate(folder),
-    )  # fmt: skip
+        binary("redis-7.0"),
+        folder,
+        endpoints.port,
+        "--tls-port",
+        str(endpoints.tls_port),
+        "--unixsocket",
+        endpoints.path,
+        "--requirepass",
+        PASSWORD,
+        "--user",
+        "Zoë",
+        "on",
+        f">{PASSWORD.replace(' ', '')}",
+        "~*",
+        "&*",
+        "+@all",
+        *create_certificate(folder),
+    )
     yield endpoints
     process.stop()
     reserved.close()
@@ -169,8 +206,18 @@ def test_a_tls_mismatch_is_reported_with_its_cause(
         (server.port, ["--tls"], "does not use TLS; remove --tls"),
         (server.tls_port, [], "requires TLS; pass --tls"),
     ):
-        code = run_command(["run", "--target", target, "--nodes", f"{LOOPBACK}:{port}", *options,
-                            "--results", str(tmp_path)])  # fmt: skip
+        code = run_command(
+            [
+                "run",
+                "--target",
+                target,
+                "--nodes",
+                f"{LOOPBACK}:{port}",
+                *options,
+                "--results",
+                str(tmp_path),
+            ]
+        )
         err = capfd.readouterr().err
         lines = [line for line in err.splitlines() if not PROGRESS.match(line)]
         assert (code, len(lines)) == (253, 1), err
@@ -226,8 +273,21 @@ def test_a_closed_port_is_not_diagnosed_as_a_tls_problem() -> None:
 def test_servers_that_the_harness_starts_take_any_password(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    code = run_command(["run", "--password", PASSWORD, "--time-limit", "1", "--seed", "1",
-                        "--nodes", "2", "--results", str(tmp_path)])  # fmt: skip
+    code = run_command(
+        [
+            "run",
+            "--password",
+            PASSWORD,
+            "--time-limit",
+            "1",
+            "--seed",
+            "1",
+            "--nodes",
+            "2",
+            "--results",
+            str(tmp_path),
+        ]
+    )
     assert code == 0, capfd.readouterr()
 
 

@@ -136,8 +136,13 @@ def test_a_cluster_client_completes_the_operation_and_continues() -> None:
 
 def test_the_route_probe_reports_a_malformed_redirection(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cluster_topology, "SLOT_AGREEMENT_TIMEOUT_S", -1)
-    replies = {b"MYID": b"+id\r\n", b"SLOTS": ALL_SLOTS, b"ROLE": b"*1\r\n+master\r\n",
-               b"READWRITE": b"+OK\r\n", b"k": b"-MOVED n1:1\r\n"}  # fmt: skip
+    replies = {
+        b"MYID": b"+id\r\n",
+        b"SLOTS": ALL_SLOTS,
+        b"ROLE": b"*1\r\n+master\r\n",
+        b"READWRITE": b"+OK\r\n",
+        b"k": b"-MOVED n1:1\r\n",
+    }
 
     async def main() -> Any:
         async with fake_server(lambda command: replies.get(command[-1], b"-ERR\r\n")) as address:

@@ -44,14 +44,18 @@ def apply_with_concern(concern: str, reply: Any, f: str = "add") -> tuple[Op, Fa
 @pytest.mark.parametrize(
     ("concern", "reply", "type"),
     [
-        ("wait=1", 1, "ok"), ("wait=1", 2, "ok"), ("wait=2", 1, "info"),
-        ("waitaof=1,1", [1, 1], "ok"), ("waitaof=1,1", [0, 2], "info"),
-        ("waitaof=1,1", [1, 0], "info"), ("waitaof=0,1", [0, 1], "ok"),
+        ("wait=1", 1, "ok"),
+        ("wait=1", 2, "ok"),
+        ("wait=2", 1, "info"),
+        ("waitaof=1,1", [1, 1], "ok"),
+        ("waitaof=1,1", [0, 2], "info"),
+        ("waitaof=1,1", [1, 0], "info"),
+        ("waitaof=0,1", [0, 1], "ok"),
         # The write itself succeeded, so an error from WAIT can never make it `fail`.
         ("wait=1", rx.ResponseError("UNBLOCKED force unblock"), "info"),
         ("wait=1", rx.ReadOnlyError("READONLY You can't write"), "info"),
     ],
-)  # fmt: skip
+)
 def test_a_write_with_too_few_acknowledgements_is_indeterminate(
     concern: str, reply: Any, type: str
 ) -> None:

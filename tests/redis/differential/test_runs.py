@@ -256,10 +256,14 @@ def test_the_second_binary_gets_the_users_settings(tmp_path, redis_server, monke
     monkeypatch.setattr(scratch_rounds, "reply_round", lambda *_: commands)
     (config := tmp_path / "redis.conf").write_text("proto-max-bulk-len 1mb\nrequirepass secret\n")
     check = checks_of(
-        tmp_path, redis_server, nodes=1, time_limit_s=0.5, config=str(config),
+        tmp_path,
+        redis_server,
+        nodes=1,
+        time_limit_s=0.5,
+        config=str(config),
         options={"maxmemory-policy": "allkeys-lfu", "tcp-backlog": "100"},
         workload_options={"compare-with": str(redis_server)},
-    )["semantics"]  # fmt: skip
+    )["semantics"]
     assert check.valid is True, check.why
     assert check.evidence["refused_settings"] == ["tcp-backlog"]
     assert "refused CONFIG SET of tcp-backlog" in check.why

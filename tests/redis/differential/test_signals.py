@@ -19,9 +19,14 @@ from harness.redis.differential.node import Node
 from tests.conftest import require_server_binary
 
 SETUP = action(
-    "FLUSHALL", "HSET h:h f 1", "HEXPIRE h:h 1000 FIELDS 1 f", "XADD h:x 1 f v",
-    "XGROUP CREATE h:x g 0", "XREADGROUP GROUP g c STREAMS h:x >", "SELECT 0",
-)  # fmt: skip
+    "FLUSHALL",
+    "HSET h:h f 1",
+    "HEXPIRE h:h 1000 FIELDS 1 f",
+    "XADD h:x 1 f v",
+    "XGROUP CREATE h:x g 0",
+    "XREADGROUP GROUP g c STREAMS h:x >",
+    "SELECT 0",
+)
 
 
 @pytest.fixture(scope="module")

@@ -69,9 +69,14 @@ def test_an_invalid_part_is_refused(text: str) -> None:
 
 @pytest.mark.parametrize(
     ("limit_s", "has_peer", "has_faults", "time_s"),
-    [(30, True, False, math.inf), (10, True, False, 10), (30, False, False, 15),
-     (30, False, True, None), (1, False, False, None)],
-)  # fmt: skip
+    [
+        (30, True, False, math.inf),
+        (10, True, False, 10),
+        (30, False, False, 15),
+        (30, False, True, None),
+        (1, False, False, None),
+    ],
+)
 def test_the_default_time_of_a_sweep(limit_s, has_peer, has_faults, time_s) -> None:
     part = default_part(limit_s, has_peer=has_peer, has_faults=has_faults)
     assert (part and part.time_s) == time_s
@@ -87,10 +92,13 @@ class Swept:
 
     def __init__(self, monkeypatch, fails, error=Interrupted, part="all", seed=0, avoid=()) -> None:
         cases = [
-            [Case(name, (name.encode(), Key(0), b"%d" % n), (state,))
-             for n in range(10) for state in (STRING, LIST)]
+            [
+                Case(name, (name.encode(), Key(0), b"%d" % n), (state,))
+                for n in range(10)
+                for state in (STRING, LIST)
+            ]
             for name in ("APPEND", "GETBIT", "LPUSH")
-        ]  # fmt: skip
+        ]
         self.passed, self.found, self.errors = [], [], []
 
         async def execute(actions, replica=None) -> None:
@@ -104,9 +112,14 @@ class Swept:
         monkeypatch.setattr(sweep, "sweep_cases", lambda *_: cases)
         monkeypatch.setattr(sweep.Sweep, "_check_effects", check_effects)
         trials = Mock(
-            prefix=b"h:", binaries=None, omitted={"replies"}, guarded=self._guarded,
-            reset=lambda: execute(()), execute=execute, primary=Mock(execute=execute),
-        )  # fmt: skip
+            prefix=b"h:",
+            binaries=None,
+            omitted={"replies"},
+            guarded=self._guarded,
+            reset=lambda: execute(()),
+            execute=execute,
+            primary=Mock(execute=execute),
+        )
         source = Source(grammar(), ["redis 7.0.15"], 1, avoided=set(avoid))
         rng = random.Random(seed)
         self.sweep = sweep.Sweep(trials, source, rng, parse_part(part), self.found.append)
@@ -181,9 +194,13 @@ def test_each_defective_case_is_found_among_correct_cases(tmp_path, redis_server
     monkeypatch.setattr(session, "SCHEDULE", ())
     monkeypatch.setattr(scratch_rounds.ScratchRounds, "run_next", lambda _: asyncio.sleep(0.05, []))
     spec = Spec(
-        workload="differential", binary=str(redis_server), seed=1, nodes=1, time_limit_s=0.5,
+        workload="differential",
+        binary=str(redis_server),
+        seed=1,
+        nodes=1,
+        time_limit_s=0.5,
         workload_options={"sweep": "all"},
-    )  # fmt: skip
+    )
     pipeline.execute(spec, run := plan_run(tmp_path, spec.directory_name))
     checks = pipeline.judge(run).results.claims
     for name, destination in ("replication", "REPL_AOF"), ("persistence", "REPL_REPLICA"):
@@ -204,9 +221,13 @@ def test_a_comparison_that_drops_cases_is_unknown(tmp_path, redis_server, monkey
     monkeypatch.setattr(session, "SCHEDULE", ())
     monkeypatch.setattr(scratch_rounds.ScratchRounds, "run_next", lambda _: asyncio.sleep(0.05, []))
     spec = Spec(
-        workload="differential", binary=str(redis_server), seed=1, nodes=1, time_limit_s=0.5,
+        workload="differential",
+        binary=str(redis_server),
+        seed=1,
+        nodes=1,
+        time_limit_s=0.5,
         workload_options={"sweep": "all", "compare-with": str(redis_server)},
-    )  # fmt: skip
+    )
     pipeline.execute(spec, run := plan_run(tmp_path, spec.directory_name))
     check = pipeline.judge(run).results.claims["semantics"]
     assert (check.valid, *check.reasons) == ("unknown", Reason.INSUFFICIENT_EVIDENCE)

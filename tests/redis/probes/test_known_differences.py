@@ -98,9 +98,12 @@ def test_binary_names_other_databases_and_functions_are_compared(tmp_path: Path)
         await connection.calls(("SELECT", 11), ("HSET", b"\xff", b"\xfe", 1), ("SELECT", 0))
         before = await reader.read_all()
         await connection.calls(
-            ("SET", "k", 1), ("SELECT", 11), ("HEXPIRE", b"\xff", 900, "FIELDS", 1, b"\xfe"),
-            ("SELECT", 0), ("FUNCTION", "LOAD", library),
-        )  # fmt: skip
+            ("SET", "k", 1),
+            ("SELECT", 11),
+            ("HEXPIRE", b"\xff", 900, "FIELDS", 1, b"\xfe"),
+            ("SELECT", 0),
+            ("FUNCTION", "LOAD", library),
+        )
         after = await reader.read_all()
         await connection.close()
         return differences(before, after)

@@ -34,9 +34,14 @@ READS = [operation(n * 1.5, 0, "pop", [0, None], how="c1") for n in (0, 1)]
     [("rw-register", RedisTransactions, CALLS), ("stream", Stream, READS)],
 )
 def test_lost_state_is_a_violation(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workload: str, binding: Any, operations: Any,
-    is_lost: bool, ending: str,
-) -> None:  # fmt: skip
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    workload: str,
+    binding: Any,
+    operations: Any,
+    is_lost: bool,
+    ending: str,
+) -> None:
     apply, creations = binding.apply, []
 
     async def apply_and_lose(self: Any, connection: RedisConnection, op: Op) -> Op:

@@ -113,8 +113,16 @@ def test_cause_names_the_last_write_before_the_difference() -> None:
         for at, (f, line) in enumerate(commands)
         for step, type in enumerate(("invoke", "ok"))
     ]
-    found = Difference(key="s", primary="n1", node="n2", at_primary="", at_node="", type="string",
-                       aspect="expiry", time=5)  # fmt: skip
+    found = Difference(
+        key="s",
+        primary="n1",
+        node="n2",
+        at_primary="",
+        at_node="",
+        type="string",
+        aspect="expiry",
+        time=5,
+    )
     compared = ReplicasCompared(differences=[found], count=1)
     verdict = ReplicasMatchPrimary().check(with_events(Recorded(History(ops)), (9, compared)))
     assert "string expiry after INCR" in str(verdict.evidence)

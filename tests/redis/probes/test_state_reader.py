@@ -25,10 +25,12 @@ def test_a_hyperloglog_that_cannot_be_dumped_is_compared_by_its_count() -> None:
 def test_groups_are_compared_although_the_full_stream_info_omits_them() -> None:
     def state(*groups: str) -> ServerState:
         replies = {
-            "TYPE k": "stream", "PEXPIRETIME k": -1, "TIME": ["1", "0"],
+            "TYPE k": "stream",
+            "PEXPIRETIME k": -1,
+            "TIME": ["1", "0"],
             "XINFO STREAM": ["length", 0, "entries", []],
             "XINFO GROUPS": [["name", name, "last-delivered-id", "0-0"] for name in groups],
-        }  # fmt: skip
+        }
 
         async def calls(*commands):
             return [replies.get(" ".join(each[:2]), []) for each in commands]

@@ -250,8 +250,23 @@ async def killing_clients_of_io_threads(bench: Bench) -> None:
 
 
 ON_EVERY_BINARY = (
-    sync_through_files, sync_from_a_child, sync_into_memory, partition_during_sync,
-    rewrite_with_a_killed_child, lazy_free, expiry, spinning_script, script_with_many_commands,
-    wait_for_a_replica, migrate, subscribers, shutdown, sigterm, large_values, slow_reader,
-    segmentation_fault, failed_assertion, panic,
-)  # fmt: skip
+    sync_through_files,
+    sync_from_a_child,
+    sync_into_memory,
+    partition_during_sync,
+    rewrite_with_a_killed_child,
+    lazy_free,
+    expiry,
+    spinning_script,
+    script_with_many_commands,
+    wait_for_a_replica,
+    migrate,
+    subscribers,
+    shutdown,
+    sigterm,
+    large_values,
+    slow_reader,
+    segmentation_fault,
+    failed_assertion,
+    panic,
+)

@@ -26,14 +26,21 @@ NOBODY = 65534
 ADDR_NO_RANDOMIZE = 0x40000
 # The user may still read every file, because the interpreter may be in root's home directory.
 WITHOUT_ROOT = (
-    "setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups",
-    "--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search",
-)  # fmt: skip
+    "setpriv",
+    f"--reuid={NOBODY}",
+    f"--regid={NOBODY}",
+    "--clear-groups",
+    "--inh-caps=+dac_read_search",
+    "--ambient-caps=+dac_read_search",
+)
 # The seeds take turns. Together these cover the network, processes, clocks, disks and failovers.
 FAULTS = (
-    "partition,kill,power", "partition-primary,clock-jump,rewrite", "pause,slow,server-failover",
-    "terminate,lossy,resync", "cut-and-kill,reset,slow-disk",
-)  # fmt: skip
+    "partition,kill,power",
+    "partition-primary,clock-jump,rewrite",
+    "pause,slow,server-failover",
+    "terminate,lossy,resync",
+    "cut-and-kill,reset,slow-disk",
+)
 WORKLOADS = ("set", "register", "list-append")
 # CI runs each binary and each topology once, and the other cases run nightly.
 SAMPLE = {(REDIS_7, "sentinel", 0), (REDIS_8, "redis", 0), (VALKEY, "cluster", 0)}

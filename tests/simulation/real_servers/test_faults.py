@@ -15,9 +15,16 @@ from tests.support.runs.real import DURABLE
 
 pytestmark = pytest.mark.simulated_servers
 DISK_FAULTS = (
-    "slow-disk", "stalled-disk", "failing-sync", "full-disk", "unreadable-disk", "damage", "wipe",
-    "power", "power-all",
-)  # fmt: skip
+    "slow-disk",
+    "stalled-disk",
+    "failing-sync",
+    "full-disk",
+    "unreadable-disk",
+    "damage",
+    "wipe",
+    "power",
+    "power-all",
+)
 
 
 @pytest.mark.parametrize("name", DISK_FAULTS)

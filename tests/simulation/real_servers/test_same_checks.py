@@ -47,9 +47,15 @@ WORKLOAD_DIFFERENCES = {
 }
 # The packages that decide what a run on Redis or Valkey does and checks.
 SOURCES = (
-    "harness/running", "harness/judging", "harness/checkers", "harness/account", "harness/nemesis",
-    "harness/workloads", "harness/redis", "targets/replicated",
-)  # fmt: skip
+    "harness/running",
+    "harness/judging",
+    "harness/checkers",
+    "harness/account",
+    "harness/nemesis",
+    "harness/workloads",
+    "harness/redis",
+    "targets/replicated",
+)
 READERS_OF_SIMULATED = {
     "harness/judging/judge.py": "labels latencies as modelled",
     "harness/nemesis/availability.py": "words the advice for a fault that is not available",

@@ -15,9 +15,16 @@ from tests.support.exploration import soak_except
 
 pytestmark = [pytest.mark.build, pytest.mark.real, pytest.mark.xdist_group("lockstep")]
 FLAGS = (
-    "-shared", "-fPIC", "-O1", "-g1", "-fvisibility=hidden", "-U_FORTIFY_SOURCE", "-Wl,-z,now",
-    "-fsanitize=undefined", "-fno-sanitize-recover=all",
-)  # fmt: skip
+    "-shared",
+    "-fPIC",
+    "-O1",
+    "-g1",
+    "-fvisibility=hidden",
+    "-U_FORTIFY_SOURCE",
+    "-Wl,-z,now",
+    "-fsanitize=undefined",
+    "-fno-sanitize-recover=all",
+)
 
 
 @pytest.fixture(scope="module")

@@ -16,16 +16,29 @@ from tests.support.application.histories import application
 from tests.support.application.traced_server import Server
 
 READS = {
-    b"string": ("GET",), b"list": ("LRANGE", 0, -1), b"set": ("SMEMBERS",), b"hash": ("HGETALL",),
-    b"stream": ("XRANGE", "-", "+"), b"zset": ("ZRANGE", 0, -1, "WITHSCORES"),
-}  # fmt: skip
+    b"string": ("GET",),
+    b"list": ("LRANGE", 0, -1),
+    b"set": ("SMEMBERS",),
+    b"hash": ("HGETALL",),
+    b"stream": ("XRANGE", "-", "+"),
+    b"zset": ("ZRANGE", 0, -1, "WITHSCORES"),
+}
 CONSUMER_GROUP_SETUP = [("XADD", "k", "1-1", "f", "v"), ("XGROUP", "CREATE", "k", "g", 0)]
 
 
 def check_failover(
-    folder, setup, at_risk, later, *, lost, measured, observed=True, only_values=False,
-    empty=True, version="redis 7.0.15",
-):  # fmt: skip
+    folder,
+    setup,
+    at_risk,
+    later,
+    *,
+    lost,
+    measured,
+    observed=True,
+    only_values=False,
+    empty=True,
+    version="redis 7.0.15",
+):
     """Run commands around a failover from n1 to n2, and return the verdict of each property.
 
     Args:

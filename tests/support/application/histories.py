@@ -43,6 +43,10 @@ def unique(rng: random.Random, number: int) -> list[Any]:
     """Return a write of a unique element, so that a later read shows whether it was lost."""
     element = f"e{number}-{rng.randrange(10**6)}"
     return rng.choice(
-        [["RPUSH", "l", element], ["SADD", "z", element], ["HSET", "h", element, "1"],
-         ["SET", element, "1"]]
-    )  # fmt: skip
+        [
+            ["RPUSH", "l", element],
+            ["SADD", "z", element],
+            ["HSET", "h", element, "1"],
+            ["SET", element, "1"],
+        ]
+    )

@@ -25,8 +25,11 @@ from tests.redis.application.recording.recording_builder import MS, Tape, bulk
 from tests.support.application.histories import application
 
 READS = {
-    b"string": "GET {}", b"list": "LRANGE {} 0 -1", b"set": "SMEMBERS {}", b"hash": "HGETALL {}"
-}  # fmt: skip
+    b"string": "GET {}",
+    b"list": "LRANGE {} 0 -1",
+    b"set": "SMEMBERS {}",
+    b"hash": "HGETALL {}",
+}
 
 
 @dataclass
@@ -60,10 +63,14 @@ class Primary:
     def info(self, *, full=False):
         replid2, fork = self.parent or ("0" * 40, -2)
         lines = [
-            "# Replication", "role:master", f"master_replid:{self.replid}",
-            f"master_replid2:{replid2}", f"master_repl_offset:{len(self.log) * self.has_backlog}",
-            f"second_repl_offset:{fork + 1}", f"repl_backlog_active:{self.has_backlog:d}",
-        ]  # fmt: skip
+            "# Replication",
+            "role:master",
+            f"master_replid:{self.replid}",
+            f"master_replid2:{replid2}",
+            f"master_repl_offset:{len(self.log) * self.has_backlog}",
+            f"second_repl_offset:{fork + 1}",
+            f"repl_backlog_active:{self.has_backlog:d}",
+        ]
         if self.aof_rewrites is not None:
             lines += ["aof_enabled:1", f"aof_rewrites:{self.aof_rewrites}", "aof_base_size:89"]
             lines += [f"aof_current_size:{89 + 2 * len(self.log) + 3 * self.expired}"]
@@ -166,10 +173,12 @@ class Shard:
         for index, op in enumerate(ops):
             op.index = index
         record = RunRecord(
-            spec=Spec(application="app", **options), command="",
+            spec=Spec(application="app", **options),
+            command="",
             target=TargetInfo(target="redis", version="redis 7.0.15", settings=list(settings)),
-            environment=EnvironmentInfo(environment="local"), asked=self.asked,
-        )  # fmt: skip
+            environment=EnvironmentInfo(environment="local"),
+            asked=self.asked,
+        )
         recorded, workload = Recorded(History(ops), record), application()
         found = {name: c.check(recorded) for name, c in workload.claims_of_database().items()}
         self.analysis = workload.analyzer.of(recorded)

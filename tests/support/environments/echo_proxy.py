@@ -44,8 +44,9 @@ def with_proxy(tmp_path: Path, test: ProxyScenario) -> None:
         server = await asyncio.start_server(echo.serve, LOOPBACK, 0)
         await proxy.open()
         try:
-            port = await proxy.send_command("link", source="c", sink="s", host=LOOPBACK,
-                                   port=server.sockets[0].getsockname()[1])  # fmt: skip
+            port = await proxy.send_command(
+                "link", source="c", sink="s", host=LOOPBACK, port=server.sockets[0].getsockname()[1]
+            )
             async with asyncio.timeout(20):
                 await test(proxy, port, echo)
         finally:

@@ -35,16 +35,32 @@ class NamespacePair:
         The probe connects to a closed port, which refuses the connection unless the link is
         blocked.
         """
-        argv = ["ip", "netns", "exec", self.names[which], "timeout", "0.5", "bash", "-c",
-                f"</dev/tcp/{address}/9"]  # fmt: skip
+        argv = [
+            "ip",
+            "netns",
+            "exec",
+            self.names[which],
+            "timeout",
+            "0.5",
+            "bash",
+            "-c",
+            f"</dev/tcp/{address}/9",
+        ]
         return subprocess.run(argv, capture_output=True, check=False).returncode == 1
 
     def send(self, which: int, count: int, address: str, size: int = 10) -> None:
         """Send datagrams to the discard port."""
         script = f'text=$(printf %{size}s); for i in $(seq {count}); do echo "$text"; done'
-        argv = ["ip", "netns", "exec", self.names[which], "bash", "-c",
-                f"exec 3>/dev/udp/{address}/9; {script} | while IFS= read -r l; do echo \"$l\" "
-                ">&3; sleep 0.001; done; true"]  # fmt: skip
+        argv = [
+            "ip",
+            "netns",
+            "exec",
+            self.names[which],
+            "bash",
+            "-c",
+            f'exec 3>/dev/udp/{address}/9; {script} | while IFS= read -r l; do echo "$l" '
+            ">&3; sleep 0.001; done; true",
+        ]
         subprocess.run(argv, capture_output=True, check=False)
 
 

@@ -66,8 +66,9 @@ def services(ssh: SshHosts) -> Iterator[None]:
         supervisor.stop()
     for name in ssh.names:
         service = str(ssh.folder / name / "service" / "redis")
-        subprocess.run(["sv", "-w", "60", "force-shutdown", service], check=True,
-                       capture_output=True)  # fmt: skip
+        subprocess.run(
+            ["sv", "-w", "60", "force-shutdown", service], check=True, capture_output=True
+        )
     for name in ssh.names:
         shutil.rmtree(ssh.folder / name / "service")
 

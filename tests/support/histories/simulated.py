@@ -24,8 +24,16 @@ SKIPPED_CLAIMS = {"aborts", "log-audit", "isolation", "loss", "staleness", "serv
 def recorded_run(workload: str, seed: int, time_s: float = 0.8) -> Recorded:
     """Return the history of a short simulated run."""
     clients = 1 if workload == "commands" else 5
-    spec = Spec(target="memorydb", environment="simulated", workload=workload, seed=seed,
-                time_limit_s=time_s, concurrency=clients, rate=200, world=WORLD)  # fmt: skip
+    spec = Spec(
+        target="memorydb",
+        environment="simulated",
+        workload=workload,
+        seed=seed,
+        time_limit_s=time_s,
+        concurrency=clients,
+        rate=200,
+        world=WORLD,
+    )
     with TemporaryDirectory() as folder:
         run = Run(Path(folder) / "run")
         pipeline.execute(spec, run)

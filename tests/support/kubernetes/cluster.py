@@ -29,15 +29,26 @@ IMAGE = "localhost/tools:1"
 TIMEOUT_S = 240
 CANNOT_ISOLATE = 77  # exit code of isolate.sh
 DEBIAN_PACKAGES = {
-    "containerd": "containerd", "runc": "runc", "nft": "nftables", "ip": "iproute2",
-    "/usr/lib/cni/bridge": "containernetworking-plugins", "dnsmasq": "dnsmasq-base",
-    "busybox": "busybox-static", "etcd": "etcd-server", "etcdctl": "etcd-client",
-    "redis-server": "redis-server", "openssl": "openssl",
-}  # fmt: skip
+    "containerd": "containerd",
+    "runc": "runc",
+    "nft": "nftables",
+    "ip": "iproute2",
+    "/usr/lib/cni/bridge": "containernetworking-plugins",
+    "dnsmasq": "dnsmasq-base",
+    "busybox": "busybox-static",
+    "etcd": "etcd-server",
+    "etcdctl": "etcd-client",
+    "redis-server": "redis-server",
+    "openssl": "openssl",
+}
 KUBERNETES_PROGRAMS = (
-    "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-proxy", "kubelet",
+    "kube-apiserver",
+    "kube-controller-manager",
+    "kube-scheduler",
+    "kube-proxy",
+    "kubelet",
     "kubectl",
-)  # fmt: skip
+)
 
 
 @dataclass(frozen=True)
@@ -84,8 +95,16 @@ class Namespace:
 
     def options(self, selector: str = "app=redis") -> list[str]:
         """Return the options that attach the harness to the selected pods."""
-        return ["--env", "kubernetes", "--context", CONTEXT, "--namespace", self.name,
-                "--label", selector]  # fmt: skip
+        return [
+            "--env",
+            "kubernetes",
+            "--context",
+            CONTEXT,
+            "--namespace",
+            self.name,
+            "--label",
+            selector,
+        ]
 
     def kubectl(self, *arguments: str, stdin: str = "") -> str:
         return self.cluster.kubectl("--namespace", self.name, *arguments, stdin=stdin)
@@ -150,10 +169,18 @@ def kubernetes_cluster() -> Iterator[Cluster]:
     folder = Path(tempfile.gettempdir()) / f"harness-test-kubernetes-{os.getpid()}"
     # The parent-death signal removes the cluster even if pytest is killed.
     daemon = Daemon(
-        ["setpriv", "--pdeathsig=TERM", "bash", HERE / "isolate.sh", folder,
-         "bash", HERE / "cluster.sh"],
-        env={"PATH": f"{os.environ['PATH']}:/usr/sbin:/sbin"}, start_new_session=True,
-    )  # fmt: skip
+        [
+            "setpriv",
+            "--pdeathsig=TERM",
+            "bash",
+            HERE / "isolate.sh",
+            folder,
+            "bash",
+            HERE / "cluster.sh",
+        ],
+        env={"PATH": f"{os.environ['PATH']}:/usr/sbin:/sbin"},
+        start_new_session=True,
+    )
     try:
         try:
             daemon.until((folder / "ready").exists, "Kubernetes is not ready", TIMEOUT_S)

@@ -37,8 +37,11 @@ def main() -> int:
             "TOKEN": f"cat {folder}/service/token",
         }
         code = subprocess.call(["bash", "-c", given.script], env=os.environ | variables)
-        print(f"exit code {code}; requests: {service.requests}, promotions: {service.promotions}, "
-              f"lost elements: {len(service.lost)}", file=sys.stderr)  # fmt: skip
+        print(
+            f"exit code {code}; requests: {service.requests}, promotions: {service.promotions}, "
+            f"lost elements: {len(service.lost)}",
+            file=sys.stderr,
+        )
     return code
 
 

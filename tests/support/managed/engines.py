@@ -43,9 +43,17 @@ class Node:
     cluster_id: str = ""
 
     def call(self, *command: object) -> Any:
-        with redis.Redis(LOOPBACK, self.port, password=PASSWORD, protocol=2, decode_responses=True,
-                         encoding="latin-1", socket_timeout=TIMEOUT_S, driver_info=NO_DRIVER_INFO,
-                         retry=Retry(NoBackoff(), 0)) as own:  # fmt: skip
+        with redis.Redis(
+            LOOPBACK,
+            self.port,
+            password=PASSWORD,
+            protocol=2,
+            decode_responses=True,
+            encoding="latin-1",
+            socket_timeout=TIMEOUT_S,
+            driver_info=NO_DRIVER_INFO,
+            retry=Retry(NoBackoff(), 0),
+        ) as own:
             own.response_callbacks.clear()
             return own.execute_command(*command)
 
@@ -118,9 +126,17 @@ class Valkey:
 
     def _launch(self, node: Node, *options: str) -> None:
         node.process = redis_process(
-            require_server_binary("valkey-9.1", "redis-7.0"), next(self._folders), node.port,
-            "--bind", LOOPBACK, "--aclfile", self._acl, "--masterauth", PASSWORD, *options,
-        )  # fmt: skip
+            require_server_binary("valkey-9.1", "redis-7.0"),
+            next(self._folders),
+            node.port,
+            "--bind",
+            LOOPBACK,
+            "--aclfile",
+            self._acl,
+            "--masterauth",
+            PASSWORD,
+            *options,
+        )
 
 
 class ValkeyCluster(Valkey):
@@ -155,8 +171,15 @@ class ValkeyCluster(Valkey):
         replica.until(lambda: replica.call("CLUSTER", "REPLICATE", primary_id), "it has not joined")
 
     def _launch(self, node: Node, *options: str) -> None:
-        super()._launch(node, "--cluster-enabled", "yes", "--cluster-port", str(node.bus_port),
-                        "--cluster-announce-ip", LOOPBACK)  # fmt: skip
+        super()._launch(
+            node,
+            "--cluster-enabled",
+            "yes",
+            "--cluster-port",
+            str(node.bus_port),
+            "--cluster-announce-ip",
+            LOOPBACK,
+        )
 
 
 class Reference(ValkeyCluster):
@@ -198,13 +221,37 @@ class Reference(ValkeyCluster):
         folder = next(self._folders)
         # With a short lease, a busy machine would cause failovers that nobody requested.
         node.process = self._run(
-            "node", folder.name, node.port, folder, "--acl-file", str(self._acl),
-            "--node", f"{folder.name}={LOOPBACK}:{node.port}", "--option", "restricted-commands=1",
-            "--option", "lease-ms=5000", "--option", "backoff-ms=7600",
-        )  # fmt: skip
+            "node",
+            folder.name,
+            node.port,
+            folder,
+            "--acl-file",
+            str(self._acl),
+            "--node",
+            f"{folder.name}={LOOPBACK}:{node.port}",
+            "--option",
+            "restricted-commands=1",
+            "--option",
+            "lease-ms=5000",
+            "--option",
+            "backoff-ms=7600",
+        )
 
     def _run(self, role: str, name: str, port: int, folder: Path, *options: str) -> Daemon:
         azs = [f"--az={az}={LOOPBACK}:{az_port}" for az, az_port in self._azs.items()]
-        return Daemon([sys.executable, "-m", "targets.memorydb_py", role, "--name", name,
-                       "--listen", f"{LOOPBACK}:{port}", "--dir", folder, *azs,
-                       *options])  # fmt: skip
+        return Daemon(
+            [
+                sys.executable,
+                "-m",
+                "targets.memorydb_py",
+                role,
+                "--name",
+                name,
+                "--listen",
+                f"{LOOPBACK}:{port}",
+                "--dir",
+                folder,
+                *azs,
+                *options,
+            ]
+        )

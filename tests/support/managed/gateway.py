@@ -32,8 +32,15 @@ RESTRICTED = (
     "FAILOVER", "DATASET-DIGEST", "CLUSTER|MIGRATESLOTS", "CLUSTER|CANCELSLOTMIGRATIONS",
     "CLUSTER|GETSLOTMIGRATIONS",
 )  # fmt: skip
-PRIVATE_FIELDS = ("log_", "memorydb_py_", "engine_version", "native_front", "parked_replies",
-                  "client_positions", "# Positions")  # fmt: skip
+PRIVATE_FIELDS = (
+    "log_",
+    "memorydb_py_",
+    "engine_version",
+    "native_front",
+    "parked_replies",
+    "client_positions",
+    "# Positions",
+)
 # The server itself rejects a command with this prefix, so that a transaction aborts as it should.
 UNKNOWN = b"restricted-"
 PORT = re.compile(rb"((?:127\.0\.0\.1|port)(?:[:=]|\r\n:|\r\n\$5\r\n))(\d{5})\b")

@@ -17,8 +17,13 @@ from tests.support.managed.engines import Reference, Valkey, ValkeyCluster
 from tests.support.managed.gateway import Gateway
 
 # Without cluster mode, clients get the primary endpoint, both endpoints, or the nodes' endpoints.
-ENGINES = {"memorydb": Reference, "cluster": ValkeyCluster, "primary": Valkey, "reader": Valkey,
-           "nodes": Valkey}  # fmt: skip
+ENGINES = {
+    "memorydb": Reference,
+    "cluster": ValkeyCluster,
+    "primary": Valkey,
+    "reader": Valkey,
+    "nodes": Valkey,
+}
 REFUSAL = "An error occurred (APICallRateForCustomerExceeded): the daily quota is used up"
 # The stub accepts only these documented commands, so a misspelt option in the guide fails a test.
 STUB = """#!/bin/sh
@@ -72,11 +77,15 @@ class Service:
     ) -> None:
         self._folder, self._engine, self._gateway = folder, engine, gateway
         self._main, self._reader = ports.take(), ports.take()
-        public = {"reader": [self._main, self._reader],
-                  "nodes": [engine.primary.public_port, engine.replica.public_port]}  # fmt: skip
+        public = {
+            "reader": [self._main, self._reader],
+            "nodes": [engine.primary.public_port, engine.replica.public_port],
+        }
         self.addresses = [f"{LOOPBACK}:{port}" for port in public.get(kind, [self._main])]
-        self.variables = {"PATH": f"{folder}{os.pathsep}{os.environ['PATH']}",
-                          "SSL_CERT_FILE": str(gateway.certificate)}  # fmt: skip
+        self.variables = {
+            "PATH": f"{folder}{os.pathsep}{os.environ['PATH']}",
+            "SSL_CERT_FILE": str(gateway.certificate),
+        }
         self.tokens: list[str] = []
         self.promotions = 0
         self.lost: set[int] = set()
@@ -147,8 +156,10 @@ class Service:
             self._gateway.route(node.public_port, node)
 
     def _expire_token(self) -> None:
-        token = (f"my-cache/?Action=connect&X-Amz-Credential=example%2F{secrets.token_hex(400)}"
-                 f"&X-Amz-Signature={secrets.token_hex(32)}")  # fmt: skip
+        token = (
+            f"my-cache/?Action=connect&X-Amz-Credential=example%2F{secrets.token_hex(400)}"
+            f"&X-Amz-Signature={secrets.token_hex(32)}"
+        )
         self.tokens.append(token)
         (self._folder / "next-token").write_text(f"{token}\n")
         (self._folder / "next-token").replace(self._folder / "token")

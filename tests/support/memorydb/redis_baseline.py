@@ -12,9 +12,15 @@ from tests.support.live_redis import Redis, redis_server
 
 # CLIENT SETINFO was added in Redis 7.2; Redis' table has no subcommands of DEBUG.
 NOT_IN_REDIS_7_0 = {
-    b"CLIENT|SETINFO", b"DEBUG", b"DEBUG|DIGEST", b"DEBUG|HELP", b"CLUSTER|MIGRATESLOTS",
-    b"CLUSTER|GETSLOTMIGRATIONS", b"CLUSTER|CANCELSLOTMIGRATIONS", b"MONITOR-SCRIPTS",
-}  # fmt: skip
+    b"CLIENT|SETINFO",
+    b"DEBUG",
+    b"DEBUG|DIGEST",
+    b"DEBUG|HELP",
+    b"CLUSTER|MIGRATESLOTS",
+    b"CLUSTER|GETSLOTMIGRATIONS",
+    b"CLUSTER|CANCELSLOTMIGRATIONS",
+    b"MONITOR-SCRIPTS",
+}
 
 
 @pytest.fixture(scope="module")

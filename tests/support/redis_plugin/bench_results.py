@@ -22,8 +22,9 @@ def point(server: str, mix: str, rate: float, p50: float) -> Point:
     """Return the benchmark result of one server under one mix of reads and writes."""
     reads = latency(p50, 0 if mix == "SET" else 80)
     writes = latency(p50, 0 if mix == "GET" else 20)
-    return Point(server=server, mix=mix, size=100, clients=10, rate=rate, reads=reads,
-                 writes=writes)  # fmt: skip
+    return Point(
+        server=server, mix=mix, size=100, clients=10, rate=rate, reads=reads, writes=writes
+    )
 
 
 def remote_log_point(
@@ -34,8 +35,13 @@ def remote_log_point(
     `write`, `clean` and `hot` are median latencies. `hot` is for reads of keys with a pending
     write, and `clean` for other reads.
     """
-    return RemoteLogPoint(round_trip_ms=round_trip_ms, rate=10_000 / write, writes=latency(write),
-                reads=latency(clean), hot=latency(hot))  # fmt: skip
+    return RemoteLogPoint(
+        round_trip_ms=round_trip_ms,
+        rate=10_000 / write,
+        writes=latency(write),
+        reads=latency(clean),
+        hot=latency(hot),
+    )
 
 
 def snapshot_latencies(server: str, longest_ms: float, fork_ms: float | None) -> SnapshotLatencies:
@@ -47,16 +53,25 @@ def snapshot_latencies(server: str, longest_ms: float, fork_ms: float | None) ->
 
 def sample_results(**changed: object) -> Results:
     defaults = Results(
-        plan=Plan(servers=["memorydb", "redis"], clients=[10], sizes=[100], keys=10, seconds=1.0,
-                  spike_mb=1),
+        plan=Plan(
+            servers=["memorydb", "redis"],
+            clients=[10],
+            sizes=[100],
+            keys=10,
+            seconds=1.0,
+            spike_mb=1,
+        ),
         machine="a machine",
         versions={"memorydb": "memorydb_py", "redis": "Redis <7>"},
         points=[
-            point("memorydb", "GET", 100_000, 0.1), point("redis", "GET", 110_000, 0.1),
-            point("memorydb", "SET", 60_000, 2.0), point("redis", "SET", 100_000, 0.1),
-            point("memorydb", "80:20", 60_000, 2.0), point("redis", "80:20", 100_000, 0.1),
+            point("memorydb", "GET", 100_000, 0.1),
+            point("redis", "GET", 110_000, 0.1),
+            point("memorydb", "SET", 60_000, 2.0),
+            point("redis", "SET", 100_000, 0.1),
+            point("memorydb", "80:20", 60_000, 2.0),
+            point("redis", "80:20", 100_000, 0.1),
         ],
         spikes=[snapshot_latencies("memorydb", 2.5, None), snapshot_latencies("redis", 30.0, 28.0)],
         away=[remote_log_point(0, 2.0, 0.1, 2.0), remote_log_point(20, 22.5, 0.1, 21.0)],
-    )  # fmt: skip
+    )
     return msgspec.structs.replace(defaults, **changed)

@@ -17,8 +17,20 @@ from targets.engine.state import State
 from tests.support.engine import execute
 from tests.support.live_redis import Redis, redis_server
 
-ANY_ORDER = {"SMEMBERS", "SINTER", "SUNION", "SDIFF", "KEYS", "HKEYS", "HVALS", "HGETALL",
-             "SCAN", "SSCAN", "HSCAN", "ZSCAN"}  # fmt: skip
+ANY_ORDER = {
+    "SMEMBERS",
+    "SINTER",
+    "SUNION",
+    "SDIFF",
+    "KEYS",
+    "HKEYS",
+    "HVALS",
+    "HGETALL",
+    "SCAN",
+    "SSCAN",
+    "HSCAN",
+    "ZSCAN",
+}
 COMPLETE_SCAN_PREFIX = b"*2\r\n$1\r\n0\r\n"
 CLOCK_DEPENDENT_COMMANDS = {"TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME"}
 # SORT in Redis 7.0 checks errno after strtod without clearing it first, so it rejects valid numbers
@@ -144,20 +156,25 @@ def normalize_engine_effects(
 
 def read_from_redis(redis: Redis, key: bytes, kind: bytes) -> bytes:
     read: dict[bytes, tuple[Any, ...]] = {
-        b"string": ("GET", key), b"list": ("LRANGE", key, "0", "-1"), b"set": ("SMEMBERS", key),
-        b"hash": ("HGETALL", key), b"zset": ("ZRANGE", key, "0", "-1", "WITHSCORES"),
+        b"string": ("GET", key),
+        b"list": ("LRANGE", key, "0", "-1"),
+        b"set": ("SMEMBERS", key),
+        b"hash": ("HGETALL", key),
+        b"zset": ("ZRANGE", key, "0", "-1", "WITHSCORES"),
         b"stream": ("XRANGE", key, "-", "+"),
-    }  # fmt: skip
+    }
     return redis.call(*read[kind])
 
 
 def read_from_engine(state: State, key: bytes, kind: bytes, now_ms: int) -> bytes:
     read = {
-        b"string": (b"GET", key), b"list": (b"LRANGE", key, b"0", b"-1"),
-        b"set": (b"SMEMBERS", key), b"hash": (b"HGETALL", key),
+        b"string": (b"GET", key),
+        b"list": (b"LRANGE", key, b"0", b"-1"),
+        b"set": (b"SMEMBERS", key),
+        b"hash": (b"HGETALL", key),
         b"zset": (b"ZRANGE", key, b"0", b"-1", b"WITHSCORES"),
         b"stream": (b"XRANGE", key, b"-", b"+"),
-    }  # fmt: skip
+    }
     return encode(execute(state, read[kind], now_ms, random.Random(0)).reply)
 
 

@@ -14,10 +14,17 @@ from targets.engine.python import PythonEngine
 REDIS_6_2, REDIS_8_2 = Version("redis", (6, 2)), Version("redis", (8, 2))
 NOW_MS = 1_800_000_000_000
 SETUP_COMMANDS = (
-    "SET s 1", "SET e 1 PXAT 1900000000000", "RPUSH l 1 2", "SADD c 1 2", "ZADD z 1 a 2 b",
-    "HSET h f 1 g 2", "XADD x 1-1 a 1", "XADD x 1-2 a 2", "XGROUP CREATE x group 0",
+    "SET s 1",
+    "SET e 1 PXAT 1900000000000",
+    "RPUSH l 1 2",
+    "SADD c 1 2",
+    "ZADD z 1 a 2 b",
+    "HSET h f 1 g 2",
+    "XADD x 1-1 a 1",
+    "XADD x 1-2 a 2",
+    "XGROUP CREATE x group 0",
     "XREADGROUP GROUP group me COUNT 1 STREAMS x >",
-)  # fmt: skip
+)
 KEYS = ["s", "e", "l", "c", "z", "h", "x", "absent"]
 
 

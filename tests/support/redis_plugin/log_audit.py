@@ -9,8 +9,14 @@ from harness.history.events import Digests, EventPayload, LogRead, operations
 from harness.history.recorded import Recorded
 from harness.redis.checkers.log_audit import LogAudit
 
-MATCHING_DIGESTS = {"nodes": {"n1": "d", "n2": "d"}, "replay": "d", "copies": {"az1": 3, "az2": 2},
-        "compared": 2, "differing": [], "snapshots": {"s1": ["e", "e"]}}  # fmt: skip
+MATCHING_DIGESTS = {
+    "nodes": {"n1": "d", "n2": "d"},
+    "replay": "d",
+    "copies": {"az1": 3, "az2": 2},
+    "compared": 2,
+    "differing": [],
+    "snapshots": {"s1": ["e", "e"]},
+}
 
 
 class SingleKeyWorkload:

@@ -44,8 +44,11 @@ def scenario_operations(number: int, text: str, **more: Any) -> list[Op]:
         script = "declared" if command.startswith("EVAL ") else ""
         arguments = [command] if command == HANG_UP else command.removeprefix("EVAL ").split()
         steps.append(Step(name, [arguments], script=script))
-        step_results.append(StepResult(int(sent) * 1000, int(replied) * 1000 if replied else None,
-                           parse_reply(reply)))  # fmt: skip
+        step_results.append(
+            StepResult(
+                int(sent) * 1000, int(replied) * 1000 if replied else None, parse_reply(reply)
+            )
+        )
     nodes = {step.line: "n1" for step in steps}
     transcript = Transcript(
         heard=step_results, nodes=nodes, began_ms=10**12, took=DURATION // 1000, **more

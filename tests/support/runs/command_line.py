@@ -27,9 +27,15 @@ def restore_signal_handlers() -> None:
 def start_harness(
     folder: Path, *args: str, env: Mapping[str, str] | None = None
 ) -> subprocess.Popen:
-    return subprocess.Popen([*HARNESS, *args], cwd=folder, env={**os.environ, **(env or {})},
-                            stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
-                            preexec_fn=restore_signal_handlers)  # fmt: skip
+    return subprocess.Popen(
+        [*HARNESS, *args],
+        cwd=folder,
+        env={**os.environ, **(env or {})},
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        preexec_fn=restore_signal_handlers,
+    )
 
 
 def run_in_subprocess(folder: Path, *args: str, env: Mapping[str, str] | None = None) -> Outcome:

@@ -30,9 +30,20 @@ MAX_UNKNOWN_SHARE = 0.03
 OPTION_PROBABILITY = 0.3
 MAX_ATTEMPTS = 100
 
-COMMON_FAULTS = ("partition", "partition-one", "partition-primary", "partition-client", "kill",
-                 "pause", "restart", "reset", "slow", "slow-disk", "power",
-                 "power-all")  # fmt: skip
+COMMON_FAULTS = (
+    "partition",
+    "partition-one",
+    "partition-primary",
+    "partition-client",
+    "kill",
+    "pause",
+    "restart",
+    "reset",
+    "slow",
+    "slow-disk",
+    "power",
+    "power-all",
+)
 # Redis is correct only while its primary stays the same and syncs every write.
 FAULTS = {
     "redis-model": COMMON_FAULTS,
@@ -69,13 +80,19 @@ def random_spec(rng: random.Random, seed: int, target: str, workload: str) -> Sp
     tunables = {name: each.alternatives for name, each in getattr(kind, "tunables", {}).items()}
     faults = rng.sample(FAULTS[target], rng.choice((0, 1, 1, 2, 2)))
     return Spec(
-        target=target, workload=workload, environment="simulated", seed=seed,
-        nemesis=",".join(faults) or "none", options=dict(hunt_config_of(target).options),
+        target=target,
+        workload=workload,
+        environment="simulated",
+        seed=seed,
+        nemesis=",".join(faults) or "none",
+        options=dict(hunt_config_of(target).options),
         # With overtime, only the runs that need more time cost as much as the default of 30 s.
-        rate=100, time_limit_s=8, overtime_s=22,
+        rate=100,
+        time_limit_s=8,
+        overtime_s=22,
         workload_options=some(tunables),
         **some({**OPTIONS, "consistency": models, "clients": CLIENTS[target]}),
-    )  # fmt: skip
+    )
 
 
 def run_seed(seed: int) -> Outcome:

@@ -115,9 +115,17 @@ def write_hunt(folder: Path, headline: str = "A lost write on key 1") -> Path:
     Three runs are invalid. Two of them show the same violation, which was minimized. The third
     violated only a property that the target does not guarantee.
     """
-    group = Group(claim="copies", kind="differ", folder="copies-differ", headline=headline,
-                  command="harness run --seed 7", number=1, spent_s=1.5, times=2,
-                  shrunk=True)  # fmt: skip
+    group = Group(
+        claim="copies",
+        kind="differ",
+        folder="copies-differ",
+        headline=headline,
+        command="harness run --seed 7",
+        number=1,
+        spent_s=1.5,
+        times=2,
+        shrunk=True,
+    )
     for name in ("found/report.html", "shrunk/report.html", "again.txt", "test_it.json"):
         (folder / group.folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / group.folder / name).touch()

@@ -57,8 +57,22 @@ def test_a_file_can_make_promises_about_replica_reads(tmp_path, promise):
 
 def test_any_value_is_either_refused_or_stored_unchanged(tmp_path):
     rng, accepted = random_for("descriptions"), 0
-    values = ['"x"', '""', "1", "nan", "true", "[]", '["a", 1]', "[[1]]", "{}", '{ run = "x" }',
-              '[{ get = "/", match = "a" }, 1]', '"\\u0000"', "2020-01-01", '"{"']  # fmt: skip
+    values = [
+        '"x"',
+        '""',
+        "1",
+        "nan",
+        "true",
+        "[]",
+        '["a", 1]',
+        "[[1]]",
+        "{}",
+        '{ run = "x" }',
+        '[{ get = "/", match = "a" }, 1]',
+        '"\\u0000"',
+        "2020-01-01",
+        '"{"',
+    ]
     for _ in range(amount(500)):
         lines = [f"{key} = {rng.choice(values)}" for key in rng.sample(list(_READERS), 2)]
         try:

@@ -31,11 +31,21 @@ def small() -> PythonEngine:
 def populate(size: int, *, indexed: bool = True) -> PythonEngine:
     engine = PythonEngine()
     for i in range(1, size + 1):
-        for command in (f"SADD c {i}", f"RPUSH l {i}", f"ZADD z {i} {i}", f"XADD x {i}-1 f {i}",
-                        f"HSET h {i} v", f"SET k{i} v"):  # fmt: skip
+        for command in (
+            f"SADD c {i}",
+            f"RPUSH l {i}",
+            f"ZADD z {i} {i}",
+            f"XADD x {i}-1 f {i}",
+            f"HSET h {i} v",
+            f"SET k{i} v",
+        ):
             run_command(engine, command)
-    for command in ("SADD few 1 2", f"SETRANGE s {1000 * size} x", "XGROUP CREATE x g 0",
-                    "XREADGROUP GROUP g me STREAMS x >"):  # fmt: skip
+    for command in (
+        "SADD few 1 2",
+        f"SETRANGE s {1000 * size} x",
+        "XGROUP CREATE x g 0",
+        "XREADGROUP GROUP g me STREAMS x >",
+    ):
         run_command(engine, command)
     for command in ("SCAN 0", "SSCAN c 0", "HSCAN h 0", "ZSCAN z 0") if indexed else ():
         run_command(engine, command)
@@ -97,11 +107,27 @@ def test_estimate_of_unbounded_work_grows_with_the_data(
 def test_every_command_on_keys_has_a_rule_or_a_bounded_cost(small: PythonEngine) -> None:
     on_keys = {s.name for s in small.commands.values() if (s.keys[0] or s.movable) and not s.nested}
     assert on_keys - small.brief - RULES.keys() == {
-        "BLMOVE", "BLPOP", "BRPOP", "BRPOPLPUSH", "GEODIST", "GEOHASH", "GEOPOS",
-        "LINDEX", "LMOVE", "LSET", "MSETNX", "OBJECT|ENCODING", "OBJECT|FREQ", "OBJECT|IDLETIME",
-        "OBJECT|REFCOUNT", "RPOPLPUSH", "XCLAIM", "XGROUP|CREATE", "XGROUP|CREATECONSUMER",
+        "BLMOVE",
+        "BLPOP",
+        "BRPOP",
+        "BRPOPLPUSH",
+        "GEODIST",
+        "GEOHASH",
+        "GEOPOS",
+        "LINDEX",
+        "LMOVE",
+        "LSET",
+        "MSETNX",
+        "OBJECT|ENCODING",
+        "OBJECT|FREQ",
+        "OBJECT|IDLETIME",
+        "OBJECT|REFCOUNT",
+        "RPOPLPUSH",
+        "XCLAIM",
+        "XGROUP|CREATE",
+        "XGROUP|CREATECONSUMER",
         "XGROUP|SETID",
-    }  # fmt: skip
+    }
 
 
 def test_estimates_accept_any_arguments_and_change_nothing(small: PythonEngine) -> None:
@@ -119,9 +145,16 @@ def test_estimates_accept_any_arguments_and_change_nothing(small: PythonEngine) 
 
 
 @pytest.mark.parametrize(
-    "command", ["LPOP l #", "SPOP c #", "SCAN 0 COUNT #", "XADD x MAXLEN # * f v",
-                "XADD x MINID # * f v", "XADD x MINID 1-# * f v"],
-)  # fmt: skip
+    "command",
+    [
+        "LPOP l #",
+        "SPOP c #",
+        "SCAN 0 COUNT #",
+        "XADD x MAXLEN # * f v",
+        "XADD x MINID # * f v",
+        "XADD x MINID 1-# * f v",
+    ],
+)
 def test_estimate_handles_numbers_beyond_pythons_digit_limit(
     engine: PythonEngine, command: str
 ) -> None:

@@ -23,15 +23,24 @@ pytestmark = pytest.mark.real
 
 # Commands for which no arguments are invalid.
 ALWAYS_VALID: set[str] = {"ECHO"} & set(SHAPES)
-SCRIPTS = ("return redis.call('GET', KEYS[1])", "return {ARGV[1], #KEYS}",
-           "return redis.call('RPUSH', KEYS[1], ARGV[1])")  # fmt: skip
+SCRIPTS = (
+    "return redis.call('GET', KEYS[1])",
+    "return {ARGV[1], #KEYS}",
+    "return redis.call('RPUSH', KEYS[1], ARGV[1])",
+)
 # Argument templates of the commands whose replies depend on randomness, time or a value's encoding.
 # Only the type and length of these replies are compared.
 NONDETERMINISTIC_SHAPES = {
-    "SPOP": "set ?small", "SRANDMEMBER": "set ?small", "HRANDFIELD": "hash ?small ?WITHVALUES",
-    "ZRANDMEMBER": "zset ?small ?WITHSCORES", "RANDOMKEY": "", "TIME": "", "DUMP": "any",
-    "OBJECT|ENCODING": "any", "MEMORY|USAGE": "any",
-}  # fmt: skip
+    "SPOP": "set ?small",
+    "SRANDMEMBER": "set ?small",
+    "HRANDFIELD": "hash ?small ?WITHVALUES",
+    "ZRANDMEMBER": "zset ?small ?WITHSCORES",
+    "RANDOMKEY": "",
+    "TIME": "",
+    "DUMP": "any",
+    "OBJECT|ENCODING": "any",
+    "MEMORY|USAGE": "any",
+}
 HELP = {name for name in EXCLUDED_COMMANDS if name.endswith("|HELP")}
 EXACTLY_COMPARED = EXCLUDED_COMMANDS - set(NONDETERMINISTIC_SHAPES) - HELP
 
@@ -76,8 +85,13 @@ class AllCommandsGenerator(RandomCommands):
                 ]
             case "RESTORE":
                 more = ["REPLACE"][: rng.randrange(2)] + ["ABSTTL"][: rng.randrange(2)]
-                return [name, self._any()[0], rng.choice(["0", "0", "100000"]), self._dumped(),
-                        *more]  # fmt: skip
+                return [
+                    name,
+                    self._any()[0],
+                    rng.choice(["0", "0", "100000"]),
+                    self._dumped(),
+                    *more,
+                ]
             case "SCRIPT|LOAD":
                 return ["SCRIPT", "LOAD", rng.choice(SCRIPTS)]
             case "SCRIPT|EXISTS":

@@ -10,10 +10,15 @@ from targets.engine.models.recorded import RecordedCommands
 
 # The reply of Redis 8.8.0 to DIGEST for the value `bytes(range(n))`, by n.
 DIGESTS = {
-    0: "2d06800538d394c2", 2: "d6645fc3051a9457", 7: "0cd2084a62406b69", 12: "5ace6a511c10894b",
-    17: "9ef341a99de37328", 100: "004e4f921a64bd1c", 150: "6ce36f04dce72352",
+    0: "2d06800538d394c2",
+    2: "d6645fc3051a9457",
+    7: "0cd2084a62406b69",
+    12: "5ace6a511c10894b",
+    17: "9ef341a99de37328",
+    100: "004e4f921a64bd1c",
+    150: "6ce36f04dce72352",
     240: "375a384d957fe865",
-}  # fmt: skip
+}
 
 
 @pytest.mark.parametrize(

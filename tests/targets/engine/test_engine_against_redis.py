@@ -81,11 +81,20 @@ def test_sort_is_compared_independently_of_an_earlier_overflow(port: int) -> Non
 
 
 EDGE_CASES = [
-    "ZADD g 0.5 west -inf at180 -inf too", "GEOPOS g at180 west", "GEODIST g at180 west",
-    "GEORADIUSBYMEMBER_RO g at180 10 KM DESC", "GEORADIUSBYMEMBER_RO g west 10 KM DESC",
-    "ZADD z -0 a", "ZSCORE z a", "ZINTERSTORE z 1 z WEIGHTS -2", "ZRANGE z 0 -1 WITHSCORES",
-    "SET k 12", "BITCOUNT k -2 -100 x", "BITCOUNT k -100 -2 x", "BITCOUNT k -2 -100 BIT x",
-]  # fmt: skip
+    "ZADD g 0.5 west -inf at180 -inf too",
+    "GEOPOS g at180 west",
+    "GEODIST g at180 west",
+    "GEORADIUSBYMEMBER_RO g at180 10 KM DESC",
+    "GEORADIUSBYMEMBER_RO g west 10 KM DESC",
+    "ZADD z -0 a",
+    "ZSCORE z a",
+    "ZINTERSTORE z 1 z WEIGHTS -2",
+    "ZRANGE z 0 -1 WITHSCORES",
+    "SET k 12",
+    "BITCOUNT k -2 -100 x",
+    "BITCOUNT k -100 -2 x",
+    "BITCOUNT k -2 -100 BIT x",
+]
 
 
 @pytest.mark.real
@@ -108,9 +117,11 @@ def _docs_by_name(docs: Any) -> dict[str, Any]:
 
 def _normalize_argument_doc(argument: Any) -> dict[str, Any]:
     """Return an argument's COMMAND DOCS without versions, and with only value arguments named."""
-    fields = argument if isinstance(argument, dict) else dict(
-        zip(argument[::2], argument[1::2], strict=True)
-    )  # fmt: skip
+    fields = (
+        argument
+        if isinstance(argument, dict)
+        else dict(zip(argument[::2], argument[1::2], strict=True))
+    )
     named = fields["type"] not in ("oneof", "block", "pure-token")
     return {
         "type": fields["type"],

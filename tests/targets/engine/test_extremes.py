@@ -16,19 +16,33 @@ from tests.support.engine import execute
 INT64_MAX = 2**63 - 1
 CASES = [
     ["SET a 1", ("RESTORE", "x", str(INT64_MAX), rdb.dump(b"1"))],
-    ["XGROUP CREATE s g 0 MKSTREAM ENTRIESREAD {}", "XADD s 1-1 a b",
-     "XREADGROUP GROUP g c STREAMS s >"],
-    ["XADD s 1-1 a b", "XSETID s 5-0 ENTRIESADDED {}", "XADD s 6-0 a b", "XGROUP CREATE s g 0",
-     "XREADGROUP GROUP g c STREAMS s >"],
-    ["XADD s 1-1 a b", "XGROUP CREATE s g 0", "XREADGROUP GROUP g c STREAMS s >",
-     "XCLAIM s g c 0 1-1 RETRYCOUNT {}", "XCLAIM s g c 0 1-1", "XREADGROUP GROUP g c STREAMS s 0",
-     "XAUTOCLAIM s g c 0 0"],
+    [
+        "XGROUP CREATE s g 0 MKSTREAM ENTRIESREAD {}",
+        "XADD s 1-1 a b",
+        "XREADGROUP GROUP g c STREAMS s >",
+    ],
+    [
+        "XADD s 1-1 a b",
+        "XSETID s 5-0 ENTRIESADDED {}",
+        "XADD s 6-0 a b",
+        "XGROUP CREATE s g 0",
+        "XREADGROUP GROUP g c STREAMS s >",
+    ],
+    [
+        "XADD s 1-1 a b",
+        "XGROUP CREATE s g 0",
+        "XREADGROUP GROUP g c STREAMS s >",
+        "XCLAIM s g c 0 1-1 RETRYCOUNT {}",
+        "XCLAIM s g c 0 1-1",
+        "XREADGROUP GROUP g c STREAMS s 0",
+        "XAUTOCLAIM s g c 0 0",
+    ],
     ["XADD s 0-1 a b", "XADD s 0-18446744073709551615 a b"],
     ["XADD s 1-0 a b", "XADD s 18446744073709551615-1 a b"],
     ["XADD s 1-18446744073709551615 a b", "XADD s 2-0 a b"],
     ["XADD s 1-9223372036854775809 a b", "XADD s 2-0 a b", "XDEL s 2-0"],
     ["SET a 1", "PEXPIREAT a {}"],
-]  # fmt: skip
+]
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: str(case[-1])[:30])
@@ -49,10 +63,12 @@ def test_extreme_arguments_survive_replay_and_an_rdb_round_trip(case: list) -> N
 def test_a_consumers_seen_time_is_replicated_with_its_entries() -> None:
     state, replayed, rng = State(), State(), random.Random(0)
     for time_ms, arguments in (
-        (5000, "XGROUP CREATE s g 0 MKSTREAM"), (5000, "XADD s 1-1 a b"), (5000, "XADD s 1-2 a b"),
+        (5000, "XGROUP CREATE s g 0 MKSTREAM"),
+        (5000, "XADD s 1-1 a b"),
+        (5000, "XADD s 1-2 a b"),
         (5000, "XREADGROUP GROUP g c COUNT 1 STREAMS s >"),
         (6000, "XREADGROUP GROUP g c STREAMS s >"),
-    ):  # fmt: skip
+    ):
         for effect in execute(state, tuple(arguments.encode().split()), time_ms, rng).effects:
             if effect[0] not in (b"MULTI", b"EXEC"):
                 execute(replayed, effect, NEVER_MS, rng)

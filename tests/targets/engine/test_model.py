@@ -154,8 +154,16 @@ def sequential_history(*steps: tuple[int, str, list[str], Any]) -> History:
     for process, f, arguments, reply in steps:
         for type, seen in (("invoke", None), ("ok", reply)):
             value = [0, [arguments, seen]]
-            ops.append(Op(index=len(ops), time=len(ops) * 1000, type=type, process=process, f=f,
-                          value=value))  # fmt: skip
+            ops.append(
+                Op(
+                    index=len(ops),
+                    time=len(ops) * 1000,
+                    type=type,
+                    process=process,
+                    f=f,
+                    value=value,
+                )
+            )
     return History(ops)
 
 

@@ -22,10 +22,13 @@ from tests.support.live_redis import Redis, redis_server
 
 LARGE_MEMBER_COUNT = 3000  # a member count above the limit of every compact encoding
 READS = {
-    b"string": "GET {}", b"list": "LRANGE {} 0 -1", b"set": "SORT {} ALPHA",
-    b"hash": "HGETALL {}", b"zset": "ZRANGE {} 0 -1 WITHSCORES",
+    b"string": "GET {}",
+    b"list": "LRANGE {} 0 -1",
+    b"set": "SORT {} ALPHA",
+    b"hash": "HGETALL {}",
+    b"zset": "ZRANGE {} 0 -1 WITHSCORES",
     b"stream": "XINFO STREAM {} FULL COUNT 0",
-}  # fmt: skip
+}
 SendCommand = Callable[..., bytes]
 
 
@@ -160,10 +163,15 @@ def test_bad_payloads_are_refused_as_redis_does(tmp_path: Path) -> None:
     engine = engine_client(State())
     with redis_on_folder(tmp_path) as redis:
         for arguments in (
-            ("k", "0", ""), ("k", "0", "x" * 40), ("k", "-1", "x"), ("k", "x", "x"), ("k", "0"),
-            ("k", "0", "x", "FOO"), ("k", "0", "x", "FREQ", "256"),
+            ("k", "0", ""),
+            ("k", "0", "x" * 40),
+            ("k", "-1", "x"),
+            ("k", "x", "x"),
+            ("k", "0"),
+            ("k", "0", "x", "FOO"),
+            ("k", "0", "x", "FREQ", "256"),
             ("k", "0", "x", "IDLETIME", "-1"),
-        ):  # fmt: skip
+        ):
             assert engine("RESTORE", *arguments) == redis.call("RESTORE", *arguments), arguments
 
 

@@ -85,34 +85,76 @@ NEWER_TYPE_TEMPLATES = [
 ]
 
 STREAM_SETUP = [
-    "XADD k 1-1 f v", "XADD k 2-1 f v", "XADD k 3-1 f v", "XADD k 4-1 f v", "XGROUP CREATE k g 0",
+    "XADD k 1-1 f v",
+    "XADD k 2-1 f v",
+    "XADD k 3-1 f v",
+    "XADD k 4-1 f v",
+    "XGROUP CREATE k g 0",
     "XREADGROUP GROUP g a COUNT 2 STREAMS k >",
-]  # fmt: skip
+]
 LOST_WRITE_CASES = [
-    *[(STREAM_SETUP, write) for write in (
-        "XACK k g 1-1", "XCLAIM k g b 0 1-1", "XCLAIM k g a 0 1-1", "XAUTOCLAIM k g b 0 0",
-        "XGROUP CREATE k h 0", "XGROUP SETID k g $", "XGROUP DESTROY k g", "XSETID k 9-1",
-        "XGROUP CREATECONSUMER k g b", "XGROUP DELCONSUMER k g a", "XTRIM k MAXLEN 3",
-        "XREADGROUP GROUP g a STREAMS k >", "XREADGROUP GROUP g a NOACK STREAMS k >",
-        "XTRIM k MAXLEN ~ 1", "XADD k MAXLEN ~ 1 * f v", "XNACK k g FAIL IDS 1 1-1",
-        "XACKDEL k g IDS 1 1-1",
-    )],
-    *[(["SET k 1 EX 100"], write) for write in (
-        "EXPIRE k 200", "EXPIRE k 200 GT", "EXPIRE k 50 LT", "PERSIST k", "GETEX k PERSIST",
-        "INCREX k", "DELEX k IFEQ 1", "SET k 2 IFEQ 1", "BITFIELD k OVERFLOW FAIL INCRBY u8 0 1",
-    )],
-    *[(["HSET k a 1 b 2", "HEXPIRE k 100 FIELDS 1 a"], write) for write in (
-        "HEXPIRE k 110 GT FIELDS 1 a", "HPERSIST k FIELDS 1 a", "HGETEX k EX 9 FIELDS 1 b",
-        "HSETEX k EX 9 FIELDS 1 b 2",
-    )],
+    *[
+        (STREAM_SETUP, write)
+        for write in (
+            "XACK k g 1-1",
+            "XCLAIM k g b 0 1-1",
+            "XCLAIM k g a 0 1-1",
+            "XAUTOCLAIM k g b 0 0",
+            "XGROUP CREATE k h 0",
+            "XGROUP SETID k g $",
+            "XGROUP DESTROY k g",
+            "XSETID k 9-1",
+            "XGROUP CREATECONSUMER k g b",
+            "XGROUP DELCONSUMER k g a",
+            "XTRIM k MAXLEN 3",
+            "XREADGROUP GROUP g a STREAMS k >",
+            "XREADGROUP GROUP g a NOACK STREAMS k >",
+            "XTRIM k MAXLEN ~ 1",
+            "XADD k MAXLEN ~ 1 * f v",
+            "XNACK k g FAIL IDS 1 1-1",
+            "XACKDEL k g IDS 1 1-1",
+        )
+    ],
+    *[
+        (["SET k 1 EX 100"], write)
+        for write in (
+            "EXPIRE k 200",
+            "EXPIRE k 200 GT",
+            "EXPIRE k 50 LT",
+            "PERSIST k",
+            "GETEX k PERSIST",
+            "INCREX k",
+            "DELEX k IFEQ 1",
+            "SET k 2 IFEQ 1",
+            "BITFIELD k OVERFLOW FAIL INCRBY u8 0 1",
+        )
+    ],
+    *[
+        (["HSET k a 1 b 2", "HEXPIRE k 100 FIELDS 1 a"], write)
+        for write in (
+            "HEXPIRE k 110 GT FIELDS 1 a",
+            "HPERSIST k FIELDS 1 a",
+            "HGETEX k EX 9 FIELDS 1 b",
+            "HSETEX k EX 9 FIELDS 1 b 2",
+        )
+    ],
     (["ZADD k 0 a 0 b"], "ZREMRANGEBYLEX k [b +"),
     (["RPUSH o b a"], "SORT o ALPHA STORE k"),
-]  # fmt: skip
+]
 FINAL_READ = [
-    "TYPE k", "GET k", "HGETALL k", "LRANGE k 0 -1", "ZRANGE k 0 -1", "XRANGE k - +", "PTTL k",
-    "HPTTL k FIELDS 2 a b", "XINFO STREAM k", "XINFO GROUPS k", "XPENDING k g - + 99",
+    "TYPE k",
+    "GET k",
+    "HGETALL k",
+    "LRANGE k 0 -1",
+    "ZRANGE k 0 -1",
+    "XRANGE k - +",
+    "PTTL k",
+    "HPTTL k FIELDS 2 a b",
+    "XINFO STREAM k",
+    "XINFO GROUPS k",
+    "XPENDING k g - + 99",
     "XINFO CONSUMERS k g",
-]  # fmt: skip
+]
 
 
 @pytest.fixture(scope="module", params=["redis-7.0", "valkey-9.1"])
@@ -293,10 +335,19 @@ def test_a_deleted_entry_wakes_a_reader_only_before_7_2(read, server, write, rep
 
 @pytest.mark.parametrize(
     "command",
-    ["XADD k NEW * f v", "XTRIM k MAXLEN 0 NEW", "EXPIRE k 5 NEW", "XCLAIM k g a 0 1-1 NEW",
-     "XGROUP CREATE k h 0 NEW", "XGROUP NEW k g", "XREADGROUP GROUP g a NEW 1 STREAMS k >",
-     "SET k v NEW", "PERSIST k NEW", "XACK k g NEW 1-1"],
-)  # fmt: skip
+    [
+        "XADD k NEW * f v",
+        "XTRIM k MAXLEN 0 NEW",
+        "EXPIRE k 5 NEW",
+        "XCLAIM k g a 0 1-1 NEW",
+        "XGROUP CREATE k h 0 NEW",
+        "XGROUP NEW k g",
+        "XREADGROUP GROUP g a NEW 1 STREAMS k >",
+        "SET k v NEW",
+        "PERSIST k NEW",
+        "XACK k g NEW 1-1",
+    ],
+)
 @pytest.mark.parametrize("known", [True, False])
 def test_an_unknown_option_makes_the_key_unknown(command, known):
     keyspace = RecordedCommands().keyspace()
@@ -319,11 +370,15 @@ def test_an_unknown_option_makes_the_key_unknown(command, known):
         (["RPUSH o b a", "SORT o BY nosort STORE k"], "LRANGE k 0 -1", ("b", "a"), ()),
         (["SET k 1 IFDNE 0123456789abcdef"], "GET k", "1", None),
         (["SET k 1", "XTRIM o MAXLEN 0 LIMIT 1", "INCREX k ENX"], "MGET k o", ("1", None), ()),
-        (["XADD k 1-1 f v", "XCFGSET k IDMP-MAXSIZE 7"], "XINFO STREAM k",
-         ("length", 1, "idmp-maxsize", 7), ("length", 1, "idmp-maxsize", 100)),
+        (
+            ["XADD k 1-1 f v", "XCFGSET k IDMP-MAXSIZE 7"],
+            "XINFO STREAM k",
+            ("length", 1, "idmp-maxsize", 7),
+            ("length", 1, "idmp-maxsize", 100),
+        ),
     ],
     ids=str,
-)  # fmt: skip
+)
 def test_model_applies_redis_8_writes_without_their_replies(writes, read, kept, lost):
     keyspace = RecordedCommands.of("Redis 8.8.0").keyspace()
     for write in writes:

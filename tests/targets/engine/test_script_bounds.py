@@ -153,21 +153,25 @@ def test_memory_is_bounded_only_while_a_script_runs(engine: PythonEngine) -> Non
     assert eval_script(engine, "return 1") == 1
 
 
-@pytest.mark.parametrize("script", [
-    "return {string.gsub(text, '%d+(%a-)c', '<%1>')}",
-    "return {string.gsub(text, '^a.-c', '%0%0')}",
-    "return {string.gsub(text, '(a)(.-)c', {a='x'})}",
-    "return {string.gsub(text, 'a.-c', function(m) return #m end, 7)}",
-    "return {string.gsub(text, '()x*', '%1.')}",
-    "return {string.find(text, '(%d+).-z')}",
-    "return {string.find(text, 'b.-c', 9)}",
-    "return {string.match(text, '^(.-)%s*$')}",
-    "local n = {} for a, b in string.gmatch(text, '(%d)(.-)c') do n[#n+1] = a..b end return n",
-    "local n = {} for a in string.gmatch(text, '%a*-') do n[#n+1] = a end return n",
-    "return {pcall(string.match, text, '(a')}",
-    "return {pcall(string.gsub, text, 'a.-c', '%3')}",
-    "return {pcall(string.rep)}", "return {pcall(string.find, {}, 'x')}",
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "script",
+    [
+        "return {string.gsub(text, '%d+(%a-)c', '<%1>')}",
+        "return {string.gsub(text, '^a.-c', '%0%0')}",
+        "return {string.gsub(text, '(a)(.-)c', {a='x'})}",
+        "return {string.gsub(text, 'a.-c', function(m) return #m end, 7)}",
+        "return {string.gsub(text, '()x*', '%1.')}",
+        "return {string.find(text, '(%d+).-z')}",
+        "return {string.find(text, 'b.-c', 9)}",
+        "return {string.match(text, '^(.-)%s*$')}",
+        "local n = {} for a, b in string.gmatch(text, '(%d)(.-)c') do n[#n+1] = a..b end return n",
+        "local n = {} for a in string.gmatch(text, '%a*-') do n[#n+1] = a end return n",
+        "return {pcall(string.match, text, '(a')}",
+        "return {pcall(string.gsub, text, 'a.-c', '%3')}",
+        "return {pcall(string.rep)}",
+        "return {pcall(string.find, {}, 'x')}",
+    ],
+)
 def test_patterns_match_long_strings_like_short_ones(
     engine: PythonEngine, script: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

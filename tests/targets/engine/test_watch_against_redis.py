@@ -55,9 +55,18 @@ CASES = {
 # Commands that the model does not track or treats as no-ops, so an EXEC may succeed or abort.
 UNPREDICTABLE_COMMANDS = {"LTRIM", "XAUTOCLAIM", "XCLAIM", "XTRIM"}
 READ_COMMANDS = [
-    "GET k", "LRANGE k 0 -1", "SMEMBERS k", "HGETALL k", "TYPE k", "EXISTS k", "LLEN k", "HLEN k",
-    "SCARD k", "ZCARD k", "XLEN k",
-]  # fmt: skip
+    "GET k",
+    "LRANGE k 0 -1",
+    "SMEMBERS k",
+    "HGETALL k",
+    "TYPE k",
+    "EXISTS k",
+    "LLEN k",
+    "HLEN k",
+    "SCARD k",
+    "ZCARD k",
+    "XLEN k",
+]
 
 
 @pytest.fixture(scope="module")

@@ -93,9 +93,11 @@ class Cluster(Shards):
         async def main(host: Any) -> None:
             context = NodeContext(
                 nodes={n: (n, 6379) for n in self.nodes_of(shard)},
-                shard=shard, slots=[(first, last, 0)], objects=self.objects,
+                shard=shard,
+                slots=[(first, last, 0)],
+                objects=self.objects,
                 checks_replies=True,
-            )  # fmt: skip
+            )
             settings = Settings.parse(self.options | options)
             node = self.nodes[name] = Parts().node(host, azs_by_proximity, settings, context)
             await node.run()
@@ -142,8 +144,9 @@ class Cluster(Shards):
                     "CLUSTER MYID"
                 )
                 connection = await self.connect(node)
-                reply = await connection.ask(f"CLUSTER MIGRATESLOTS SLOTSRANGE {first} {last} NODE "
-                                       f"{target_id.decode()}")  # fmt: skip
+                reply = await connection.ask(
+                    f"CLUSTER MIGRATESLOTS SLOTSRANGE {first} {last} NODE {target_id.decode()}"
+                )
                 assert reply == b"OK", reply
                 return shard
         raise AssertionError(f"no shard owns slot {first}")

@@ -59,14 +59,20 @@ def test_a_process_with_invalid_arguments_exits_without_a_traceback(tmp_path: Pa
         (["az", "--name", "az1", "--listen", "0.0.0.0:7001"], "--secret-file is required"),
         (["az", "--name", "az1", "--listen", "[::]:7001"], "--secret-file is required"),
         (["node", "--name", "n1", "--listen", "0.0.0.0:7001"], "--password-file is required"),
-        (["node", "--name", "n1", "--listen", "127.0.0.1:7001", "--option", "requirepass=x"],
-         "use --password-file"),
-        (["node", "--name", "n1", "--listen", "127.0.0.1:7001", "--password-file", "none"],
-         "none: No such file or directory"),
-        (["node", "--name", "n1", "--listen", "127.0.0.1:7001", "--az", "az1=7001"],
-         "expected HOST:PORT"),
+        (
+            ["node", "--name", "n1", "--listen", "127.0.0.1:7001", "--option", "requirepass=x"],
+            "use --password-file",
+        ),
+        (
+            ["node", "--name", "n1", "--listen", "127.0.0.1:7001", "--password-file", "none"],
+            "none: No such file or directory",
+        ),
+        (
+            ["node", "--name", "n1", "--listen", "127.0.0.1:7001", "--az", "az1=7001"],
+            "expected HOST:PORT",
+        ),
     ],
-)  # fmt: skip
+)
 def test_unsafe_configuration_is_refused_with_one_line_error(
     argv: list[str], reason: str, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -62,8 +62,10 @@ def corrupt_a_store(seed: int, bits: int, positions: Sequence[int]) -> tuple[int
             await asyncio.sleep(0.5)
             reports = [line for line in logs.lines[logged:] if line.startswith(az)]
             assert any("damaged" in line or "the trailer" in line for line in reports), (
-                names[0], at, reports,
-            )  # fmt: skip
+                names[0],
+                at,
+                reports,
+            )
             # The log replica must rejoin the Raft group and copy the log from the others.
             async with asyncio.timeout(5):
                 while not await inspect.is_member(az, (f"{az}@operator", 6379)):
@@ -107,10 +109,13 @@ def corrupt_a_snapshot(seed: int, positions: Sequence[int] | None, bits: int) ->
             connection = await shards.to_primary()
             for i in range(12):  # keys of every type that are never deleted
                 await connection.asks(
-                    f"SET {{t}}key{i} value{i}", f"RPUSH {{t}}list element{i}",
-                    f"SADD {{t}}set member{i}", f"HSET {{t}}hash field{i} {i}",
-                    f"ZADD {{t}}zset {i} member{i}", f"XADD {{t}}stream * field {i}",
-                )  # fmt: skip
+                    f"SET {{t}}key{i} value{i}",
+                    f"RPUSH {{t}}list element{i}",
+                    f"SADD {{t}}set member{i}",
+                    f"HSET {{t}}hash field{i} {i}",
+                    f"ZADD {{t}}zset {i} member{i}",
+                    f"XADD {{t}}stream * field {i}",
+                )
             await wait_for_snapshots(shards, round + 1)
         shards.kill("snapshotter")
         *_, older, newest = await wait_for_snapshots(shards, 2)

@@ -17,8 +17,12 @@ def test_effect_and_leadership_entries_round_trip() -> None:
     effects = [[(b"SET", b"a", b"1"), (b"DEL", b"b")], [], [(b"PUBLISH", b"c", b"m")]]
     decoded = entries.decode(entries.encode(effects))
     assert decoded == [[list(command) for command in entry] for entry in effects]
-    for entry in (entries.Leader("n1", 7, 1), entries.Renew(5, 600), entries.Release("n2"),
-                  entries.Release(None)):  # fmt: skip
+    for entry in (
+        entries.Leader("n1", 7, 1),
+        entries.Renew(5, 600),
+        entries.Release("n2"),
+        entries.Release(None),
+    ):
         assert entries.decode(entries.encode_control(entry)) == [entry]
 
 
@@ -30,8 +34,9 @@ def test_a_later_version_may_add_fields() -> None:
 
 def test_version_1_entries_decode_without_a_lease_duration() -> None:
     assert entries.decode(msgspec.msgpack.encode([[0, "n1", 7, 1], [1, 5]])) == [
-        entries.Leader("n1", 7, 1, 0), entries.Renew(5, 0),
-    ]  # fmt: skip
+        entries.Leader("n1", 7, 1, 0),
+        entries.Renew(5, 0),
+    ]
 
 
 @pytest.mark.parametrize(

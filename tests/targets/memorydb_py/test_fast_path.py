@@ -87,8 +87,14 @@ def test_fast_path_replies_match_python(tmp_path):
             info = client.info("all")
             assert info["native_front"] == int(option[-1])
             counts = [info[name] for name in ("keyspace_hits", "keyspace_misses")]
-            found.append([replies, client.execute_command("DEBUG DIGEST"), counts,
-                          info["cmdstat_get"]["calls"]])  # fmt: skip
+            found.append(
+                [
+                    replies,
+                    client.execute_command("DEBUG DIGEST"),
+                    counts,
+                    info["cmdstat_get"]["calls"],
+                ]
+            )
     assert found[0] == found[1]
     assert min(map(len, found[0][0])) > 100_000
 

@@ -97,9 +97,22 @@ def test_unusable_users_are_refused(tmp_path, text, user, reason):
 def test_a_run_takes_an_acl_file(tmp_path, capsys, target, file, code, output):
     (tmp_path / "users.acl").write_text(CLOSED)
     assert code == run_command(
-        ["run", "--target", target, "--env", "simulated", "--seed", "1", "--time-limit", "2",
-         "--acl-file", str(tmp_path / file), "--results", str(tmp_path / "results")]
-    )  # fmt: skip
+        [
+            "run",
+            "--target",
+            target,
+            "--env",
+            "simulated",
+            "--seed",
+            "1",
+            "--time-limit",
+            "2",
+            "--acl-file",
+            str(tmp_path / file),
+            "--results",
+            str(tmp_path / "results"),
+        ]
+    )
     assert output in "".join(capsys.readouterr())
 
 
@@ -107,9 +120,18 @@ def test_a_run_takes_an_acl_file(tmp_path, capsys, target, file, code, output):
 def test_users_of_a_background_database_survive_a_restart(harness: Harness, nothing_left: Path):
     (nothing_left / "shop" / "users.acl").write_text(CLOSED)
     variables = start_database(
-        harness, "--target", "memorydb", "--nodes", "1", "--acl-file", "users.acl",
-        "--option", "lease-ms=3000", "--option", "backoff-ms=4600",
-    )["variables"]  # fmt: skip
+        harness,
+        "--target",
+        "memorydb",
+        "--nodes",
+        "1",
+        "--acl-file",
+        "users.acl",
+        "--option",
+        "lease-ms=3000",
+        "--option",
+        "backoff-ms=4600",
+    )["variables"]
     with redis.Redis.from_url(variables["REDIS_URL"]) as shop:
         assert shop.set("shop:1", 7)
     assert harness("fault", "kill", "n1").returncode == harness("heal").returncode == 0

@@ -36,13 +36,26 @@ def run_mutant(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunMutant]:
     ours, theirs = socket.socketpair()
     with theirs, (folder / "output").open("w") as output:
         server = subprocess.Popen(
-            [sys.executable, "-m", "pytest", "-p", mutant_server.__name__, "--timeout=0",
-             f"--mutant-socket={theirs.fileno()}", f"--basetemp={folder}/tmp", "--tb=native",
-             *files],
+            [
+                sys.executable,
+                "-m",
+                "pytest",
+                "-p",
+                mutant_server.__name__,
+                "--timeout=0",
+                f"--mutant-socket={theirs.fileno()}",
+                f"--basetemp={folder}/tmp",
+                "--tb=native",
+                *files,
+            ],
             # The fixed seeds must detect each mutant, so a nightly run also uses them.
             env=os.environ | {"HARNESS_SEED": ""},
-            cwd=ROOT, stdout=output, stderr=output, pass_fds=[theirs.fileno()], process_group=0,
-        )  # fmt: skip
+            cwd=ROOT,
+            stdout=output,
+            stderr=output,
+            pass_fds=[theirs.fileno()],
+            process_group=0,
+        )
 
     def run(mutant: Mutant) -> Outcome:
         try:

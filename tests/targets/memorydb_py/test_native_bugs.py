@@ -99,10 +99,14 @@ def test_simulation_refuses_a_native_bug(tmp_path: Path, bug: str) -> None:
 @pytest.mark.parametrize("terminal", [False, True])
 @pytest.mark.parametrize(
     ("arguments", "environment", "has_gap"),
-    [("memorydb", "simulated", True), ("memorydb --bug reads-not-held", "simulated", True),
-     ("memorydb --env local", "local", False), (f"memorydb --bug {BUG}", "local", False),
-     ("redis-model", "simulated", False)],
-)  # fmt: skip
+    [
+        ("memorydb", "simulated", True),
+        ("memorydb --bug reads-not-held", "simulated", True),
+        ("memorydb --env local", "local", False),
+        (f"memorydb --bug {BUG}", "local", False),
+        ("redis-model", "simulated", False),
+    ],
+)
 def test_only_a_simulated_hunt_reports_the_native_path_as_untested(
     tmp_path, monkeypatch, capsys, arguments: str, environment: str, has_gap: bool, terminal: bool
 ) -> None:
@@ -138,14 +142,16 @@ OUTCOMES = {
 
 @pytest.mark.parametrize(
     ("with_bug", "without_bug", "found", "accused"),
-    [("stale stale", "valid", True, False),
-     ("stale valid slow stale", "unknown valid", True, False),
-     ("stale valid valid valid stale", "valid valid", True, False),
-     ("stale", "unknown slow", False, True),
-     ("untriggered", "", False, True),
-     ("stale", "unknown unknown unknown", False, False),
-     ("stale valid slow untriggered", "valid", False, False)],
-)  # fmt: skip
+    [
+        ("stale stale", "valid", True, False),
+        ("stale valid slow stale", "unknown valid", True, False),
+        ("stale valid valid valid stale", "valid valid", True, False),
+        ("stale", "unknown slow", False, True),
+        ("untriggered", "", False, True),
+        ("stale", "unknown unknown unknown", False, False),
+        ("stale valid slow untriggered", "valid", False, False),
+    ],
+)
 def test_real_failure_counts_if_it_recurs_and_the_correct_server_passes(
     tmp_path, monkeypatch, with_bug: str, without_bug: str, found: bool, accused: bool
 ) -> None:

@@ -65,7 +65,13 @@ def test_dialogues_meet_expiry_and_timeouts(
         original = getattr(owner, method)
         monkeypatch.setattr(owner, method, lambda *args: broken(original, *args))
     checked = simulate(
-        tmp_path, fault("slow-disk", 0, 4, fsync_ms=20), workload="dialogues", rate=150,
-        options={"expiry-cycle-percent": expiry_percent}, concurrency=30, time_limit_s=4, seed=1,
-    )  # fmt: skip
+        tmp_path,
+        fault("slow-disk", 0, 4, fsync_ms=20),
+        workload="dialogues",
+        rate=150,
+        options={"expiry-cycle-percent": expiry_percent},
+        concurrency=30,
+        time_limit_s=4,
+        seed=1,
+    )
     assert checked.results.valid is (broken is None)

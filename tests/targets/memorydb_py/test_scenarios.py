@@ -53,9 +53,14 @@ def run_with_faults(
     folder: Path, nodes: int, *faults: PlannedFault, time_limit_s: float = 5.0, **options: str
 ) -> pipeline.CheckedRun:
     spec = Spec(
-        target="memorydb", workload="set", environment="simulated", nodes=nodes, rate=50.0,
-        time_limit_s=time_limit_s, options=OPTIONS | options,
-    )  # fmt: skip
+        target="memorydb",
+        workload="set",
+        environment="simulated",
+        nodes=nodes,
+        rate=50.0,
+        time_limit_s=time_limit_s,
+        options=OPTIONS | options,
+    )
     run = plan_run(folder, spec.directory_name)
     pipeline.execute(spec, run, plan=Plan(faults=faults))
     return pipeline.judge(run)
@@ -95,10 +100,11 @@ def test_planned_failover_takes_effect_while_a_node_is_paused(
     Fixed in ed77409 and in fc7d266, which waits for a primary.
     """
     done = run_with_faults(
-        tmp_path, nodes,
+        tmp_path,
+        nodes,
         fault(1.0, "pause", 3.5, victim=victim),
         fault(1.1, "failover", 3.5, to="replica 1"),
-    )  # fmt: skip
+    )
     paused, failover = done.recorded.events.of(FaultBegan)
     assert failover.error is None
     assert failover.what.skipped is None
@@ -309,12 +315,22 @@ def test_an_az_is_readmitted_although_another_lacked_the_log_of_a_new_shard(tmp_
     not be healed.
     """
     done = run_with_faults(
-        tmp_path, 6,
+        tmp_path,
+        6,
         fault(1.0, "pause", 3.0, victim="az3"),
-        fault(1.5, "membership", 3.0, slot=100, count=3000, to=0, replica="replica 1 of s2",
-              founds=True),
+        fault(
+            1.5,
+            "membership",
+            3.0,
+            slot=100,
+            count=3000,
+            to=0,
+            replica="replica 1 of s2",
+            founds=True,
+        ),
         fault(5.0, "wipe", 6.0, number=1),
-        time_limit_s=8.0, shards="3",
-    )  # fmt: skip
+        time_limit_s=8.0,
+        shards="3",
+    )
     assert done.recorded.events.of(FaultBegan)[1].what.did["founded"] == "s4"
     assert done.results.valid is True, done.results.why

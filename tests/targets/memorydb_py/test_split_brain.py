@@ -25,11 +25,13 @@ def test_failovers_between_reads_are_no_proof(seed: int) -> None:
         primaries = rng.choices(["n1", "n2"], k=4)  # each term lasts 10 ns
         reads = [
             PrimaryRead(
-                node=primaries[at // 10], term=str(at // 10),
-                sent=at - rng.randrange(15), replied=at + rng.randrange(15),
+                node=primaries[at // 10],
+                term=str(at // 10),
+                sent=at - rng.randrange(15),
+                replied=at + rng.randrange(15),
             )
             for at in rng.sample(range(40), 6)
-        ]  # fmt: skip
+        ]
         assert concurrent_primaries(sorted(reads, key=lambda read: read.sent)) is None
 
 
@@ -55,9 +57,13 @@ def test_an_election_with_several_winners_is_invalid(
     if is_broken:
         monkeypatch.setattr(ConditionalAppends, "_refuse_on_commit", acknowledge)
     spec = Spec(
-        target="memorydb", environment="simulated", workload="counter", time_limit_s=2, rate=50,
+        target="memorydb",
+        environment="simulated",
+        workload="counter",
+        time_limit_s=2,
+        rate=50,
         seed=1,
-    )  # fmt: skip
+    )
     run = plan_run(tmp_path, spec.directory_name)
     pipeline.execute(spec, run)
     for results in pipeline.judge(run).results, pipeline.recheck_run(run).results:

@@ -45,10 +45,19 @@ def random_options(rng: random.Random) -> dict[str, str]:
 
 def short_run(seed: int, options: dict[str, str], workload: str, nemesis: str) -> Spec:
     return Spec(
-        target="memorydb", environment="simulated", seed=seed, workload=workload, nemesis=nemesis,
-        options={"snapshots": "40"} | options, nodes=4, rate=150, time_limit_s=4,
-        overtime_s=10, interval_s=1.5, rest_s=0.5,
-    )  # fmt: skip
+        target="memorydb",
+        environment="simulated",
+        seed=seed,
+        workload=workload,
+        nemesis=nemesis,
+        options={"snapshots": "40"} | options,
+        nodes=4,
+        rate=150,
+        time_limit_s=4,
+        overtime_s=10,
+        interval_s=1.5,
+        rest_s=0.5,
+    )
 
 
 @pytest.mark.system
@@ -79,9 +88,12 @@ def test_a_short_run_crosses_small_thresholds_and_fails_over(tmp_path: Path) -> 
 def test_real_processes_receive_the_thresholds(tmp_path: Path) -> None:
     options = {"segment-bytes": "300", "append-bytes": "1", "restore-step-keys": "1"}
     spec = Spec(
-        target=f"{__name__}:RecordsThresholds", options=options, rate=100, time_limit_s=1,
+        target=f"{__name__}:RecordsThresholds",
+        options=options,
+        rate=100,
+        time_limit_s=1,
         overtime_s=60,
-    )  # fmt: skip
+    )
     outcome = run_one(spec, tmp_path / "run")
     assert outcome.verdict is True, outcome.reason
     received = RecordsThresholds.received

@@ -23,11 +23,28 @@ USERS = (
 def files(tmp_path):
     """Create a self-signed certificate, its key and an ACL file, and return their paths."""
     subprocess.run(
-        ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256",
-         "-nodes", "-subj", "/CN=n1", "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", "key",
-         "-out", "cert"],
-        cwd=tmp_path, check=True, capture_output=True,
-    )  # fmt: skip
+        [
+            "openssl",
+            "req",
+            "-x509",
+            "-newkey",
+            "ec",
+            "-pkeyopt",
+            "ec_paramgen_curve:P-256",
+            "-nodes",
+            "-subj",
+            "/CN=n1",
+            "-addext",
+            "subjectAltName=IP:127.0.0.1",
+            "-keyout",
+            "key",
+            "-out",
+            "cert",
+        ],
+        cwd=tmp_path,
+        check=True,
+        capture_output=True,
+    )
     (tmp_path / "users").write_text(USERS, encoding="utf-8")
     return {name: str(tmp_path / name) for name in ("cert", "key", "users")}
 
@@ -37,9 +54,20 @@ def test_clients_need_both_a_certificate_and_a_login(files, tmp_path):
     with servers.running([servers.REFERENCE], tmp_path) as (server,):
         with server.processes.pop() as first:
             first.kill()
-        more = ["--tls-cert", files["cert"], "--tls-key", files["key"], "--tls-ca", files["cert"],
-                "--acl-file", files["users"], "--option", "lease-ms=600", "--option",
-                "backoff-ms=1000"]  # fmt: skip
+        more = [
+            "--tls-cert",
+            files["cert"],
+            "--tls-key",
+            files["key"],
+            "--tls-ca",
+            files["cert"],
+            "--acl-file",
+            files["users"],
+            "--option",
+            "lease-ms=600",
+            "--option",
+            "backoff-ms=1000",
+        ]
         server.processes.append(server.run("n1", [*server.commands["n1"], *more]))
         plain = {"host": "127.0.0.1", "port": server.port, "retry": Retry(NoBackoff(), 0)}
         tls = {**plain, "ssl": True, "ssl_ca_certs": files["cert"]}

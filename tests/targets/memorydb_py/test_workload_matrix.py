@@ -44,9 +44,13 @@ def run_and_assert_valid(folder: Path, spec: Spec, plan: Plan | None = None) -> 
 
 def simulated_spec(workload: str, seed: int, **fields: Any) -> Spec:
     return Spec(
-        target="memorydb", environment="simulated", options=OPTIONS, workload=workload, seed=seed,
+        target="memorydb",
+        environment="simulated",
+        options=OPTIONS,
+        workload=workload,
+        seed=seed,
         **fields,
-    )  # fmt: skip
+    )
 
 
 GRUDGE = {"primary": list(AZS)} | {az: ["primary"] for az in AZS}

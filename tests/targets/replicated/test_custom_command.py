@@ -25,8 +25,16 @@ def test_bracketed_arguments_apply_only_to_replicas() -> None:
     sh = str(shutil.which("sh"))
     assert template.argv(NODE) == [sh, "--listen", "[::1]:7000", "--dir", "/data"]
     assert template.argv(NODE | PRIMARY) == [
-        sh, "--listen", "[::1]:7000", "--follow", "::1:6000", "--lag", "a b", "--dir", "/data",
-    ]  # fmt: skip
+        sh,
+        "--listen",
+        "[::1]:7000",
+        "--follow",
+        "::1:6000",
+        "--lag",
+        "a b",
+        "--dir",
+        "/data",
+    ]
     assert template.replicates
     nested = CommandTemplate("sh {port} [--follow [{primary_host}]:{primary_port}]")
     assert nested.argv(NODE | PRIMARY)[2:] == ["--follow", "[::1]:6000"]
@@ -44,8 +52,10 @@ def test_paths_are_relative_to_the_working_directory(
     (tmp_path / "my.conf").touch()
     monkeypatch.chdir(tmp_path)
     assert CommandTemplate("sh my.conf other.conf {port}").argv(NODE)[1:] == [
-        str(tmp_path / "my.conf"), "other.conf", "7000",
-    ]  # fmt: skip
+        str(tmp_path / "my.conf"),
+        "other.conf",
+        "7000",
+    ]
 
 
 @pytest.mark.parametrize(
@@ -97,8 +107,19 @@ def mydb(tmp_path: Path, redis_server: Path) -> Path:
 @pytest.mark.parametrize("follows", ["[--copy-of {primary}]", ""])
 def test_custom_database_is_killed_and_fails_over(mydb: Path, follows: str) -> None:
     command = f"./mydb --at {{host}}:{{port}} {follows}"
-    result = harness(mydb.parent, "--command", command, "--nemesis", "kill,failover", "--seed", "1",
-                  "--time-limit", "5s", "--password", "word")  # fmt: skip
+    result = harness(
+        mydb.parent,
+        "--command",
+        command,
+        "--nemesis",
+        "kill,failover",
+        "--seed",
+        "1",
+        "--time-limit",
+        "5s",
+        "--password",
+        "word",
+    )
     assert result.code == 0, result.out + result.err
     assert result.out.startswith("valid  mydb register, faults kill,failover, seed 1, mydb ")
     assert min(result.effects("kill"), result.effects("failover")) >= 1
@@ -133,8 +154,19 @@ def test_documented_custom_target_example_runs(mydb: Path) -> None:
 
 @pytest.mark.real
 def test_matrix_runs_a_custom_database(mydb: Path) -> None:
-    result = harness(mydb.parent, "--seeds", "1", "--workload", "set", "--", "--time-limit", "1s",
-                  "--command", "./mydb --at {host}:{port}", command="matrix")  # fmt: skip
+    result = harness(
+        mydb.parent,
+        "--seeds",
+        "1",
+        "--workload",
+        "set",
+        "--",
+        "--time-limit",
+        "1s",
+        "--command",
+        "./mydb --at {host}:{port}",
+        command="matrix",
+    )
     assert result.code == 0, result.out + result.err
     assert "mydb" in result.out
 

@@ -61,8 +61,14 @@ def test_evictions_before_a_restart_are_remembered() -> None:
 def test_possibly_evicted_key_is_not_a_violation(
     tmp_path: Path, target: str, valid: object
 ) -> None:
-    spec = Spec(target=f"tests.extensions.full_cache:{target}", environment="simulated",
-                workload="register", time_limit_s=3, rate=200, seed=1)  # fmt: skip
+    spec = Spec(
+        target=f"tests.extensions.full_cache:{target}",
+        environment="simulated",
+        workload="register",
+        time_limit_s=3,
+        rate=200,
+        seed=1,
+    )
     run = plan_run(tmp_path / "results", spec.directory_name)
     execute(spec, run)
     results = pipeline.judge(run).results

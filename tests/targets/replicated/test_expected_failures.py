@@ -29,9 +29,12 @@ def excused(injections: list[Injection], failovers: int = 0, **fields: Any) -> s
     spec = Spec(**{"options": ALWAYS, **fields})
     run = RunFacts(spec=spec, injections=injections, failovers=[("n1", "n2")] * failovers)
     violations = {
-        "loss": ("set", True), "stale": ("set", False), "waited": ("waited", True),
-        "copies": ("copies", False), "crash": ("crashes", False),
-    }  # fmt: skip
+        "loss": ("set", True),
+        "stale": ("set", False),
+        "waited": ("waited", True),
+        "copies": ("copies", False),
+        "crash": ("crashes", False),
+    }
     excuses = hunt_config_of(spec.target).excuses
     return {name for name, (check, lost) in violations.items() if excuses(check, run, lost=lost)}
 

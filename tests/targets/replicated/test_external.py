@@ -182,10 +182,17 @@ def test_replica_promoted_before_its_first_sync_stays_the_primary(
     reserved = PortReservations()
     ports = [reserved.take() for _ in range(2)]
     servers = [
-        start_redis(redis_server, tmp_path, ports[0], "--repl-diskless-sync", "yes",
-              "--repl-diskless-sync-delay", "600"),
+        start_redis(
+            redis_server,
+            tmp_path,
+            ports[0],
+            "--repl-diskless-sync",
+            "yes",
+            "--repl-diskless-sync-delay",
+            "600",
+        ),
         start_redis(redis_server, tmp_path, ports[1], "--replicaof", LOOPBACK, str(ports[0])),
-    ]  # fmt: skip
+    ]
 
     async def scenario() -> None:
         async with attached_target(ports, tmp_path / "run") as target:

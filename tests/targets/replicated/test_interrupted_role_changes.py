@@ -64,8 +64,15 @@ def test_unacknowledged_promotion_is_finished_or_undone(
 
 
 def test_unhealable_fault_causes_no_false_positive(tmp_path: Path) -> None:
-    spec = Spec(target="redis-model", environment="simulated", time_limit_s=3, max_recovery_s=3,
-                nemesis="tests.extensions.stuck:Stuck", rate=200, interval_s=1)  # fmt: skip
+    spec = Spec(
+        target="redis-model",
+        environment="simulated",
+        time_limit_s=3,
+        max_recovery_s=3,
+        nemesis="tests.extensions.stuck:Stuck",
+        rate=200,
+        interval_s=1,
+    )
     planned_run = plan_run(tmp_path / "results", spec.directory_name)
     execute(spec, planned_run)
     results = pipeline.judge(planned_run).results
@@ -77,8 +84,11 @@ def test_unhealable_fault_causes_no_false_positive(tmp_path: Path) -> None:
 @pytest.mark.real
 def test_unacknowledged_planned_failover_is_followed(nothing_left: Path) -> None:
     results, observed = run_with_fault(
-        nothing_left, "HandsOverUnheard", "server-failover", time_limit_s=5,
+        nothing_left,
+        "HandsOverUnheard",
+        "server-failover",
+        time_limit_s=5,
         binary=str(require_server_binary("redis-7.0")),
-    )  # fmt: skip
+    )
     assert results.valid is True, results.why
     assert observed == ["n1", "n2"]

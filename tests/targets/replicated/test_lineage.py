@@ -57,8 +57,13 @@ def test_server_without_a_replication_id_is_followed() -> None:
 
 
 def replication_fields(role: str, id: str, offset: int, before: str = "", until: int = -1):
-    return {"role": role, "master_replid": id, "master_repl_offset": str(offset),
-            "master_replid2": before, "second_repl_offset": str(until)}  # fmt: skip
+    return {
+        "role": role,
+        "master_replid": id,
+        "master_repl_offset": str(offset),
+        "master_replid2": before,
+        "second_repl_offset": str(until),
+    }
 
 
 def test_replica_lag_is_measured_in_bytes() -> None:

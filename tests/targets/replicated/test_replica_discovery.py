@@ -43,9 +43,12 @@ def test_tools_that_read_the_replication_stream_are_not_replicas() -> None:
 def test_chained_replicas_are_found_without_duplicates(monkeypatch: pytest.MonkeyPatch) -> None:
     local = ("localhost", 2)  # the same server as B
     infos = {
-        A: primary_info(B, C), B: replica_info(A, D, run="b"), local: replica_info(A, D, run="b"),
-        D: replica_info(B, run="d"), C: replica_info(A, run="c", replid="of somebody else"),
-    }  # fmt: skip
+        A: primary_info(B, C),
+        B: replica_info(A, D, run="b"),
+        local: replica_info(A, D, run="b"),
+        D: replica_info(B, run="d"),
+        C: replica_info(A, run="c", replid="of somebody else"),
+    }
     monkeypatch.setattr(
         discovery, "_query_info_fields", lambda address, credentials: infos.get(address, {})
     )
@@ -80,9 +83,11 @@ def test_only_unchecked_replicas_are_reported() -> None:
 def test_a_chain_of_aliased_nodes_is_recognized_in_any_order() -> None:
     a, b, c, d = ((f"{name}.peers", 6379) for name in "abcd")
     infos = {
-        "n1": primary_info(b), "n2": replica_info(a, c, run="b"),
-        "n3": replica_info(b, d, run="c"), "n4": replica_info(c, run="d"),
-    }  # fmt: skip
+        "n1": primary_info(b),
+        "n2": replica_info(a, c, run="b"),
+        "n3": replica_info(b, d, run="c"),
+        "n4": replica_info(c, run="d"),
+    }
     known = dict(zip(infos, (A, B, C, D), strict=True))
     for order in permutations(infos):
         assert find_unchecked_replicas({n: infos[n] for n in order}, known) == {}

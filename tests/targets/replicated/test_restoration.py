@@ -240,9 +240,13 @@ def test_advice_omits_a_forbidden_election(tmp_path, redis_server, target, deplo
 def test_a_forbidden_fault_is_not_suggested_for_longer(ports, tmp_path) -> None:
     send_command(ports[0], "ACL", "SETUSER", "default", "-failover")
     spec = Spec(
-        environment="external", addresses=addresses(ports), nemesis="server-failover",
-        workload="set", time_limit_s=1, rate=100,
-    )  # fmt: skip
+        environment="external",
+        addresses=addresses(ports),
+        nemesis="server-failover",
+        workload="set",
+        time_limit_s=1,
+        rate=100,
+    )
     results = pipeline.run(spec, run := Run(tmp_path / "run"))
     assert "permit server-failover" in next_step(run.read_record(), results).text
 

@@ -40,9 +40,14 @@ def test_every_scenario_can_be_planned(target: str, redis_server: Path, tmp_path
     for scenario in hunt_config_of(target, server=version_of(redis_server)).trials:
         for workload in scenario.workloads:
             spec = Spec(
-                target=target, binary=str(redis_server), workload=workload, concurrency=30,
-                nemesis=scenario.nemesis, options=dict(scenario.options), **scenario.settings,
-            )  # fmt: skip
+                target=target,
+                binary=str(redis_server),
+                workload=workload,
+                concurrency=30,
+                nemesis=scenario.nemesis,
+                options=dict(scenario.options),
+                **scenario.settings,
+            )
             assert {*assemble(spec, tmp_path).plan.kinds} == {*spec.nemesis.split(",")} - {"none"}
 
 

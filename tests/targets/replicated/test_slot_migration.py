@@ -13,10 +13,7 @@ from targets.replicated.cluster.slot_migration import (
     SlotMigrator,
 )
 
-NODES = (
-    "id1 h:1@1 master - 0 0 1 connected 0-16383\n"
-    "id2 h:2@2 master - 0 0 2 connected\n"
-)  # fmt: skip
+NODES = "id1 h:1@1 master - 0 0 1 connected 0-16383\nid2 h:2@2 master - 0 0 2 connected\n"
 
 
 class FakeCluster:
@@ -41,8 +38,13 @@ class FakeCluster:
 def test_migration_starts_with_a_small_batch_and_updates_the_target_first() -> None:
     async def scenario() -> FakeCluster:
         cluster = FakeCluster()
-        moves = SlotMigrator(cast(ControlPath, cluster), {"s1": "n1", "s2": "n2"}.__getitem__,
-                      lambda node: ("h", 1), Credentials(), "classic")  # fmt: skip
+        moves = SlotMigrator(
+            cast(ControlPath, cluster),
+            {"s1": "n1", "s2": "n2"}.__getitem__,
+            lambda node: ("h", 1),
+            Credentials(),
+            "classic",
+        )
         await moves.start_migration(100, 999, "s1", "s2")
         while moves.describe_unfinished():
             await asyncio.sleep(0)

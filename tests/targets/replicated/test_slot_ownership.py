@@ -63,9 +63,10 @@ def test_a_moved_replica_that_is_first_seen_as_primary_leads_its_new_shard() -> 
 
 def test_a_replica_may_move_and_be_promoted_between_two_polls() -> None:
     reports = {
-        "n1": primary_report("a", 1, (0, 8191)), "n2": replica_report("b", "c", 6),
+        "n1": primary_report("a", 1, (0, 8191)),
+        "n2": replica_report("b", "c", 6),
         "n3": primary_report("c", 6, (8192, 16383)),
-    }  # fmt: skip
+    }
     shards = topology_from_reports(BEFORE, reports).shards
     assert [(s.primary, s.replicas) for s in shards] == [("n1", []), ("n3", ["n2", "n4"])]
 
@@ -76,9 +77,11 @@ def test_topology_is_unchanged_when_no_node_replies() -> None:
 
 def test_a_replica_is_in_the_shard_of_the_primary_that_it_follows() -> None:
     reports = {
-        "n1": primary_report("a", 1, (0, 8191)), "n2": primary_report("b", 2, (8192, 16383)),
-        "n3": replica_report("c", "b", 2), "n4": replica_report("d", "b", 2),
-    }  # fmt: skip
+        "n1": primary_report("a", 1, (0, 8191)),
+        "n2": primary_report("b", 2, (8192, 16383)),
+        "n3": replica_report("c", "b", 2),
+        "n4": replica_report("d", "b", 2),
+    }
     topology = topology_from_reports(BEFORE, reports)
     assert [(s.nodes, s.primary) for s in topology.shards] == [
         (("n1",), "n1"),

@@ -52,9 +52,16 @@ def primary_sequence(recorded: Recorded, shard: str = "s1") -> list[str | None]:
 @pytest.mark.simulated_servers
 def test_sentinels_replace_a_killed_primary(nothing_left: Path) -> None:
     results, recorded = run_with_fault(
-        nothing_left, "kill", {"victim": "primary"}, 6, target="sentinel", time_limit_s=7,
-        environment="simulated", binary=str(require_server_binary("valkey-9.1")), options=DURABLE,
-    )  # fmt: skip
+        nothing_left,
+        "kill",
+        {"victim": "primary"},
+        6,
+        target="sentinel",
+        time_limit_s=7,
+        environment="simulated",
+        binary=str(require_server_binary("valkey-9.1")),
+        options=DURABLE,
+    )
     assert len(set(primary_sequence(recorded))) == 2
     assert results.claims["copies"].valid is True, results.claims["copies"].why
     assert results.claims["coverage"].valid is True, results.claims["coverage"].why
@@ -92,9 +99,15 @@ def test_sentinel_clients_keep_using_a_partitioned_primary(nothing_left: Path) -
 @pytest.mark.simulated_servers
 def test_sentinel_fails_over_on_request(nothing_left: Path) -> None:
     results, recorded = run_with_fault(
-        nothing_left, "failover", {"to": "replica 1"}, 3, target="sentinel", time_limit_s=4,
-        environment="simulated", binary=str(require_server_binary("redis-7.0")),
-    )  # fmt: skip
+        nothing_left,
+        "failover",
+        {"to": "replica 1"},
+        3,
+        target="sentinel",
+        time_limit_s=4,
+        environment="simulated",
+        binary=str(require_server_binary("redis-7.0")),
+    )
     assert len(set(primary_sequence(recorded))) == 2
     assert results.claims["coverage"].evidence["faults"]["failover"]["effective"] == 1
 
@@ -111,9 +124,16 @@ def test_cluster_shard_fails_over(
     nothing_left: Path, environment: str, binary: str, fault: str, arguments: dict
 ) -> None:
     results, recorded = run_with_fault(
-        nothing_left, fault, arguments, 5, target="cluster", time_limit_s=5.5,
-        environment=environment, binary=str(require_server_binary(binary)), options=DURABLE,
-    )  # fmt: skip
+        nothing_left,
+        fault,
+        arguments,
+        5,
+        target="cluster",
+        time_limit_s=5.5,
+        environment=environment,
+        binary=str(require_server_binary(binary)),
+        options=DURABLE,
+    )
     assert primary_sequence(recorded, "s3") == ["n3", "n6"]  # the shard of the first key
     assert primary_sequence(recorded, "s2") == ["n2"]
     for claim in ("coverage", "copies", "slots"):
@@ -135,10 +155,17 @@ def test_clients_follow_redirects_during_slot_migration(
     # forth.
     moved = {"slot": slot_of("h:s0"), "count": 100, "to": 0}
     results, recorded = run_with_fault(
-        nothing_left, "move-slots", moved, 5, target="cluster", time_limit_s=5.5, rate=60,
-        environment=environment, binary=str(require_server_binary("valkey-9.1")),
+        nothing_left,
+        "move-slots",
+        moved,
+        5,
+        target="cluster",
+        time_limit_s=5.5,
+        rate=60,
+        environment=environment,
+        binary=str(require_server_binary("valkey-9.1")),
         options={"moves": moves},
-    )  # fmt: skip
+    )
     failed = {name for name, claim in results.claims.items() if claim.valid is not True}
     if moves == "atomic" and failed:
         # Valkey pauses only writes at the source. Until the source learns that the target owns the
@@ -157,11 +184,15 @@ def test_clients_follow_redirects_during_slot_migration(
 def test_node_creates_a_new_shard_and_rejoins_its_old_one(nothing_left: Path) -> None:
     """The node rejoins with a new id, and the temporary shard that it leaves keeps no slots."""
     results, recorded = run_with_fault(
-        nothing_left, "membership",
+        nothing_left,
+        "membership",
         {"slot": 0, "count": 500, "to": 0, "replica": "replica 1 of s1", "founds": True},
-        5, target="cluster", time_limit_s=5.5, environment="simulated",
+        5,
+        target="cluster",
+        time_limit_s=5.5,
+        environment="simulated",
         binary=str(require_server_binary("valkey-9.1")),
-    )  # fmt: skip
+    )
     assert results.valid is True, results.why
     assert results.claims["slots"].valid is True, results.claims["slots"].why
     (began,), (ended,) = recorded.events.of(FaultBegan), recorded.events.of(FaultEnded)
@@ -177,9 +208,14 @@ def test_primary_partitioned_on_the_cluster_bus_is_replaced_without_data_loss(
     others = ["primary of s2", "primary of s3", "replica 1 of s1"]
     grudge = {"primary of s1": others, **{o: ["primary of s1"] for o in others}}
     results, recorded = run_with_fault(
-        nothing_left, "partition-bus", {"kind": "bus", "grudge": grudge}, 9, target="cluster",
-        time_limit_s=9.5, binary=str(require_server_binary("redis-7.0")),
-    )  # fmt: skip
+        nothing_left,
+        "partition-bus",
+        {"kind": "bus", "grudge": grudge},
+        9,
+        target="cluster",
+        time_limit_s=9.5,
+        binary=str(require_server_binary("redis-7.0")),
+    )
     assert primary_sequence(recorded) == ["n1", "n4"]
     # The workload reaches s1 with its fourth key, which a slow machine may not begin in time.
     failed = [
@@ -227,9 +263,15 @@ def test_failover_of_external_sentinels_is_followed(nothing_left: Path) -> None:
         for port in ports:
             send_command(port, "SENTINEL", "SET", "own", DOWN_AFTER, LONG_TIMEOUT[DOWN_AFTER])
         results, recorded = run_with_fault(
-            nothing_left, "server-failover", {"to": "replica 1"}, 4, target="sentinel",
-            time_limit_s=5, environment="external", addresses=addresses(ports),
-        )  # fmt: skip
+            nothing_left,
+            "server-failover",
+            {"to": "replica 1"},
+            4,
+            target="sentinel",
+            time_limit_s=5,
+            environment="external",
+            addresses=addresses(ports),
+        )
     assert len(set(primary_sequence(recorded))) == 2
     for claim in ("coverage", "copies", "recovers"):
         assert results.claims[claim].valid is True, results.claims[claim].why
@@ -249,8 +291,14 @@ def test_failover_of_an_external_cluster_is_followed(nothing_left: Path) -> None
         at_s=1.5, fault="server-failover", arguments={"to": "replica 1 of s1"}, until_s=4
     )
     with external_servers.cluster(nothing_left, require_server_binary("redis-7.0")) as ports:
-        spec = Spec(target="cluster", workload="set", environment="external", rate=100,
-                    time_limit_s=5, addresses=addresses(ports[4:5]))  # fmt: skip
+        spec = Spec(
+            target="cluster",
+            workload="set",
+            environment="external",
+            rate=100,
+            time_limit_s=5,
+            addresses=addresses(ports[4:5]),
+        )
         pipeline.execute(spec, planned_run, plan=Plan(faults=(failover,)))
         results = pipeline.judge(planned_run).results
         recorded = Recorded(read_history(planned_run.history)[0])
@@ -293,9 +341,13 @@ def test_replica_of_an_external_cluster_may_change_its_shard(nothing_left: Path)
         with ThreadPoolExecutor() as pool:
             changed = pool.submit(change)
             results, _ = run_and_check(
-                nothing_left, workload="set", target="cluster", time_limit_s=5,
-                environment="external", addresses=addresses(ports[4:5]),
-            )  # fmt: skip
+                nothing_left,
+                workload="set",
+                target="cluster",
+                time_limit_s=5,
+                environment="external",
+                addresses=addresses(ports[4:5]),
+            )
             changed.result()
     assert results.valid is True, results.why
     for claim in ("copies", "slots"):
@@ -323,9 +375,14 @@ def test_unsupported_topology_error_names_a_suitable_target(nothing_left: Path) 
 )
 def test_planned_failover_loses_no_writes(nothing_left: Path, binary: str) -> None:
     results, recorded = run_with_fault(
-        nothing_left, "server-failover", {"to": "replica 2"}, 3, time_limit_s=4,
-        environment="simulated", binary=str(require_server_binary(binary)),
-    )  # fmt: skip
+        nothing_left,
+        "server-failover",
+        {"to": "replica 2"},
+        3,
+        time_limit_s=4,
+        environment="simulated",
+        binary=str(require_server_binary(binary)),
+    )
     assert results.valid is True, results.why
     assert primary_sequence(recorded) == ["n1", "n3"]
     (began,) = recorded.events.of(FaultBegan)
@@ -336,10 +393,14 @@ def test_planned_failover_loses_no_writes(nothing_left: Path, binary: str) -> No
 def test_servers_that_the_harness_starts_accept_debug(nothing_left: Path) -> None:
     """Redis 7.0 and later need an option to enable DEBUG, which older versions lack."""
     results, _ = run_with_fault(
-        nothing_left, "debug-sleep", {"victim": "n2", "ms": 600}, 2.5, time_limit_s=3,
+        nothing_left,
+        "debug-sleep",
+        {"victim": "n2", "ms": 600},
+        2.5,
+        time_limit_s=3,
         environment="simulated",
         binary=f"n1={require_server_binary('redis-6.2')},n2={require_server_binary('redis-7.0')},n3={require_server_binary('redis-7.0')}",
-    )  # fmt: skip
+    )
     assert results.claims["coverage"].valid is True, results.claims["coverage"].why
 
 
@@ -347,9 +408,15 @@ def test_servers_that_the_harness_starts_accept_debug(nothing_left: Path) -> Non
 def test_servers_are_upgraded_one_by_one(nothing_left: Path) -> None:
     old, new = str(require_server_binary("redis-6.2")), str(require_server_binary("redis-7.0"))
     results, recorded = run_with_fault(
-        nothing_left, "upgrade", {"between_ms": 100}, 3, time_limit_s=4, overtime_s=60,
-        binary=f"n1={old},n2={new},n3={old}", options={"upgrade-to": new},
-    )  # fmt: skip
+        nothing_left,
+        "upgrade",
+        {"between_ms": 100},
+        3,
+        time_limit_s=4,
+        overtime_s=60,
+        binary=f"n1={old},n2={new},n3={old}",
+        options={"upgrade-to": new},
+    )
     assert results.valid is True, results.why
     (ended,) = recorded.events.of(FaultEnded)
     assert ended.what.effect == {"version": "Redis 7.0.15"}
@@ -368,10 +435,16 @@ def test_binaries_of_unknown_nodes_are_refused(nothing_left: Path, given: str) -
 @pytest.mark.simulated_servers
 def test_a_coordinated_failover_loses_nothing(nothing_left: Path) -> None:
     results, recorded = run_with_fault(
-        nothing_left, "failover", {}, 4, target="sentinel", time_limit_s=6,
-        environment="simulated", binary=str(require_server_binary("valkey-9.1")),
+        nothing_left,
+        "failover",
+        {},
+        4,
+        target="sentinel",
+        time_limit_s=6,
+        environment="simulated",
+        binary=str(require_server_binary("valkey-9.1")),
         options={"failover": "coordinated"},
-    )  # fmt: skip
+    )
     assert len(set(primary_sequence(recorded))) == 2
     assert results.claims["set"].valid is True, results.why
 
@@ -383,9 +456,16 @@ def test_clients_follow_a_failover_through_haproxy(
 ) -> None:
     skip_unless_available(shutil.which("haproxy") is not None, "haproxy is missing")
     results, recorded = run_with_fault(
-        nothing_left, "kill", {"victim": "primary"}, 6, target="sentinel", time_limit_s=6,
-        rate=50, overtime_s=60, options={**one_failover, "balancer": balancer},
-    )  # fmt: skip
+        nothing_left,
+        "kill",
+        {"victim": "primary"},
+        6,
+        target="sentinel",
+        time_limit_s=6,
+        rate=50,
+        overtime_s=60,
+        options={**one_failover, "balancer": balancer},
+    )
     assert results.claims["coverage"].valid is True, results.claims["coverage"].why
     served = [p.done.node for p in recorded.pairs if p.type == "ok"]
     old, *_, new = primary_sequence(recorded)
@@ -397,9 +477,14 @@ def test_clients_follow_a_failover_through_haproxy(
 def test_clients_cannot_bypass_haproxy(nothing_left: Path) -> None:
     skip_unless_available(shutil.which("haproxy") is not None, "haproxy is missing")
     _, recorded = run_with_fault(
-        nothing_left, "kill", {"victim": "balancer"}, 4, target="sentinel", time_limit_s=4,
+        nothing_left,
+        "kill",
+        {"victim": "balancer"},
+        4,
+        target="sentinel",
+        time_limit_s=4,
         options={"balancer": "role"},
-    )  # fmt: skip
+    )
     ((began, healed),) = recorded.events.faults()
     during_outage = [p for p in recorded.pairs if began.ended < p.invoke.time < healed.time - 10**8]
     assert during_outage

@@ -151,9 +151,17 @@ class Analyzer:
         coverage = WriteCoverage(model, lineage, account)
         found, outcomes, streamed = diagnosis.found, diagnosis.outcomes, verified or Verified()
         analysis = Analysis(
-            found, outcomes, account, lineage, coverage, streamed, policy, streamed.commands,
-            streamed.observed, diagnosis.expected,
-        )  # fmt: skip
+            found,
+            outcomes,
+            account,
+            lineage,
+            coverage,
+            streamed,
+            policy,
+            streamed.commands,
+            streamed.observed,
+            diagnosis.expected,
+        )
         model.budget = budget_for([op for ops, _ in databases for op in ops])
         analysis.warnings = [*policy.warnings(op for ops, _ in databases for op in ops)]
         while databases:
@@ -197,8 +205,11 @@ def _impossible_waits(
     record = recorded.record
     # The endpoints of a service do not show how many replicas it has.
     found = None if record is None or record.environment.environment == "external" else record.found
-    replicas = {node: len(shard.nodes) - 1 for shard in found.shards for node in shard.nodes
-                } if found is not None else {}  # fmt: skip
+    replicas = (
+        {node: len(shard.nodes) - 1 for shard in found.shards for node in shard.nodes}
+        if found is not None
+        else {}
+    )
     for op in operations:
         if op.value.name == "WAIT" and op.pair.done is not None:
             max_replicas = replicas.get(op.pair.done.node or "")

@@ -217,10 +217,14 @@ class RetriedWritesChecker:
                 continue
             rows = [(pair, describe_command(pair)) for pair in (first, retry)]
             findings.report(
-                WRITE_RESENT, rows, first=first, wrong=retry,
-                command=describe_command(first), connection=connection_label(first),
+                WRITE_RESENT,
+                rows,
+                first=first,
+                wrong=retry,
+                command=describe_command(first),
+                connection=connection_label(first),
                 other_connection=connection_label(retry),
-            )  # fmt: skip
+            )
         why = "no unanswered, non-idempotent write was sent again on another connection"
         evidence: dict[str, Any] = {}
         if findings:

@@ -84,12 +84,17 @@ class ErrorReplies:
         messages = {(error.code, error.command): error.message for error in reversed(errors)}
         evidence = {
             "errors": [
-                {"code": code, "command": name, "count": count, "refused": refused[code, name],
-                 "example": messages.get((code, name), code)}
+                {
+                    "code": code,
+                    "command": name,
+                    "count": count,
+                    "refused": refused[code, name],
+                    "example": messages.get((code, name), code),
+                }
                 for (code, name), count in counts.most_common(MAX_STORED_ERRORS)
             ],
             "refused_writes": refused.total(),
-        }  # fmt: skip
+        }
         intended = {(e.code, e.command) for e in errors if e.is_result and e.code not in _PERMANENT}
         total = refused.total() + writes.accepted
         # A poll may get ERR every time.

@@ -65,10 +65,13 @@ class AcknowledgedWritesChecker:
         undelivered, account = len(losses.undelivered), analysis.account
         totals, harmless = account.totals(), len(account.harmless_losses())
         evidence: dict[str, Any] = {
-            "written_keys": analysis.written_keys, "lost_unheard": undelivered, **losses.evidence(),
-            "superseded_writes": harmless, "undetermined_writes": totals["undetermined"],
+            "written_keys": analysis.written_keys,
+            "lost_unheard": undelivered,
+            **losses.evidence(),
+            "superseded_writes": harmless,
+            "undetermined_writes": totals["undetermined"],
             "writes": totals,
-        }  # fmt: skip
+        }
         if policy.waits is not None:
             evidence["waits"] = msgspec.to_builtins(policy.waits)
         if analysis.warnings:

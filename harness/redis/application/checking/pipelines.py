@@ -170,9 +170,14 @@ class _PipelinedModel(_SearchModel):
 
 
 def search_linearization(
-    model: ServerModel, state: Any, operations: Iterable[AppOperation], until: int, budget: Budget,
-    executed: Container[int] | None = None, share: BudgetShare | None = None,
-) -> tuple[Sequence[AppOperation], Outcome]:  # fmt: skip
+    model: ServerModel,
+    state: Any,
+    operations: Iterable[AppOperation],
+    until: int,
+    budget: Budget,
+    executed: Container[int] | None = None,
+    share: BudgetShare | None = None,
+) -> tuple[Sequence[AppOperation], Outcome]:
     """Search for an order of the operations that explains their replies and respects pipelines.
 
     Args:

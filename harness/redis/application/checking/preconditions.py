@@ -60,15 +60,19 @@ def _membership_rule(read: str, *, if_present: int) -> Rule:
 
 
 _RULES: Final[Mapping[str, Rule]] = {
-    "LPUSH": _push_precondition, "RPUSH": _push_precondition, "LPOP": _pop_rule("0"),
+    "LPUSH": _push_precondition,
+    "RPUSH": _push_precondition,
+    "LPOP": _pop_rule("0"),
     "RPOP": _pop_rule("-1"),
-    "INCR": _increment_rule(1), "INCRBY": _increment_rule(1),
-    "DECR": _increment_rule(-1), "DECRBY": _increment_rule(-1),
+    "INCR": _increment_rule(1),
+    "INCRBY": _increment_rule(1),
+    "DECR": _increment_rule(-1),
+    "DECRBY": _increment_rule(-1),
     "SADD": _membership_rule("SISMEMBER", if_present=0),
     "SREM": _membership_rule("SISMEMBER", if_present=1),
     "HSET": _membership_rule("HEXISTS", if_present=0),
     "HDEL": _membership_rule("HEXISTS", if_present=1),
-}  # fmt: skip
+}
 
 
 def preconditions(f: str, args: Words, reply: Any) -> list[Precondition]:

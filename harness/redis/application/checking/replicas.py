@@ -103,8 +103,12 @@ class ReplicaValuesChecker:
             compared = True
             if not written.was_written(key, value, position):
                 findings.report(
-                    NEVER_WRITTEN, [(read, f"{describe_command(read)}: {value}")], wrong=read,
-                    value=value, command=describe_command(read), connection=connection_label(read),
-                )  # fmt: skip
+                    NEVER_WRITTEN,
+                    [(read, f"{describe_command(read)}: {value}")],
+                    wrong=read,
+                    value=value,
+                    command=describe_command(read),
+                    connection=connection_label(read),
+                )
                 break
         return compared

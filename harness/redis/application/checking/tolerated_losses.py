@@ -112,9 +112,11 @@ def classify_losses(
     """
     losses, limited = Losses(), list[LostWrite]()
     by_exemption = {
-        None: losses.violations, "unconfirmed": losses.unconfirmed, "may-lose": losses.may_lose,
+        None: losses.violations,
+        "unconfirmed": losses.unconfirmed,
+        "may-lose": losses.may_lose,
         "max-loss": limited,
-    }  # fmt: skip
+    }
     for each in lost:
         if each.write.is_undelivered:
             losses.undelivered.append(each)

@@ -133,9 +133,14 @@ class WriteAccount:
         )
 
     def survival(
-        self, key: bytes, since: int, until: int | None = None, *,
-        connection: int | None = None, database: int | None = None,
-    ) -> Survival:  # fmt: skip
+        self,
+        key: bytes,
+        since: int,
+        until: int | None = None,
+        *,
+        connection: int | None = None,
+        database: int | None = None,
+    ) -> Survival:
         """Return whether the database retained the writes to a key that it answered in an interval.
 
         The times are in ns and inclusive, and `until` defaults to `since`. Writes count even if

@@ -169,11 +169,14 @@ class WriteCoverage:
                 groups.setdefault(group, []).append(each.keys)
         found = [
             UncheckedWrites(
-                command=command, reason=reason, at_risk=at_risk, writes=len(writes),
+                command=command,
+                reason=reason,
+                at_risk=at_risk,
+                writes=len(writes),
                 keys=sorted({key_text(key) for keys in writes for key in keys}),
             )
             for (command, reason, at_risk), writes in groups.items()
-        ]  # fmt: skip
+        ]
         return sorted(found, key=lambda each: (not each.at_risk, -each.writes, each.command))
 
     def add(self, operations: Sequence[AppOperation], replay: TrackingReplay) -> None:
@@ -195,9 +198,11 @@ class WriteCoverage:
         surviving = (op for op in answered if op not in lost)
         for key, history in _since_last_flush(surviving, written).items():
             found = self._unchecked_writes_to_key(
-                key, history, replay.unknown_at.get(key, {}),
+                key,
+                history,
+                replay.unknown_at.get(key, {}),
                 is_read=listed_at > history[-1].call and replay.listing_covers(key),
-            )  # fmt: skip
+            )
             unchecked = [(op, reason) for op, reason in found if op in writes]
             for op, reason in unchecked:
                 self._mark_unchecked(op, writes[op], reason, [key])

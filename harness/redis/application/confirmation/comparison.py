@@ -28,9 +28,20 @@ from harness.redis.application.confirmation.server import FreshServer
 # Commands and options that may set an expiry time which `Keyspace.until` does not report: the
 # expiry time of a hash field, or a time in the past.
 _HIDDEN_EXPIRY_ARGUMENTS: Final = frozenset(
-    {"EXPIREAT", "PEXPIREAT", "EXAT", "PXAT", "ABSTTL", "HEXPIRE", "HPEXPIRE", "HEXPIREAT",
-     "HPEXPIREAT", "HSETEX", "HGETEX"}
-)  # fmt: skip
+    {
+        "EXPIREAT",
+        "PEXPIREAT",
+        "EXAT",
+        "PXAT",
+        "ABSTTL",
+        "HEXPIRE",
+        "HPEXPIRE",
+        "HEXPIREAT",
+        "HPEXPIREAT",
+        "HSETEX",
+        "HGETEX",
+    }
+)
 # The name suffixes of the commands whose replies contain times.
 _TIME_COMMAND_SUFFIXES: Final = ("TTL", "EXPIRETIME", "XPENDING", "XINFO")
 

@@ -21,9 +21,12 @@ from typing import Final, NamedTuple
 from harness.redis.info import number_in
 
 _NAMES: Final = (
-    "aof_current_size", "aof_base_size", "aof_buffer_length", "aof_rewrites",
+    "aof_current_size",
+    "aof_base_size",
+    "aof_buffer_length",
+    "aof_rewrites",
     "aof_rewrite_in_progress",
-)  # fmt: skip
+)
 # Without a client's write, only these deletions lengthen the AOF.
 _NO_DELETIONS: Final = {"expired_keys": "0", "evicted_keys": "0"}
 

@@ -138,9 +138,13 @@ class OperationCollector:
         return Watch(number, operation.keys)
 
     def transaction(
-        self, session: Session, exchange: Exchange, commands: Sequence[SentCommand],
-        watches: Sequence[Watch], /,
-    ) -> None:  # fmt: skip
+        self,
+        session: Session,
+        exchange: Exchange,
+        commands: Sequence[SentCommand],
+        watches: Sequence[Watch],
+        /,
+    ) -> None:
         """Record a transaction.
 
         Each database is checked separately, so a transaction becomes several operations if it
@@ -170,9 +174,13 @@ class OperationCollector:
                 op.type, op.error, op.reply = "info" if op.writes else "fail", error, None
 
     def _add_transaction_part(
-        self, session: Session, exchange: Exchange, part: Sequence[QueuedCommand],
-        watches: Sequence[Watch], at: int,
-    ) -> None:  # fmt: skip
+        self,
+        session: Session,
+        exchange: Exchange,
+        part: Sequence[QueuedCommand],
+        watches: Sequence[Watch],
+        at: int,
+    ) -> None:
         """Add consecutive commands of a transaction that were sent to one database."""
         uses, database = [each.use for each in part], part[0].sent.database
         watches = [watch for watch in watches if self.keys.in_database(database, watch.keys)]
@@ -365,7 +373,15 @@ def _new_operation(
     use: KeyUsage, args: tuple[Any, ...], session: Session, exchange: Exchange
 ) -> RecordedOperation:
     return RecordedOperation(
-        use.f, args, use.keys, use.writes, exchange.called, exchange.returned, session.number,
-        session.node, exchange.at, by_replica=session.readonly and not use.needs_primary,
+        use.f,
+        args,
+        use.keys,
+        use.writes,
+        exchange.called,
+        exchange.returned,
+        session.number,
+        session.node,
+        exchange.at,
+        by_replica=session.readonly and not use.needs_primary,
         needs_primary=use.needs_primary,
-    )  # fmt: skip
+    )

@@ -123,9 +123,12 @@ def _has_command(op: Op) -> bool:
     """
     value = op.value
     return (
-        type(value) is list and len(value) == 2 and type(value[1]) is list
-        and len(value[1]) == 4 and type(value[1][0]) is list
-    )  # fmt: skip
+        type(value) is list
+        and len(value) == 2
+        and type(value[1]) is list
+        and len(value[1]) == 4
+        and type(value[1][0]) is list
+    )
 
 
 # Long values are removed from a history after it has been checked, to save disk space. Values that

@@ -251,9 +251,13 @@ class _RecordingReader:
     """
 
     def __init__(
-        self, server: Server, monitor: Monitor | None, check: StreamingCheck | None, commands: int,
+        self,
+        server: Server,
+        monitor: Monitor | None,
+        check: StreamingCheck | None,
+        commands: int,
         epochs: EpochLog,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.epochs = epochs
         self.collected = OperationCollector(server)
         self.sampler = None if check is None else Sampler(check, self.collected, commands)
@@ -474,9 +478,16 @@ def operations(
 
 
 def _assemble(
-    path: Path, reader: _RecordingReader, since: Callable[[int], int], ahead_ms: float,
-    primaries: Primaries, said: Sequence[NodeRole], concern: WriteConcern | None, *, whole: bool,
-) -> Recording:  # fmt: skip
+    path: Path,
+    reader: _RecordingReader,
+    since: Callable[[int], int],
+    ahead_ms: float,
+    primaries: Primaries,
+    said: Sequence[NodeRole],
+    concern: WriteConcern | None,
+    *,
+    whole: bool,
+) -> Recording:
     """Return the recording that `reader` has read. For the arguments, see `operations`."""
     collected, sampler = reader.collected, reader.sampler
     recorded = group_by_keys(collected)

@@ -214,11 +214,18 @@ class Operations:
         if recorded.type != "info":
             process_numbers.release(recorded.connection, invoke.process)
         return Op(
-            0, self._to_history_time(recorded.returned), recorded.type, invoke.process, recorded.f,
-            value, recorded.error,
-            recorded.node, "replica" if self._is_replica_read(recorded) else None,
-            how=self._completion_mark(recorded), position=recorded.position,
-        )  # fmt: skip
+            0,
+            self._to_history_time(recorded.returned),
+            recorded.type,
+            invoke.process,
+            recorded.f,
+            value,
+            recorded.error,
+            recorded.node,
+            "replica" if self._is_replica_read(recorded) else None,
+            how=self._completion_mark(recorded),
+            position=recorded.position,
+        )
 
     def _completion_mark(self, recorded: RecordedOperation) -> str | None:
         """Return the `how` of an operation's completion."""

@@ -22,9 +22,20 @@ MAX_INTERNED_CHARS: Final = 40  # strings with fewer characters probably recur, 
 _MAP_REPLY_COMMANDS: Final = frozenset({b"XREAD", b"XREADGROUP"})
 # Commands whose RESP3 reply is a list of pairs, where the RESP2 reply is a flat list.
 _PAIR_REPLY_COMMANDS: Final = frozenset(
-    {b"HRANDFIELD", b"ZDIFF", b"ZINTER", b"ZPOPMAX", b"ZPOPMIN", b"ZRANDMEMBER", b"ZRANGE",
-     b"ZRANGEBYSCORE", b"ZREVRANGE", b"ZREVRANGEBYSCORE", b"ZUNION"}
-)  # fmt: skip
+    {
+        b"HRANDFIELD",
+        b"ZDIFF",
+        b"ZINTER",
+        b"ZPOPMAX",
+        b"ZPOPMIN",
+        b"ZRANDMEMBER",
+        b"ZRANGE",
+        b"ZRANGEBYSCORE",
+        b"ZREVRANGE",
+        b"ZREVRANGEBYSCORE",
+        b"ZUNION",
+    }
+)
 
 
 def to_resp2_shape(name: bytes, reply: Any) -> Any:

@@ -25,8 +25,10 @@ from harness.topology import slot_of
 
 # The prefixes of pub/sub messages in RESP2, which has no type for pushes.
 _RESP2_MESSAGE_PREFIXES: Final = (
-    b"*3\r\n$7\r\nmessage\r\n", b"*3\r\n$8\r\nsmessage\r\n", b"*4\r\n$8\r\npmessage\r\n"
-)  # fmt: skip
+    b"*3\r\n$7\r\nmessage\r\n",
+    b"*3\r\n$8\r\nsmessage\r\n",
+    b"*4\r\n$8\r\npmessage\r\n",
+)
 _SUBSCRIPTION_CONFIRMATION: Final = re.compile(rb"[*>]3\r\n\$\d+\r\n[ps]?(?:un)?subscribe\r\n")
 _MONITOR_LINE: Final = re.compile(rb"\+\d+\.\d+ \[")
 # A successful CLIENT REPLY SKIP gets no reply. These errors show that the server rejected it; any
@@ -37,14 +39,27 @@ _SKIP_REFUSED: Final = re.compile(
 # Maps each command to the subscriptions that it changes: channels (0), patterns (1) or shard
 # channels (2).
 _SUBSCRIPTION_KINDS: Final = {
-    b"SUBSCRIBE": 0, b"PSUBSCRIBE": 1, b"SSUBSCRIBE": 2,
-    b"UNSUBSCRIBE": 0, b"PUNSUBSCRIBE": 1, b"SUNSUBSCRIBE": 2,
-}  # fmt: skip
+    b"SUBSCRIBE": 0,
+    b"PSUBSCRIBE": 1,
+    b"SSUBSCRIBE": 2,
+    b"UNSUBSCRIBE": 0,
+    b"PUNSUBSCRIBE": 1,
+    b"SUNSUBSCRIBE": 2,
+}
 # Commands that can change how later replies are matched with commands.
 _STATEFUL_COMMANDS: Final = frozenset(
-    {*_SUBSCRIPTION_KINDS, b"CLIENT", b"DISCARD", b"EXEC", b"HELLO", b"MONITOR", b"MULTI", b"RESET",
-     b"SELECT"}
-)  # fmt: skip
+    {
+        *_SUBSCRIPTION_KINDS,
+        b"CLIENT",
+        b"DISCARD",
+        b"EXEC",
+        b"HELLO",
+        b"MONITOR",
+        b"MULTI",
+        b"RESET",
+        b"SELECT",
+    }
+)
 _REPLICATION_COMMANDS: Final = frozenset({b"SYNC", b"PSYNC"})
 _PUSH: Final = ord(">")
 _ATTRIBUTES: Final = ord("|")

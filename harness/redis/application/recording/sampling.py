@@ -132,9 +132,13 @@ class Sampler:
         return self._collected.watch(session, exchange)
 
     def transaction(
-        self, session: Session, exchange: Exchange, commands: Sequence[SentCommand],
-        watches: Sequence[Watch], /,
-    ) -> None:  # fmt: skip
+        self,
+        session: Session,
+        exchange: Exchange,
+        commands: Sequence[SentCommand],
+        watches: Sequence[Watch],
+        /,
+    ) -> None:
         kind = self.check.transaction(session, exchange, commands, watched=bool(watches))
         if kind is not None and self.check.wrote:
             self._undelivered[session.number].append(exchange.number)

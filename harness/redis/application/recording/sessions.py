@@ -51,7 +51,7 @@ class Listener(Protocol):
         /,
     ) -> None:
         """Handle an EXEC. `watches` are the WATCH commands since the last transaction."""
-        ...  # fmt: skip
+        ...
 
 
 class Session:

@@ -109,9 +109,17 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
         # Correct replies do not show that a key of --must-keep was never evicted.
         unsampled = run.spec.must_keep if ancestry.evictions.has_evicted() else ()
         await write(
-            run, env, final_read, ahead_ms, model, foreign_activity, observer, ancestry.log, bypass,
+            run,
+            env,
+            final_read,
+            ahead_ms,
+            model,
+            foreign_activity,
+            observer,
+            ancestry.log,
+            bypass,
             unsampled,
-        )  # fmt: skip
+        )
         await ancestry.note_evictions(after_final_read=final_read is not no_final_read)
 
     try:
@@ -219,13 +227,21 @@ async def write(
     primaries = () if any_node else run.primaries.changes
     with _abortable(run), _reduce_gc_frequency():
         recording = operations(
-            run.folder.path / TRAFFIC, since=lambda at: at + offset, ahead_ms=ahead_ms,
-            primaries=primaries, said=run.primaries.roles, whole=run.spec.keep_values,
-            last=last, monitor=lambda: observer.monitor() if observer else None, commands=commands,
-            check=check, concern=run.concern if run.workload.options.exposes else None,
+            run.folder.path / TRAFFIC,
+            since=lambda at: at + offset,
+            ahead_ms=ahead_ms,
+            primaries=primaries,
+            said=run.primaries.roles,
+            whole=run.spec.keep_values,
+            last=last,
+            monitor=lambda: observer.monitor() if observer else None,
+            commands=commands,
+            check=check,
+            concern=run.concern if run.workload.options.exposes else None,
             shards={node: s.name for s in run.target.topology().shards for node in s.nodes},
-            epochs=epochs, server=model,
-        )  # fmt: skip
+            epochs=epochs,
+            server=model,
+        )
     del check  # frees the model's keyspace
     for _, key in recording.verified_keys:
         run.keys.setdefault(key.decode("latin-1"))

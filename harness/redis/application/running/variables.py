@@ -20,10 +20,20 @@ from harness.running.execution.endpoint import leads_to
 
 # Variables that point to a database, or to the fault API of `harness up`.
 DATABASE_VARIABLES: Final = frozenset(
-    {"REDIS_URL", "REDIS_HOST", "REDIS_PORT", "REDIS_USERNAME", "REDIS_PASSWORD",
-     "REDIS_SENTINELS", "REDIS_SENTINEL_MASTER", "REDIS_CLUSTER_NODES", "REDIS_TLS_CA",
-     "HARNESS_URL", "HARNESS_TOKEN"}
-)  # fmt: skip
+    {
+        "REDIS_URL",
+        "REDIS_HOST",
+        "REDIS_PORT",
+        "REDIS_USERNAME",
+        "REDIS_PASSWORD",
+        "REDIS_SENTINELS",
+        "REDIS_SENTINEL_MASTER",
+        "REDIS_CLUSTER_NODES",
+        "REDIS_TLS_CA",
+        "HARNESS_URL",
+        "HARNESS_TOKEN",
+    }
+)
 # Variables that make OpenSSL and Node.js trust a CA.
 CA_VARIABLES: Final = ("SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS")
 
@@ -66,8 +76,9 @@ def variables(
     host, port = env.public_address(PRIMARY if leads_to(env, target, first) else first)
     values = {
         "REDIS_URL": _redis_url((host, port), credentials, tls=env.trusted is not None),
-        "REDIS_HOST": host, "REDIS_PORT": str(port),
-    }  # fmt: skip
+        "REDIS_HOST": host,
+        "REDIS_PORT": str(port),
+    }
     if credentials.username:
         values["REDIS_USERNAME"] = credentials.username
     if credentials.password:

@@ -17,9 +17,20 @@ from harness.redis.workloads.server_info import model_of
 
 # The built-in groups of commands that operate on keys. Any other group is treated as a module.
 DATA_GROUPS: Final = frozenset(
-    {"string", "bitmap", "hyperloglog", "list", "hash", "set", "sorted-set", "geo", "stream",
-     "array", "generic"}
-)  # fmt: skip
+    {
+        "string",
+        "bitmap",
+        "hyperloglog",
+        "list",
+        "hash",
+        "set",
+        "sorted-set",
+        "geo",
+        "stream",
+        "array",
+        "generic",
+    }
+)
 # The only keyless or administrative commands that are generated, besides `_WRAPPING_COMMANDS`.
 # Their syntax is fixed here, so that a server's documentation cannot extend it.
 # `A|B` is a choice, `TOKEN=name` is an option with a value, and `?` marks an optional argument.
@@ -27,39 +38,74 @@ ALLOW_LIST: Final = {
     "databases": {"MOVE": "key db", "SWAPDB": "db db"},
     "flushes": {"FLUSHDB": "ASYNC|SYNC?", "FLUSHALL": "ASYNC|SYNC?"},
     "persistence": {
-        "SAVE": "", "BGSAVE": "SCHEDULE?", "BGREWRITEAOF": "", "LASTSAVE": "",
-        "WAIT": "bit timeout-ms", "WAITAOF": "bit bit timeout-ms",
+        "SAVE": "",
+        "BGSAVE": "SCHEDULE?",
+        "BGREWRITEAOF": "",
+        "LASTSAVE": "",
+        "WAIT": "bit timeout-ms",
+        "WAITAOF": "bit bit timeout-ms",
     },
     "keyspace": {
-        "DBSIZE": "", "RANDOMKEY": "", "KEYS": "pattern", "MEMORY USAGE": "key SAMPLES=count?",
+        "DBSIZE": "",
+        "RANDOMKEY": "",
+        "KEYS": "pattern",
+        "MEMORY USAGE": "key SAMPLES=count?",
         "SCAN": "cursor MATCH=pattern? COUNT=count? TYPE=type?",
-        "PUBLISH": "key value", "SPUBLISH": "key value",
+        "PUBLISH": "key value",
+        "SPUBLISH": "key value",
         "RESTORE-ASKING": "key ttl serialized-value REPLACE? ABSTTL?",
     },
     "scripts": {
-        "SCRIPT LOAD": "script", "SCRIPT EXISTS": "sha", "SCRIPT SHOW": "sha",
+        "SCRIPT LOAD": "script",
+        "SCRIPT EXISTS": "sha",
+        "SCRIPT SHOW": "sha",
         "SCRIPT FLUSH": "ASYNC|SYNC?",
     },
     "functions": {
-        "FUNCTION LOAD": "REPLACE? library-code", "FUNCTION DELETE": "library",
-        "FUNCTION FLUSH": "ASYNC|SYNC?", "FUNCTION DUMP": "", "FUNCTION STATS": "",
+        "FUNCTION LOAD": "REPLACE? library-code",
+        "FUNCTION DELETE": "library",
+        "FUNCTION FLUSH": "ASYNC|SYNC?",
+        "FUNCTION DUMP": "",
+        "FUNCTION STATS": "",
         "FUNCTION RESTORE": "serialized-value FLUSH|APPEND|REPLACE?",
         "FUNCTION LIST": "LIBRARYNAME=library? WITHCODE?",
     },
     "hyperloglog": {"PFDEBUG": "GETREG|DECODE|ENCODING|TODENSE key"},
-}  # fmt: skip
+}
 _WRAPPING_COMMANDS: Final = (
-    "MULTI", "EXEC", "DISCARD", "WATCH", "UNWATCH", "SELECT",
-    "COMMAND GETKEYS", "COMMAND GETKEYSANDFLAGS", *SCRIPTS,
-)  # fmt: skip
+    "MULTI",
+    "EXEC",
+    "DISCARD",
+    "WATCH",
+    "UNWATCH",
+    "SELECT",
+    "COMMAND GETKEYS",
+    "COMMAND GETKEYSANDFLAGS",
+    *SCRIPTS,
+)
 _HOST_OR_PATH: Final = re.compile(
     r"host|port|addr|endpoint|socket|server|ur[il]|path|file|folder|director|\b(ip|dir)\b", re.I
 )
 # A module may interpret any other string as a host, a path or code, whatever its name suggests.
 _MODULE_STRINGS: Final = frozenset(
-    {"value", "element", "member", "field", "item", "start", "end", "min", "max", "timestamp",
-     "label", "json", "attributes", "vector", "vector_or_element"}
-)  # fmt: skip
+    {
+        "value",
+        "element",
+        "member",
+        "field",
+        "item",
+        "start",
+        "end",
+        "min",
+        "max",
+        "timestamp",
+        "label",
+        "json",
+        "attributes",
+        "vector",
+        "vector_or_element",
+    }
+)
 _FALLBACK_VERSION: Final = "redis-7.0"
 
 

@@ -16,8 +16,14 @@ from harness.redis.checksum import crc64
 MAX_SIZE: Final = 63
 _RDB_VERSION: Final = 7
 _LIST, _ZSET, _ZIPMAP, _LIST_ZIPLIST, _ZSET_ZIPLIST, _HASH_ZIPLIST, _QUICKLIST = (
-    1, 3, 9, 10, 12, 13, 14,
-)  # fmt: skip
+    1,
+    3,
+    9,
+    10,
+    12,
+    13,
+    14,
+)
 RDB_TYPES: Final = {
     "list": (_LIST, _LIST_ZIPLIST, _QUICKLIST),
     "hash": (_ZIPMAP, _HASH_ZIPLIST),

@@ -26,10 +26,14 @@ _KIND_WEIGHTS: Final = {"stream": 7, "sorted-set": 5, "set": 4, "hash": 4, "list
 # For each group of commands that suits any data: the share of the rounds that use the group, and
 # its weight in those rounds. The commands of the round's data types have a weight of 100 together.
 _GROUP_MIX: Final = {
-    "generic": (0.7, 30.0), "databases": (1.0, 8.0), "flushes": (0.15, 1.5),
-    "persistence": (0.1, 1.0), "keyspace": (0.25, 6.0), "scripts": (0.1, 4.0),
+    "generic": (0.7, 30.0),
+    "databases": (1.0, 8.0),
+    "flushes": (0.15, 1.5),
+    "persistence": (0.1, 1.0),
+    "keyspace": (0.25, 6.0),
+    "scripts": (0.1, 4.0),
     "functions": (0.2, 12.0),
-}  # fmt: skip
+}
 # Some rounds only remove seed data, because any addition hides a wrongly emptied key or node.
 _REMOVAL: Final = re.compile(r"DEL|REM|TRIM|POP")
 _WRITE_WEIGHT: Final = 3  # relative to a read

@@ -17,9 +17,15 @@ from harness.redis.generation.values import (
 
 _MAX_STREAM_ENTRIES: Final = 12  # each entry takes a command
 _ADDING_COMMANDS: Final = {
-    "list": b"RPUSH", "set": b"SADD", "hash": b"HSET", "sorted-set": b"ZADD", "lex": b"ZADD",
-    "geo": b"GEOADD", "hyperloglog": b"PFADD", "array": b"ARINSERT",
-}  # fmt: skip
+    "list": b"RPUSH",
+    "set": b"SADD",
+    "hash": b"HSET",
+    "sorted-set": b"ZADD",
+    "lex": b"ZADD",
+    "geo": b"GEOADD",
+    "hyperloglog": b"PFADD",
+    "array": b"ARINSERT",
+}
 _SHORT_TEXTS: Final = pool("abcabc xaybzc cabbage 12123 a")
 
 

@@ -123,9 +123,13 @@ class ElectionState:
         self._pending_vote_request = (pre, term)
         index = self._store.index
         vote = Vote(
-            pre, term, self._host.name, self._store.meta.incarnation, index.term_at(index.last),
+            pre,
+            term,
+            self._host.name,
+            self._store.meta.incarnation,
+            index.term_at(index.last),
             index.last,
-        )  # fmt: skip
+        )
         # An AZ that lost records to corruption may not vote for its own shorter log.
         self._votes = {self._host.name: None} if self._is_log_up_to_date(vote) else {}
         for other in self._others:

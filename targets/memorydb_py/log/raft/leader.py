@@ -214,6 +214,8 @@ class Leader:
 
     def is_round_confirmed(self, round: int) -> bool:
         """Return whether this AZ still leads and a quorum has replied to a heartbeat round."""
-        agreed = 1 + sum(p.round >= round and self._is_voter(name, p)
-                         for name, p in self._replication.progress.items())  # fmt: skip
+        agreed = 1 + sum(
+            p.round >= round and self._is_voter(name, p)
+            for name, p in self._replication.progress.items()
+        )
         return self._terms.is_leader and agreed >= self._quorum

@@ -207,10 +207,18 @@ class Replication:
         progress.bytes_in_flight += size
         self._peers.send(
             other,
-            Append(term, self._name, previous, index.term_at(previous), records,
-                   self._commit.index, self.round, self.timeout_extension_ms(progress),
-                   answer or bool(records)),
-        )  # fmt: skip
+            Append(
+                term,
+                self._name,
+                previous,
+                index.term_at(previous),
+                records,
+                self._commit.index,
+                self.round,
+                self.timeout_extension_ms(progress),
+                answer or bool(records),
+            ),
+        )
 
     def on_append_reply(self, name: str, answer: AppendReply) -> bool:
         """Handle a reply from the current term; return whether the append was accepted."""

@@ -85,8 +85,11 @@ class ConditionalAppends:
             index += 1
         found = store.read_record(index) if index <= store.last else None
         same = found is not None and (found.epoch, found.first, found.last, found.payload) == (
-            proposal.epoch, proposal.first, proposal.last, proposal.payload,
-        )  # fmt: skip
+            proposal.epoch,
+            proposal.first,
+            proposal.last,
+            proposal.payload,
+        )
         if same:
             sometimes("an append was sent again, and was in the log")
             self._acknowledge_on_commit(connection, proposal, index)

@@ -82,8 +82,14 @@ class LogIndex:
         self._cache = RecordCache(cache_bytes)
 
     def _columns(self) -> tuple[array[int], ...]:
-        return (self._terms, self._epochs, self._last_positions, self._segments, self._offsets,
-                self._sizes)  # fmt: skip
+        return (
+            self._terms,
+            self._epochs,
+            self._last_positions,
+            self._segments,
+            self._offsets,
+            self._sizes,
+        )
 
     @property
     def last_id(self) -> Id:
@@ -155,8 +161,9 @@ class LogIndex:
         """Describe the last record before a segment, after which a trimmed log would start."""
         index = self.base.index + bisect_left(self._segments, segment)
         at, members = next(m for m in reversed(self.members) if m[0] <= index)
-        return LogBase(index, self.term_at(index), *self.id_at(index), at, members,
-                    self.base.generation)  # fmt: skip
+        return LogBase(
+            index, self.term_at(index), *self.id_at(index), at, members, self.base.generation
+        )
 
     def trim_to_base(self, base: LogBase, segments: int) -> None:
         """Drop the records up to and including `base`. They filled `segments` segments."""

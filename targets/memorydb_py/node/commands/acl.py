@@ -211,10 +211,13 @@ def _acl_log(node: Node, session: Connection, command: Command) -> Any:
         return OK
     count = max(0, integer(command[2])) if len(command) == 3 else 10
     return [
-        Map([
-            (b"count", each.count), *zip(_ACL_LOG_FIELDS, each.what, strict=True),
-            (b"age-seconds", Double((node.time_ms() - each.time_ms) / 1000)),
-            (b"client-info", each.client),
-        ])
+        Map(
+            [
+                (b"count", each.count),
+                *zip(_ACL_LOG_FIELDS, each.what, strict=True),
+                (b"age-seconds", Double((node.time_ms() - each.time_ms) / 1000)),
+                (b"client-info", each.client),
+            ]
+        )
         for each in list(log)[:count]
-    ]  # fmt: skip
+    ]

@@ -158,8 +158,12 @@ def _cluster_shards(node: Node) -> Any:
                     ]
                 )
             )
-        slots = [n for first, last, its in node.cluster.owned_slot_ranges() if its == shard
-                 for n in (first, last)]  # fmt: skip
+        slots = [
+            n
+            for first, last, its in node.cluster.owned_slot_ranges()
+            if its == shard
+            for n in (first, last)
+        ]
         shards.append(Map([(b"slots", slots), (b"nodes", nodes)]))
     return shards
 

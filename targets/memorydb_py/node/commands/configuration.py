@@ -23,22 +23,41 @@ _FLAGS = "admin noscript loading stale"
 # The parameters that CONFIG SET can change. The lease and backoff durations are excluded, because
 # all nodes of a shard must agree on them.
 CHANGEABLE = (
-    "max-waiting", "max-record-bytes", "requirepass", LIMITS, EVENTS, "busy-reply-threshold",
-    "script-limit-ms", "slowlog-log-slower-than", "slowlog-max-len", "latency-monitor-threshold",
-    "tracking-table-max-keys", "timeout", "maxmemory",
-)  # fmt: skip
+    "max-waiting",
+    "max-record-bytes",
+    "requirepass",
+    LIMITS,
+    EVENTS,
+    "busy-reply-threshold",
+    "script-limit-ms",
+    "slowlog-log-slower-than",
+    "slowlog-max-len",
+    "latency-monitor-threshold",
+    "tracking-table-max-keys",
+    "timeout",
+    "maxmemory",
+)
 # Parameters of Redis that clients and tools query, with the values that hold here.
 FIXED = {
-    "cluster-enabled": "yes", "databases": "1", "hll-sparse-max-bytes": "3000",
-    "maxmemory-policy": "noeviction", "min-replicas-to-write": "0",
-    "proto-max-bulk-len": "536870912", "replica-read-only": "yes",
-}  # fmt: skip
+    "cluster-enabled": "yes",
+    "databases": "1",
+    "hll-sparse-max-bytes": "3000",
+    "maxmemory-policy": "noeviction",
+    "min-replicas-to-write": "0",
+    "proto-max-bulk-len": "536870912",
+    "replica-read-only": "yes",
+}
 # Parameters of Redis features that a node lacks: local persistence, list compression, cron and lazy
 # freeing. Deployments written for Redis set them, so they are accepted and reported back.
 WITHOUT_EFFECT = {
-    "appendonly": "no", "aof-use-rdb-preamble": "yes", "save": "", "list-compress-depth": "0",
-    "hz": "10", "lazyfree-lazy-server-del": "no", "sanitize-dump-payload": "yes",
-}  # fmt: skip
+    "appendonly": "no",
+    "aof-use-rdb-preamble": "yes",
+    "save": "",
+    "list-compress-depth": "0",
+    "hz": "10",
+    "lazyfree-lazy-server-del": "no",
+    "sanitize-dump-payload": "yes",
+}
 _ALIASES = {"lua-time-limit": "busy-reply-threshold"} | {
     name.replace("_", "-").replace("listpack", "ziplist"): name.replace("_", "-")
     for name in Encodings._fields

@@ -34,9 +34,13 @@ def _client_tracking(node: Node, session: Connection, command: Command) -> bytes
     # BCAST without a prefix is stored as the empty prefix, which matches every key.
     prefixes = [*current_prefixes, *(prefixes or ([b""] if "bcast" in flags else ()))]
     wanted = replace(
-        before or TrackingState(), redirect=redirect, prefixes=tuple(dict.fromkeys(prefixes)),
-        mode="".join(modes), noloop="noloop" in flags, broken=False,
-    )  # fmt: skip
+        before or TrackingState(),
+        redirect=redirect,
+        prefixes=tuple(dict.fromkeys(prefixes)),
+        mode="".join(modes),
+        noloop="noloop" in flags,
+        broken=False,
+    )
     node.caches.enable_tracking(session, wanted)
     return OK
 

@@ -217,6 +217,13 @@ class NodeAnnouncer:
         ]
         version = node.settings.engine_version if serves else None
         return NodeInfo(
-            name, node.context.shard, host, port, *shard.progress.id, leader, shard.slots.ranges,
-            exports, version,
-        )  # fmt: skip
+            name,
+            node.context.shard,
+            host,
+            port,
+            *shard.progress.id,
+            leader,
+            shard.slots.ranges,
+            exports,
+            version,
+        )

@@ -133,10 +133,12 @@ class Failover:
         program = {} if "driver" in options else {"application": "app"}
         spec, model = Spec(**program, **options), model_with_json_module()
         recording = self.tape.recording(
-            model, primaries=self.changes, commands=10**7,
+            model,
+            primaries=self.changes,
+            commands=10**7,
             concern=None if fenced else parse_concern(spec.write_concern),
             check=StreamingVerifier(model, 0) if streamed else None,
-        )  # fmt: skip
+        )
         patterns = matching_patterns(spec, model, [key for _, key in recording.verified_keys])
         seen = replace(recording.seen, empty=True, verified_patterns=patterns)
         ops = list(recording.operations)
@@ -147,9 +149,11 @@ class Failover:
         for index, op in enumerate(ops):
             op.index = index
         record = RunRecord(
-            spec=spec, command="", target=TargetInfo(target="redis", version="redis 7.0.15"),
+            spec=spec,
+            command="",
+            target=TargetInfo(target="redis", version="redis 7.0.15"),
             environment=EnvironmentInfo(environment="local"),
-        )  # fmt: skip
+        )
         self.recorded = Recorded(History(ops), record, fenced=fenced)
         workload = Application(WorkloadOptions(nodes=("n1",), concurrency=1, server="redis 7.0.15"))
         checks = workload.claims_of_database()

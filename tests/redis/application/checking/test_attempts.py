@@ -176,12 +176,14 @@ def test_outage_is_the_longest_period_of_failures_whatever_the_idle_time() -> No
             else:
                 times = range(at, end + 1, 200)
                 sent += [Sent(t, t, "fail", "INCR k", connection, READONLY) for t in times]
-            sent += rng.choice([
-                [],
-                [Sent(end + 1500, end + 1501)],
-                [Sent(end + 10, end + calm, "info", "BLPOP k 0", connection + 10)],
-                [Sent(end + 10, end + calm - 1100, "ok", "BLPOP k 0", connection + 10)],
-            ])  # fmt: skip
+            sent += rng.choice(
+                [
+                    [],
+                    [Sent(end + 1500, end + 1501)],
+                    [Sent(end + 10, end + calm, "info", "BLPOP k 0", connection + 10)],
+                    [Sent(end + 10, end + calm - 1100, "ok", "BLPOP k 0", connection + 10)],
+                ]
+            )
             at = end + calm
         verdict = check(sent, refused, faults)
         assert verdict.evidence["longest_outage_s"] == longest / 1000, seed
@@ -217,9 +219,14 @@ def test_stored_marks_of_unobserved_refusals_end_with_the_next_write():
 @pytest.mark.parametrize("steady", [False, True])
 @pytest.mark.parametrize(
     ("slow", "stalled_ms", "valid"),
-    [([1000], 2000, "unknown"), ([1000], 500, False), ([1000, 9000], 2000, False),
-     ([], 6000, "unknown"), ([], 2000, True)],
-)  # fmt: skip
+    [
+        ([1000], 2000, "unknown"),
+        ([1000], 500, False),
+        ([1000, 9000], 2000, False),
+        ([], 6000, "unknown"),
+        ([], 2000, True),
+    ],
+)
 def test_stalls_can_explain_or_hide_an_outage(slow, stalled_ms, valid, steady):
     sent = [Sent(0, 1), *(Sent(time, time + 6000) for time in slow), Sent(20_000, 20_001)]
     stalls = StallsSeen(stalls=[Stall(2000 * MS, (2000 + stalled_ms) * MS)])

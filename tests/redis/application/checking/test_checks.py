@@ -53,7 +53,7 @@ INCREMENT = ["EXEC", ["1"], [["INCR", "a"], ["GET", "a"]]]
         ([(["SADD", "s", "a", "b"], 2), (["SPOP", "s"], "a"), (["SMEMBERS", "s"], ["a"])], False),
         ([(["XADD", "x", "*", "f", "v"], "5-1"), (["XLEN", "x"], 1)], True),
     ],
-)  # fmt: skip
+)
 def test_replies_are_checked_including_watch_and_nondeterministic_commands(
     commands: list[Any], valid: bool
 ) -> None:
@@ -75,8 +75,10 @@ def test_a_key_changed_by_an_unknown_command_is_checked_from_its_next_read() -> 
         model.init(), "other", RecordedCommand(("JSON.SET", "a", "$", "1"), ("a",), 0, 1), True
     )
     for arguments, reply, is_consistent in [
-        (("GET", "a"), "7", True), (("GET", "a"), "7", True), (("GET", "a"), "8", False),
-    ]:  # fmt: skip
+        (("GET", "a"), "7", True),
+        (("GET", "a"), "7", True),
+        (("GET", "a"), "8", False),
+    ]:
         after = model.step(state, "read", RecordedCommand(arguments, reply, 0, 1), True)
         assert isinstance(after, tuple) is is_consistent
         state = after
@@ -264,16 +266,19 @@ def test_each_database_has_its_own_keyspace() -> None:
 
 @pytest.mark.parametrize(
     ("between", "lost"),
-    [(["DEL", "a"], [["SET", "a", "3"]]), (["FLUSHDB"], [["SET", "a", "3"]]),
-     (["SET", "a", "2"], [])],
-)  # fmt: skip
+    [
+        (["DEL", "a"], [["SET", "a", "3"]]),
+        (["FLUSHDB"], [["SET", "a", "3"]]),
+        (["SET", "a", "2"], []),
+    ],
+)
 def test_without_a_failover_one_missing_write_is_lost_and_several_are_a_wrong_reply(
     between: list[str], lost: list[list[str]]
 ) -> None:
     reply = 1 if between[0] == "DEL" else "OK"
     recorded = command_history(
         (["SET", "a", "1"], "OK"), (between, reply), (["SET", "a", "3"], "OK"), (["GET", "a"], None)
-    )  # fmt: skip
+    )
     found = Analyzer(RecordedCommands()).of(recorded).found
     assert [[*each.write.value.args] for each in found.lost] == lost
     assert [op.value.args for op in found.wrong] == ([] if lost else [("GET", "a")])
@@ -310,9 +315,13 @@ def test_fields_of_a_preexisting_hash_may_expire_since_redis_7_4(server: str, va
 
 @pytest.mark.parametrize(
     ("seen", "empty", "environment", "valid"),
-    [(2, True, "local", True), (3, True, "local", False), (3, False, "local", True),
-     (3, True, "external", True)],
-)  # fmt: skip
+    [
+        (2, True, "local", True),
+        (3, True, "local", False),
+        (3, False, "local", True),
+        (3, True, "external", True),
+    ],
+)
 def test_wait_cannot_report_more_replicas_than_exist(seen, empty, environment, valid):
     recorded = command_history(
         (["SET", "a", "1"], "OK"), (["WAIT", "3", "9"], seen), (["GET", "a"], "1")
@@ -331,10 +340,14 @@ def test_wait_cannot_report_more_replicas_than_exist(seen, empty, environment, v
 
 @pytest.mark.parametrize(
     ("arguments", "reply", "known"),
-    [(["SET", "k", "1", "NX", "PX", "60000"], "OK", True), (["SETNX", "k", "1"], 1, True),
-     (["SET", "k", "1", "NX"], None, False), (["SETNX", "k", "1"], 0, False),
-     (["SET", "k", "1", "XX"], "OK", False)],
-)  # fmt: skip
+    [
+        (["SET", "k", "1", "NX", "PX", "60000"], "OK", True),
+        (["SETNX", "k", "1"], 1, True),
+        (["SET", "k", "1", "NX"], None, False),
+        (["SETNX", "k", "1"], 0, False),
+        (["SET", "k", "1", "XX"], "OK", False),
+    ],
+)
 def test_a_successful_set_nx_determines_the_value_of_an_unknown_key(
     arguments: list[str], reply: Any, known: bool
 ) -> None:
@@ -351,8 +364,16 @@ def test_a_successful_set_nx_determines_the_value_of_an_unknown_key(
 def counted(rng: random.Random, number: int) -> list[Any]:
     """Return a command on one of a few keys, or a DBSIZE that counts those keys."""
     key = f"k{rng.randrange(6)}"
-    return rng.choice([["SET", key, "1"], ["DEL", key], ["GET", key], ["RPUSH", "l", "1"],
-                       ["LPOP", "l"], ["DBSIZE"]])  # fmt: skip
+    return rng.choice(
+        [
+            ["SET", key, "1"],
+            ["DEL", key],
+            ["GET", key],
+            ["RPUSH", "l", "1"],
+            ["LPOP", "l"],
+            ["DBSIZE"],
+        ]
+    )
 
 
 @pytest.mark.slow

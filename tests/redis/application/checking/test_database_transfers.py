@@ -57,11 +57,17 @@ class MultiDatabaseServer:
 def random_command(rng):
     (key, other), (one, two) = rng.choices(KEYS, k=2), rng.choices("012", k=2)
     return rng.choices(
-        [f"APPEND {key} {rng.randrange(10)}", f"GET {key}", f"SELECT {one}", f"MOVE {key} {one}",
-         f"COPY {key} {other} DB {one}{rng.choice(['', ' REPLACE'])}", f"SWAPDB {one} {two}",
-         "FLUSHDB"],
+        [
+            f"APPEND {key} {rng.randrange(10)}",
+            f"GET {key}",
+            f"SELECT {one}",
+            f"MOVE {key} {one}",
+            f"COPY {key} {other} DB {one}{rng.choice(['', ' REPLACE'])}",
+            f"SWAPDB {one} {two}",
+            "FLUSHDB",
+        ],
         (8, 3, 2, 2, 2, 1, 0.3),
-    )[0]  # fmt: skip
+    )[0]
 
 
 def record_steps(path, server, steps):

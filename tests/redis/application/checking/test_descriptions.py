@@ -65,9 +65,11 @@ def test_a_loss_is_described_by_its_effect_with_long_lived_keys_first() -> None:
     )
     (term,) = verdict.evidence["terms"]
     assert [(each["name"], each["effect"], each["ttl_s"]) for each in term["alike"]] == [
-        ("cart:*", "came-back", None), ("session:*", "reverted", 86400),
-        ("lease:*", "ttl-reverted", 5000), ("page:*", "missing", 60),
-    ]  # fmt: skip
+        ("cart:*", "came-back", None),
+        ("session:*", "reverted", 86400),
+        ("lease:*", "ttl-reverted", 5000),
+        ("page:*", "missing", 60),
+    ]
 
 
 STREAM = ["XADD k 1-1 f a", "XADD k 2-1 f b", "XGROUP CREATE k g 0"]
@@ -154,15 +156,19 @@ INCREMENTS = ["EXEC", ["1"], [["INCR", "a"], ["INCR", "b"]]]
 @pytest.mark.parametrize(
     ("commands", "text"),
     [
-        ([(["SET", "a", "1"], "OK"), (["GET", "a"], "2")],
-         "expected 1, because the last write was SET a 1 at 0.001 s"),
+        (
+            [(["SET", "a", "1"], "OK"), (["GET", "a"], "2")],
+            "expected 1, because the last write was SET a 1 at 0.001 s",
+        ),
         ([(["GET", "a"], "2")], "expected nil, because no recorded command had written the key"),
         ([(["WATCH", "1", "a"], "OK"), (INCREMENTS, [1, 7])], "expected 1 from INCR b, because"),
-        ([(["WATCH", "1", "a"], "OK"), (["SET", "a", "1"], "OK"), (INCREMENTS, [2, 1])],
-         "expected nil (a watched key had changed), because the last write was SET a 1"),
+        (
+            [(["WATCH", "1", "a"], "OK"), (["SET", "a", "1"], "OK"), (INCREMENTS, [2, 1])],
+            "expected nil (a watched key had changed), because the last write was SET a 1",
+        ),
         ([(["KEYS", "*"], ["a"])], "expected a reply without a, because no recorded command"),
     ],
-)  # fmt: skip
+)
 def test_a_contradiction_shows_the_expected_reply_and_why(commands: Any, text: str) -> None:
     recorded = command_history(*commands)
     for op in recorded.history:

@@ -33,10 +33,16 @@ pytestmark = WITH_AND_WITHOUT_POSITIONS
 
 MS = 10**6
 READS = [
-    ["GET", "s"], ["LRANGE", "l", "0", "-1"], ["HGETALL", "h"], ["SMEMBERS", "z"],
-    ["ZRANGE", "o", "0", "-1", "WITHSCORES"], ["XRANGE", "x", "-", "+"], ["GET", "n"],
-    ["LRANGE", "l2", "0", "-1"], ["SMEMBERS", "other"],
-]  # fmt: skip
+    ["GET", "s"],
+    ["LRANGE", "l", "0", "-1"],
+    ["HGETALL", "h"],
+    ["SMEMBERS", "z"],
+    ["ZRANGE", "o", "0", "-1", "WITHSCORES"],
+    ["XRANGE", "x", "-", "+"],
+    ["GET", "n"],
+    ["LRANGE", "l2", "0", "-1"],
+    ["SMEMBERS", "other"],
+]
 
 
 def command(rng: random.Random, number: int) -> list[str]:
@@ -47,19 +53,36 @@ def command(rng: random.Random, number: int) -> list[str]:
     power = str(2**number)
     return rng.choice(
         [
-            ["SET", "s", new], ["APPEND", "s", new], ["GETDEL", "s"], ["SETRANGE", "s", "1", new],
-            ["INCRBY", "n", power], ["DECRBY", "n", power],
-            ["RPUSH", "l", new], ["LPUSH", "l", new], ["LPOP", "l"], ["RPOP", "l"],
-            ["LTRIM", "l", index, "-1"], ["LREM", "l", "0", old],
+            ["SET", "s", new],
+            ["APPEND", "s", new],
+            ["GETDEL", "s"],
+            ["SETRANGE", "s", "1", new],
+            ["INCRBY", "n", power],
+            ["DECRBY", "n", power],
+            ["RPUSH", "l", new],
+            ["LPUSH", "l", new],
+            ["LPOP", "l"],
+            ["RPOP", "l"],
+            ["LTRIM", "l", index, "-1"],
+            ["LREM", "l", "0", old],
             ["LINSERT", "l", "AFTER", old, new],
             ["LMOVE", "l", "l", "LEFT", "RIGHT"],
-            ["HSET", "h", field, new], ["HDEL", "h", field], ["HINCRBY", "h", "n", power],
-            ["SADD", "z", new], ["SREM", "z", old], ["SMOVE", "z", "other", old],
-            ["ZADD", "o", str(number), old], ["ZREM", "o", old], ["ZPOPMIN", "o"],
-            ["XADD", "x", f"{number}-1", "f", new], ["XDEL", "x", f"{old[1:]}-1"],
-            ["DEL", rng.choice("slhzoxn")], ["RENAME", "l", "l2"], ["RENAME", "l2", "l"],
+            ["HSET", "h", field, new],
+            ["HDEL", "h", field],
+            ["HINCRBY", "h", "n", power],
+            ["SADD", "z", new],
+            ["SREM", "z", old],
+            ["SMOVE", "z", "other", old],
+            ["ZADD", "o", str(number), old],
+            ["ZREM", "o", old],
+            ["ZPOPMIN", "o"],
+            ["XADD", "x", f"{number}-1", "f", new],
+            ["XDEL", "x", f"{old[1:]}-1"],
+            ["DEL", rng.choice("slhzoxn")],
+            ["RENAME", "l", "l2"],
+            ["RENAME", "l2", "l"],
         ]
-    )  # fmt: skip
+    )
 
 
 def execute_commands(state: State, commands: list[list[str]]) -> list[Any]:
@@ -174,9 +197,17 @@ def lost_in_split_brain(*sent: tuple[int, str, str, Any], measured: bool) -> lis
             history[-1].position = Position(int(node == "n2"), process, process + 1)
     epochs = [
         Epoch(node="n1", shard="s1", history="a", since=0, until=9000 * MS),
-        Epoch(node="n2", shard="s1", history="b", since=1000 * MS, until=60_000 * MS, parent="a",
-              fork=fork, is_final=True),
-    ]  # fmt: skip
+        Epoch(
+            node="n2",
+            shard="s1",
+            history="b",
+            since=1000 * MS,
+            until=60_000 * MS,
+            parent="a",
+            fork=fork,
+            is_final=True,
+        ),
+    ]
     seen = TrafficSeen(empty=True, epochs=epochs if measured else None)
     history += events.operations(seen, None, len(history), 60_000 * MS)
     changes = Primaries(changes=[(0, "s1", "n1"), (1000 * MS, "s1", "n2")])
@@ -190,25 +221,70 @@ def lost_in_split_brain(*sent: tuple[int, str, str, Any], measured: bool) -> lis
     ("sent", "expected"),
     [
         # The new primary has an older value, which has expired too.
-        ([(100, "n1", "SET a 0 PX 3000", "OK"), (2000, "n1", "SET a 1 PX 3000", "OK"),
-          (9000, "n2", "GET a", None)], []),
-        ([(100, "n1", "SET a 0 PX 3000", "OK"), (2000, "n1", "DEL a", 1),
-          (9000, "n2", "GET a", None)], []),
+        (
+            [
+                (100, "n1", "SET a 0 PX 3000", "OK"),
+                (2000, "n1", "SET a 1 PX 3000", "OK"),
+                (9000, "n2", "GET a", None),
+            ],
+            [],
+        ),
+        (
+            [
+                (100, "n1", "SET a 0 PX 3000", "OK"),
+                (2000, "n1", "DEL a", 1),
+                (9000, "n2", "GET a", None),
+            ],
+            [],
+        ),
         # The new primary was read before the stale primary acknowledged the write.
-        ([(1500, "n2", "GET a", None), (2000, "n1", "SET a 1 PX 3000", "OK"),
-          (9000, "n2", "GET a", None)], []),
-        ([(1500, "n2", "SET a 0", "OK"), (2000, "n1", "SET a 1", "OK"),
-          (8000, "n2", "TYPE a", "string"), (9000, "n2", "GET a", "0")], [(2000, 9000)]),
+        (
+            [
+                (1500, "n2", "GET a", None),
+                (2000, "n1", "SET a 1 PX 3000", "OK"),
+                (9000, "n2", "GET a", None),
+            ],
+            [],
+        ),
+        (
+            [
+                (1500, "n2", "SET a 0", "OK"),
+                (2000, "n1", "SET a 1", "OK"),
+                (8000, "n2", "TYPE a", "string"),
+                (9000, "n2", "GET a", "0"),
+            ],
+            [(2000, 9000)],
+        ),
         # The first value had expired when the same value was written again.
-        ([(2000, "n1", "SET a 1 PX 3000", "OK"), (8000, "n1", "SET a 1 PX 3000", "OK"),
-          (9000, "n2", "GET a", None)], [(8000, 9000)]),
-        ([(2000, "n1", "SET a 1 PX 3000", "OK"), (7000, "n1", "GET a", None),
-          (8000, "n1", "SET a 1 PX 3000", "OK"), (9000, "n2", "GET a", None)], [(8000, 9000)]),
+        (
+            [
+                (2000, "n1", "SET a 1 PX 3000", "OK"),
+                (8000, "n1", "SET a 1 PX 3000", "OK"),
+                (9000, "n2", "GET a", None),
+            ],
+            [(8000, 9000)],
+        ),
+        (
+            [
+                (2000, "n1", "SET a 1 PX 3000", "OK"),
+                (7000, "n1", "GET a", None),
+                (8000, "n1", "SET a 1 PX 3000", "OK"),
+                (9000, "n2", "GET a", None),
+            ],
+            [(8000, 9000)],
+        ),
         # The write would have removed a key that is still there.
-        ([(100, "n1", "SET a 0", "OK"), (2000, "n1", "PEXPIRE a 3000", 1),
-          (7000, "n1", "GET a", None), (9000, "n2", "GET a", "0")], [(2000, 9000)]),
+        (
+            [
+                (100, "n1", "SET a 0", "OK"),
+                (2000, "n1", "PEXPIRE a 3000", 1),
+                (7000, "n1", "GET a", None),
+                (9000, "n2", "GET a", "0"),
+            ],
+            [(2000, 9000)],
+        ),
     ],
-)  # fmt: skip
+)
 def test_a_write_is_lost_only_if_its_key_differs_at_a_later_read(
     sent: Any, expected: Any, measured: bool
 ) -> None:

@@ -260,10 +260,22 @@ def test_a_total_of_evictions_explains_only_missing_keys(tmp_path, script, optio
 
 
 COMMANDS = (
-    "SET s{k} {n}", "SET s{k} {n}", "GET s{k}", "GET s{k}", "DEL s{k}", "SETNX s{k} {n}",
-    "MGET s0 s1 s2", "DEL s0 s1", "INCR c{k}", "RPUSH l{k} {n}", "LPOP l{k}", "SADD t{k} {n}",
-    "SMEMBERS t{k}", "HSET h{k} f{n} 1", "HGET h{k} f{m}",
-)  # fmt: skip
+    "SET s{k} {n}",
+    "SET s{k} {n}",
+    "GET s{k}",
+    "GET s{k}",
+    "DEL s{k}",
+    "SETNX s{k} {n}",
+    "MGET s0 s1 s2",
+    "DEL s0 s1",
+    "INCR c{k}",
+    "RPUSH l{k} {n}",
+    "LPOP l{k}",
+    "SADD t{k} {n}",
+    "SMEMBERS t{k}",
+    "HSET h{k} f{n} 1",
+    "HGET h{k} f{m}",
+)
 
 
 def random_cache(folder, seed, faults, kind=Cache):

@@ -137,8 +137,9 @@ def test_a_repromoted_node_starts_its_new_term_at_its_first_reply_after_a_gap() 
     assert operations_per_term(served, changes) == [3, 3, 4]
 
 
-@pytest.mark.parametrize(("read", "in_flight", "valid"), [("1", False, False), ("2", False, True),
-                                                       ("1", True, True)])  # fmt: skip
+@pytest.mark.parametrize(
+    ("read", "in_flight", "valid"), [("1", False, False), ("2", False, True), ("1", True, True)]
+)
 def test_an_old_value_from_a_replaced_primary_is_a_stale_read(
     read: str, in_flight: bool, valid: bool
 ) -> None:
@@ -216,11 +217,15 @@ def test_one_cut_explains_all_keys() -> None:
     """A cut at the time of the fault would explain the reply for the key b, but not for a."""
     history = History()
     for ms, node, arguments, reply in [
-        (900, "n1", ["INCR", "a"], 1), (1000, "", [], None), (1100, "n1", ["INCR", "a"], 2),
-        (1200, "n1", ["INCR", "a"], 3), (1300, "n1", ["INCR", "a"], 4),
-        (1400, "n1", ["INCR", "b"], 1), (2100, "n2", ["INCR", "b"], 1),
+        (900, "n1", ["INCR", "a"], 1),
+        (1000, "", [], None),
+        (1100, "n1", ["INCR", "a"], 2),
+        (1200, "n1", ["INCR", "a"], 3),
+        (1300, "n1", ["INCR", "a"], 4),
+        (1400, "n1", ["INCR", "b"], 1),
+        (2100, "n2", ["INCR", "b"], 1),
         (2200, "n2", ["GET", "a"], "3"),
-    ]:  # fmt: skip
+    ]:
         if not node:
             began = FaultBegan(fault="kill")
             history += events.operations(began, None, len(history), ms * MS)
@@ -233,8 +238,9 @@ def test_one_cut_explains_all_keys() -> None:
     history += events.operations(changes, None, len(history), 3000 * MS)
     found = Analyzer(RecordedCommands()).of(Recorded(history)).found
     assert sorted((each.write.value[0], each.write.value[1]) for each in found.lost) == [
-        (("INCR", "a"), 4), (("INCR", "b"), 1)
-    ]  # fmt: skip
+        (("INCR", "a"), 4),
+        (("INCR", "b"), 1),
+    ]
     assert not found.wrong
 
 
@@ -286,9 +292,11 @@ def test_a_lost_write_is_superseded_if_it_is_undone_or_a_surviving_write_replace
     """The first and the last lost write show where the fork is, even without positions."""
     first, last = ["SET", "c", "3"], ["SET", "b", "2"]
     account = analyze_failover(
-        [["SET", "c", "1"]], [first, *writes, last],
-        [["GET", "c"], ["GET", "b"], *later, ["EXISTS", "a"]], measured=measured,
-    ).account  # fmt: skip
+        [["SET", "c", "1"]],
+        [first, *writes, last],
+        [["GET", "c"], ["GET", "b"], *later, ["EXISTS", "a"]],
+        measured=measured,
+    ).account
     lost = commands_of(account.writes("lost"))
     if not measured and ["FLUSHDB"] in writes:  # no reply depends on the writes before the flush
         assert lost == [*writes[1:], last]

@@ -26,10 +26,13 @@ def test_no_read_shows_the_deletion_of_a_consumer(command):
 @pytest.mark.parametrize(
     ("command", "needed"),
     [
-        ("expire k 100", "PTTL"), ("SET k 1 ex 100", "PTTL"), ("XACK k g 1-1", "XINFO"),
-        ("HEXPIRE k 100 FIELDS 1 f", "HPTTL"), ("SET k EX", None),
+        ("expire k 100", "PTTL"),
+        ("SET k 1 ex 100", "PTTL"),
+        ("XACK k g 1-1", "XINFO"),
+        ("HEXPIRE k 100 FIELDS 1 f", "HPTTL"),
+        ("SET k EX", None),
     ],
-)  # fmt: skip
+)
 def test_a_ttl_or_a_consumer_group_needs_its_own_read(command, needed):
     assert not is_invisible(command, READS)
     for omitted in READS:

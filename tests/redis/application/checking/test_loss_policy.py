@@ -283,8 +283,9 @@ def test_a_pattern_that_matches_no_written_key_gets_a_warning(tmp_path, streamed
         "rare:1" in str(op.value) for op in run.recorded.history if op.f == "write"
     )
     assert [each.split(" matches")[0] for each in verdicts["kept-writes"].evidence["warnings"]] == [
-        "--may-lose rare", "--must-keep 'x*'",
-    ]  # fmt: skip
+        "--may-lose rare",
+        "--must-keep 'x*'",
+    ]
 
 
 # --- loss windows
@@ -310,9 +311,13 @@ def test_the_loss_window_runs_from_the_oldest_lost_write_to_the_takeover(
 
 @pytest.mark.parametrize(
     ("error", "resumes", "window_s"),
-    [(b"NOREPLICAS", False, 2), (b"READONLY", False, 2), (b"NOREPLICAS", True, 12),
-     (b"NOPERM", False, 12)],
-)  # fmt: skip
+    [
+        (b"NOREPLICAS", False, 2),
+        (b"READONLY", False, 2),
+        (b"NOREPLICAS", True, 12),
+        (b"NOPERM", False, 12),
+    ],
+)
 def test_the_loss_window_ends_at_a_lasting_refusal(run, error, resumes, window_s):
     run.send("SET order:1 paid")
     run.sleep(2)
@@ -423,9 +428,11 @@ def test_the_policy_tolerates_exactly_the_writes_that_an_oracle_tolerates(
     for seed in seeds(25, 750):
         rng, run = random.Random(seed), Failover(tmp_path / f"{seed}.bin", measured=measured)
         choices = [
-            WAIT, rng.choice([CACHE, CACHE, {"may_lose": ("*",)}]), {"must_keep": ("order:*",)},
+            WAIT,
+            rng.choice([CACHE, CACHE, {"may_lose": ("*",)}]),
+            {"must_keep": ("order:*",)},
             {"max_loss_s": 1.0},
-        ]  # fmt: skip
+        ]
         options = {k: v for each in choices if rng.random() < 0.6 for k, v in each.items()}
         run.send("SET first 1")
         run.wait(2)
@@ -478,9 +485,17 @@ READS = ["GET c1", "GET c2", "GET s", "SMEMBERS e", "LRANGE l 0 -1"]
 def repetitive_write(rng):
     n = rng.randint(1, 2)
     return rng.choice(
-        [f"INCR c{n}", f"DECR c{n}", f"SET s {n}", "DEL s", f"SADD e {n}", f"SREM e {n}",
-         f"RPUSH l {n}", "LPOP l"]
-    )  # fmt: skip
+        [
+            f"INCR c{n}",
+            f"DECR c{n}",
+            f"SET s {n}",
+            "DEL s",
+            f"SADD e {n}",
+            f"SREM e {n}",
+            f"RPUSH l {n}",
+            "LPOP l",
+        ]
+    )
 
 
 def apply(data, line):

@@ -29,11 +29,15 @@ SECOND_NS = 1_000_000_000
 @pytest.mark.parametrize(
     ("key", "name"),
     [
-        ("order:17", "order:*"), ("order:17:items", "order:*:items"), ("stock", "stock"),
-        ("session:0b9c1e2a-77d1-4c1b-9f00-1a2b3c4d5e6f", "session:*"), ("{u7}.cart", "{*}.cart"),
-        ("rq:job:9f-x", "rq:job:*-x"), ("session:0zy34WZJfTx9yw9YZuYZ_OwLwOzpLI", "session:*"),
+        ("order:17", "order:*"),
+        ("order:17:items", "order:*:items"),
+        ("stock", "stock"),
+        ("session:0b9c1e2a-77d1-4c1b-9f00-1a2b3c4d5e6f", "session:*"),
+        ("{u7}.cart", "{*}.cart"),
+        ("rq:job:9f-x", "rq:job:*-x"),
+        ("session:0zy34WZJfTx9yw9YZuYZ_OwLwOzpLI", "session:*"),
     ],
-)  # fmt: skip
+)
 def test_key_name_patterns_replace_parts_with_digits_by_a_wildcard(key: str, name: str) -> None:
     assert key_name_pattern(key) == name
 
@@ -71,13 +75,19 @@ def as_lost_writes(*pairs: tuple[Pair, Pair]) -> list[LostWrite]:
 
 def test_lost_writes_are_reported_with_the_next_primary_and_the_fault() -> None:
     run = history_with_roles(
-        [(0, "n1", "primary"), (0, "n2", "replica"), (4, "n2", "primary"),
-         (6.8, "n1", "replica"), (8, "n1", "primary"),
-         (12, "n2", None), (13, "n2", "primary")],
+        [
+            (0, "n1", "primary"),
+            (0, "n2", "replica"),
+            (4, "n2", "primary"),
+            (6.8, "n1", "replica"),
+            (8, "n1", "primary"),
+            (12, "n2", None),
+            (13, "n2", "primary"),
+        ],
         (2, FaultBegan(fault="partition", number=0, did={"kind": "primary"})),
         (6, FaultEnded(fault="partition", number=0, effective=True)),
         (7, FaultBegan(fault="kill", number=1, did={"node": "n2"})),
-    )  # fmt: skip
+    )
     last = acknowledged_write(30, "n1", "x")
     found = losses_by_term(
         run,
@@ -96,8 +106,9 @@ def test_lost_writes_are_reported_with_the_next_primary_and_the_fault() -> None:
         "n1 was promoted at 8.000 s",
     ]
     assert [(kind.keys, kind.writes, kind.first) for kind in found[0].alike] == [
-        (["order:1", "order:2"], 2, "SET order:1 paid"), (["stock"], 2, "SET stock paid")
-    ]  # fmt: skip
+        (["order:1", "order:2"], 2, "SET order:1 paid"),
+        (["stock"], 2, "SET stock paid"),
+    ]
 
 
 def test_the_writes_of_a_stale_primary_are_blamed_on_the_fault_that_replaced_it() -> None:

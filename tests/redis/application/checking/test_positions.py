@@ -20,11 +20,20 @@ from tests.support.exploration import SEED, amount
 def random_command(rng, number):
     key = rng.randrange(3)
     return rng.choice(
-        [f"SET order:{number} paid", f"SET s{key} v{number}", f"RPUSH l{key} e{number}",
-         f"SADD z{key} e{number}", f"HSET h{key} f{number} 1", f"INCRBY c{key} {number + 1}",
-         f"SADD z{key} same", f"GET s{key}", f"LRANGE l{key} 0 -1", f"GET c{key}",
-         f"SMEMBERS z{key}"]
-    )  # fmt: skip
+        [
+            f"SET order:{number} paid",
+            f"SET s{key} v{number}",
+            f"RPUSH l{key} e{number}",
+            f"SADD z{key} e{number}",
+            f"HSET h{key} f{number} 1",
+            f"INCRBY c{key} {number + 1}",
+            f"SADD z{key} same",
+            f"GET s{key}",
+            f"LRANGE l{key} 0 -1",
+            f"GET c{key}",
+            f"SMEMBERS z{key}",
+        ]
+    )
 
 
 def random_run(folder, seed, *, restarts, has_backlog=True, has_aof=False):
@@ -102,11 +111,16 @@ def shard(tmp_path):
 @pytest.mark.parametrize(
     ("later", "outcome"),
     [
-        ([], "lost"), (["SET k 2"], "superseded"), (["GET k", "SET k 2"], "lost"),
-        (["FLUSHDB"], "lost"), (["SET k 2", "FLUSHDB"], "superseded"), (["DEL k"], "lost"),
-        (["APPEND k 2", "SET k 3"], "lost"), (["JSON.SET k $ 1"], "lost"),
+        ([], "lost"),
+        (["SET k 2"], "superseded"),
+        (["GET k", "SET k 2"], "lost"),
+        (["FLUSHDB"], "lost"),
+        (["SET k 2", "FLUSHDB"], "superseded"),
+        (["DEL k"], "lost"),
+        (["APPEND k 2", "SET k 3"], "lost"),
+        (["JSON.SET k $ 1"], "lost"),
     ],
-)  # fmt: skip
+)
 def test_only_a_write_that_ignores_the_old_value_supersedes_a_lost_write(shard, later, outcome):
     shard.send("SET k 1")
     shard.replace_primary(lost=1)
@@ -146,9 +160,13 @@ def test_the_cached_count_of_a_hyperloglog_is_not_a_lost_write(shard):
 
 @pytest.mark.parametrize(
     ("line", "is_proven"),
-    [("LTRIM l 0 99", False), ("LINSERT l BEFORE x y", False), ("LPOP l", True),
-     ("RPUSH l b", True)],
-)  # fmt: skip
+    [
+        ("LTRIM l 0 99", False),
+        ("LINSERT l BEFORE x y", False),
+        ("LPOP l", True),
+        ("RPUSH l b", True),
+    ],
+)
 def test_in_a_shared_interval_only_the_reply_shows_a_change_to_an_unknown_key(
     shard, line, is_proven
 ):
@@ -176,9 +194,15 @@ def test_a_reader_without_positions_does_not_affect_the_writers(shard, is_denied
 
 @pytest.mark.parametrize(
     ("case", "verdict"),
-    [("whole", True), ("unanswered", True), ("truncated", UNKNOWN), ("expiry", UNKNOWN),
-     ("rewritten", UNKNOWN), ("unprobed", UNKNOWN)],
-)  # fmt: skip
+    [
+        ("whole", True),
+        ("unanswered", True),
+        ("truncated", UNKNOWN),
+        ("expiry", UNKNOWN),
+        ("rewritten", UNKNOWN),
+        ("unprobed", UNKNOWN),
+    ],
+)
 def test_the_length_of_the_aof_shows_that_a_restart_lost_nothing(tmp_path, case, verdict):
     shard = Shard(tmp_path, has_backlog=False)
     shard.primary.aof_rewrites = int(case == "rewritten")

@@ -15,11 +15,24 @@ from harness.redis.application.checking.preconditions import preconditions
 from targets.engine.models.recorded import RecordedCommands
 
 COMMANDS = st.sampled_from(
-    [("LPUSH", "l", "a"), ("RPUSH", "l", "b", "c"), ("LPOP", "l"), ("RPOP", "l"),
-     ("INCR", "n"), ("INCRBY", "n", "-3"), ("DECR", "n"), ("DECRBY", "n", "2"),
-     ("SADD", "s", "a"), ("SADD", "s", "b"), ("SREM", "s", "a"), ("HSET", "h", "f", "1"),
-     ("HSET", "h", "f", "1", "g", "2"), ("HDEL", "h", "f"), ("LPOP", "l", "2")]
-)  # fmt: skip
+    [
+        ("LPUSH", "l", "a"),
+        ("RPUSH", "l", "b", "c"),
+        ("LPOP", "l"),
+        ("RPOP", "l"),
+        ("INCR", "n"),
+        ("INCRBY", "n", "-3"),
+        ("DECR", "n"),
+        ("DECRBY", "n", "2"),
+        ("SADD", "s", "a"),
+        ("SADD", "s", "b"),
+        ("SREM", "s", "a"),
+        ("HSET", "h", "f", "1"),
+        ("HSET", "h", "f", "1", "g", "2"),
+        ("HDEL", "h", "f"),
+        ("LPOP", "l", "2"),
+    ]
+)
 REPLIES = st.integers(-3, 5) | st.sampled_from([None, "a", "b", "c"])
 
 

@@ -51,12 +51,17 @@ def test_retries_are_matched_to_writes_without_a_reply(tmp_path, command, sent, 
 @pytest.mark.parametrize(
     ("commands", "warns"),
     [
-        (["INCR a"], True), (["SET a 1 NX"], True), (["ZADD a INCR 1 x"], True),
-        (["MULTI", "SET a 1", "INCR b", "EXEC"], True), (["EVAL x 1 a"], True),
-        (["SET a NX"], False), (["HSET a b 1"], False), (["BRPOP a 1"], False),
+        (["INCR a"], True),
+        (["SET a 1 NX"], True),
+        (["ZADD a INCR 1 x"], True),
+        (["MULTI", "SET a 1", "INCR b", "EXEC"], True),
+        (["EVAL x 1 a"], True),
+        (["SET a NX"], False),
+        (["HSET a b 1"], False),
+        (["BRPOP a 1"], False),
         (["MULTI", "SET a 1", "DEL b", "EXEC"], False),
     ],
-)  # fmt: skip
+)
 def test_only_a_non_idempotent_retry_is_a_possible_duplicate(tmp_path, commands, warns):
     tape = Tape(tmp_path / "traffic.bin")
     for connection in (1, 2):

@@ -68,14 +68,30 @@ def check_commands(*sent: tuple[Any, ...]) -> dict[str, Any]:
         ([(["EVAL", XADD_THEN_INCR, "2", "log", "n", "a"], 1), (["XLEN", "log"], 1)], True),
         ([(["EVAL", XADD_THEN_INCR, "2", "log", "n", "a"], 1), (["GET", "n"], "0")], False),
         ([(["EVAL", STORE_STREAM_ID, "2", "log", "id", "a"], "OK"), (["GET", "id"], "17-3")], True),
-        ([(["HSET", "h", "a", "1", "b", "2"], 2),
-          (["EVAL", RETURN_HGETALL, "1", "h"], ["b", "2", "a", "1"])], True),
-        ([(["HSET", "h", "a", "1", "b", "2"], 2),
-          (["EVAL", RETURN_HGETALL, "1", "h"], ["b", "2", "a", "3"])], False),
-        ([(["SADD", "s", "a", "b"], 2), (["EVAL", COPY_SET_TO_LIST, "2", "s", "l"], 1),
-          (["LPOP", "l"], "b")], True),
+        (
+            [
+                (["HSET", "h", "a", "1", "b", "2"], 2),
+                (["EVAL", RETURN_HGETALL, "1", "h"], ["b", "2", "a", "1"]),
+            ],
+            True,
+        ),
+        (
+            [
+                (["HSET", "h", "a", "1", "b", "2"], 2),
+                (["EVAL", RETURN_HGETALL, "1", "h"], ["b", "2", "a", "3"]),
+            ],
+            False,
+        ),
+        (
+            [
+                (["SADD", "s", "a", "b"], 2),
+                (["EVAL", COPY_SET_TO_LIST, "2", "s", "l"], 1),
+                (["LPOP", "l"], "b"),
+            ],
+            True,
+        ),
     ],
-)  # fmt: skip
+)
 def test_scripts_are_checked_by_the_commands_that_they_executed(
     sent: list[Any], valid: bool
 ) -> None:

@@ -32,12 +32,28 @@ from tests.support.application.recordings import check_recording
 from tests.support.exploration import seeds
 
 COMMANDS = [
-    "SET s{k} {v}", "GET s{k}", "INCR n{k}", "RPUSH l{k} {v}", "LPOP l{k}", "HSET h{k} f{k} {v}",
-    "SET t{k} {v} EX 9000", "GET t{k}", "MSET s{k} {v} m{k} {v}", "LMOVE l{k} l0 LEFT RIGHT",
-    "SADD e{k} {v}", "INCR l{k}",
-]  # fmt: skip
-FINAL_READS = ["GET s{k}", "GET n{k}", "LRANGE l{k} 0 -1", "HGETALL h{k}", "GET t{k}", "GET m{k}",
-               "SMEMBERS e{k}"]  # fmt: skip
+    "SET s{k} {v}",
+    "GET s{k}",
+    "INCR n{k}",
+    "RPUSH l{k} {v}",
+    "LPOP l{k}",
+    "HSET h{k} f{k} {v}",
+    "SET t{k} {v} EX 9000",
+    "GET t{k}",
+    "MSET s{k} {v} m{k} {v}",
+    "LMOVE l{k} l0 LEFT RIGHT",
+    "SADD e{k} {v}",
+    "INCR l{k}",
+]
+FINAL_READS = [
+    "GET s{k}",
+    "GET n{k}",
+    "LRANGE l{k} 0 -1",
+    "HGETALL h{k}",
+    "GET t{k}",
+    "GET m{k}",
+    "SMEMBERS e{k}",
+]
 KEYS, CONNECTIONS = 4, (1, 2, 3)
 
 
@@ -197,9 +213,11 @@ def test_writes_to_a_real_server_are_verified_while_streaming(tmp_path, monkeypa
     """
     monkeypatch.setattr(traffic, "MIN_STREAMED_COMMANDS", 100)
     spec = Spec(
-        target=target, nodes=1, nemesis="none",
+        target=target,
+        nodes=1,
+        nemesis="none",
         application=shlex.join([sys.executable, "-c", PROGRAM]),
-    )  # fmt: skip
+    )
     folder = plan_run(tmp_path, "observed")
     assert pipeline.run(spec, folder).valid is not False
     (seen,) = pipeline.load_checked_run(folder).recorded.events.of(TrafficSeen)

@@ -155,10 +155,16 @@ def test_a_script_that_also_reads_an_unknown_key_cannot_hide_a_loss(expect, resu
 
 
 SCRIPT_STATEMENTS = [
-    "v = v .. $('LLEN', K)", "v = v .. tostring($('LPOP', K))", "$('RPUSH', K, v)", "$('DEL', K)",
-    "v = v .. table.concat($('LRANGE', K, 0, -1))", "$('LTRIM', K, 1, -1)", "T;",
-    "$('RPOPLPUSH', K, 'j')", "v = v .. $('LREM', K, 0, 'b')",
-]  # fmt: skip
+    "v = v .. $('LLEN', K)",
+    "v = v .. tostring($('LPOP', K))",
+    "$('RPUSH', K, v)",
+    "$('DEL', K)",
+    "v = v .. table.concat($('LRANGE', K, 0, -1))",
+    "$('LTRIM', K, 1, -1)",
+    "T;",
+    "$('RPOPLPUSH', K, 'j')",
+    "v = v .. $('LREM', K, 0, 'b')",
+]
 
 
 @pytest.mark.slow

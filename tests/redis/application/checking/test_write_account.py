@@ -18,9 +18,13 @@ from tests.support.exploration import seeds
 
 # Each write is unique and changes data, so the final primary's log shows whether it survived.
 WRITES = [
-    "SET order:{n} paid", "SET s{k} v{n}", "RPUSH l{k} e{n}", "SADD z{k} e{n}", "HSET h{k} f{n} 1",
+    "SET order:{n} paid",
+    "SET s{k} v{n}",
+    "RPUSH l{k} e{n}",
+    "SADD z{k} e{n}",
+    "HSET h{k} f{n} 1",
     "INCRBY c{k} {n}",
-]  # fmt: skip
+]
 READS = ["GET s{k}", "LRANGE l{k} 0 -1", "GET c{k}"]
 
 

@@ -131,9 +131,13 @@ def test_a_read_of_the_value_does_not_check_a_ttl() -> None:
 
 @pytest.mark.parametrize(
     ("reads", "valid"),
-    [([], UNKNOWN), ([(9600, "LLEN q", 1)], UNKNOWN), ([(12_000, "LLEN q", 1)], True),
-     ([(12_000, "KEYS *", ["n", "q"])], True)],
-)  # fmt: skip
+    [
+        ([], UNKNOWN),
+        ([(9600, "LLEN q", 1)], UNKNOWN),
+        ([(12_000, "LLEN q", 1)], True),
+        ([(12_000, "KEYS *", ["n", "q"])], True),
+    ],
+)
 def test_a_write_at_risk_needs_a_read_after_the_failover(
     reads: list[TimedCommand], valid: Any
 ) -> None:

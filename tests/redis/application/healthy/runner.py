@@ -127,12 +127,25 @@ def run_scenario(scenario: Scenario, folder: Path) -> Outcome:
     if scenario.program in AUDITED:
         program = [f"{__package__}.audited", scenario.program]
     command = [
-        sys.executable, "-m", "harness", "run", "--quiet", "--results", str(folder),
-        "--seed", str(scenario.seed), "--time-limit", "2m", "--application-must-pass",
-        "--target", scenario.target, *TARGET_OPTIONS.get(scenario.target, ()),
-        "--application", shlex.join([sys.executable, "-m", *program, str(DURATION_S)]),
+        sys.executable,
+        "-m",
+        "harness",
+        "run",
+        "--quiet",
+        "--results",
+        str(folder),
+        "--seed",
+        str(scenario.seed),
+        "--time-limit",
+        "2m",
+        "--application-must-pass",
+        "--target",
+        scenario.target,
+        *TARGET_OPTIONS.get(scenario.target, ()),
+        "--application",
+        shlex.join([sys.executable, "-m", *program, str(DURATION_S)]),
         *_fault_options(scenario, folder),
-    ]  # fmt: skip
+    ]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     if (stored := next(folder.rglob("results.json"), None)) is None:
         return Outcome("error", (done.stderr or done.stdout).strip()[-1000:])

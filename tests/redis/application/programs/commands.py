@@ -18,9 +18,18 @@ Command = list[str]  # arguments, as Latin-1 text
 Doc = Mapping[str, Any]
 
 TYPES: Final = (
-    "string", "bitmap", "hyperloglog", "list", "hash", "set", "sorted-set", "geo", "stream",
-    "array", "module",
-)  # fmt: skip
+    "string",
+    "bitmap",
+    "hyperloglog",
+    "list",
+    "hash",
+    "set",
+    "sorted-set",
+    "geo",
+    "stream",
+    "array",
+    "module",
+)
 KEYS_PER_TYPE: Final = 3
 MEMBERS: Final = ("a", "b", "c", "d", "1", "2")
 VALUES: Final = (*MEMBERS, "10", "-7", "3.5", "", "two words", "\xff\x00\r\n", "long " * 30)

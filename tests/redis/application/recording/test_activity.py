@@ -42,12 +42,18 @@ def test_a_sample_of_times_keeps_its_ends():
 @pytest.mark.parametrize(
     ("pattern", "channel", "matches"),
     [
-        (b"a*", b"a\nb", True), (b"a?c", b"ac", False), (b"a.c", b"abc", False),
-        (b"[^a-c]x", b"dx", True), (b"[c-a]x", b"bx", True), (b"[]x", b"x", False),
-        (b"a\\*", b"ab", False), (b"a\\*", b"a*", True), (b"*a*b", b"bab", True),
+        (b"a*", b"a\nb", True),
+        (b"a?c", b"ac", False),
+        (b"a.c", b"abc", False),
+        (b"[^a-c]x", b"dx", True),
+        (b"[c-a]x", b"bx", True),
+        (b"[]x", b"x", False),
+        (b"a\\*", b"ab", False),
+        (b"a\\*", b"a*", True),
+        (b"*a*b", b"bab", True),
         (b"*a" * 40 + b"b", b"a" * 200, False),
     ],
-)  # fmt: skip
+)
 def test_patterns_match_as_in_redis(pattern, channel, matches):
     assert glob_matcher(pattern)(channel) is matches
 

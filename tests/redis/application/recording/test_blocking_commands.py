@@ -25,9 +25,12 @@ BLOCKING_COMMANDS = [
     ("BZPOPMIN q r 0", SETS, array(bulk(b"r"), bulk(b"x"), bulk(b"1"))),
     ("BZPOPMAX q r 0", SETS, array(bulk(b"r"), bulk(b"x"), bulk(b"1"))),
     ("BZMPOP 0 2 q r MIN", SETS, array(bulk(b"r"), array(array(bulk(b"x"), bulk(b"1"))))),
-    ("XREAD BLOCK 0 STREAMS q r 0 0", ("XADD {} 1-1 f v", "XLEN"),
-     array(array(bulk(b"r"), ENTRIES))),
-]  # fmt: skip
+    (
+        "XREAD BLOCK 0 STREAMS q r 0 0",
+        ("XADD {} 1-1 f v", "XLEN"),
+        array(array(bulk(b"r"), ENTRIES)),
+    ),
+]
 
 
 def write_both_keys(tape, write):

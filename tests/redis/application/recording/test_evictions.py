@@ -7,9 +7,13 @@ from harness.redis.application.recording.evictions import EvictionLog
 
 LRU, VOLATILE = "allkeys-lru", "volatile-lru"
 FIRST = {
-    "run_id": "a", "role": "master", "maxmemory": 100, "maxmemory_policy": LRU, "evicted_keys": 5,
+    "run_id": "a",
+    "role": "master",
+    "maxmemory": 100,
+    "maxmemory_policy": LRU,
+    "evicted_keys": 5,
     "total_commands_processed": 50,
-}  # fmt: skip
+}
 UNCOUNTED = 0, 11, None, LRU
 
 

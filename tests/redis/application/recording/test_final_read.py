@@ -67,9 +67,14 @@ def frames_of(batches: Any) -> list[Any]:
 
 @pytest.mark.parametrize(
     ("missing", "unread"),
-    [("PTTL", []), ("SELECT", [(1, b"a")]), ("TYPE", [(0, b"l")]), ("LRANGE", [(0, b"l")]),
-     ("KEYS", [(0, ANY)])],
-)  # fmt: skip
+    [
+        ("PTTL", []),
+        ("SELECT", [(1, b"a")]),
+        ("TYPE", [(0, b"l")]),
+        ("LRANGE", [(0, b"l")]),
+        ("KEYS", [(0, ANY)]),
+    ],
+)
 def test_a_missing_command_is_not_sent_and_its_keys_are_reported(missing: str, unread) -> None:
     received, reported = [], {}
     special = {(b"GET", b"l"): b"-WRONGTYPE\r\n", (b"KEYS", b"*"): b"*0\r\n"}
@@ -128,10 +133,17 @@ def test_each_key_is_read_with_the_command_for_its_type() -> None:
     assert [frames[0].kind, frames[0].data, frames[-1].kind] == [OPENED, b"n2", CLOSED]
     commands = [unpack(frame.data) for frame in frames if frame.kind == REQUEST]
     assert commands == [
-        (b"SELECT", b"0"), (b"TYPE", b"a"), (b"TYPE", b"gone"), (b"GET", b"a"), (b"PTTL", b"a"),
-        (b"SELECT", b"3"), (b"TYPE", b"l"), (b"TYPE", b"odd"), (b"LRANGE", b"l", b"0", b"-1"),
+        (b"SELECT", b"0"),
+        (b"TYPE", b"a"),
+        (b"TYPE", b"gone"),
+        (b"GET", b"a"),
+        (b"PTTL", b"a"),
+        (b"SELECT", b"3"),
+        (b"TYPE", b"l"),
+        (b"TYPE", b"odd"),
+        (b"LRANGE", b"l", b"0", b"-1"),
         (b"PTTL", b"l"),
-    ]  # fmt: skip
+    ]
     replies = [decode(frame.data) for frame in frames if frame.kind == REPLY]
     assert (replies[3], replies[-2]) == (LONG_VALUE, [b"\r\n", None, []])
     deliveries = [frame.data for frame in frames if frame.kind == DELIVERED]
@@ -172,11 +184,20 @@ def test_field_ttls_consumer_groups_and_functions_are_read() -> None:
     )
     assert refused == {}
     assert commands == [
-        "TYPE h", "TYPE s", "FUNCTION LIST WITHCODE", "HGETALL h", "PTTL h", "XRANGE s - +",
-        "PTTL s", "XINFO STREAM s", "XINFO GROUPS s",
-        f"HPTTL h FIELDS 1000 {b' '.join(fields[:1000]).decode()}", "HPTTL h FIELDS 1 f1000",
-        "XPENDING s g - + 8", "XINFO CONSUMERS s g",
-    ]  # fmt: skip
+        "TYPE h",
+        "TYPE s",
+        "FUNCTION LIST WITHCODE",
+        "HGETALL h",
+        "PTTL h",
+        "XRANGE s - +",
+        "PTTL s",
+        "XINFO STREAM s",
+        "XINFO GROUPS s",
+        f"HPTTL h FIELDS 1000 {b' '.join(fields[:1000]).decode()}",
+        "HPTTL h FIELDS 1 f1000",
+        "XPENDING s g - + 8",
+        "XINFO CONSUMERS s g",
+    ]
 
 
 @pytest.mark.parametrize("listing", ["VRANGE v - +", "VRANDMEMBER v 1"])
@@ -193,9 +214,17 @@ def test_arrays_and_vector_sets_are_read(listing: str) -> None:
     )
     assert refused == {}
     assert set(commands) == {
-        "TYPE a", "ARSCAN a 0 18446744073709551614", "ARNEXT a", "PTTL a",
-        "TYPE v", listing, "VCARD v", "VEMB v e", "VGETATTR v e", "PTTL v",
-    }  # fmt: skip
+        "TYPE a",
+        "ARSCAN a 0 18446744073709551614",
+        "ARNEXT a",
+        "PTTL a",
+        "TYPE v",
+        listing,
+        "VCARD v",
+        "VEMB v e",
+        "VGETATTR v e",
+        "PTTL v",
+    }
 
 
 def test_a_command_that_the_server_lacks_is_dropped_and_not_recorded() -> None:
@@ -339,14 +368,19 @@ def test_nothing_is_read_after_a_recording_that_ended_early(tmp_path: Path) -> N
         probes=SimpleNamespace(ask_primary=ask_primary),
         target=SimpleNamespace(
             topology=lambda: Topology([Shard(nodes=["n1"], primary="n1")]),
-            leaderless=False, features=Features(),
+            leaderless=False,
+            features=Features(),
         ),
-        begin=lambda *_: None, now=lambda: 0, note=notes.append, keys_of=lambda _: (),
-        folder=SimpleNamespace(path=tmp_path), primaries=SimpleNamespace(changes=(), roles=()),
+        begin=lambda *_: None,
+        now=lambda: 0,
+        note=notes.append,
+        keys_of=lambda _: (),
+        folder=SimpleNamespace(path=tmp_path),
+        primaries=SimpleNamespace(changes=(), roles=()),
         spec=Spec(),
         recorder=SimpleNamespace(release=found.extend, undone_if_interrupted=nullcontext),
         workload=SimpleNamespace(options=SimpleNamespace(exposes=False)),
-    )  # fmt: skip
+    )
     env = SimpleNamespace(end_recording=end_recording)
 
     def fail_on_final_read(written: Any, number: int) -> Any:

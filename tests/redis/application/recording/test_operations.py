@@ -93,8 +93,11 @@ def test_writes_in_flight_when_the_connection_closes_are_indeterminate(tape):
     tape.open(2)
     tape.exchange("GET a", b"$-1\r\n", 2)
     assert [(type, arguments[0]) for type, _, _, arguments, _ in tape.pairs()] == [
-        ("info", "SET"), ("fail", "GET"), ("info", "BLPOP"), ("ok", "GET")
-    ]  # fmt: skip
+        ("info", "SET"),
+        ("fail", "GET"),
+        ("info", "BLPOP"),
+        ("ok", "GET"),
+    ]
 
 
 def test_a_write_in_flight_at_the_end_of_the_recording_is_indeterminate(tape):
@@ -120,8 +123,12 @@ def test_keys_with_the_same_name_in_different_databases_are_distinct(tape):
     tape.exchange("MOVE a 0", b":1\r\n")
     one, other = "a", (1, "a")
     assert [(f, group) for _, f, group, *_ in tape.pairs()] == [
-        ("write", one), ("write", other), ("read", other), ("write", other), ("other", one)
-    ]  # fmt: skip
+        ("write", one),
+        ("write", other),
+        ("read", other),
+        ("write", other),
+        ("other", one),
+    ]
 
 
 @pytest.mark.parametrize(
@@ -225,9 +232,11 @@ def test_a_transaction_may_change_databases(tape):
     tape.exchange("EXEC", b"*3\r\n+OK\r\n+OK\r\n+OK\r\n")
     tape.exchange("GET a", bulk(b"2"))
     assert [(f, group, reply) for _, f, group, _, reply in tape.pairs()] == [
-        ("exec", (1, "a"), ("OK",)), ("exec", (1, "a"), ("OK",)),
-        ("exec", "a", ("OK",)), ("read", "a", "2"),
-    ]  # fmt: skip
+        ("exec", (1, "a"), ("OK",)),
+        ("exec", (1, "a"), ("OK",)),
+        ("exec", "a", ("OK",)),
+        ("read", "a", "2"),
+    ]
 
 
 def test_an_exec_reply_with_too_few_results_is_not_matched_to_commands(tape):
@@ -317,8 +326,10 @@ def test_swapdb_is_an_unmodeled_write_to_the_keys_of_its_databases(tape):
     tape.exchange("SWAPDB 0 1")
     tape.exchange("GET a", b"$-1\r\n")
     assert [(f, reply) for _, f, _, _, reply in tape.pairs()] == [
-        ("write", "OK"), ("other", ("a",)), ("read", None)
-    ]  # fmt: skip
+        ("write", "OK"),
+        ("other", ("a",)),
+        ("read", None),
+    ]
 
 
 def test_resp3_replies_are_normalized_to_resp2(tape):
@@ -333,8 +344,13 @@ def test_resp3_replies_are_normalized_to_resp2(tape):
         "XREAD STREAMS x 0", b"%1\r\n$1\r\nx\r\n*1\r\n*2\r\n$3\r\n1-1\r\n*2\r\n+a\r\n+b\r\n"
     )
     assert [reply for *_, reply in tape.pairs()] == [
-        ("f", "v"), "1.5", ("m", "1.5"), ("a", "b"), None, (("x", (("1-1", ("a", "b")),)),)
-    ]  # fmt: skip
+        ("f", "v"),
+        "1.5",
+        ("m", "1.5"),
+        ("a", "b"),
+        None,
+        (("x", (("1-1", ("a", "b")),)),),
+    ]
 
 
 def test_push_messages_and_suppressed_replies_do_not_shift_replies(tape):
@@ -354,8 +370,12 @@ def test_push_messages_and_suppressed_replies_do_not_shift_replies(tape):
     tape.reply(b'+1339518083.1 [0 127.0.0.1:6] "GET" "a"\r\n')
     tape.exchange("GET a", bulk(b"3"))
     assert [(type, reply) for type, _, _, _, reply in tape.pairs()] == [
-        ("ok", "1"), ("info", None), ("ok", "2"), ("info", None), ("ok", "3")
-    ]  # fmt: skip
+        ("ok", "1"),
+        ("info", None),
+        ("ok", "2"),
+        ("info", None),
+        ("ok", "3"),
+    ]
 
 
 def test_inline_commands_are_parsed(tape):
@@ -365,8 +385,9 @@ def test_inline_commands_are_parsed(tape):
     tape.add(frames.REQUEST, 1, b"GET 'a'\r\n")
     tape.reply(b"$3\r\nxA\n\r\n")
     assert [(arguments, reply) for _, _, _, arguments, reply in tape.pairs()] == [
-        (("set", "a", "xA\n"), "OK"), (("GET", "a"), "xA\n")
-    ]  # fmt: skip
+        (("set", "a", "xA\n"), "OK"),
+        (("GET", "a"), "xA\n"),
+    ]
 
 
 def test_arguments_may_contain_arbitrary_bytes(tape):
@@ -387,10 +408,16 @@ def test_the_traffic_summary_counts_connections_commands_and_losses(tape):
     tape.open(4)
     tape.reply(b"+OK\r\n", 4)
     assert tape.recording().seen == TrafficSeen(
-        connections=4, commands=4, idle=3, asked={"PING": 1}, written=2, unknown={"JSON.SET": 1},
+        connections=4,
+        commands=4,
+        idle=3,
+        asked={"PING": 1},
+        written=2,
+        unknown={"JSON.SET": 1},
         lost={"what is said is no RESP": 1, "the server sent an unsolicited reply": 1},
-        whole=False, epochs=[],
-    )  # fmt: skip
+        whole=False,
+        epochs=[],
+    )
 
 
 def read_roles(tape, *primaries, reported_roles=()):
@@ -461,15 +488,22 @@ def test_a_connection_opened_during_a_failover_reads_from_the_primary_afterwards
     tape.exchange("EVAL x 1 a", bulk(b"1"), 2)
     pairs = History(list(tape.recording(primaries=changes).operations)).pairs()
     assert [(p.invoke.f, p.done.role) for p in pairs] == [
-        ("read", "replica"), ("other", None), ("read", None), ("script", None)
-    ]  # fmt: skip
+        ("read", "replica"),
+        ("other", None),
+        ("read", None),
+        ("script", None),
+    ]
 
 
 @pytest.mark.parametrize(
     ("opened_ms", "then", "role"),
-    [(1500, "primary", None), (1500, "replica", "replica"), (1500, None, "replica"),
-     (2100, "primary", "replica")],
-)  # fmt: skip
+    [
+        (1500, "primary", None),
+        (1500, "replica", "replica"),
+        (1500, None, "replica"),
+        (2100, "primary", "replica"),
+    ],
+)
 def test_a_connection_opened_just_before_a_primary_is_replaced_makes_primary_reads(
     tape, opened_ms, then, role
 ):
@@ -499,8 +533,10 @@ def test_the_history_ends_at_an_unparsable_connection_because_it_may_have_writte
     tape.reply(b":5\r\n")
     tape.exchange("GET a", bulk(b"6"))
     assert [(type, arguments[0]) for type, _, _, arguments, _ in tape.pairs()] == [
-        ("ok", "SET"), ("fail", "GET"), ("info", "INCR")
-    ]  # fmt: skip
+        ("ok", "SET"),
+        ("fail", "GET"),
+        ("info", "INCR"),
+    ]
     assert tape.recording().seen.lost == {"what is said is encrypted": 1}
 
 

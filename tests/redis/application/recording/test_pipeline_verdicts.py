@@ -81,9 +81,12 @@ def test_a_transaction_becomes_visible_atomically(tape, seen, is_correct):
 
 @pytest.mark.parametrize(
     ("second", "then", "is_correct"),
-    [("SET a 2", ("GET a", bulk(b"3")), True), ("SET a 2", ("GET a", bulk(b"2")), False),
-     ("SET b 2", ("GET b", bulk(b"2")), True)],
-)  # fmt: skip
+    [
+        ("SET a 2", ("GET a", bulk(b"3")), True),
+        ("SET a 2", ("GET a", bulk(b"2")), False),
+        ("SET b 2", ("GET b", bulk(b"2")), True),
+    ],
+)
 def test_pending_commands_of_a_closed_connection_keep_their_order(tape, second, then, is_correct):
     record_requests(tape, 1, "SET a 1", second, "SET a 3")
     record_replies(tape, 1, OK)
@@ -95,10 +98,13 @@ def test_pending_commands_of_a_closed_connection_keep_their_order(tape, second, 
 
 @pytest.mark.parametrize(
     ("refused", "executed", "seen"),
-    [("SET b 2", "DEL a", NIL), (["EVALSHA", SHA, "1", "b"], "SET a 2", bulk(b"2")),
-     ("INCR b", "SET a 2", bulk(b"2"))],
+    [
+        ("SET b 2", "DEL a", NIL),
+        (["EVALSHA", SHA, "1", "b"], "SET a 2", bulk(b"2")),
+        ("INCR b", "SET a 2", bulk(b"2")),
+    ],
     ids=["OOM", "NOSCRIPT", "MOVED"],
-)  # fmt: skip
+)
 def test_a_command_without_a_reply_may_have_been_refused(tape, refused, executed, seen):
     """After refusing a command, the server still executes the next command of the pipeline."""
     tape.exchange("SET a 1")
@@ -117,9 +123,19 @@ def test_a_command_without_a_reply_may_have_been_refused(tape, refused, executed
 )
 @pytest.mark.parametrize(
     "command",
-    ["KEYS *", "RANDOMKEY", "SCAN 0", "DBSIZE", "WAIT 0 0", "SPOP z", "XREAD STREAMS x 0",
-     "ZRANGE y 0 -1", "EXEC", "SUBSCRIBE c"],
-)  # fmt: skip
+    [
+        "KEYS *",
+        "RANDOMKEY",
+        "SCAN 0",
+        "DBSIZE",
+        "WAIT 0 0",
+        "SPOP z",
+        "XREAD STREAMS x 0",
+        "ZRANGE y 0 -1",
+        "EXEC",
+        "SUBSCRIBE c",
+    ],
+)
 def test_a_reply_that_does_not_fit_its_command_is_a_violation(tape, command, reply):
     tape.exchange("SADD z a", b":1\r\n")
     if command == "EXEC":

@@ -208,14 +208,24 @@ def test_removing_long_values_from_traces_keeps_the_changed_keys(tmp_path):
 
 
 LUA_EXPRESSIONS = [
-    "redis.call('SMEMBERS', 's')[1]", "redis.call('TIME')[2]", "math.random(3)", "ARGV[1]",
-    "redis.call('GET', KEYS[1])", "redis.call('SPOP', 's')", "redis.call('LPOP', 'l')",
-    "redis.call('LLEN', 'l') / 3", "#redis.call('KEYS', '*')", "next({a = 1, b = 2})",
-]  # fmt: skip
+    "redis.call('SMEMBERS', 's')[1]",
+    "redis.call('TIME')[2]",
+    "math.random(3)",
+    "ARGV[1]",
+    "redis.call('GET', KEYS[1])",
+    "redis.call('SPOP', 's')",
+    "redis.call('LPOP', 'l')",
+    "redis.call('LLEN', 'l') / 3",
+    "#redis.call('KEYS', '*')",
+    "next({a = 1, b = 2})",
+]
 LUA_WRITES = [
-    "redis.call('SET', KEYS[1], v)", "redis.call('SET', 'k' .. v, 1)", "redis.call('SADD', 's', v)",
-    "redis.call('RPUSH', 'l', v)", "if v == '1' then redis.call('DEL', KEYS[1], 'l') end",
-]  # fmt: skip
+    "redis.call('SET', KEYS[1], v)",
+    "redis.call('SET', 'k' .. v, 1)",
+    "redis.call('SADD', 's', v)",
+    "redis.call('RPUSH', 'l', v)",
+    "if v == '1' then redis.call('DEL', KEYS[1], 'l') end",
+]
 
 
 @pytest.mark.slow

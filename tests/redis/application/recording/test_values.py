@@ -94,8 +94,12 @@ def test_long_values_are_removed_from_a_stored_history(tape, tmp_path):
     ]
     done = [op for op in after if op.type == "ok"]
     assert [(op.f, op.value[1][1]) for op in done] == [
-        ("write", "OK"), ("other", ["part"]), ("read", 700), ("other", ["part"]), ("read", None)
-    ]  # fmt: skip
+        ("write", "OK"),
+        ("other", ["part"]),
+        ("read", 700),
+        ("other", ["part"]),
+        ("read", None),
+    ]
     assert done[3].value[1][0][2][0][:2] == ["APPEND", "part"]
     assert [op for op in after if op.f != "other"] == [
         op for op, now in zip(before, after, strict=True) if now.f != "other"

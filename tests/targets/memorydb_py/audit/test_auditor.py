@@ -112,8 +112,10 @@ def test_the_keys_of_a_node_that_differ_are_named_and_counted() -> None:
     shard.apply_without_logging("n2", "DEL k4")
     found = shard.audit()
     assert found.unlike == {"n2": 2}
-    assert reported_differences(found) == [("n2", "k3", "string x", "string 3"),
-                           ("n2", "k4", "nothing", "string 4")]  # fmt: skip
+    assert reported_differences(found) == [
+        ("n2", "k3", "string x", "string 3"),
+        ("n2", "k4", "nothing", "string 4"),
+    ]
     assert {*shard.listed_nodes} == {"n2"}
 
 

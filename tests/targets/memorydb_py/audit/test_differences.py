@@ -46,15 +46,27 @@ def describe_differences(held: PythonEngine, logged: PythonEngine) -> list[tuple
         (["RPUSH k a b"], ["RPUSH k b a"], "list [a, b]", "list [b, a]"),
         (["SADD k b a"], ["HSET k b a"], "set [a, b]", "hash [[b, a]]"),
         (["ZADD k 1.5 a"], ["ZADD k 2 a"], "zset [[a, 1.5]]", "zset [[a, 2]]"),
-        (["SET k 1", "PEXPIREAT k 9000000000000"], ["SET k 1"],
-         "string 1, expires at 9000000000000 ms", "string 1"),
-        (["XADD k 1-0 a b"], ["XADD k 1-0 a c"],
-         "stream [[1-0, [a, b]]]", "stream [[1-0, [a, c]]]"),
-        ([(b"SET", b"k", b"a b")], [(b"SET", b"k", b"\xff\n")],
-         'string "a b"', r'string "\\xff\n"'),
+        (
+            ["SET k 1", "PEXPIREAT k 9000000000000"],
+            ["SET k 1"],
+            "string 1, expires at 9000000000000 ms",
+            "string 1",
+        ),
+        (
+            ["XADD k 1-0 a b"],
+            ["XADD k 1-0 a c"],
+            "stream [[1-0, [a, b]]]",
+            "stream [[1-0, [a, c]]]",
+        ),
+        (
+            [(b"SET", b"k", b"a b")],
+            [(b"SET", b"k", b"\xff\n")],
+            'string "a b"',
+            r'string "\\xff\n"',
+        ),
         ([(b"SET", b"k", b"")], ["SET k \u202e"], 'string ""', r'string "\u202e"'),
     ],
-)  # fmt: skip
+)
 def test_differing_key_is_reported_with_both_values(
     held: list[str], logged: list[str], here: str, there: str
 ) -> None:

@@ -38,10 +38,13 @@ def test_migration_exports_and_imports_the_same_keys() -> None:
     copied = engine.recreated(b"{a}")
     exported = replay_on_new_engine(
         log_of(
-            [write, other_slot_write], entries.Export("m", "s2", slot),
-            entries.Copied("m", entries.encode_commands([copied])), [append], entries.Commit("m"),
+            [write, other_slot_write],
+            entries.Export("m", "s2", slot),
+            entries.Copied("m", entries.encode_commands([copied])),
+            [append],
+            entries.Commit("m"),
         )
-    ).given  # fmt: skip
+    ).given
 
     def imported(*parts: entries.MigratedPart) -> dict[str, str]:
         received = entries.Received("m", 4, entries.encode_parts(parts))

@@ -122,10 +122,12 @@ def test_unused_wiped_store_is_replaced_by_format_1_log() -> None:
 
 @pytest.mark.parametrize(
     "store_files",
-    [{"s1-meta": meta_file(incarnation=77, term=3)},
-     {"s1-meta": meta_file(incarnation=77, term=0), "s1-damaged-meta": b"x"},
-     {"s1-meta": meta_file(term=0), f"s1-{FIRST_SEGMENT}": segment_file(1)}],
-)  # fmt: skip
+    [
+        {"s1-meta": meta_file(incarnation=77, term=3)},
+        {"s1-meta": meta_file(incarnation=77, term=0), "s1-damaged-meta": b"x"},
+        {"s1-meta": meta_file(term=0), f"s1-{FIRST_SEGMENT}": segment_file(1)},
+    ],
+)
 def test_used_store_takes_precedence_over_format_1_files(
     store_files: Mapping[str, bytes],
 ) -> None:

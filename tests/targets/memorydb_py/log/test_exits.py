@@ -62,8 +62,11 @@ def test_az_with_an_unwritable_folder_exits_with_one_line_error(
     argv = ["az", "--name", "az1", "--listen", address, "--az", f"az1={address}", *create]
     done = subprocess.run(
         [sys.executable, "-m", "targets.memorydb_py", *argv, "--dir", str(tmp_path)],
-        capture_output=True, text=True, timeout=30, check=False,
-    )  # fmt: skip
+        capture_output=True,
+        text=True,
+        timeout=30,
+        check=False,
+    )
     assert done.returncode == 1
     (line,) = (done.stdout + done.stderr).splitlines()
     assert line.startswith(f"log: can't open {tmp_path}: Is a directory")

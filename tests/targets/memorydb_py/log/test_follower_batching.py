@@ -36,9 +36,11 @@ def followers(logs):
     return [az for az in AZS if az != logs.leader()]
 
 
-@pytest.mark.parametrize(("payload", "fewest", "most"),
-                         [(LARGE_PAYLOAD, 100, 150), (b"x", 200, 200)],
-                         ids=["many write", "few write"])  # fmt: skip
+@pytest.mark.parametrize(
+    ("payload", "fewest", "most"),
+    [(LARGE_PAYLOAD, 100, 150), (b"x", 200, 200)],
+    ids=["many write", "few write"],
+)
 def test_followers_receive_all_records_and_one_follower_receives_batches_under_load(
     payload, fewest, most, monkeypatch
 ):

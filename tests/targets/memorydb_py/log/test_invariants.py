@@ -219,9 +219,12 @@ def test_the_scripted_faults_break_no_invariant(seed: int, monkeypatch: pytest.M
 
 
 def test_trim_beyond_commit_index_violates_invariant(monkeypatch: pytest.MonkeyPatch) -> None:
-    mutate_method(monkeypatch, "Store._advance_base",
-           "min(index.index_of_entry(n + 1) - 1, self.durable, commit)",
-           "min(index.index_of_entry(n + 1) - 1, self.durable)")  # fmt: skip
+    mutate_method(
+        monkeypatch,
+        "Store._advance_base",
+        "min(index.index_of_entry(n + 1) - 1, self.durable, commit)",
+        "min(index.index_of_entry(n + 1) - 1, self.durable)",
+    )
 
     async def scenario(logs: Logs, store: Store) -> None:
         await append_up_to(store, 21)

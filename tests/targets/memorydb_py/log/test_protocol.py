@@ -403,8 +403,13 @@ def test_garbage_closes_only_its_own_connection() -> None:
     async def scenario(logs: Logs) -> None:
         last = await become_log_writer(logs.clients["u1"])
         rng = random.Random(9)
-        for garbage in (b"GET / HTTP/1.0\r\n\r\n", b"\0\0\0\1\xc1", b"\xff" * 64,
-                        b"\0\0\0\2\x91\x08", *(rng.randbytes(200) for _ in range(50))):  # fmt: skip
+        for garbage in (
+            b"GET / HTTP/1.0\r\n\r\n",
+            b"\0\0\0\1\xc1",
+            b"\xff" * 64,
+            b"\0\0\0\2\x91\x08",
+            *(rng.randbytes(200) for _ in range(50)),
+        ):
             reader, writer = await asyncio.open_connection(f"{logs.leader()}@operator", 6379)
             writer.write(garbage)
             writer.write_eof()

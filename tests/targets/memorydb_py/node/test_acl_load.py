@@ -173,8 +173,14 @@ def test_acl_load_matches_live_server(tmp_path, answers_as, version):
 @pytest.mark.parametrize("version", ["redis-7.0", "valkey-8.0"])
 def test_restricted_commands_are_refused_everywhere(version):
     commands = [tuple(name.lower().split("|")) for name in sorted(RESTRICTED_COMMANDS)]
-    commands += [("CONFIG", "SET", "hz", "5"), ("MODULE", "LIST"), ("DEBUG", "DIGEST"),
-                 ("ACL", "SETUSER", "u"), ("CONFIG", "HELP"), ("SHUTDOWN", "NOSAVE")]  # fmt: skip
+    commands += [
+        ("CONFIG", "SET", "hz", "5"),
+        ("MODULE", "LIST"),
+        ("DEBUG", "DIGEST"),
+        ("ACL", "SETUSER", "u"),
+        ("CONFIG", "HELP"),
+        ("SHUTDOWN", "NOSAVE"),
+    ]
     library = "#!lua name=l\nredis.register_function('f', function(k, a) return redis.call(unpack(a)) end)"  # noqa: E501
 
     async def scenario(shards):
@@ -187,8 +193,10 @@ def test_restricted_commands_are_refused_everywhere(version):
             for caller in (("EVAL", "return redis.call(unpack(ARGV))"), ("FCALL", "f")):
                 assert "Unknown " in str(await client.ask((*caller, 0, *command))), command
         assert await client.asks("GET a", "ACL WHOAMI", "COMMAND INFO config") == [
-            None, b"default", [None]
-        ]  # fmt: skip
+            None,
+            b"default",
+            [None],
+        ]
         for command in ("COMMAND", "COMMAND DOCS", "ACL CAT admin", "ACL HELP"):
             assert isinstance(await client.ask(command), list)
         assert len(await client.ask(DIGEST_COMMAND)) == 40
@@ -200,6 +208,11 @@ def test_restricted_commands_are_refused_everywhere(version):
 
 
 def test_run_is_valid_when_nodes_restrict_commands(tmp_path):
-    spec = harness.Spec(target="memorydb", environment="simulated",
-                        options={"restricted-commands": "1"}, time_limit_s=2, seed=1)  # fmt: skip
+    spec = harness.Spec(
+        target="memorydb",
+        environment="simulated",
+        options={"restricted-commands": "1"},
+        time_limit_s=2,
+        seed=1,
+    )
     assert harness.run(spec, harness.Run(tmp_path / "run")).valid is True

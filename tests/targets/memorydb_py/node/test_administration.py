@@ -26,8 +26,9 @@ def test_config_set_changes_mutable_options() -> None:
     async def scenario(shards: Shards) -> None:
         client = await shards.to_primary()
         assert await config_get(client, "max-*") == {
-            "max-record-bytes": "33554432", "max-waiting": "100000",
-        }  # fmt: skip
+            "max-record-bytes": "33554432",
+            "max-waiting": "100000",
+        }
         assert await client.ask("CONFIG SET max-record-bytes 100 max-waiting 7") == b"OK"
         assert await config_get(client, "max-*") == {"max-record-bytes": "100", "max-waiting": "7"}
         big = await client.ask(("SET", "{t}a", b"x" * 200))
@@ -69,19 +70,36 @@ def test_statistics_in_info() -> None:
     async def scenario(shards: Shards) -> None:
         client = await shards.to_primary()
         await client.ask("CONFIG RESETSTAT")
-        await client.asks("SET {t}a 1", "GET {t}a", "GET {t}b", "MGET {t}a {t}b {t}c", "TYPE {t}a",
-                        "SET {t}e 1 PX 30", "NOSUCH", "GET", "LPUSH {t}a x")  # fmt: skip
+        await client.asks(
+            "SET {t}a 1",
+            "GET {t}a",
+            "GET {t}b",
+            "MGET {t}a {t}b {t}c",
+            "TYPE {t}a",
+            "SET {t}e 1 PX 30",
+            "NOSUCH",
+            "GET",
+            "LPUSH {t}a x",
+        )
         listener = await shards.to_primary()
         await listener.asks("HELLO 3", "SUBSCRIBE here")
         await asyncio.sleep(1)
         found = await info_fields(client)
         expected = {
-            "total_connections_received": "1", "keyspace_hits": "3", "keyspace_misses": "3",
-            "expired_keys": "1", "pubsub_channels": "1", "pubsub_clients": "1",
-            "total_error_replies": "3", "errorstat_ERR": "count=2",
-            "errorstat_WRONGTYPE": "count=1", "connected_clients": "2", "loading": "0",
-            "total_commands_processed": "12", "db0": "keys=1,expires=0,avg_ttl=0",
-        }  # fmt: skip
+            "total_connections_received": "1",
+            "keyspace_hits": "3",
+            "keyspace_misses": "3",
+            "expired_keys": "1",
+            "pubsub_channels": "1",
+            "pubsub_clients": "1",
+            "total_error_replies": "3",
+            "errorstat_ERR": "count=2",
+            "errorstat_WRONGTYPE": "count=1",
+            "connected_clients": "2",
+            "loading": "0",
+            "total_commands_processed": "12",
+            "db0": "keys=1,expires=0,avg_ttl=0",
+        }
         assert {name: found.get(name) for name in expected} == expected
         assert int(found["total_net_input_bytes"]) > 200 < int(found["total_net_output_bytes"])
         assert int(found["uptime_in_seconds"]) >= 1

@@ -20,8 +20,9 @@ from tests.support.exploration import seeds
 from tests.targets.memorydb_py.logs import AZS
 from tests.targets.memorydb_py.shards import CLOSED, LONG, TIMED_OUT, Shards
 
-WORDS = st.lists(st.binary(max_size=40) | st.binary(min_size=1000, max_size=1100), min_size=1,
-                 max_size=5)  # fmt: skip
+WORDS = st.lists(
+    st.binary(max_size=40) | st.binary(min_size=1000, max_size=1100), min_size=1, max_size=5
+)
 
 
 @pytest.mark.slow
@@ -41,12 +42,26 @@ def test_parsing_does_not_depend_on_how_bytes_are_split(
 @given(
     data=st.binary(max_size=300)
     | st.lists(
-        st.sampled_from([b"*", b"$", b"\r\n", b"3", b"-1", b"2147483648", b"GET", b'"', b"'", b":",
-                         b"\0", b"*2\r\n$3\r\nGET\r\n$1\r\na\r\n"]),
+        st.sampled_from(
+            [
+                b"*",
+                b"$",
+                b"\r\n",
+                b"3",
+                b"-1",
+                b"2147483648",
+                b"GET",
+                b'"',
+                b"'",
+                b":",
+                b"\0",
+                b"*2\r\n$3\r\nGET\r\n$1\r\na\r\n",
+            ]
+        ),
         max_size=30,
     ).map(b"".join),
     cut=st.integers(0, 300),
-)  # fmt: skip
+)
 def test_arbitrary_bytes_do_not_crash_the_parser(data: bytes, cut: int) -> None:
     """Commands and error are the same wherever the bytes are split."""
     whole, parts = RequestParser(), RequestParser()
@@ -133,9 +148,22 @@ def test_a_node_survives_arbitrary_input(seed: int) -> None:
     connections.
     """
     rng = random.Random(seed)
-    pieces = [b"*1\r\n", b"$3\r\n", b"GET\r\n", b"*3\r\n$3\r\nSET\r\n$1\r\nx\r\n$5\r\nab", b"\r\n",
-              b"EVAL 'return {' 0\r\n", b"MULTI\r\n", b"WATCH a\r\n", b"BLPOP q 0\r\n", b"*-1\r\n",
-              b"CLIENT REPLY OFF\r\n", b"HELLO 3\r\n", b"SUBSCRIBE a\r\n", b"\0\xff"]  # fmt: skip
+    pieces = [
+        b"*1\r\n",
+        b"$3\r\n",
+        b"GET\r\n",
+        b"*3\r\n$3\r\nSET\r\n$1\r\nx\r\n$5\r\nab",
+        b"\r\n",
+        b"EVAL 'return {' 0\r\n",
+        b"MULTI\r\n",
+        b"WATCH a\r\n",
+        b"BLPOP q 0\r\n",
+        b"*-1\r\n",
+        b"CLIENT REPLY OFF\r\n",
+        b"HELLO 3\r\n",
+        b"SUBSCRIBE a\r\n",
+        b"\0\xff",
+    ]
 
     async def scenario(shards: Shards) -> None:
         observer = await shards.to_primary()

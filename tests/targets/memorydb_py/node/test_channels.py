@@ -25,14 +25,23 @@ def test_every_node_delivers_messages_once_their_log_entry_is_committed() -> Non
 
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
-        subscribers = [await connect_subscriber(shards, n, "SUBSCRIBE {t}news", "PSUBSCRIBE {t}n*")
-                       for n in shards.names]  # fmt: skip
+        subscribers = [
+            await connect_subscriber(shards, n, "SUBSCRIBE {t}news", "PSUBSCRIBE {t}n*")
+            for n in shards.names
+        ]
         sharded = await connect_subscriber(shards, primary, "SSUBSCRIBE {t}news")
         client = await shards.connect(primary)
         shards.hold(primary)
-        client.send("PUBLISH {t}news one", "MULTI", "SET {t}a 1", "PUBLISH {t}news two", "EXEC",
-                  ("EVAL", "return redis.call('PUBLISH', '{t}news', 'three')", "0"),
-                  "SPUBLISH {t}news four", "PUBLISH {t}other five")  # fmt: skip
+        client.send(
+            "PUBLISH {t}news one",
+            "MULTI",
+            "SET {t}a 1",
+            "PUBLISH {t}news two",
+            "EXEC",
+            ("EVAL", "return redis.call('PUBLISH', '{t}news', 'three')", "0"),
+            "SPUBLISH {t}news four",
+            "PUBLISH {t}other five",
+        )
         assert await subscribers[shards.names.index(primary)].reply(within=0.2) is TIMED_OUT
         shards.release()
         assert await client.reply() == 2  # subscriptions on this node

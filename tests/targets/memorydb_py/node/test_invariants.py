@@ -29,20 +29,39 @@ def commit_leaving_key_dirty(tracker: Tracker) -> Any:
 @pytest.mark.parametrize(
     ("part", "method", "broken", "sentence"),
     [
-        (lambda node: node.shard.tracker, "wait_position", lambda tracker: lambda keys: 0,
-         "a reply would expose an uncommitted write to a (log entry"),
-        (lambda node: node.shard.tracker, "commit", commit_leaving_key_dirty,
-         "1 changes are waiting for a commit, but no append to the log is in flight"),
-        (lambda node: node.shard.lease, "_prolong",
-         lambda lease: lambda end: lease._prolong_right(end + 10**9), "was requested only until"),
-        (lambda node: node.shard.lease, "_prolong",
-         lambda lease: lambda end: [lease.relinquish(), lease._prolong_right(end)], "given up"),
-        (lambda node: node.shard.appends, "_committed",
-         lambda appends: lambda n: [appends._committed_right(each) for each in (n, n - 1)],
-         "the number of committed entries decreased from"),
+        (
+            lambda node: node.shard.tracker,
+            "wait_position",
+            lambda tracker: lambda keys: 0,
+            "a reply would expose an uncommitted write to a (log entry",
+        ),
+        (
+            lambda node: node.shard.tracker,
+            "commit",
+            commit_leaving_key_dirty,
+            "1 changes are waiting for a commit, but no append to the log is in flight",
+        ),
+        (
+            lambda node: node.shard.lease,
+            "_prolong",
+            lambda lease: lambda end: lease._prolong_right(end + 10**9),
+            "was requested only until",
+        ),
+        (
+            lambda node: node.shard.lease,
+            "_prolong",
+            lambda lease: lambda end: [lease.relinquish(), lease._prolong_right(end)],
+            "given up",
+        ),
+        (
+            lambda node: node.shard.appends,
+            "_committed",
+            lambda appends: lambda n: [appends._committed_right(each) for each in (n, n - 1)],
+            "the number of committed entries decreased from",
+        ),
     ],
     ids=["reply", "tracker", "lease", "released lease", "commit"],
-)  # fmt: skip
+)
 def test_invariant_violation_stops_node_with_message(
     part: Callable[[Node], Any], method: str, broken: Callable[[Any], Any], sentence: str
 ) -> None:

@@ -746,8 +746,9 @@ def test_corrupted_log_entry_is_detected_by_the_next_checksum() -> None:
         shards.start_node(victim)
         await asyncio.sleep(2)
         assert (victim, 4) in shards.exits
-        assert any("what this node applied is not what was written" in line
-                   for line in shards.lines)  # fmt: skip
+        assert any(
+            "what this node applied is not what was written" in line for line in shards.lines
+        )
 
     Shards(39, options=SHORT).run(scenario)
 

@@ -14,8 +14,16 @@ pytestmark = pytest.mark.system
 def test_commands_are_counted_by_name_also_in_transactions_and_scripts():
     async def scenario(shards):
         client = await shards.to_primary()
-        await client.asks("SET a x", "GET a", "INCR a", "INCR", "MULTI", "GET a", "EXEC",
-                        ("EVAL", "return redis.call('GET', 'a')", 0))  # fmt: skip
+        await client.asks(
+            "SET a x",
+            "GET a",
+            "INCR a",
+            "INCR",
+            "MULTI",
+            "GET a",
+            "EXEC",
+            ("EVAL", "return redis.call('GET', 'a')", 0),
+        )
         lines = (await client.ask("INFO commandstats")).decode().split()
         counted = dict(line.split(":") for line in lines if ":" in line)
         assert counted["cmdstat_get"].startswith("calls=3,")
@@ -28,8 +36,14 @@ def test_commands_are_counted_by_name_also_in_transactions_and_scripts():
 
 
 def test_passwords_do_not_appear_in_slowlog_or_monitor_output():
-    secret = ("AUTH secret", "AUTH u secret", "HELLO 2 AUTH u secret", "ACL SETUSER u on >secret",
-              "CONFIG SET requirepass secret", "ACL SETUSER u <secret <secret")  # fmt: skip
+    secret = (
+        "AUTH secret",
+        "AUTH u secret",
+        "HELLO 2 AUTH u secret",
+        "ACL SETUSER u on >secret",
+        "CONFIG SET requirepass secret",
+        "ACL SETUSER u <secret <secret",
+    )
 
     async def scenario(shards):
         monitor, client = await shards.to_primary(), await shards.to_primary()

@@ -147,9 +147,13 @@ def test_rare_expiry_cycles_finish_work_that_needs_a_long_lease() -> None:
         assert [e for e in await shards.effects() if e[0][0] == b"DEL"]
 
     options = {
-        "expiry-cycle-percent": "4", "long-work-elements": "3", "long-renewal-period-ms": "30",
-        "long-work-min-ms": "220", "lease-ms": "200", "backoff-ms": "350",
-    }  # fmt: skip
+        "expiry-cycle-percent": "4",
+        "long-work-elements": "3",
+        "long-renewal-period-ms": "30",
+        "long-work-min-ms": "220",
+        "lease-ms": "200",
+        "backoff-ms": "350",
+    }
     Shards("expiry", options=options).run(scenario)
 
 

@@ -72,8 +72,16 @@ def test_log_contains_the_effects_that_redis_would_replicate() -> None:
         now_ms = shards.world.loop.now_ns // 1_000_000
         shapes = RandomCommands(random.Random(7), lambda: now_ms)
         state, rng, expected = State(sharded=True), random.Random(1), []
-        excluded = {"KEYS", "DBSIZE", "SCAN", "FLUSHALL", "FLUSHDB",
-                    "XREADGROUP", "XCLAIM", "XAUTOCLAIM"}  # fmt: skip
+        excluded = {
+            "KEYS",
+            "DBSIZE",
+            "SCAN",
+            "FLUSHALL",
+            "FLUSHDB",
+            "XREADGROUP",
+            "XCLAIM",
+            "XAUTOCLAIM",
+        }
         count = 0
         while count < 3000:
             command = [_with_hash_tag(w) for w in shapes.draw()]
@@ -117,8 +125,13 @@ def test_transactions_and_scripts_are_atomic_across_failover(seed: int) -> None:
             client = await shards.connect(primary)
             for i in range(20):
                 value = f"{round}.{i}"
-                client.send("MULTI", f"SET {{t}}a {value}", f"SET {{t}}b {value}", "EXEC",
-                          ("EVAL", script, 2, "{t}c", "{t}d", value))  # fmt: skip
+                client.send(
+                    "MULTI",
+                    f"SET {{t}}a {value}",
+                    f"SET {{t}}b {value}",
+                    "EXEC",
+                    ("EVAL", script, 2, "{t}c", "{t}d", value),
+                )
             await asyncio.sleep(random.Random(f"{seed}.{round}").random() * 0.004)
             shards.kill(primary)
             client = await shards.to_primary()
@@ -196,12 +209,22 @@ STOP_AT_FIRST_EXISTING_KEY = {
 }
 # Commands that create a key, by the first letter of the key's name. `#` stands for the key.
 KEY_SETUP_TEMPLATES = {
-    "s": ["SET # 12"], "i": ["SET # 12"], "l": ["RPUSH # 1 2 3"], "c": ["SADD # 1 2"],
-    "h": ["HSET # a 1"], "z": ["ZADD # 1 1 2 2"], "x": ["ZADD # 0 a 0 b"],
-    "g": ["GEOADD # 13.3 38.1 a 15.0 37.5 b"], "p": ["PFADD # a b"],
-    "t": ["XADD # 1-1 a 1", "XADD # 2-0 a 2", "XGROUP CREATE # g 0",
-          "XREADGROUP GROUP g alice COUNT 1 STREAMS # >"],
-}  # fmt: skip
+    "s": ["SET # 12"],
+    "i": ["SET # 12"],
+    "l": ["RPUSH # 1 2 3"],
+    "c": ["SADD # 1 2"],
+    "h": ["HSET # a 1"],
+    "z": ["ZADD # 1 1 2 2"],
+    "x": ["ZADD # 0 a 0 b"],
+    "g": ["GEOADD # 13.3 38.1 a 15.0 37.5 b"],
+    "p": ["PFADD # a b"],
+    "t": [
+        "XADD # 1-1 a 1",
+        "XADD # 2-0 a 2",
+        "XGROUP CREATE # g 0",
+        "XREADGROUP GROUP g alice COUNT 1 STREAMS # >",
+    ],
+}
 
 
 def _key_setup_commands(kinds: Collection[str] = KEY_SETUP_TEMPLATES) -> list[str]:
@@ -225,14 +248,22 @@ def _state_with_all_keys() -> State:
 
 # Fixed arguments for commands whose arguments are not generated. `#` stands for a space.
 FIXED_ARGUMENTS = {
-    "DUMP": "{t}s1", "MEMORY|USAGE": "USAGE {t}s1", "OBJECT|ENCODING": "ENCODING {t}s1",
-    "OBJECT|IDLETIME": "IDLETIME {t}s1", "SORT": "{t}l1",
-    "SORT_RO": "{t}l1", "XSETID": "{t}t1 5-0", "XCLAIM": "{t}t1 g bob 0 1-1",
+    "DUMP": "{t}s1",
+    "MEMORY|USAGE": "USAGE {t}s1",
+    "OBJECT|ENCODING": "ENCODING {t}s1",
+    "OBJECT|IDLETIME": "IDLETIME {t}s1",
+    "SORT": "{t}l1",
+    "SORT_RO": "{t}l1",
+    "XSETID": "{t}t1 5-0",
+    "XCLAIM": "{t}t1 g bob 0 1-1",
     "OBJECT|FREQ": "FREQ {t}s1",
-    "SRANDMEMBER": "{t}c1", "HRANDFIELD": "{t}h1", "ZRANDMEMBER": "{t}z1", "SPOP": "{t}c1",
+    "SRANDMEMBER": "{t}c1",
+    "HRANDFIELD": "{t}h1",
+    "ZRANDMEMBER": "{t}z1",
+    "SPOP": "{t}c1",
     "EVAL": "return#redis.call('GET',KEYS[1]) 1 {t}s1",
     "EVAL_RO": "return#redis.call('GET',KEYS[1]) 1 {t}s1",
-}  # fmt: skip
+}
 
 
 def _successful_command(name: str, seed: int) -> list[str] | None:
@@ -310,9 +341,15 @@ def test_a_command_waits_for_each_of_its_keys_and_for_no_other_key() -> None:
 @pytest.mark.system
 @pytest.mark.parametrize(
     "read",
-    ["DBSIZE", "KEYS *", "RANDOMKEY", "DEBUG DIGEST", "CLUSTER GETKEYSINSLOT 15891 10",
-     "CLUSTER COUNTKEYSINSLOT 15891"],
-)  # fmt: skip
+    [
+        "DBSIZE",
+        "KEYS *",
+        "RANDOMKEY",
+        "DEBUG DIGEST",
+        "CLUSTER GETKEYSINSLOT 15891 10",
+        "CLUSTER COUNTKEYSINSLOT 15891",
+    ],
+)
 def test_reads_without_a_key_wait_for_all_uncommitted_writes(read: str) -> None:
     """DBSIZE, KEYS and the like wait while any key is uncommitted; INFO never waits."""
 
@@ -408,8 +445,11 @@ def test_exec_waits_for_every_key_that_it_read_or_wrote() -> None:
         writer, reader = await connect_with_acks_withheld(shards)
         writer.send("SET {t}a 1")
         await asyncio.sleep(NO_WAIT_TIMEOUT_S)
-        assert await reader.asks("MULTI", "GET {t}clean", "GET {t}a") == [b"OK", b"QUEUED",
-                                                                          b"QUEUED"]  # fmt: skip
+        assert await reader.asks("MULTI", "GET {t}clean", "GET {t}a") == [
+            b"OK",
+            b"QUEUED",
+            b"QUEUED",
+        ]
         assert await reader.ask("EXEC", within=0.3) is TIMED_OUT
         assert await watching.asks("MULTI", "GET {t}clean") == [b"OK", b"QUEUED"]
         assert await watching.ask("EXEC", within=0.3) is TIMED_OUT

@@ -88,9 +88,13 @@ def test_nodejs_clients_work_during_slot_migration(
 
     async def use(address: Address, migration: RepeatingMigration) -> None:
         node = await asyncio.create_subprocess_exec(
-            "node", Path(__file__).with_name("clients.js"), library, *map(str, address),
-            stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE,
-        )  # fmt: skip
+            "node",
+            Path(__file__).with_name("clients.js"),
+            library,
+            *map(str, address),
+            stdin=asyncio.subprocess.PIPE,
+            stdout=asyncio.subprocess.PIPE,
+        )
         try:
             assert await node.stdout.readline() == b"connected\n"
             wanted = migration._moves + moves

@@ -82,8 +82,11 @@ def test_migrateslots_replies_match_valkey(tmp_path: Path) -> None:
         from_valkey = []
         for line in lines:
             try:
-                from_valkey.append(nodes[0].execute_command(*line.replace(ME, own_id)
-                                                       .replace(OTHER, other).split()))  # fmt: skip
+                from_valkey.append(
+                    nodes[0].execute_command(
+                        *line.replace(ME, own_id).replace(OTHER, other).split()
+                    )
+                )
             except redis.ResponseError as e:
                 from_valkey.append(str(e))
         nodes[0].execute_command(*MOVE.replace(OTHER, other).split())

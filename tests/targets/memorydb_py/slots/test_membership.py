@@ -35,8 +35,11 @@ def test_stopped_node_is_omitted_and_can_be_forgotten() -> None:
         await asyncio.sleep(1)
         for client in clients:
             assert replica.encode() not in await nodes_in_cluster_slots(client)
-            (line,) = (text for text in (await client.ask("CLUSTER NODES")).splitlines()
-                       if text.startswith(ids[replica]))  # fmt: skip
+            (line,) = (
+                text
+                for text in (await client.ask("CLUSTER NODES")).splitlines()
+                if text.startswith(ids[replica])
+            )
             assert b"slave,fail" in line
             assert line.endswith(b"disconnected")
             assert await client.ask(forget) == b"OK"

@@ -271,9 +271,11 @@ def test_older_node_stops_at_the_first_entry_of_a_newer_engine_version() -> None
             shards.start_node(name, **{"engine-version": str(NEWER_VERSION)})
         assert await (await shards.to_primary()).ask("GET {t}by") == b"new"
         shards.start_snapshotter(every=1, version=NEWER_VERSION)
-        while not any(position_from_name(n)
-                      and b"memorydb-version\xc0%c" % NEWER_VERSION in objects.objects[n]
-                      for n in objects.objects):  # fmt: skip
+        while not any(
+            position_from_name(n)
+            and b"memorydb-version\xc0%c" % NEWER_VERSION in objects.objects[n]
+            for n in objects.objects
+        ):
             await asyncio.sleep(0.1)
         # A downgraded node neither reads the new snapshots nor leads.
         shards.kill(second)

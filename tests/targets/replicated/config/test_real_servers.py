@@ -100,9 +100,15 @@ def test_settings_equal_those_of_a_server_that_reads_the_file(
     listed = {each.name for each in run.read_record().target.replaced}
     assert different <= listed
     assert listed == {
-        "bind", "port", "dir", "daemonize", "protected-mode", "enable-debug-command",
-        "replica-announce-ip", "replica-announce-port",
-    }  # fmt: skip
+        "bind",
+        "port",
+        "dir",
+        "daemonize",
+        "protected-mode",
+        "enable-debug-command",
+        "replica-announce-ip",
+        "replica-announce-port",
+    }
 
 
 @pytest.mark.parametrize("target", ["sentinel", "cluster"])

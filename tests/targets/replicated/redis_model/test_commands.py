@@ -186,11 +186,10 @@ def test_lua_tostring_hides_memory_addresses() -> None:
         ("return {ok = 5}", []),
         ("return {err = 1e12}", []),
         ("return {1, nil, 3}", [1]),
-        ("return redis.call('SET', 'k', 0.1) and redis.call('GET', 'k')",
-         b"0.10000000000000001"),
+        ("return redis.call('SET', 'k', 0.1) and redis.call('GET', 'k')", b"0.10000000000000001"),
         ("local ok, why = pcall(redis.call, 'NOSUCH') return type(why)", b"string"),
     ],
-)  # fmt: skip
+)
 def test_script_results_are_converted_as_in_redis(script: str, reply: Any) -> None:
     outcome = execute(State(), (b"EVAL", script.encode(), b"0"), NOW, random.Random(1))
     assert outcome.reply == reply
@@ -214,16 +213,50 @@ def test_random_choices_come_from_the_callers_generator() -> None:
 KEY = st.sampled_from(["a", "b", "c"])
 NUMBER = st.sampled_from(["0", "1", "-1", "5", "100", "-100", "x", str(2**63 - 1)])
 COMMANDS = st.one_of(
-    st.tuples(st.sampled_from(["GET", "INCR", "DECR", "LPOP", "SPOP", "DEL", "TTL", "TYPE",
-                               "PERSIST", "SMEMBERS", "LLEN", "SCARD", "EXISTS"]), KEY),
-    st.tuples(st.sampled_from(["SET", "INCRBY", "APPEND", "RPUSH", "LPUSH", "SADD", "SREM",
-                               "EXPIRE", "PEXPIRE", "SISMEMBER"]), KEY, NUMBER),
+    st.tuples(
+        st.sampled_from(
+            [
+                "GET",
+                "INCR",
+                "DECR",
+                "LPOP",
+                "SPOP",
+                "DEL",
+                "TTL",
+                "TYPE",
+                "PERSIST",
+                "SMEMBERS",
+                "LLEN",
+                "SCARD",
+                "EXISTS",
+            ]
+        ),
+        KEY,
+    ),
+    st.tuples(
+        st.sampled_from(
+            [
+                "SET",
+                "INCRBY",
+                "APPEND",
+                "RPUSH",
+                "LPUSH",
+                "SADD",
+                "SREM",
+                "EXPIRE",
+                "PEXPIRE",
+                "SISMEMBER",
+            ]
+        ),
+        KEY,
+        NUMBER,
+    ),
     st.tuples(st.just("SET"), KEY, NUMBER, st.sampled_from(["NX", "XX", "GET", "KEEPTTL"])),
     st.tuples(st.just("SET"), KEY, NUMBER, st.sampled_from(["EX", "PX", "PXAT"]), NUMBER),
     st.tuples(st.sampled_from(["RPUSH", "SADD", "DEL"]), KEY, KEY, KEY),
     st.tuples(st.just("LRANGE"), KEY, NUMBER, NUMBER),
     st.tuples(st.just("FLUSHALL")),
-)  # fmt: skip
+)
 
 
 @pytest.mark.slow
@@ -242,9 +275,11 @@ def test_replaying_effects_reproduces_the_state(steps, seed: int) -> None:
             assert execute(replica, effect, NEVER, random.Random(0)).effects in ([effect], [])
         assert replica.values == state.values
         assert replica.expires == state.expires
-        changed = {k for k in {*old, *state.values}
-                   if old.get(k) != (v if isinstance(v := state.values.get(k), bytes | None)
-                                      else list(v))}  # fmt: skip
+        changed = {
+            k
+            for k in {*old, *state.values}
+            if old.get(k) != (v if isinstance(v := state.values.get(k), bytes | None) else list(v))
+        }
         assert changed <= set(done.writes), "a changed key was not reported as written"
         assert bool(done.effects) or not changed
     loaded = State()
@@ -261,8 +296,10 @@ def test_every_command_has_an_arity_and_is_found_by_name() -> None:
 
 
 @pytest.mark.slow
-@given(st.lists(st.lists(st.binary(max_size=20), min_size=1, max_size=5), max_size=5),
-       st.lists(st.integers(1, 40), max_size=20))  # fmt: skip
+@given(
+    st.lists(st.lists(st.binary(max_size=20), min_size=1, max_size=5), max_size=5),
+    st.lists(st.integers(1, 40), max_size=20),
+)
 @settings(max_examples=amount(150))
 def test_requests_are_parsed_the_same_however_bytes_are_split(commands, cuts) -> None:
     data = b"".join(pack(c) for c in commands)

@@ -12,8 +12,15 @@ from harness.spec import Spec
 
 @pytest.mark.real
 def test_nodes_are_processes_that_can_be_killed(tmp_path):
-    spec = Spec(target="redis-model", environment="local", workload="set", time_limit_s=2.5, seed=1,
-                rate=100, options={"appendonly": "yes", "appendfsync": "always"})  # fmt: skip
+    spec = Spec(
+        target="redis-model",
+        environment="local",
+        workload="set",
+        time_limit_s=2.5,
+        seed=1,
+        rate=100,
+        options={"appendonly": "yes", "appendfsync": "always"},
+    )
     kill = PlannedFault(at_s=0.5, fault="kill", arguments={"victim": "primary"}, until_s=1.0)
     run = plan_run(tmp_path, "model")
     results = pipeline.run(spec, run, plan=Plan(faults=(kill,)))

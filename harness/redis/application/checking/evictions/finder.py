@@ -69,9 +69,14 @@ class EvictionFinder:
     """
 
     def __init__(
-        self, model: ServerModel, periods: Periods, guessed: Container[AppOperation],
-        must_keep: Callable[[bytes], bool], operations: Sequence[AppOperation], keyspace: Keyspace,
-    ) -> None:  # fmt: skip
+        self,
+        model: ServerModel,
+        periods: Periods,
+        guessed: Container[AppOperation],
+        must_keep: Callable[[bytes], bool],
+        operations: Sequence[AppOperation],
+        keyspace: Keyspace,
+    ) -> None:
         """`guessed` are the writes among `operations` that a fork may have lost."""
         self.vanished: list[Vanished] = []
         self.protected: dict[bytes, dict[int, KeyState]] = {}

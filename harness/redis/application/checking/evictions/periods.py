@@ -39,9 +39,13 @@ class Periods:
             self._by_node[event.node] = range(first, len(self.all))
 
     def before(
-        self, op: AppOperation, earlier: Collection[AppOperation], *, has_ttl: bool,
+        self,
+        op: AppOperation,
+        earlier: Collection[AppOperation],
+        *,
+        has_ttl: bool,
         until: int | None = None,
-    ) -> Iterator[int]:  # fmt: skip
+    ) -> Iterator[int]:
         """Yield the periods that may have evicted a key between the first of `earlier` and `op`.
 
         If `earlier` is empty, all periods before `op` count. `until` replaces the time of `op`.

@@ -55,9 +55,13 @@ class Evictions:
     """
 
     def __init__(
-        self, model: ServerModel, periods: Periods, policy: LossPolicy, search: Search,
+        self,
+        model: ServerModel,
+        periods: Periods,
+        policy: LossPolicy,
+        search: Search,
         account: WriteAccount,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.keys = Counter[Fate]()
         self._model, self._periods, self._policy = model, periods, policy
         self._search, self._account = search, account
@@ -134,9 +138,12 @@ class Evictions:
         ]
 
     def find_concealed(
-        self, finder: EvictionFinder, histories: KeyHistories,
-        unexplained: Sequence[AppOperation], unknown: Collection[bytes],
-    ) -> None:  # fmt: skip
+        self,
+        finder: EvictionFinder,
+        histories: KeyHistories,
+        unexplained: Sequence[AppOperation],
+        unknown: Collection[bytes],
+    ) -> None:
         """Search for the evictions that a replay cannot find, and add them to `finder`.
 
         For example, SADD returns 1 whether or not its set was evicted, and only a later SMEMBERS

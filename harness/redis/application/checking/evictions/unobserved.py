@@ -35,9 +35,12 @@ class Unobserved(NamedTuple):
 
 
 def unobserved_intervals(
-    model: ServerModel, key: bytes, history: Iterable[AppOperation],
-    states: Mapping[int, KeyState], end_ms: int,
-) -> Iterator[Unobserved]:  # fmt: skip
+    model: ServerModel,
+    key: bytes,
+    history: Iterable[AppOperation],
+    states: Mapping[int, KeyState],
+    end_ms: int,
+) -> Iterator[Unobserved]:
     """Yield the intervals of a key.
 
     Args:

@@ -62,9 +62,11 @@ class ItemAccount:
         self._totals: list[tuple[QueueBalance, Counter[str]]] = []
         for queue in summary.balances or ():
             totals = Counter(
-                received=queue.received, waiting=queue.waiting, removed=queue.removed,
+                received=queue.received,
+                waiting=queue.waiting,
+                removed=queue.removed,
                 undetermined=queue.omitted,
-            )  # fmt: skip
+            )
             for item, outcome in self._outcomes(queue):
                 self.entries.append(Entry(item, outcome, self.may_lose(queue.raw_key)))
                 totals[outcome] += 1
@@ -187,8 +189,14 @@ def _missing(
         is_removed = pop is not None or item.fate == "cleared" or (queue.is_traced and not is_exact)
         return item, "removed" if is_removed and survival == "kept" else "undetermined"
     item = replace(
-        item, fate="vanished", since=pop.since, until=pop.until, command=pop.command,
-        connection=pop.connection, node=pop.node, may_recover=item.may_recover or pop.may_recover,
-    )  # fmt: skip
+        item,
+        fate="vanished",
+        since=pop.since,
+        until=pop.until,
+        command=pop.command,
+        connection=pop.connection,
+        node=pop.node,
+        may_recover=item.may_recover or pop.may_recover,
+    )
     is_certain = survival == "kept" and is_exact and pop.limit is not None
     return item, "lost_in_delivery" if is_certain else "undetermined"

@@ -11,9 +11,18 @@ from harness.redis.resp import Command
 
 # Errors by which a server reports that it cannot serve anyone at the moment.
 UNAVAILABLE_CODES: Final = frozenset(
-    {"BUSY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "MISCONF", "NOREPLICAS", "OOM", "TRYAGAIN",
-     "UNBLOCKED"}
-)  # fmt: skip
+    {
+        "BUSY",
+        "CLUSTERDOWN",
+        "LOADING",
+        "MASTERDOWN",
+        "MISCONF",
+        "NOREPLICAS",
+        "OOM",
+        "TRYAGAIN",
+        "UNBLOCKED",
+    }
+)
 REDIRECTIONS: Final = frozenset({"ASK", "MOVED", "REDIRECT"})
 NO_FUNCTION: Final = "Function not found"
 # Errors that persist until the client reconnects, follows a redirection, logs in again, or

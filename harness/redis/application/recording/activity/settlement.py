@@ -60,13 +60,18 @@ def balance_of(account: Account, database: int) -> QueueBalance:
     forgotten = min(account.omitted, totals["removed"])
     pops = [
         LostPop(
-            command=pop.name.decode(), connection=pop.call.connection, node=pop.call.node,
-            since=clock(pop.call.called), until=clock(pop.call.returned), limit=pop.limit,
-            after=clock(pop.after) if pop.after else 0, is_move=pop.name in MOVES,
+            command=pop.name.decode(),
+            connection=pop.call.connection,
+            node=pop.call.node,
+            since=clock(pop.call.called),
+            until=clock(pop.call.returned),
+            limit=pop.limit,
+            after=clock(pop.after) if pop.after else 0,
+            is_move=pop.name in MOVES,
             may_recover=pop.has_backup,
         )
         for pop in account.unanswered
-    ]  # fmt: skip
+    ]
     return QueueBalance(
         key=name_text(account.key),
         raw_key=account.key.decode("latin-1"),
@@ -233,9 +238,12 @@ def _loss(account: Account, item: Item, fate: Fate, pop: Pop, *, may_recover: bo
     call = pop.call
     incident = _incident(account, item, fate, call.called, call.returned)
     return replace(
-        incident, command=pop.name.decode(), connection=call.connection, node=call.node,
+        incident,
+        command=pop.name.decode(),
+        connection=call.connection,
+        node=call.node,
         may_recover=may_recover or incident.may_recover,
-    )  # fmt: skip
+    )
 
 
 def _incident(account: Account, item: Item, fate: Fate, since: int, until: int) -> ItemIncident:

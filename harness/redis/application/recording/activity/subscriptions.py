@@ -164,11 +164,15 @@ class SubscriptionTracker:
             is_gap = wanted.missed > 0 or (time is None and wanted.cause == "dropped")
         if is_gap:
             gap = SubscriptionGap(
-                command=key[0].decode(), channel=name_text(key[1]), cause=wanted.cause,
-                since=wanted.since, renewed=time, missed=wanted.missed,
+                command=key[0].decode(),
+                channel=name_text(key[1]),
+                cause=wanted.cause,
+                since=wanted.since,
+                renewed=time,
+                missed=wanted.missed,
                 retried=max(0, wanted.last_attempt - wanted.since),
                 last_missed=wanted.last_missed if wanted.missed else None,
-            )  # fmt: skip
+            )
             self._gaps.append((gap, wanted.searches))
             if _duration(gap) >= MIN_GRACE_NS:  # the searches go on, as the client may catch up
                 wanted.searches = []

@@ -31,13 +31,18 @@ NOSCRIPT = b"-NOSCRIPT No matching script.\r\n"
 ENTRY = [b"1-0", [b"a", b"b"]]
 SHARDS = {"n1": "s1", "n2": "s1", "n3": "s1", "n4": "s2"}
 CHECKS = {
-    "session-state": SessionState(), "connection-leak": ConnectionLeak(),
-    "stuck": StuckOnError(), "stale-primary": StalePrimary(),
-    "resubscribed": Resubscribed(), "time-to-recover": TimeToRecover(),
-}  # fmt: skip
+    "session-state": SessionState(),
+    "connection-leak": ConnectionLeak(),
+    "stuck": StuckOnError(),
+    "stale-primary": StalePrimary(),
+    "resubscribed": Resubscribed(),
+    "time-to-recover": TimeToRecover(),
+}
 ITEM_CHECKS = {
-    "lost-items": LostItems, "duplicate-deliveries": DuplicateDeliveries, "stalled": StalledConsumer
-}  # fmt: skip
+    "lost-items": LostItems,
+    "duplicate-deliveries": DuplicateDeliveries,
+    "stalled": StalledConsumer,
+}
 SERVER = RecordedCommands()
 
 
@@ -134,9 +139,14 @@ class Scenario:
                 else:
                     frames.write(file, frame)
         return operations(
-            self.path, since=lambda time: time, ahead_ms=0, server=SERVER, shards=SHARDS,
-            monitor=lambda: self.monitor and self.monitor(), **options,
-        )  # fmt: skip
+            self.path,
+            since=lambda time: time,
+            ahead_ms=0,
+            server=SERVER,
+            shards=SHARDS,
+            monitor=lambda: self.monitor and self.monitor(),
+            **options,
+        )
 
     def verdicts(self, end, spec=None, **options):
         """Return the verdicts by check, for an application that exits at `end`."""

@@ -329,9 +329,13 @@ def test_removing_nothing_is_no_concurrent_update(run, reply, result):
 @pytest.mark.parametrize("clean_up", ["DEL k", "EXPIRE k 1", "HDEL k f"])
 @pytest.mark.parametrize(
     ("after", "result"),
-    [(["SET k 1"], "failed"), (["DEL k", "SET k 1"], "failed"), (["DEL k"], "passed"),
-     (["SELECT 3", "SET k 1"], "passed")],
-)  # fmt: skip
+    [
+        (["SET k 1"], "failed"),
+        (["DEL k", "SET k 1"], "failed"),
+        (["DEL k"], "passed"),
+        (["SELECT 3", "SET k 1"], "passed"),
+    ],
+)
 def test_a_clean_up_hides_no_wrong_database(run, in_transaction, clean_up, after, result):
     old = run.open("SELECT 3", "SET k 1")
     if in_transaction:

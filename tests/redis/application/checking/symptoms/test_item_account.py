@@ -293,15 +293,28 @@ def scripts(run, calls):
 def random_command(rng):
     job, (key, other) = rng.choice("abcd"), rng.choices("qr", k=2)
     payload, entries = job.encode(), [[job.encode(), []]]
-    return rng.choice([
-        *[(f"RPUSH {key} {job}", 1), (f"ZADD z 1 {job}", 1), ("XADD s * a b", payload)] * 3,
-        (f"LPOP {key}", payload), (f"LPOP {key}", None), (f"RPOPLPUSH {key} {other}", payload),
-        (f"LRANGE {key} 0 9", [payload]), (f"LREM {key} 1 {job}", 1), (f"LTRIM {key} 0 1", 1),
-        (f"LTRIM {key} 1 -1", 1), (f"DEL {rng.choice('qzs')}", 1), ("ZPOPMIN z", [payload, b"1"]),
-        ("ZRANGEBYSCORE z 0 5", [payload]), (f"ZREM z {job}", 1), ("ZREMRANGEBYSCORE z 0 5", 1),
-        ("XREADGROUP GROUP g c STREAMS s >", [[b"s", entries]]), (f"XACK s g {job}", 1),
-        ("XREAD STREAMS s 0", [[b"s", entries]]), ("XRANGE s - +", entries), ("EVAL x 1 q", 1),
-    ])  # fmt: skip
+    return rng.choice(
+        [
+            *[(f"RPUSH {key} {job}", 1), (f"ZADD z 1 {job}", 1), ("XADD s * a b", payload)] * 3,
+            (f"LPOP {key}", payload),
+            (f"LPOP {key}", None),
+            (f"RPOPLPUSH {key} {other}", payload),
+            (f"LRANGE {key} 0 9", [payload]),
+            (f"LREM {key} 1 {job}", 1),
+            (f"LTRIM {key} 0 1", 1),
+            (f"LTRIM {key} 1 -1", 1),
+            (f"DEL {rng.choice('qzs')}", 1),
+            ("ZPOPMIN z", [payload, b"1"]),
+            ("ZRANGEBYSCORE z 0 5", [payload]),
+            (f"ZREM z {job}", 1),
+            ("ZREMRANGEBYSCORE z 0 5", 1),
+            ("XREADGROUP GROUP g c STREAMS s >", [[b"s", entries]]),
+            (f"XACK s g {job}", 1),
+            ("XREAD STREAMS s 0", [[b"s", entries]]),
+            ("XRANGE s - +", entries),
+            ("EVAL x 1 q", 1),
+        ]
+    )
 
 
 @pytest.mark.slow

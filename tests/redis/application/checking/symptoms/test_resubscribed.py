@@ -20,8 +20,12 @@ def confirmation(command):
     name, channel = command.encode().split()
     count = b"UN" not in name
     return b"*3\r\n$%d\r\n%s\r\n$%d\r\n%s\r\n:%d\r\n" % (
-        len(name), name.lower(), len(channel), channel, count,
-    )  # fmt: skip
+        len(name),
+        name.lower(),
+        len(channel),
+        channel,
+        count,
+    )
 
 
 def subscribe(run, time, command="SUBSCRIBE news", *, until):

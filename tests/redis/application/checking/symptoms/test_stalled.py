@@ -224,10 +224,13 @@ def test_an_incomplete_recording_proves_nothing(tmp_path):
 @pytest.mark.parametrize(
     ("pop", "expected"),
     [
-        ("BLPOP q 0", "failed"), ("BLPOP q 1", "failed"), ("BLPOP q 30", "possible"),
-        ("BLMPOP 30 1 q LEFT", "possible"), ("XREAD BLOCK 30000 STREAMS q $", "possible"),
+        ("BLPOP q 0", "failed"),
+        ("BLPOP q 1", "failed"),
+        ("BLPOP q 30", "possible"),
+        ("BLMPOP 30 1 q LEFT", "possible"),
+        ("XREAD BLOCK 30000 STREAMS q $", "possible"),
     ],
-)  # fmt: skip
+)
 def test_a_reply_into_a_dead_connection_hangs_once_its_timeout_has_passed(tmp_path, pop, expected):
     run = Scenario(tmp_path)
     consumer = run.connect(0)
