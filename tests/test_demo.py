@@ -14,7 +14,7 @@ from harness.cli import run_command
 from harness.errors import EnvironmentFailed, UsageError
 from harness.redis import demo
 from harness.redis.demo import DEMO_RUNS, DemoRun, drawing, scenarios
-from harness.redis.demo.outcome import Outcome, execute_demo_run, panels_of
+from harness.redis.demo.outcome import DemoOutcome, execute_demo_run, panels_of
 from harness.redis.demo.page import write_page
 from harness.redis.demo.script import ScriptRecorder
 from harness.redis.demo.transcript import Command, Transcript
@@ -46,7 +46,7 @@ FIND_MISPLACED_LABELS = """[...document.querySelectorAll("svg.demo text")].filte
 
 
 @pytest.fixture(scope="module")
-def outcomes(tmp_path_factory: pytest.TempPathFactory) -> list[Outcome]:
+def outcomes(tmp_path_factory: pytest.TempPathFactory) -> list[DemoOutcome]:
     """The outcomes of all of the demo's runs, on simulated servers."""
     results = tmp_path_factory.mktemp("demo")
     return [
@@ -69,7 +69,7 @@ def read_main_element(page: Path) -> str:
 
 
 @pytest.mark.system
-def test_each_script_has_its_expected_replies_and_verdict(outcomes: list[Outcome]) -> None:
+def test_each_script_has_its_expected_replies_and_verdict(outcomes: list[DemoOutcome]) -> None:
     assert [panel.conclusion for panel in panels_of(outcomes) if not panel.as_expected] == []
     for outcome in outcomes:
         assert outcome.results is not None
@@ -82,7 +82,7 @@ def test_each_script_has_its_expected_replies_and_verdict(outcomes: list[Outcome
 
 
 @pytest.mark.system
-def test_the_read_is_lost_on_redis_and_blocked_on_memorydb(outcomes: list[Outcome]) -> None:
+def test_the_read_is_lost_on_redis_and_blocked_on_memorydb(outcomes: list[DemoOutcome]) -> None:
     redis, memorydb = panels_of(outcomes)[:2]
     commands = redis.outcome.transcript.commands
     wrong = [(each.text, each.reply) for each in commands if redis.contradicts(each)]
@@ -93,7 +93,7 @@ def test_the_read_is_lost_on_redis_and_blocked_on_memorydb(outcomes: list[Outcom
 
 
 @pytest.mark.system
-def test_the_checkers_find_the_replica_stale_and_converged(outcomes: list[Outcome]) -> None:
+def test_the_checkers_find_the_replica_stale_and_converged(outcomes: list[DemoOutcome]) -> None:
     results, transcript = outcomes[2].results, outcomes[2].transcript
     assert results is not None
     replica = next(each.node for each in transcript.commands if each.client == "C")
@@ -105,7 +105,7 @@ def test_the_checkers_find_the_replica_stale_and_converged(outcomes: list[Outcom
 
 
 @pytest.mark.system
-def test_readme_picture_is_up_to_date(outcomes: list[Outcome]) -> None:
+def test_readme_picture_is_up_to_date(outcomes: list[DemoOutcome]) -> None:
     """The picture comes from real servers, so this also compares the simulation with them."""
     svg = drawing.standalone_svg(panels_of(outcomes[:2]))
     assert svg == PICTURE.read_text(encoding="utf-8"), "run: python docs/scripts/demo_picture.py"
@@ -179,7 +179,7 @@ def test_a_script_that_fails_keeps_its_transcript(
 
 
 @pytest.mark.system
-def test_replies_are_html_escaped_on_the_page(outcomes: list[Outcome], tmp_path: Path) -> None:
+def test_replies_are_html_escaped_on_the_page(outcomes: list[DemoOutcome], tmp_path: Path) -> None:
     command = Command(
         client="B",
         node="n1",
@@ -191,14 +191,14 @@ def test_replies_are_html_escaped_on_the_page(outcomes: list[Outcome], tmp_path:
         reply="<i>&</i>" * 20,
     )
     first = outcomes[0]
-    odd = Outcome(first.side, first.run, Transcript([command]), "<i>", first.results)
+    odd = DemoOutcome(first.side, first.run, Transcript([command]), "<i>", first.results)
     write_page(tmp_path / "demo.html", [odd, *outcomes[1:]])
     assert "<i>" not in read_main_element(tmp_path / "demo.html")
 
 
 @pytest.mark.real
 def test_the_page_is_legible_in_a_browser(
-    outcomes: list[Outcome], tmp_path: Path, browser: Chrome, request: pytest.FixtureRequest
+    outcomes: list[DemoOutcome], tmp_path: Path, browser: Chrome, request: pytest.FixtureRequest
 ) -> None:
     page = Page(browser)
     request.addfinalizer(page.reset_browser)

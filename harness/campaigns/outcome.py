@@ -1,4 +1,4 @@
-"""Executes one run of a hunt or self-test, and summarizes it as an `Outcome`."""
+"""Executes one run of a hunt or self-test, and summarizes it as an `RunSummary`."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from harness.spec import Spec
 from harness.verdicts import FAILED, UNDECIDED, UNKNOWN, Valid
 from harness.violations import ViolationType, type_of
 from harness.violations.checks import checks_that_warn
-from harness.violations.harm import Difference
+from harness.violations.harm import FailedComparison
 
 # Workers receive the password in this environment variable, since a `Spec` never contains it.
 PASSWORD_ENV_VAR = PASSWORD_VARIABLE
@@ -86,7 +86,7 @@ class RunFailure(msgspec.Struct, frozen=True, omit_defaults=True):
     reproduction: list[str] = []
     fingerprint: str = ""
     clues: Clues = Clues()
-    difference: Difference | None = None
+    difference: FailedComparison | None = None
 
 
 class UnknownCause(msgspec.Struct, frozen=True):
@@ -101,7 +101,7 @@ class UnknownCause(msgspec.Struct, frozen=True):
     why: str
 
 
-class Outcome(msgspec.Struct, frozen=True, kw_only=True):
+class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     """The summary of a run.
 
     Attributes:
@@ -175,7 +175,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
         claim, kind = self.violations[0]
         return self.signatures[0] if self.signatures else Signature(claim=claim, kind=kind)
 
-    def without_accepted(self, baseline: Sequence[KnownFailure]) -> Outcome:
+    def without_accepted(self, baseline: Sequence[KnownFailure]) -> RunSummary:
         """Return the outcome without the application's failures that the baseline lists."""
         failed = [claim for claim, _ in self.violations if claim in checks_that_warn()]
         accepted = {name for k in baseline if k.applies_to(self.spec) for name in k.claims(failed)}
@@ -189,7 +189,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
         )
 
 
-def run_one(spec: Spec, folder: Path, fixed: Collection[str] | None = None) -> Outcome:
+def run_one(spec: Spec, folder: Path, fixed: Collection[str] | None = None) -> RunSummary:
     """Execute and check a run in a new folder. Raises `UsageError` for an impossible spec.
 
     `fixed` names the fields of the spec that the user chose; None means all.
@@ -205,7 +205,7 @@ def run_one(spec: Spec, folder: Path, fixed: Collection[str] | None = None) -> O
         except UsageError:
             raise
         except HarnessError as e:  # for example, the target does not start
-            outcome = Outcome(spec=spec, verdict=UNKNOWN, error=str(e))
+            outcome = RunSummary(spec=spec, verdict=UNKNOWN, error=str(e))
     return msgspec.structs.replace(
         outcome,
         spec=spec,
@@ -217,7 +217,7 @@ def run_one(spec: Spec, folder: Path, fixed: Collection[str] | None = None) -> O
     )
 
 
-def outcome_of(judged: CheckedRun, fixed: Collection[str] | None = None) -> Outcome:
+def outcome_of(judged: CheckedRun, fixed: Collection[str] | None = None) -> RunSummary:
     """Summarize a checked run. See `run_one` for `fixed`."""
     results, record = judged.results, judged.record
     found = unexpected_violations(judged, fixed) if results.valid is False else []
@@ -228,7 +228,7 @@ def outcome_of(judged: CheckedRun, fixed: Collection[str] | None = None) -> Outc
         failed = [name for name in application.checks if name in results.required_checks]
         signatures += [Signature(claim=name, id=name, kind=name) for name in failed]
         worst = worst or application.headline
-    return Outcome(
+    return RunSummary(
         spec=record.spec,
         verdict=results.valid,
         headline=worst or results.headline or results.why,

@@ -33,7 +33,7 @@ SHOWN_HASH_DIGITS = 12
 
 
 @dataclass(frozen=True, kw_only=True)
-class Difference:
+class LineDifference:
     """The first line in which two files differ.
 
     Attributes:
@@ -60,7 +60,7 @@ class Replay:
 
     first: Hashes
     second: Hashes
-    differences: Sequence[Difference]
+    differences: Sequence[LineDifference]
     notes: Sequence[str]
 
     @property
@@ -131,7 +131,7 @@ def _execute_again(run: Run, into: Run) -> None:
     execute(record.spec, into, plan=record.whole_plan, password=password, trace=True)
 
 
-def _first_trace_difference(run: Run, replayed: Run, folder: Path) -> Difference | None:
+def _first_trace_difference(run: Run, replayed: Run, folder: Path) -> LineDifference | None:
     """Compare the replay's trace with the original's, or else with that of a second replay."""
     if run.trace.exists():
         return first_difference("trace", run.trace, replayed.trace)
@@ -151,12 +151,12 @@ def _first_trace_difference(run: Run, replayed: Run, folder: Path) -> Difference
     return first_difference("trace of two replays", replayed.trace, third.trace)
 
 
-def first_difference(what: str, one: Path, other: Path) -> Difference | None:
+def first_difference(what: str, one: Path, other: Path) -> LineDifference | None:
     """Return the first difference of two text files, line by line, or None."""
     before: list[str] = []
     for number, (a, b) in enumerate(zip_longest(_read_lines(one), _read_lines(other)), 1):
         if a != b:
-            return Difference(what=what, line=number, before=before, first=a, second=b)
+            return LineDifference(what=what, line=number, before=before, first=a, second=b)
         before = [*before[1 - CONTEXT_LINES :], str(a)]
     return None
 

@@ -22,7 +22,7 @@ from harness.campaigns.engine import Executor, Job, execute
 from harness.campaigns.hunt.generator import SIMULATED, SpecGenerator
 from harness.campaigns.journal import append_entry, read_entries
 from harness.campaigns.load import cpu_time
-from harness.campaigns.outcome import Outcome, run_one
+from harness.campaigns.outcome import RunSummary, run_one
 from harness.campaigns.workers import collect_files, isolated, unpack
 from harness.checkers.health.global_invariants import OBSERVER_CHECK
 from harness.errors import UsageError
@@ -137,7 +137,7 @@ def find_bug(search: BugSearch, folder: Path) -> SearchResult:
         except UsageError as e:
             if not result.runs:  # every other run would fail in the same way
                 raise
-            outcome = Outcome(spec=spec, verdict=UNKNOWN, error=str(e))
+            outcome = RunSummary(spec=spec, verdict=UNKNOWN, error=str(e))
         if bug is not None:
             outcome = _without_observer(outcome)
         generator.record(result.runs, spec, outcome.guidance)
@@ -162,12 +162,12 @@ def find_bug(search: BugSearch, folder: Path) -> SearchResult:
     return result
 
 
-def _without_observer(outcome: Outcome) -> Outcome:
+def _without_observer(outcome: RunSummary) -> RunSummary:
     violations = [(claim, kind) for claim, kind in outcome.violations if claim != OBSERVER_CHECK]
     return msgspec.structs.replace(outcome, violations=violations)
 
 
-def _is_caused_by_bug(outcome: Outcome, suspected: set[str]) -> bool | None:
+def _is_caused_by_bug(outcome: RunSummary, suspected: set[str]) -> bool | None:
     """Return whether a run triggered the bug, and its failure disappears with the bug disabled.
 
     On real processes, a failure that a busy machine caused would disappear too. So the run without
@@ -205,7 +205,7 @@ def _simulation_passes(spec: Spec) -> bool:
     return _simulated_controls[key]
 
 
-def _repetitions(spec: Spec) -> Iterator[Outcome]:
+def _repetitions(spec: Spec) -> Iterator[RunSummary]:
     """Execute a spec on demand, without keeping its files."""
     for _ in range(MAX_REAL_REPEATS):
         with tempfile.TemporaryDirectory(prefix="harness-hunt-") as folder:

@@ -19,7 +19,7 @@ from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.verdicts import Basis
 from harness.violations import ViolationType, format_violation_count, type_of
-from harness.violations.harm import Difference
+from harness.violations.harm import FailedComparison
 from harness.violations.wording import (
     answered_by,
     at_node,
@@ -113,7 +113,7 @@ class Finding(msgspec.Struct, kw_only=True):
     summary: str = ""
     reproduction: list[str] = []
     basis: Basis | None = None
-    difference: Difference | None = None
+    difference: FailedComparison | None = None
 
 
 class _Candidate(msgspec.Struct, kw_only=True):
@@ -201,7 +201,7 @@ class Findings:
         wrong: Pair | None = None,
         cause: str = "",
         reproduction: Sequence[str] = (),
-        failed_comparison: Difference | None = None,
+        failed_comparison: FailedComparison | None = None,
         lost: Iterable[Pair] = (),
         more: Iterable[Row] = (),
         severity: float = 0,

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from harness.history.operations import Pair
     from harness.history.recorded import Recorded
     from harness.violations import ViolationType
-    from harness.violations.harm import Difference
+    from harness.violations.harm import FailedComparison
 
 
 class Extent(NamedTuple):
@@ -93,7 +93,7 @@ class Ranking:
         extent: Extent,
         *,
         value: Any = None,
-        difference: Difference | None = None,
+        difference: FailedComparison | None = None,
         severity: float = 0,
     ) -> Priority:
         """Return the sort key of a counterexample.

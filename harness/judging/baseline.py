@@ -95,7 +95,7 @@ def read_baseline(path: Path) -> list[KnownFailure]:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Outcome:
+class BaselineOutcome:
     """The result of a run after the baseline, a list of known failures, is applied.
 
     Attributes:
@@ -153,7 +153,7 @@ class Gate:
             allow_unknown=self.allow_unknown and is_unknown,
         )
 
-    def outcome(self, spec: Spec | None, results: Results) -> Outcome:
+    def outcome(self, spec: Spec | None, results: Results) -> BaselineOutcome:
         """Return the outcome of a run, or of a history file, which has no spec."""
         claims = results.deciding_checks
         entries = [k for k in self.baseline if results.expect != "invalid" and k.applies_to(spec)]
@@ -170,7 +170,7 @@ class Gate:
                 headline += f". {application.headline}"
         elif cause and application is not None and claims[cause].of_application:
             why = f"{application.label}: {application.why}"
-        return Outcome(
+        return BaselineOutcome(
             code=worst_code(results.exit_codes(known, allow_unknown=self.allow_unknown).values()),
             why=why,
             headline=headline,

@@ -29,7 +29,7 @@ from harness.history.recorded import Recorded
 from harness.models.transactions import in_group
 from harness.verdicts import Basis
 from harness.violations import TYPES, Rank, ViolationType, type_of
-from harness.violations.harm import Difference
+from harness.violations.harm import FailedComparison
 
 
 class DescribedOp(msgspec.Struct, frozen=True, kw_only=True):
@@ -85,7 +85,7 @@ class Violation(msgspec.Struct, frozen=True, kw_only=True):
         return [] if self.finding is None else self.finding.reproduction
 
     @property
-    def difference(self) -> Difference | None:
+    def difference(self) -> FailedComparison | None:
         return None if self.finding is None else self.finding.difference
 
     def record(self) -> ViolationRecord:

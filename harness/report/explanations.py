@@ -30,7 +30,7 @@ from harness.report.drawings import cycle, picture
 from harness.report.drawings.bars import Operation, ValueHighlighter, operation
 from harness.report.drawings.commands import CommandLabels
 from harness.report.drawings.fault_markers import FaultMarks, Mark
-from harness.violations.harm import Difference
+from harness.violations.harm import FailedComparison
 
 # Matches the prefix of a successful outcome, which explanations omit. Earlier releases stored
 # success as "answered".
@@ -90,7 +90,7 @@ class Explanation(msgspec.Struct, frozen=True, kw_only=True):
     others: Sequence[str] = ()
     timed: bool = True
     reproduction: Sequence[str] = ()
-    difference: Difference | None = None
+    difference: FailedComparison | None = None
 
     @property
     def has_slow_injection(self) -> bool:

@@ -8,7 +8,8 @@ from typing import Final
 
 import msgspec
 
-# The label of each class, the most harmful first. A violation without a `Difference` has the class
+# The label of each class, the most harmful first. A violation without a `FailedComparison` has the
+class
 # that its rank names. Unlike in `RANKS`, data loss precedes a crash, which a restart repairs.
 HARMS: Final = {
     "lost": "data loss",
@@ -24,7 +25,7 @@ HARMS: Final = {
 }
 
 
-class Difference(msgspec.Struct, frozen=True, kw_only=True):
+class FailedComparison(msgspec.Struct, frozen=True, kw_only=True):
     """The summary of a failed comparison.
 
     Attributes:

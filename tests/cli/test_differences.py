@@ -5,7 +5,7 @@ import shlex
 import pytest
 
 from harness.campaigns.hunt import page
-from harness.campaigns.outcome import Outcome, RunFailure, Signature
+from harness.campaigns.outcome import RunFailure, RunSummary, Signature
 from harness.cli.output.hunts import print_hunt
 from harness.cli.output.verdict import print_checks
 from harness.cli.selftest import _progress_text
@@ -18,7 +18,7 @@ from harness.redis import known_bugs
 from harness.redis.differential.checker import CHECKS, NoMismatches
 from harness.redis.version import Version
 from harness.spec import Spec
-from harness.violations.harm import Difference
+from harness.violations.harm import FailedComparison
 from tests.support.runs.hunts import read_page_text, run_hunt
 
 
@@ -58,7 +58,9 @@ def test_a_crash_or_a_broken_reply_in_a_comparison_fails_execution(fields) -> No
 
 
 def test_a_hunt_begins_with_data_loss_and_fits_a_log(tmp_path, capsys, monkeypatch) -> None:
-    difference = Difference(harm="data", title="The copy differs", expected="[a]", actual="[b]")
+    difference = FailedComparison(
+        harm="data", title="The copy differs", expected="[a]", actual="[b]"
+    )
     failures = [
         RunFailure(Signature(claim="c", id=id, kind=id), f"<{id}> " * 30, difference=own)
         for id, own in {
@@ -69,7 +71,7 @@ def test_a_hunt_begins_with_data_loss_and_fits_a_log(tmp_path, capsys, monkeypat
     ]
     spec = Spec(options={f"setting-{n}": "a --b" for n in range(20)})
     bugs = [b.label for b in known_bugs.KNOWN_BUGS if b.affects(Version.parse("Redis 8.6.0"))]
-    outcome = Outcome(
+    outcome = RunSummary(
         spec=spec,
         verdict=False,
         violations=[("c", "c")],

@@ -7,7 +7,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from harness.campaigns.hunt.sweep import has_sweep_part
-from harness.campaigns.outcome import Outcome
+from harness.campaigns.outcome import RunSummary
 from harness.history.differential_events import AVOID_OPTION
 from harness.random_streams import stream
 from harness.spec import Spec
@@ -30,7 +30,7 @@ class Avoidance:
     def __init__(self) -> None:
         self._crashes: dict[tuple[str, str], bool] = {}  # by workload and trigger
 
-    def record(self, outcome: Outcome) -> None:
+    def record(self, outcome: RunSummary) -> None:
         for failure in outcome.failures:
             key = outcome.spec.workload, failure.clues.trigger
             if failure.clues.trigger and not self._crashes.get(key):

@@ -31,7 +31,7 @@ from harness.campaigns.hunt.space import SIMULATED
 from harness.campaigns.hunt.sweep import SweepSchedule
 from harness.campaigns.journal import StateFile, append_entry, read_entries
 from harness.campaigns.load import cpu_time
-from harness.campaigns.outcome import Outcome, Signature, outcome_of, run_one
+from harness.campaigns.outcome import RunSummary, Signature, outcome_of, run_one
 from harness.campaigns.replay import replay
 from harness.campaigns.shrinking.real_trials import ReproductionRate, can_repeat
 from harness.campaigns.shrinking.shrink import REAL_BUDGET_S, shrink
@@ -251,10 +251,10 @@ class RunEntry(msgspec.Struct, frozen=True):
 
     number: int
     spent_s: float
-    outcome: Outcome
+    outcome: RunSummary
 
 
-def latest_unknown(runs: Sequence[RunEntry]) -> Outcome | None:
+def latest_unknown(runs: Sequence[RunEntry]) -> RunSummary | None:
     """Return the outcome of the last run whose verdict is unknown, if there is one."""
     return next((run.outcome for run in reversed(runs) if run.outcome.verdict == UNKNOWN), None)
 
@@ -503,7 +503,9 @@ class Hunt:
         if group.shrunk:
             self._listener.on_group(group, self._groups.report(group))
 
-    def _finish_run(self, number: int, future: Future[tuple[Outcome, bytes]]) -> Outcome | None:
+    def _finish_run(
+        self, number: int, future: Future[tuple[RunSummary, bytes]]
+    ) -> RunSummary | None:
         spec, files = self._specs.pop(number), b""
         try:
             outcome, files = future.result()
@@ -517,9 +519,9 @@ class Hunt:
             # The first run is the plainest, so its error is likely to lie in the user's options.
             if number == 0 and not self._state.conclusive_runs:
                 raise
-            outcome = Outcome(spec=spec, verdict=UNKNOWN, error=str(e))
+            outcome = RunSummary(spec=spec, verdict=UNKNOWN, error=str(e))
         except Exception as e:  # an error in one run must not end the hunt
-            outcome = Outcome(spec=spec, verdict=UNKNOWN, error=describe_exception(e))
+            outcome = RunSummary(spec=spec, verdict=UNKNOWN, error=describe_exception(e))
         spent_s = self._spent_s() + (outcome.cpu_s if self._options.simulated else 0)
         outcome = outcome.without_accepted(self._options.baseline)
         entry = RunEntry(number, round(spent_s, 2), outcome)
@@ -570,7 +572,7 @@ class Hunt:
             return []
         return self._groups.add(entry.number, outcome, entry.spent_s, files)
 
-    def _record_known_bugs(self, outcome: Outcome) -> None:
+    def _record_known_bugs(self, outcome: RunSummary) -> None:
         state, self._server = self._state, self._server or outcome.server
         new = {*outcome.known_bugs} - {*state.known_bugs}
         state.known_bugs = sorted({*state.known_bugs, *new})
@@ -585,7 +587,7 @@ class Hunt:
 
 def run_job(
     spec: Spec, fixed: Sequence[str] | None = None, secrets: Mapping[str, str] = {}
-) -> tuple[Outcome, bytes]:
+) -> tuple[RunSummary, bytes]:
     """Return the outcome of a run, and its files if they may be stored."""
     with exporting(secrets), tempfile.TemporaryDirectory(prefix="harness-hunt-") as folder:
         outcome = run_one(spec, Path(folder) / "run", fixed)

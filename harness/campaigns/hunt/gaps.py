@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable
 
 import msgspec
 
-from harness.campaigns.outcome import Outcome
+from harness.campaigns.outcome import RunSummary
 from harness.judging.headline import INCONCLUSIVE
 from harness.verdicts import UNKNOWN
 
@@ -40,7 +40,7 @@ class Unexercised(msgspec.Struct, kw_only=True):
                 found.settings.append(choice)
         return found
 
-    def record(self, outcome: Outcome, choices: Collection[str]) -> None:
+    def record(self, outcome: RunSummary, choices: Collection[str]) -> None:
         """Remove what a run has exercised. `choices` are those of its spec."""
         if outcome.error:
             return
@@ -66,7 +66,7 @@ def _without(names: list[str], used: Collection[str]) -> list[str]:
     return [name for name in names if name not in used]
 
 
-def unknown_reason(outcome: Outcome) -> str:
+def unknown_reason(outcome: RunSummary) -> str:
     """Return the name by which inconclusive runs are grouped.
 
     Errors and the runs of earlier releases have no reason code. They are grouped by the first

@@ -20,7 +20,7 @@ import msgspec
 from harness import pipeline
 from harness.campaigns.clues import Clues, crash_error
 from harness.campaigns.independent import fingerprint
-from harness.campaigns.outcome import Outcome, RunFailure, Signature, outcome_of
+from harness.campaigns.outcome import RunFailure, RunSummary, Signature, outcome_of
 from harness.campaigns.shrinking.real_trials import ReproductionRate
 from harness.campaigns.shrinking.shrink import update_plan_path
 from harness.campaigns.workers import unpack
@@ -29,7 +29,7 @@ from harness.pipeline import CheckedRun
 from harness.recordings import redact_long_values
 from harness.results import Run, write_whole
 from harness.violations import type_of
-from harness.violations.harm import Difference, harm_order
+from harness.violations.harm import FailedComparison, harm_order
 from harness.violations.table import slug
 
 FOUND, SHRUNK, COMMANDS = "found", "shrunk", "again.txt"
@@ -87,7 +87,7 @@ class Group(msgspec.Struct, kw_only=True):
     merged: dict[str, str] = {}
     error: str = ""
     bug: str = ""
-    difference: Difference | None = None
+    difference: FailedComparison | None = None
     harm: str = ""
     replays: bool | None = None
 
@@ -198,7 +198,7 @@ class FailureGroups:
             links.append(symptom)
         return {group.folder, *filter(None, links)}
 
-    def add(self, number: int, outcome: Outcome, spent_s: float, files: bytes) -> list[Group]:
+    def add(self, number: int, outcome: RunSummary, spent_s: float, files: bytes) -> list[Group]:
         """Add a run to the group of each of its independent failures. Return the new groups.
 
         Args:
@@ -233,7 +233,7 @@ class FailureGroups:
                     self._update_from_run(group, SHRUNK, pipeline.load_checked_run(shrunk))
         return new
 
-    def _offer_example(self, group: Group, failure: RunFailure, outcome: Outcome) -> None:
+    def _offer_example(self, group: Group, failure: RunFailure, outcome: RunSummary) -> None:
         """Describe a group by its clearest failure, so that it blames no unnecessary fault."""
         clues, best = failure.clues, self._examples.get(group.folder)
         clarity = bool(clues.trigger), bool(failure.reproduction), outcome.faults == []
@@ -260,7 +260,9 @@ class FailureGroups:
         best = min(matching, key=lambda each: each.kind != signature.kind, default=None)
         return None if best is None else self._groups[best]
 
-    def _create(self, signature: Signature, number: int, outcome: Outcome, spent_s: float) -> Group:
+    def _create(
+        self, signature: Signature, number: int, outcome: RunSummary, spent_s: float
+    ) -> Group:
         group = self._groups[signature] = Group(
             claim=signature.claim,
             id=signature.type.id,

@@ -10,9 +10,9 @@ from typing import Any, Final
 from harness.checkers.convergence.counters import check_counter
 from harness.checkers.convergence.key_history import (
     Call,
+    ConvergenceViolation,
     KeyHistory,
     KeyResult,
-    Violation,
     unsupported,
 )
 from harness.checkers.convergence.queues import check_queue
@@ -36,7 +36,7 @@ MAX_SHOWN_ADDS: Final = 20  # with more adds, a counter's counterexample shows o
 OUTCOME_SUFFIXES: Final = {"ok": "", "fail": ", which failed", "info": ", with unknown outcome"}
 
 
-def _shown_calls(violation: Violation) -> tuple[list[Call], int]:
+def _shown_calls(violation: ConvergenceViolation) -> tuple[list[Call], int]:
     """Return the operations that show a violation, and the number of adds that are only counted."""
     wrong = violation.wrong
     context = [c for c in violation.context if violation.elements or c.start < wrong.end]
@@ -46,14 +46,14 @@ def _shown_calls(violation: Violation) -> tuple[list[Call], int]:
     return [involved[start] for start in sorted(involved)], len(context) if is_abbreviated else 0
 
 
-def _priority(violation: Violation, ranking: Ranking) -> Priority:
+def _priority(violation: ConvergenceViolation, ranking: Ranking) -> Priority:
     calls, _ = _shown_calls(violation)
     extent = ranking.extent([call.pair for call in calls])
     value = next(iter(violation.elements), None)
     return ranking.priority(TYPES[violation.id], extent, value=value)
 
 
-def counterexample(violation: Violation, key: Hashable) -> Witness:
+def counterexample(violation: ConvergenceViolation, key: Hashable) -> Witness:
     """Return the operations that show a violation, with a sentence that explains it.
 
     `key` is None if the history has no keys.
@@ -340,7 +340,7 @@ def _invalid_verdict(
     results: Mapping[Hashable, KeyResult], evidence: dict[str, Any], ranking: Ranking
 ) -> Verdict:
     """Return the verdict with the clearest counterexample of each type of violation."""
-    by_id: dict[str, list[tuple[Hashable, Violation]]] = {}
+    by_id: dict[str, list[tuple[Hashable, ConvergenceViolation]]] = {}
     for key, result in results.items():
         for violation in result.violations:
             by_id.setdefault(violation.id, []).append((key, violation))

@@ -17,9 +17,9 @@ from typing import Final
 
 from harness.checkers.convergence.key_history import (
     Call,
+    ConvergenceViolation,
     KeyHistory,
     KeyResult,
-    Violation,
     unsupported,
 )
 from harness.history.sentences import format_count
@@ -140,7 +140,9 @@ def check_counter(counter: KeyHistory, initial: int) -> KeyResult:
     return result
 
 
-def _out_of_range(adds: list[Call], reads: list[Call], initial: int) -> Iterator[Violation]:
+def _out_of_range(
+    adds: list[Call], reads: list[Call], initial: int
+) -> Iterator[ConvergenceViolation]:
     """Yield the reads that are too high or too low for any subset of the adds invoked so far."""
     amounts = [amount(add) for add in adds]
     least = most = initial
@@ -153,7 +155,7 @@ def _out_of_range(adds: list[Call], reads: list[Call], initial: int) -> Iterator
         # A read of nil is always allowed, since a stale replica may not have the counter yet.
         if read.value is not None and not least <= amount(read) <= most:
             fields = {"sum": amount(read), "least": least, "most": most}
-            yield Violation("counter-out-of-range", read, context=adds, fields=fields)
+            yield ConvergenceViolation("counter-out-of-range", read, context=adds, fields=fields)
 
 
 def _check_final_reads(
@@ -170,7 +172,9 @@ def _check_final_reads(
     for read, is_explained in zip(final, explained, strict=True):
         if is_explained is False:
             fields = {"sum": amount(read), "acknowledged": base, "indeterminate": len(optional)}
-            violation = Violation("final-sum-unexplained", read, context=adds, fields=fields)
+            violation = ConvergenceViolation(
+                "final-sum-unexplained", read, context=adds, fields=fields
+            )
             result.violations.append(violation)
     result.violations = result.violations or list(_divergent_final_reads(final, adds, sums))
     if None in explained:
@@ -198,7 +202,7 @@ def _check_final_reads(
 
 def _divergent_final_reads(
     final: list[Call], adds: list[Call], sums: SubsetSums
-) -> Iterator[Violation]:
+) -> Iterator[ConvergenceViolation]:
     """Yield a violation for successive final reads of a counter that contradict each other.
 
     A difference is legal only if adds that took effect late can account for it.
@@ -208,4 +212,6 @@ def _divergent_final_reads(
         changes = [change] if first.end < wrong.start else [change, -change]
         if all(sums.has(each) is False for each in changes):
             fields = {"sum": amount(wrong), "earlier": amount(first)}
-            yield Violation("final-sums-differ", wrong, first, context=adds, fields=fields)
+            yield ConvergenceViolation(
+                "final-sums-differ", wrong, first, context=adds, fields=fields
+            )

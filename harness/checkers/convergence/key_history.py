@@ -69,7 +69,7 @@ class KeyHistory:
         return [r for r in self.reads[:-1] if r.start > self.last_add and r.end > last.start]
 
 
-class Violation(NamedTuple):
+class ConvergenceViolation(NamedTuple):
     """The data of a violation, from which its message and counterexample are built.
 
     Attributes:
@@ -98,7 +98,7 @@ class KeyResult:
         counts: Numbers for the evidence. `confirmed` counts the adds that final reads include.
     """
 
-    violations: list[Violation] = field(default_factory=list)
+    violations: list[ConvergenceViolation] = field(default_factory=list)
     undecided: str = ""
     counts: Counter[str] = field(default_factory=Counter)
 

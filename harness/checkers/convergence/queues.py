@@ -5,7 +5,12 @@ from __future__ import annotations
 from collections.abc import Hashable
 from operator import attrgetter
 
-from harness.checkers.convergence.key_history import Call, KeyHistory, KeyResult, Violation
+from harness.checkers.convergence.key_history import (
+    Call,
+    ConvergenceViolation,
+    KeyHistory,
+    KeyResult,
+)
 from harness.history.columns import freeze
 from harness.history.sentences import format_count
 
@@ -25,9 +30,11 @@ def check_queue(queue: KeyHistory) -> KeyResult:
     for element, (first, *_) in deliveries.items():
         earlier = [add for add in enqueues.get(element, ()) if add.start < first.end]
         if not earlier:
-            result.violations.append(Violation("element-never-pushed", first, None, [element]))
+            result.violations.append(
+                ConvergenceViolation("element-never-pushed", first, None, [element])
+            )
         elif all(add.failed for add in earlier):
-            violation = Violation("failed-push-visible", first, earlier[-1], [element])
+            violation = ConvergenceViolation("failed-push-visible", first, earlier[-1], [element])
             result.violations.append(violation)
     for element, adds in enqueues.items():
         received = deliveries.get(element, [])
@@ -60,7 +67,9 @@ def _check_losses(queue: KeyHistory, deliveries: CallsByElement, result: KeyResu
     if last and len(gone) > queue.indeterminate_reads:
         fields = {"open_pops": queue.indeterminate_reads}
         result.violations += [
-            Violation("queue-element-lost", last, add, [freeze(add.value)], fields=fields)
+            ConvergenceViolation(
+                "queue-element-lost", last, add, [freeze(add.value)], fields=fields
+            )
             for add in gone
         ]
     else:

@@ -9,9 +9,9 @@ from operator import attrgetter
 
 from harness.checkers.convergence.key_history import (
     Call,
+    ConvergenceViolation,
     KeyHistory,
     KeyResult,
-    Violation,
     unsupported,
 )
 from harness.history.columns import freeze
@@ -65,7 +65,7 @@ class _SetCheck:
         if element not in self._presence_proofs or proof.end < self._presence_proofs[element].end:
             self._presence_proofs[element] = proof
 
-    def _impossible_elements(self) -> Iterator[Violation]:
+    def _impossible_elements(self) -> Iterator[ConvergenceViolation]:
         """Yield a violation for each duplicated element, and each element without a possible add.
 
         Every other element that a read returned is recorded as proven to be present.
@@ -82,18 +82,20 @@ class _SetCheck:
                     if times > 1 and element not in duplicated:
                         duplicated.add(element)
                         fields = {"times": times}
-                        yield Violation("element-duplicated", read, None, [element], (), fields)
+                        yield ConvergenceViolation(
+                            "element-duplicated", read, None, [element], (), fields
+                        )
             for element in sorted(distinct - seen, key=repr):
                 seen.add(element)
                 adds = [a for a in self._adds_by_element.get(element, ()) if a.start < read.end]
                 if not adds:
-                    yield Violation("element-never-added", read, None, [element])
+                    yield ConvergenceViolation("element-never-added", read, None, [element])
                 elif all(add.failed for add in adds):
-                    yield Violation("failed-add-visible", read, adds[-1], [element])
+                    yield ConvergenceViolation("failed-add-visible", read, adds[-1], [element])
                 else:
                     self._record_presence_proof(element, read)
 
-    def _missing_elements(self) -> Iterator[Violation]:
+    def _missing_elements(self) -> Iterator[ConvergenceViolation]:
         """Yield a violation for each element that a final read lacks, and count stale reads."""
         pending = sorted(
             self._presence_proofs, key=lambda e: self._presence_proofs[e].end, reverse=True
@@ -110,18 +112,18 @@ class _SetCheck:
             for element in sorted(missing, key=lambda e: (self._presence_proofs[e].end, repr(e))):
                 yield self._missing_element_violation(element, read)
 
-    def _missing_element_violation(self, element: Hashable, read: Call) -> Violation:
+    def _missing_element_violation(self, element: Hashable, read: Call) -> ConvergenceViolation:
         proof, other = self._presence_proofs[element], self._last_final_with.get(element)
         if other is not None:  # the element exists, but not on every replica
-            return Violation(
+            return ConvergenceViolation(
                 "final-read-lacks-element", read, proof, [element], [other], {"other": other}
             )
         acknowledged = (a for a in self._adds_by_element[element] if a.end < read.start)
         if add := next(acknowledged, None):
-            return Violation("element-lost", read, add, [element])
-        return Violation("observed-element-lost", read, proof, [element])
+            return ConvergenceViolation("element-lost", read, add, [element])
+        return ConvergenceViolation("observed-element-lost", read, proof, [element])
 
-    def _incomparable_final_reads(self) -> Iterator[Violation]:
+    def _incomparable_final_reads(self) -> Iterator[ConvergenceViolation]:
         """Yield a violation if two final reads each lack an element that the other has.
 
         An add that takes effect late can explain only that one final read is a subset of another.
@@ -131,7 +133,7 @@ class _SetCheck:
             smaller, larger = self._final_members[first.start], self._final_members[wrong.start]
             if not smaller <= larger:
                 elements = [min(smaller - larger, key=repr), min(larger - smaller, key=repr)]
-                yield Violation("final-sets-differ", wrong, first, elements)
+                yield ConvergenceViolation("final-sets-differ", wrong, first, elements)
                 return
 
     def _unknown_reason(self, unconfirmed: list[Hashable]) -> str:

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from harness.checkers.accesses import INSERTS, READS
 from harness.checkers.linearizability.entry import Entry
-from harness.checkers.linearizability.outcome import Outcome
+from harness.checkers.linearizability.outcome import KeyOutcome
 from harness.checkers.linearizability.problem import OperationsByKey
 from harness.checkers.ranking import Extent, Ranking
 from harness.history.columns import OPEN
@@ -44,7 +44,7 @@ class _Symptoms(NamedTuple):
 
 def most_promising_first(
     keys: OperationsByKey,
-    outcomes: Mapping[int, Outcome],
+    outcomes: Mapping[int, KeyOutcome],
     by_call: Mapping[int, Pair],
     ranking: Ranking,
 ) -> list[int]:
@@ -65,7 +65,7 @@ def most_promising_first(
 
 
 def _estimate(
-    entries: Sequence[Entry], outcome: Outcome, by_call: Mapping[int, Pair], ranking: Ranking
+    entries: Sequence[Entry], outcome: KeyOutcome, by_call: Mapping[int, Pair], ranking: Ranking
 ) -> tuple[Extent, _Symptoms]:
     write, wrong = _suspects(entries, outcome)
     last = entries[-1]
@@ -82,7 +82,7 @@ def _estimate(
     return extent, symptoms
 
 
-def _suspects(entries: Sequence[Entry], outcome: Outcome) -> tuple[Entry, Entry]:
+def _suspects(entries: Sequence[Entry], outcome: KeyOutcome) -> tuple[Entry, Entry]:
     """Guess the first operation of a key's counterexample, and its incorrect reply.
 
     The algorithms locate a violation by a few operations, by one operation, or not at all.

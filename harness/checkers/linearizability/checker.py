@@ -34,7 +34,7 @@ from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.key_entries import KeyEntries
 from harness.checkers.linearizability.outcome import (
     Budget,
-    Outcome,
+    KeyOutcome,
     default_budget,
     hardness,
     hardness_text,
@@ -68,8 +68,8 @@ __all__ = [
     "OPEN",
     "Budget",
     "Entry",
+    "KeyOutcome",
     "Linearizable",
-    "Outcome",
     "check",
     "check_columns",
     "decide_by_key",
@@ -98,7 +98,7 @@ OmittedSearch = Callable[[Hashable, Hashable], Iterable[Pair]]
 
 def decide_entries(
     entries: Sequence[Entry], model: Model, budget: Budget, *, zones: bool = True
-) -> Outcome:
+) -> KeyOutcome:
     """Decide whether the operations of one key are linearizable.
 
     Args:
@@ -110,7 +110,7 @@ def decide_entries(
 
 def decide_by_key(
     by_key: dict[Hashable, list[Entry]], model: Model, budget: Budget
-) -> dict[Hashable, Outcome]:
+) -> dict[Hashable, KeyOutcome]:
     """Decide for each key whether its operations are linearizable.
 
     Every key gets a small search budget first, and the keys that remain undecided share the rest.
@@ -123,7 +123,7 @@ def decide_by_key(
 
 def decide_columns(
     columns: Columns, model: Model, budget: Budget, *, zones: bool = True, orders: bool = False
-) -> tuple[int, list[Outcome]]:
+) -> tuple[int, list[KeyOutcome]]:
     """Decide whether each key is linearizable, for a history stored as parallel arrays.
 
     Returns (number of operations, outcome of each key).
@@ -144,7 +144,7 @@ def decide_columns(
 
 def _decide_with_model_per_key(
     columns: Columns, models: Sequence[Model], budget: Budget
-) -> tuple[OperationsByKey, int, list[Outcome]]:
+) -> tuple[OperationsByKey, int, list[KeyOutcome]]:
     """Like `_decide_all_keys`, but with a separate model for each key."""
     _reject_unsupported(columns, models[0])
     keys = ColumnarOperationsByKey(columns)
@@ -156,7 +156,7 @@ def _decide_with_model_per_key(
 
 def _decide_all_keys(
     columns: Columns, model: Model, budget: Budget, zones: bool = True, orders: bool = False
-) -> tuple[OperationsByKey, int, list[Outcome]]:
+) -> tuple[OperationsByKey, int, list[KeyOutcome]]:
     """Return (the keys, the number of operations, one outcome per key), see `decide_columns`."""
     _reject_unsupported(columns, model)
     model = simplest_equivalent_model(model, columns.names)
@@ -367,7 +367,7 @@ def check_columns(
 def _why_undecided(
     columns: Columns,
     model: Model,
-    outcomes: Sequence[Outcome],
+    outcomes: Sequence[KeyOutcome],
     key: Hashable,
     statistics: dict[str, Any],
 ) -> str:
@@ -414,7 +414,7 @@ class _KeyShrinker:
     work: int = 0
 
     def clearest(
-        self, outcomes: Mapping[int, Outcome], ranking: Ranking, count: int
+        self, outcomes: Mapping[int, KeyOutcome], ranking: Ranking, count: int
     ) -> list[Witness]:
         """Return counterexamples in the order of `ranking`, from at least `count` invalid keys."""
         from harness.checkers.linearizability.candidates import most_promising_first
@@ -434,7 +434,7 @@ class _KeyShrinker:
         ranked = sorted(found, key=lambda k: (found[k].priority(ranking), k))
         return [found[k].witness for k in ranked]
 
-    def _counterexample(self, k: int, outcome: Outcome) -> RankedWitness:
+    def _counterexample(self, k: int, outcome: KeyOutcome) -> RankedWitness:
         from harness.checkers.linearizability.key_history import KeyHistory
         from harness.checkers.linearizability.shrink import shrink_to_core
         from harness.checkers.linearizability.witness import witness_of, witness_of_transactions

@@ -35,7 +35,7 @@ from msgspec.structs import replace
 from harness.checkers.linearizability import declared
 from harness.checkers.linearizability.counters import as_register
 from harness.checkers.linearizability.entry import Entry
-from harness.checkers.linearizability.outcome import Budget, Outcome, with_indices_mapped
+from harness.checkers.linearizability.outcome import Budget, KeyOutcome, with_indices_mapped
 from harness.checkers.linearizability.problem import OperationsByKey, Problem
 from harness.checkers.linearizability.search import outcome_from_native, search
 from harness.history.columns import OPEN
@@ -74,7 +74,7 @@ EASY_CONCURRENCY: Final = 32  # concurrent operations that the search handles we
 MAX_SET_WORK: Final = 100_000_000
 MAX_QUEUE_WORK: Final = 1_000_000
 
-OutcomesByKey = Mapping[int, Outcome]
+OutcomesByKey = Mapping[int, KeyOutcome]
 
 
 def _decide_declared_registers(problem: Problem) -> OutcomesByKey:
@@ -103,13 +103,13 @@ def _decide_by_parts(problem: Problem) -> OutcomesByKey:
             part_entries.append(replace(e, value=value))
     keys = OperationsByKey(part_entries for _, _, part_entries in parts.values())
     decided = decide(Problem(keys, model.part_model, problem.budget))
-    outcomes = {k: Outcome(True, "nothing to check") for k in range(len(problem.keys))}
+    outcomes = {k: KeyOutcome(True, "nothing to check") for k in range(len(problem.keys))}
     for (k, indices, _), outcome in zip(parts.values(), decided, strict=True):
         outcomes[k] = _worse_outcome(outcomes[k], with_indices_mapped(outcome, indices.__getitem__))
     return outcomes
 
 
-def _worse_outcome(first: Outcome, second: Outcome) -> Outcome:
+def _worse_outcome(first: KeyOutcome, second: KeyOutcome) -> KeyOutcome:
     """Return the worse outcome of two parts (invalid > undecided > valid), with the costs added."""
     worst = max(
         first, second, key=lambda o: (o.valid is False, o.valid is None, bool(o.configurations))
@@ -133,15 +133,15 @@ def _decide_by_snapshots(problem: Problem) -> OutcomesByKey:
 def _decide_by_model_algorithm(problem: Problem) -> OutcomesByKey:
     """Decide each key with the model's own algorithm, which needs no search."""
 
-    def decided(entries: Sequence[Entry]) -> Outcome | None:
+    def decided(entries: Sequence[Entry]) -> KeyOutcome | None:
         valid = cast(DecidesWithoutSearch, problem.model).decided(entries)
-        return None if valid is None else Outcome(valid, "order")
+        return None if valid is None else KeyOutcome(valid, "order")
 
     return _decide_each_key(problem, decided)
 
 
 def _decide_each_key(
-    problem: Problem, decide: Callable[[Sequence[Entry]], Outcome | None]
+    problem: Problem, decide: Callable[[Sequence[Entry]], KeyOutcome | None]
 ) -> OutcomesByKey:
     """Apply `decide` to each key, and return the outcomes that are not None.
 
@@ -173,7 +173,7 @@ def _decide_by_short_search(problem: Problem) -> OutcomesByKey:
     limit = min(problem.budget.configurations, SHORT_SEARCH_CONFIGURATIONS)
     budget = replace(problem.budget, configurations=limit)
 
-    def linearize(entries: Sequence[Entry]) -> Outcome | None:
+    def linearize(entries: Sequence[Entry]) -> KeyOutcome | None:
         steps = [step for e in entries for step in normalize_steps(cast(Any, e.value) or ())]
         if not any(kind in WRITES for kind, _, _ in steps):
             return None
@@ -240,7 +240,7 @@ def _decide_by_alternating_search(problem: Problem) -> OutcomesByKey:
     another key.
     """
     keys, model, budget = problem.keys.entries, cast(Constrained, problem.model), problem.budget
-    outcomes = {k: Outcome(None, "configurations") for k in range(len(keys))}
+    outcomes = {k: KeyOutcome(None, "configurations") for k in range(len(keys))}
     undecided = list(outcomes)
     remaining = budget.configurations
     share = min(FIRST_ROUND_CONFIGURATIONS, remaining // (2 * len(keys) or 1) + 1)
@@ -365,9 +365,9 @@ DECIDERS: Final[Sequence[Decider]] = (
 )
 
 
-def decide(problem: Problem) -> list[Outcome]:
+def decide(problem: Problem) -> list[KeyOutcome]:
     """Return the outcome of each key, from the first algorithm that accepts the key."""
-    outcomes: dict[int, Outcome] = {}
+    outcomes: dict[int, KeyOutcome] = {}
     remaining: Sequence[int] = range(len(problem.keys))
     requires_search = not problem.zones or problem.orders
     for decider in DECIDERS:
@@ -410,7 +410,7 @@ def _peak_concurrency(entries: Sequence[Entry]) -> int:
 
 def decide_keys(
     keys: Sequence[Sequence[Entry]], model: Model, budget: Budget, *, zones: bool, orders: bool
-) -> list[Outcome]:
+) -> list[KeyOutcome]:
     """Decide the linearizability of each key from its operations. `Problem` explains the flags."""
     return decide(Problem(OperationsByKey(keys), model, budget, zones, orders))
 

@@ -32,7 +32,7 @@ from msgspec.structs import replace
 
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.key_entries import KeyEntries
-from harness.checkers.linearizability.outcome import Outcome
+from harness.checkers.linearizability.outcome import KeyOutcome
 from harness.checkers.linearizability.problem import Problem
 from harness.checkers.linearizability.search import search
 from harness.history.columns import OPEN, Columns, Marker
@@ -118,7 +118,7 @@ def _declared_register(model: Any) -> _Register:
     return _Register(roles, model.init())
 
 
-def decide(problem: Problem) -> dict[int, Outcome]:
+def decide(problem: Problem) -> dict[int, KeyOutcome]:
     """Decide the keys whose operations all have a role. Raises `FalseDeclaration`."""
     model, register = problem.model, _declared_register(problem.model)
     covered = [

@@ -15,7 +15,7 @@ from harness.checkers.isolation.analysis import Transaction, format_invocation_t
 from harness.checkers.isolation.checker import Levels
 from harness.checkers.isolation.outcome import LevelResult
 from harness.checkers.linearizability.entry import Entry
-from harness.checkers.linearizability.outcome import Outcome
+from harness.checkers.linearizability.outcome import KeyOutcome
 from harness.checkers.verdict import UNKNOWN
 from harness.history.columns import OPEN, freeze
 from harness.models.transactions import Transactions, in_group
@@ -23,7 +23,7 @@ from harness.models.transactions import Transactions, in_group
 STRICT: Final = "strict-serializable"
 
 
-def decide(entries: Sequence[Entry], model: Transactions) -> Outcome | None:
+def decide(entries: Sequence[Entry], model: Transactions) -> KeyOutcome | None:
     """Return the outcome of one key, or None if it needs the general search.
 
     The search is needed if a value was written twice, or if too many version orders of registers
@@ -37,7 +37,7 @@ def decide(entries: Sequence[Entry], model: Transactions) -> Outcome | None:
         return None
     index_by_call = {e.call: i for i, e in enumerate(entries)}
     core = [index_by_call[call] for call in result.operations]
-    return Outcome(result.valid is True, "dependencies", core=core)
+    return KeyOutcome(result.valid is True, "dependencies", core=core)
 
 
 def relevant_indices(entries: Sequence[Entry]) -> list[int]:

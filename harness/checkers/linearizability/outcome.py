@@ -37,7 +37,7 @@ def default_budget(operations: int, steps: int | None = None) -> Budget:
     return Budget(configurations=max(5_000_000, 32 * operations), steps=steps)
 
 
-class Outcome(Struct):
+class KeyOutcome(Struct):
     """The result of checking one key for linearizability.
 
     Attributes:
@@ -68,7 +68,7 @@ class Outcome(Struct):
         return bool(self.order or self.core) or self.stuck >= 0
 
 
-def with_indices_mapped(outcome: Outcome, to: Callable[[int], int]) -> Outcome:
+def with_indices_mapped(outcome: KeyOutcome, to: Callable[[int], int]) -> KeyOutcome:
     """Return the outcome with the indices of its operations mapped by `to`."""
     return replace(
         outcome,
@@ -78,7 +78,7 @@ def with_indices_mapped(outcome: Outcome, to: Callable[[int], int]) -> Outcome:
     )
 
 
-def hardness(columns: Columns, rows: Sequence[int], outcome: Outcome) -> dict[str, Any]:
+def hardness(columns: Columns, rows: Sequence[int], outcome: KeyOutcome) -> dict[str, Any]:
     """Return statistics that explain why the search could not decide a key.
 
     The less obvious entries of the result are:

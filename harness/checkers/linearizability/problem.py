@@ -20,7 +20,7 @@ from msgspec import Struct
 from harness.checkers.linearizability.encoding import DistinctOp
 from harness.checkers.linearizability.entry import Entry, entry_of
 from harness.checkers.linearizability.key_entries import ColumnEntries
-from harness.checkers.linearizability.outcome import Budget, Outcome, with_indices_mapped
+from harness.checkers.linearizability.outcome import Budget, KeyOutcome, with_indices_mapped
 from harness.history.columns import DIFFERED, OPEN, WHOLE, Columns, rows_by_key
 from harness.models.base import LEAST, Container, Model, Registers
 from harness.native import _core
@@ -104,7 +104,7 @@ class OperationsByKey:
             values.extend(_number_values([e.value for e in entries], model))
         return kinds, values
 
-    def with_key_local_indices(self, outcomes: Sequence[Outcome]) -> list[Outcome]:
+    def with_key_local_indices(self, outcomes: Sequence[KeyOutcome]) -> list[KeyOutcome]:
         """Convert each outcome's operation indices from the whole history to its own key."""
         if len(self) == 1:
             return list(outcomes)

@@ -27,7 +27,7 @@ from typing import Any, Final, NamedTuple, cast
 from msgspec.structs import replace
 
 from harness.checkers.linearizability.entry import Entry
-from harness.checkers.linearizability.outcome import Outcome
+from harness.checkers.linearizability.outcome import KeyOutcome
 from harness.checkers.linearizability.search import outcome_from_native
 from harness.history.columns import OPEN
 from harness.models.base import FIRST, INSERT, REMOVE, last_read
@@ -46,7 +46,7 @@ Chains = Sequence[Sequence[Hashable]]
 
 def decide(
     keys: Sequence[Sequence[Entry]], chains: Sequence[Chains] = (), *, restart: bool = True
-) -> list[Outcome | None]:
+) -> list[KeyOutcome | None]:
     """Return the outcome of each `ListQueue` key, or None for a key that needs the search.
 
     Every key gets one attempt to construct a linearization. The keys share one budget for further
@@ -56,7 +56,7 @@ def decide(
         chains: For each key, disjoint lists of popped elements that must be pushed in list order.
         restart: Whether to make the further attempts.
     """
-    found: list[Outcome | None] = []
+    found: list[KeyOutcome | None] = []
     unresolved: dict[int, _OrderFinder] = {}
     work_left = MAX_RESTART_WORK
     for k, entries in enumerate(keys):
@@ -66,7 +66,7 @@ def decide(
         if isinstance(outcome, _OrderFinder):
             work_left += outcome.work
             if outcome.try_construct(0):
-                outcome = Outcome(True, "construction")
+                outcome = KeyOutcome(True, "construction")
             else:
                 unresolved[k], outcome = outcome, None
         found.append(outcome)
@@ -74,7 +74,7 @@ def decide(
         for k, finder in list(unresolved.items()):
             work_left -= finder.work
             if work_left > 0 and finder.try_construct(attempt):
-                found[k] = Outcome(True, "construction")
+                found[k] = KeyOutcome(True, "construction")
                 del unresolved[k]
     return found
 
@@ -107,7 +107,7 @@ def narrow_to_chains(entries: Sequence[Entry], chains: Chains) -> list[Entry] | 
 
 def _decide_or_prepare(
     entries: Sequence[Entry], chains: Chains = ()
-) -> Outcome | _OrderFinder | None:
+) -> KeyOutcome | _OrderFinder | None:
     """Decide one key as a plain FIFO queue, or prepare to construct a linearization.
 
     Returns the outcome, an `_OrderFinder` if the check of a plain queue does not suffice, or None
@@ -126,7 +126,7 @@ def _decide_or_prepare(
     )
     outcome = _check_as_fifo(entries, last)
     if outcome.valid is False:
-        return outcome if is_plain_fifo and last is None else Outcome(False, "fifo")
+        return outcome if is_plain_fifo and last is None else KeyOutcome(False, "fifo")
     if outcome.valid and is_plain_fifo:
         return outcome
     if len(elements) > MAX_ELEMENTS or any(
@@ -214,7 +214,7 @@ def is_linearization(order: Sequence[Entry], entries: Sequence[Entry]) -> bool:
     return True
 
 
-def _check_as_fifo(entries: Sequence[Entry], last: Entry | None) -> Outcome:
+def _check_as_fifo(entries: Sequence[Entry], last: Entry | None) -> KeyOutcome:
     """Check the operations as a plain FIFO queue, ignoring lengths and all but the final read.
 
     The final read becomes one pop for each of its elements, and then a pop of the empty queue.

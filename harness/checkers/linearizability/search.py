@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from harness.checkers.linearizability.encoding import DistinctOp, EncodedModel, OutOfMemory
 from harness.checkers.linearizability.entry import Entry
-from harness.checkers.linearizability.outcome import Budget, Outcome
+from harness.checkers.linearizability.outcome import Budget, KeyOutcome
 from harness.checkers.linearizability.problem import OperationsByKey, Problem
 from harness.history.columns import OPEN
 from harness.models.base import (
@@ -37,7 +37,7 @@ from harness.native import _core
 _get_ret = attrgetter("ret")
 
 
-def search(problem: Problem) -> list[Outcome]:
+def search(problem: Problem) -> list[KeyOutcome]:
     """Decide whether each key is linearizable, in native code.
 
     Registers with unique values use the zone algorithm (Gibbons & Korach 1997), which needs no
@@ -59,7 +59,7 @@ def search(problem: Problem) -> list[Outcome]:
         try:
             encoded = EncodedModel(model, distinct, len(call), budget)
         except OutOfMemory:
-            return [Outcome(None, "memory", bytes=budget.bytes) for _ in range(len(keys))]
+            return [KeyOutcome(None, "memory", bytes=budget.bytes) for _ in range(len(keys))]
         states = encoded.requires, encoded.installs, encoded.states
         if encoded.needs_step:
             step, texts = encoded.step, encoded.string_tables()
@@ -89,7 +89,7 @@ def search(problem: Problem) -> list[Outcome]:
     if encoded is not None and encoded.is_out_of_steps:  # the native code reports this as memory
         outcomes = [replace(o, how="configurations") if o.how == "memory" else o for o in outcomes]
     while len(outcomes) < len(keys):  # the native code omits trailing keys without rows
-        outcomes.append(Outcome(True, "nothing to check"))
+        outcomes.append(KeyOutcome(True, "nothing to check"))
     return keys.with_key_local_indices(outcomes)
 
 
@@ -116,9 +116,9 @@ def _merge_unobserved(entries: Sequence[Entry], model: Any) -> Sequence[Entry]:
 
 def outcome_from_native(
     valid: int, how: str, rows: list[int], configurations: int, size: int, stuck: int
-) -> Outcome:
-    """Convert the native result for one key to an `Outcome`."""
-    outcome = Outcome(None if valid < 0 else bool(valid), how, configurations, size, stuck=stuck)
+) -> KeyOutcome:
+    """Convert the native result for one key to an `KeyOutcome`."""
+    outcome = KeyOutcome(None if valid < 0 else bool(valid), how, configurations, size, stuck=stuck)
     if valid > 0:
         outcome.order = rows
     else:

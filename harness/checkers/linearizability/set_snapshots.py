@@ -28,7 +28,7 @@ from itertools import accumulate
 from typing import Any, Final, NamedTuple, cast
 
 from harness.checkers.linearizability.entry import Entry
-from harness.checkers.linearizability.outcome import Outcome
+from harness.checkers.linearizability.outcome import KeyOutcome
 from harness.checkers.linearizability.set_observations import (
     SIZE,
     Lifetime,
@@ -47,7 +47,7 @@ SHORT_SEGMENT_OPS: Final = 12  # length of the short ranges of operations that a
 SEGMENT_MARGINS: Final = (8, 32, 128)  # operations added on each side, to reorder longer ranges
 
 
-def decide(entries: Sequence[Entry]) -> Outcome | None:
+def decide(entries: Sequence[Entry]) -> KeyOutcome | None:
     """Return the outcome of one `Set` key, or None if it needs the general search."""
     try:
         observations = SetObservations(entries)
@@ -55,11 +55,11 @@ def decide(entries: Sequence[Entry]) -> Outcome | None:
         return None
     contradicted = observations.find_contradictory_element()
     if contradicted:
-        return Outcome(False, "element", about=contradicted)
+        return KeyOutcome(False, "element", about=contradicted)
     size_violation = observations.find_impossible_size()
     if size_violation:
         core = [entries.index(e) for e in size_violation]
-        return Outcome(False, "size", core=core, stuck=core[-1], counted=len(core) > 1)
+        return KeyOutcome(False, "size", core=core, stuck=core[-1], counted=len(core) > 1)
     lifetimes = {
         element: lifetime
         for element, lifetime in observations.lifetimes.items()
@@ -69,13 +69,13 @@ def decide(entries: Sequence[Entry]) -> Outcome | None:
         _guess_snapshot_order(observations.snapshots, observations.lifetimes), lifetimes
     )
     if order.snapshots is None:
-        return Outcome(False, "snapshots", about=order.about) if order.about else None
+        return KeyOutcome(False, "snapshots", about=order.about) if order.about else None
     linearization = _Linearization(_interleave_changes(order.snapshots, lifetimes))
     unplaced_queries = linearization.place_queries(observations.queries, observations.lifetimes)
     if all(map(linearization.insert, unplaced_queries)) and is_linearization(
         linearization.order, entries
     ):
-        return Outcome(True, "snapshots")
+        return KeyOutcome(True, "snapshots")
     return None
 
 

@@ -49,7 +49,7 @@ from harness.checkers.linearizability.deciders import (
 from harness.checkers.linearizability.encoding import EncodedModel, OutOfMemory
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.key_entries import KeyEntries
-from harness.checkers.linearizability.outcome import Budget, Outcome
+from harness.checkers.linearizability.outcome import Budget, KeyOutcome
 from harness.checkers.linearizability.search import SubsetChecker
 from harness.checkers.linearizability.slicing import backward_slice
 from harness.history.columns import OPEN, Marker
@@ -111,7 +111,7 @@ class Core(Struct, frozen=True):
 def shrink_to_core(
     entries: Sequence[Entry],
     model: Model,
-    outcome: Outcome,
+    outcome: KeyOutcome,
     *,
     of_reads: bool = False,
     work: int = 1_000_000,
@@ -254,7 +254,7 @@ class _Shrinker:
         self.core = candidate
         return True
 
-    def choose_initial_core(self, entries: KeyEntries, outcome: Outcome) -> None:
+    def choose_initial_core(self, entries: KeyEntries, outcome: KeyOutcome) -> None:
         """Choose the operations from which shrinking starts.
 
         These are the operations that the deciding algorithm reported, or else all operations up to

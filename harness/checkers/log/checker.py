@@ -10,7 +10,7 @@ import msgspec
 
 from harness.checkers.durability.acknowledged import with_unconfirmed_violations
 from harness.checkers.findings import MAX_DETAILED_FINDINGS, Findings
-from harness.checkers.log.report import Counts, Report, Violation
+from harness.checkers.log.report import Counts, LogViolation, Report
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
@@ -194,7 +194,7 @@ def _unchecked(counts: Counts) -> Iterator[str]:
         yield "whether the nodes with stale reads caught up (see the check `copies`)"
 
 
-def _report(findings: Findings, violation: Violation, pair_at: Callable[[int], Pair]) -> None:
+def _report(findings: Findings, violation: LogViolation, pair_at: Callable[[int], Pair]) -> None:
     wrong, first = violation.wrong, violation.first
     earlier = [first] if first and violation.id != "log-records-reordered" else []  # the same poll
     context = [each for each in violation.context if each not in (first, wrong)]

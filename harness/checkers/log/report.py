@@ -104,7 +104,7 @@ class Source(Struct, forbid_unknown_fields=True):
         return f"{poll.action}{trimmed}{missing}: {excerpt or 'no records'}"
 
 
-class Violation(Struct):
+class LogViolation(Struct):
     """A contradiction between `first` and `wrong`, or within `wrong`.
 
     Attributes:
@@ -122,5 +122,5 @@ class Report(Struct):
     """`undetailed` counts the violations beyond `violations`, by type."""
 
     counts: Counts
-    violations: list[Violation]
+    violations: list[LogViolation]
     undetailed: dict[str, int]

@@ -10,7 +10,7 @@ import msgspec
 from harness.cli.output import screen
 from harness.cli.output.screen import Line, labelled_rows
 from harness.history.record import Verdict
-from harness.violations.harm import Difference, harm_label, harm_order
+from harness.violations.harm import FailedComparison, harm_label, harm_order
 
 MAX_DETAILED: Final = 10  # failures with their scripts; the report and --verbose show all
 MAX_SCRIPT_LINES, MAX_SCRIPT_CHARS = 30, 1500
@@ -22,7 +22,7 @@ def is_detailed(position: int) -> bool:
     return position < MAX_DETAILED or screen.is_verbose()
 
 
-def value_lines(difference: Difference | None) -> list[Line]:
+def value_lines(difference: FailedComparison | None) -> list[Line]:
     if difference is None:
         return []
     values = {"expected": difference.expected, "actual": difference.actual}
@@ -35,13 +35,13 @@ def script_lines(script: Sequence[str]) -> list[Line]:
     return labelled_rows("script", script, copyable=True)
 
 
-def differences_of(check: Verdict) -> list[tuple[Difference, list[str]]]:
+def differences_of(check: Verdict) -> list[tuple[FailedComparison, list[str]]]:
     """Return a check's failed comparisons with their scripts, the most harmful first."""
     found = [
         (
             # Earlier releases and users' checks store only a script.
-            msgspec.convert(each.get("difference"), Difference | None)
-            or Difference(harm="wrong", title=each.get("sentence", "")),
+            msgspec.convert(each.get("difference"), FailedComparison | None)
+            or FailedComparison(harm="wrong", title=each.get("sentence", "")),
             each.get("reproduction", []),
         )
         for each in check.evidence.get("findings", ())

@@ -34,7 +34,7 @@ from harness.history.wording import label_faults
 from harness.inputs import user_errors as users_code
 from harness.inputs.files import create_folder_of
 from harness.judging.application_result import format_result_counts, guide_of, with_guide
-from harness.judging.baseline import Gate, Outcome, read_baseline
+from harness.judging.baseline import BaselineOutcome, Gate, read_baseline
 from harness.judging.headline import accepted_losses
 from harness.printing import COLOUR, command_line, display_path, echo, echo_json
 from harness.report.junit import Suite, write_junit
@@ -184,7 +184,7 @@ class Outputs:
     junit: Path | None = None
     summary: Path | None = None
     gate: Gate = field(default_factory=Gate)
-    finished: list[Outcome] = field(default_factory=list)
+    finished: list[BaselineOutcome] = field(default_factory=list)
     explained_interruption: bool = False
     _checked_runs: list[_CheckedRun] = field(default_factory=list)
     _runs: list[_AnnouncedRun] = field(default_factory=list)
@@ -217,7 +217,7 @@ class Outputs:
             if run.suite is None:
                 self.mark_failed(index, why)
 
-    def add(self, index: int, results: Results, folder: Run) -> Outcome:
+    def add(self, index: int, results: Results, folder: Run) -> BaselineOutcome:
         """Print and write a run that has a verdict; return its outcome."""
         record, report, run = folder.read_record(), display_path(folder.report), self._runs[index]
         spec = record.spec
@@ -286,7 +286,7 @@ class Outputs:
         return msgspec.structs.replace(record, applied=rule)
 
     def _print_run(
-        self, results: Results, folder: Run, record: RunRecord, outcome: Outcome
+        self, results: Results, folder: Run, record: RunRecord, outcome: BaselineOutcome
     ) -> None:
         gate = describe_gate(results, outcome.code)
         if self.form == "text":
@@ -504,7 +504,7 @@ def _print_repair(results: Results) -> None:
 
 
 def _json_summary(
-    record: RunRecord, results: Results, outcome: Outcome, summary: Summary, folder: Run
+    record: RunRecord, results: Results, outcome: BaselineOutcome, summary: Summary, folder: Run
 ) -> dict[str, Any]:
     """Return the JSON object that `--json` prints for a run."""
     return {

@@ -24,7 +24,7 @@ from harness.redis.blocking.records import (
     Probe,
     decode,
 )
-from harness.redis.blocking.wakeup_checker import Violation, report
+from harness.redis.blocking.wakeup_checker import WakeupViolation, report
 from harness.redis.known_bugs import (
     CHANNEL_ROUTED_AS_KEY,
     MOVED_REPLICA_KEEPS_SUBSCRIBERS,
@@ -85,7 +85,7 @@ class Redirections:
 
 def linger_violations(
     scenario: Linger, result: LingerResult, *, is_calm: bool
-) -> Iterator[Violation]:
+) -> Iterator[WakeupViolation]:
     """Yield the violations of a scenario.
 
     Args:
@@ -99,29 +99,33 @@ def linger_violations(
         )
         may_have_moved = command.startswith("SSUBSCRIBE") and "replica" in result.states
         bug = MOVED_REPLICA_KEEPS_SUBSCRIBERS if may_have_moved and not is_calm else None
-        yield Violation("client-not-redirected", command, detail, bug)
+        yield WakeupViolation("client-not-redirected", command, detail, bug)
     for command, reply in result.replies.items():
         is_redirection = reply == "-MOVED" or command.startswith("SSUBSCRIBE")
         if reply is None:
-            yield Violation("wrong-blocking-timeout", command, "returned nil without a timeout")
+            yield WakeupViolation(
+                "wrong-blocking-timeout", command, "returned nil without a timeout"
+            )
         elif is_redirection and is_calm and not result.states[1:]:
             detail = f"got {reply}, although the node still served the slot as a {result.states[0]}"
-            yield Violation("wrong-redirection", command, detail)
+            yield WakeupViolation("wrong-redirection", command, detail)
     for command in result.unserved if is_calm else ():
-        yield Violation("client-left-blocked", command, "remained blocked after a replicated XADD")
+        yield WakeupViolation(
+            "client-left-blocked", command, "remained blocked after a replicated XADD"
+        )
     if len(set(result.watched)) > 1:
         detail = "did not abort EXEC, although the key changed from {} to {}"
         may_be_loaded = result.watched[0] is None and "replica" in result.states and not is_calm
         bug = RESYNC_MISSES_WATCHERS if may_be_loaded else None
-        yield Violation("change-not-noticed", "WATCH @c", detail.format(*result.watched), bug)
+        yield WakeupViolation("change-not-noticed", "WATCH @c", detail.format(*result.watched), bug)
     refusing = ["moved"] if scenario.on_replica or result.is_writable else ["moved", "replica"]
     for each in refusing:
         if result.executed == [each, each]:
             detail = f"ran {scenario.queued}, although the node {STATE_DESCRIPTIONS[each]}"
-            yield Violation("client-not-redirected", "EXEC", detail)
+            yield WakeupViolation("client-not-redirected", "EXEC", detail)
 
 
-def migration_violations(scenario: Migration, result: MigrationResult) -> Iterator[Violation]:
+def migration_violations(scenario: Migration, result: MigrationResult) -> Iterator[WakeupViolation]:
     """Yield the violations of a scenario."""
     live = {*scenario.existing} - {*scenario.stale}
     moved = live & {*scenario.migrated}
@@ -137,10 +141,10 @@ def migration_violations(scenario: Migration, result: MigrationResult) -> Iterat
             )
             queues_channel = probe.transaction and probe.command.startswith("SPUBLISH")
             bug = CHANNEL_ROUTED_AS_KEY if queues_channel else None
-            yield Violation("wrong-redirection", probe.command, detail, bug)
+            yield WakeupViolation("wrong-redirection", probe.command, detail, bug)
     if scenario.watched in moved and not result.aborted:
         detail = "did not abort EXEC after MIGRATE had moved the key"
-        yield Violation("change-not-noticed", f"WATCH {scenario.watched}", detail)
+        yield WakeupViolation("change-not-noticed", f"WATCH {scenario.watched}", detail)
 
 
 def expected_outcome(probe: Probe, present: set[str]) -> str:

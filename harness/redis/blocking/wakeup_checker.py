@@ -74,7 +74,7 @@ ISOLATED_BUGS: Final = (
 FIXED_REPLIES: Final = {"PING": "PONG", LONG_COMMAND: "padding"}
 
 
-class Violation(NamedTuple):
+class WakeupViolation(NamedTuple):
     """A broken rule: the id of its type, the command concerned, and a description.
 
     Attributes:
@@ -146,7 +146,9 @@ def faults_during(recorded: Recorded, pair: Pair) -> list[FaultFacts]:
     return [each.facts for each in faults.possibly_active(pair.invoke.time, pair.done.time)]
 
 
-def report(findings: Findings, pair: Pair, found: Violation, node: str, rows: list[Row]) -> None:
+def report(
+    findings: Findings, pair: Pair, found: WakeupViolation, node: str, rows: list[Row]
+) -> None:
     """Add the violation of a scenario. Hunts group violations by the kind of their command."""
     name = found.command.partition(" ")[0]
     cause = "blocking pop" if name.startswith("B") else name
@@ -189,7 +191,7 @@ def _check_acknowledgement(
     scenario, result = decode(pair, Acknowledgement, AcknowledgementResult)
     for command, seen in zip(scenario.waits, result.waits, strict=True):
         if problem := wait_problem(command, seen):
-            found = Violation(
+            found = WakeupViolation(
                 "wrong-acknowledgements", command, f"returned {seen.reply}, {problem}"
             )
             report(findings, pair, found, result.node, [])
@@ -229,14 +231,14 @@ class WakeupRules:
         ]
         self._after = f"after [{'; '.join([*events, *scenario.change])}]"
 
-    def violations(self) -> Iterator[Violation]:
+    def violations(self) -> Iterator[WakeupViolation]:
         yield from self._check_pause()
         for command, (reply, shadow) in zip(
             self._scenario.change, self._result.replies, strict=True
         ):
             if str(reply).lower() != str(shadow).lower():  # shadow keys are in upper case
                 detail = f"returned {reply} instead of {shadow} {self._after}"
-                yield Violation("wakeup-wrong-result", command, detail)
+                yield WakeupViolation("wakeup-wrong-result", command, detail)
         for waiter, seen in self._clients:
             if waiter.blocks:
                 yield from self._check_blocked(waiter, seen)
@@ -248,7 +250,7 @@ class WakeupRules:
                 yield from check(waiter, seen)
         yield from self._check_replica()
 
-    def _check_pause(self) -> Iterator[Violation]:
+    def _check_pause(self) -> Iterator[WakeupViolation]:
         result, expiring = self._result, self._scenario.expiring
         if result.paused is None:
             return
@@ -259,39 +261,41 @@ class WakeupRules:
         }
         if result.paused != expected:
             detail = f"let keys change {self._after}: {_difference(result.paused, expected)}"
-            yield Violation("write-during-pause", "CLIENT PAUSE WRITE", detail)
+            yield WakeupViolation("write-during-pause", "CLIENT PAUSE WRITE", detail)
         elif result.expired_in_pause:
-            yield Violation(
+            yield WakeupViolation(
                 "write-during-pause", "CLIENT PAUSE WRITE", "let expired keys be deleted"
             )
 
     # --- blocked clients
 
-    def _check_blocked(self, waiter: Waiter, seen: WaiterResult) -> Iterator[Violation]:
+    def _check_blocked(self, waiter: Waiter, seen: WaiterResult) -> Iterator[WakeupViolation]:
         result, reply, timeout_ms = self._result, seen.replies[0], waiter.timeout_ms
         earliest, latest = (time + timeout_ms for time in seen.arrived)
         waited_for_change = seen.released or (reply is None and result.changed[1] < earliest)
         due = next(BlockedCommand(waiter, self._initial).outcomes(result.after), None)
         if waited_for_change and due:
             detail = f"remained blocked {self._after}"
-            yield Violation(
+            yield WakeupViolation(
                 "client-left-blocked", waiter.command, detail, self._wakeup_bug(waiter, due[0])
             )
         if timeout_ms and seen.ended[0] >= latest + TIMEOUT_SLACK_MS:
             detail = f"was still blocked {seen.ended[0] - latest} ms past its timeout {self._after}"
-            yield Violation(
+            yield WakeupViolation(
                 "wrong-blocking-timeout", waiter.command, detail, WAKEUP_RESTARTS_TIMEOUT
             )
         if isinstance(reply, list) and any(isinstance(r, list) and r[1:] == [[]] for r in reply):
             detail = f"returned a stream without entries {self._after}"
-            yield Violation("wakeup-wrong-result", waiter.command, detail, WOKEN_BY_DELETED_ENTRY)
+            yield WakeupViolation(
+                "wakeup-wrong-result", waiter.command, detail, WOKEN_BY_DELETED_ENTRY
+            )
         if seen.released:
             if reply != (None if self._scenario.release == "TIMEOUT" else "-UNBLOCKED"):
                 detail = f"returned {reply} after CLIENT UNBLOCK {self._scenario.release}"
-                yield Violation("wakeup-wrong-result", waiter.command, detail)
+                yield WakeupViolation("wakeup-wrong-result", waiter.command, detail)
         elif reply is None and (not timeout_ms or seen.ended[1] < earliest - TIMEOUT_SLACK_MS):
             detail = f"returned nil before its timeout {self._after}"
-            yield Violation("wrong-blocking-timeout", waiter.command, detail)
+            yield WakeupViolation("wrong-blocking-timeout", waiter.command, detail)
 
     def _wakeup_bug(self, waiter: Waiter, due_reply: Any) -> KnownBug | None:
         """Return the known bug that may have withheld a reply from a blocked client."""
@@ -308,13 +312,13 @@ class WakeupRules:
         overwrites = any(re.search(r"(?<!^RE)STORE", each) for each in self._scenario.change[1:])
         return OVERWRITE_WAKES_NOBODY if overwrites else None
 
-    def _check_pipelined(self, waiter: Waiter, seen: WaiterResult) -> Iterator[Violation]:
+    def _check_pipelined(self, waiter: Waiter, seen: WaiterResult) -> Iterator[WakeupViolation]:
         reply, max_acks = seen.replies[-1], self._result.max_acks
         if reply == NO_REPLY or reply != FIXED_REPLIES.get(waiter.then, reply):
             detail = f"was unblocked {self._after}, and its pipeline got {seen.replies}"
             stalled = waiter.then == LONG_COMMAND and seen.replies[1:] == [NO_REPLY]
             bug = STALLED_PIPELINE if stalled else None
-            yield Violation("wakeup-wrong-result", waiter.command, detail, bug)
+            yield WakeupViolation("wakeup-wrong-result", waiter.command, detail, bug)
         elif waiter.then.startswith("WAIT") and max_acks is not None and _has_data(seen):
             acks = reply[-1] if isinstance(reply, list) else reply
             if isinstance(acks, int) and acks > max_acks:
@@ -322,11 +326,11 @@ class WakeupRules:
                     f"returned {reply} after {waiter.command} was served, although at most "
                     f"{format_count(max_acks, 'replica')} had that write"
                 )
-                yield Violation(
+                yield WakeupViolation(
                     "wrong-acknowledgements", waiter.then, detail, WAIT_IGNORES_BLOCKED_WRITE
                 )
 
-    def _check_service(self) -> Iterator[Violation]:
+    def _check_service(self) -> Iterator[WakeupViolation]:
         """Check that the replies and the final keys result from serving the clients in turn."""
         result = self._result
         clients = [
@@ -347,7 +351,7 @@ class WakeupRules:
         command = served[0][0] if served else next(iter(self._scenario.change), "PEXPIREAT")
         replies = "".join(f"; {command} returned {replies[0]}" for command, replies in served)
         detail = f"had a wrong outcome {self._after}: {problem}{replies}"
-        yield Violation("wakeup-wrong-result", command, detail)
+        yield WakeupViolation("wakeup-wrong-result", command, detail)
 
     def _left_without_service(self, waiter: Waiter, seen: WaiterResult) -> bool:
         """Return whether a client timed out, or lost its stream by expiry before the change."""
@@ -355,13 +359,13 @@ class WakeupRules:
         endings = (None, "-NOGROUP", "-UNBLOCKED") if lost_stream else (None,)
         return not seen.released and seen.replies[0] in endings
 
-    def _check_replica(self) -> Iterator[Violation]:
+    def _check_replica(self) -> Iterator[WakeupViolation]:
         result = self._result
         if result.replica is not None and result.replica != result.after:
             served = (w.command for w, seen in self._clients if w.blocks and _has_data(seen))
             difference = _difference(result.replica, result.after)
             detail = f"was served {self._after}, but on a replica {difference}"
-            yield Violation("wakeup-not-replicated", next(served, "RPUSH"), detail)
+            yield WakeupViolation("wakeup-not-replicated", next(served, "RPUSH"), detail)
 
     # --- watching and tracking clients
 
@@ -383,7 +387,7 @@ class WakeupRules:
             return False
         return bool(self._names & DATABASE_WRITES) or any(key[1:] in c for c in scenario.change)
 
-    def _check_watch(self, waiter: Waiter, seen: WaiterResult) -> Iterator[Violation]:
+    def _check_watch(self, waiter: Waiter, seen: WaiterResult) -> Iterator[WakeupViolation]:
         lasting = [key for key in waiter.keys if key not in self._scenario.expiring]
         expires = lasting != waiter.keys
         must_abort = any(map(self._has_changed, lasting)) or (expires and seen.ended[0] > TTL_MS)
@@ -393,11 +397,13 @@ class WakeupRules:
         context = f"in database {waiter.db} {self._after}"
         if seen.replies != [None] and must_abort:
             detail = f"did not abort EXEC {context}"
-            yield Violation("change-not-noticed", waiter.command, detail, self._restore_bug(waiter))
+            yield WakeupViolation(
+                "change-not-noticed", waiter.command, detail, self._restore_bug(waiter)
+            )
         elif seen.replies == [None] and not (must_abort or may_abort):
             detail = f"aborted EXEC {context}, although no watched key had changed"
             bug = STALE_KEY_ABORTS_WATCH if {*waiter.keys} & {*self._scenario.stale} else None
-            yield Violation("wakeup-wrong-result", waiter.command, detail, bug)
+            yield WakeupViolation("wakeup-wrong-result", waiter.command, detail, bug)
         elif seen.replies != [None] and any(
             self._initial.get(key) != self._result.after.get(key) for key in lasting
         ):
@@ -406,7 +412,7 @@ class WakeupRules:
             served = {w.name for w, result in self._clients if w.blocks and _has_data(result)}
             if bug is None and "XREADGROUP" in self._names | served:
                 bug = DELIVERY_MISSES_WATCHERS
-            yield Violation("change-not-noticed", waiter.command, detail, bug)
+            yield WakeupViolation("change-not-noticed", waiter.command, detail, bug)
 
     def _restore_bug(self, waiter: Waiter) -> KnownBug | None:
         """Return the known bug if RESTORE replaced a watched key that may have been expired."""
@@ -415,12 +421,12 @@ class WakeupRules:
         expired = {key[1:] for key in (*scenario.stale, *scenario.expiring)}
         return RESTORE_MISSES_WATCHERS if replaced & expired & {*waiter.command.split()} else None
 
-    def _check_tracking(self, waiter: Waiter, seen: WaiterResult) -> Iterator[Violation]:
+    def _check_tracking(self, waiter: Waiter, seen: WaiterResult) -> Iterator[WakeupViolation]:
         bug = SWAP_MISSES_TRACKING if "SWAPDB" in self._names else None
         for key in waiter.keys:
             if self._has_changed(key) and key[1:] not in seen.replies:
                 detail = f"sent no invalidation of {key} {self._after}"
-                yield Violation("change-not-noticed", "CLIENT TRACKING", detail, bug)
+                yield WakeupViolation("change-not-noticed", "CLIENT TRACKING", detail, bug)
 
 
 def _has_data(seen: WaiterResult) -> bool:

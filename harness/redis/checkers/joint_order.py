@@ -20,7 +20,7 @@ from harness.checkers.findings import Findings
 from harness.checkers.linearizability import queues
 from harness.checkers.linearizability.checker import decide_by_key
 from harness.checkers.linearizability.entry import Entry
-from harness.checkers.linearizability.outcome import Budget, Outcome
+from harness.checkers.linearizability.outcome import Budget, KeyOutcome
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
 from harness.history.columns import OPEN, freeze
 from harness.history.keyed_values import key_of, payload_of
@@ -85,10 +85,10 @@ class LinearizableWithHolders:
         return verdict
 
 
-def _search(by_key: EntriesByKey) -> dict[Hashable, Outcome]:
+def _search(by_key: EntriesByKey) -> dict[Hashable, KeyOutcome]:
     """Decide each queue. The pruning model goes first, because it finds a legal order sooner."""
     model = HoldingQueue([v for entries in by_key.values() for v in _observed(entries)])
-    outcomes: dict[Hashable, Outcome] = {}
+    outcomes: dict[Hashable, KeyOutcome] = {}
     left = SEARCH_BUDGET.configurations
     for key, entries in by_key.items():
         share = replace(SEARCH_BUDGET, configurations=left // 8)  # leaves most to the other queues

@@ -17,7 +17,7 @@ from typing import Final
 
 from harness.errors import UsageError
 from harness.redis.binaries import find_server
-from harness.redis.demo.outcome import DEMO_RUNS, DemoRun, Outcome, execute_demo_run, panels_of
+from harness.redis.demo.outcome import DEMO_RUNS, DemoOutcome, DemoRun, execute_demo_run, panels_of
 from harness.redis.demo.page import write_page
 from harness.redis.demo.terminal import print_run, print_summary
 from harness.redis.demo.transcript import Transcript
@@ -60,12 +60,12 @@ def run(
 
 def _execute_run_if_installed(
     demo_run: DemoRun, results_dir: Path, binary: str | None, notify: Notify
-) -> Outcome:
+) -> DemoOutcome:
     folder = plan_run(results_dir, demo_run.name)
     # an invalid --binary is not caught, so it ends the demo at once
     if demo_run.target == "redis" and binary is None:
         try:
             find_server("redis")
         except UsageError as e:
-            return Outcome(demo_run, folder, Transcript(), error=e)
+            return DemoOutcome(demo_run, folder, Transcript(), error=e)
     return execute_demo_run(demo_run, demo_run.spec(binary), folder, notify)

@@ -131,7 +131,7 @@ DEMO_RUNS: Final = (
 
 
 @dataclass(frozen=True)
-class Outcome:
+class DemoOutcome:
     """The outcome of a demo run: its `results`, or the `error` that kept it from finishing.
 
     Attributes:
@@ -170,7 +170,7 @@ class Outcome:
 class Panel:
     """One panel of the demo page: the commands and the verdict of two clients in a run."""
 
-    outcome: Outcome
+    outcome: DemoOutcome
     view: PanelSpec
 
     @property
@@ -227,7 +227,7 @@ class Panel:
 
 def execute_demo_run(
     side: DemoRun, spec: Spec, run: Run, say: Notify = lambda text: None
-) -> Outcome:
+) -> DemoOutcome:
     """Execute and check one of the demo's runs.
 
     If a server fails, the outcome holds the error, so that the other runs can still be shown.
@@ -235,10 +235,10 @@ def execute_demo_run(
     try:
         results = pipeline.run(spec, run, say=say)
     except EnvironmentFailed as e:
-        return Outcome(side, run, Transcript.read(run.path), error=e)
+        return DemoOutcome(side, run, Transcript.read(run.path), error=e)
     target, transcript = run.read_record().target, Transcript.read(run.path)
-    return Outcome(side, run, transcript, target.version, results, stand_in=target.stand_in)
+    return DemoOutcome(side, run, transcript, target.version, results, stand_in=target.stand_in)
 
 
-def panels_of(outcomes: Sequence[Outcome]) -> list[Panel]:
+def panels_of(outcomes: Sequence[DemoOutcome]) -> list[Panel]:
     return [panel for outcome in outcomes for panel in outcome.panels]

@@ -9,7 +9,7 @@ from typing import Final
 from urllib.parse import quote
 
 from harness.redis.demo import drawing
-from harness.redis.demo.outcome import Outcome, panels_of
+from harness.redis.demo.outcome import DemoOutcome, panels_of
 from harness.report.template import rendered
 from harness.results.runs import write_whole
 from harness.verdicts import VERDICT_NAMES
@@ -17,7 +17,7 @@ from harness.verdicts import VERDICT_NAMES
 TEMPLATE: Final = Path(__file__).with_name("page.html.j2")
 
 
-def write_page(path: Path, outcomes: Sequence[Outcome]) -> None:
+def write_page(path: Path, outcomes: Sequence[DemoOutcome]) -> None:
     """Write the demo's HTML page. Raises `HistoryError`.
 
     The links are relative, so the results directory can be moved or published.
@@ -28,7 +28,7 @@ def write_page(path: Path, outcomes: Sequence[Outcome]) -> None:
         for pair in (panels[:2], panels[2:])
     )
 
-    def link(outcome: Outcome) -> str:
+    def link(outcome: DemoOutcome) -> str:
         return quote(os.path.relpath(outcome.run.report, path.parent.resolve()))
 
     page = rendered(

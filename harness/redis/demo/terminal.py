@@ -9,13 +9,13 @@ from pathlib import Path
 from typing import Final
 
 from harness.printing import COLOUR, Styled, display_path, echo
-from harness.redis.demo.outcome import Outcome, panels_of
+from harness.redis.demo.outcome import DemoOutcome, panels_of
 from harness.redis.demo.transcript import Notice
 
 COLUMNS: Final = 80
 
 
-def print_run(outcome: Outcome) -> None:
+def print_run(outcome: DemoOutcome) -> None:
     """Print the commands and replies of a run, with its faults."""
     echo(Styled(f"{outcome.server}: {outcome.side.heading}", bold=True))
     clients = [name for view in outcome.side.views for name in view.clients]
@@ -37,7 +37,7 @@ def print_run(outcome: Outcome) -> None:
     echo()
 
 
-def print_summary(outcomes: Sequence[Outcome], page: Path) -> None:
+def print_summary(outcomes: Sequence[DemoOutcome], page: Path) -> None:
     """Print the verdict and the conclusion of each panel, and the path of the page."""
     by_heading = itertools.groupby(panels_of(outcomes), lambda each: each.outcome.side.heading)
     for heading, panels in by_heading:

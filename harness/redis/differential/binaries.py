@@ -19,7 +19,7 @@ from harness.redis.differential.differences import (
     REPLY,
     STATE,
     TTL_FIELDS,
-    Difference,
+    StepDifference,
     differences,
 )
 from harness.redis.differential.generation.contexts import Context, contexts
@@ -154,9 +154,9 @@ class Binaries:
             case.actual.append(list(islice(actual, count)))
             case.expected.append(list(islice(expected, count)))
 
-    def _candidates(self, case: _Case, known: Container[str]) -> list[tuple[int, Difference]]:
+    def _candidates(self, case: _Case, known: Container[str]) -> list[tuple[int, StepDifference]]:
         """Return the differences that all executions so far have had, and count the others."""
-        found: list[tuple[int, Difference]] = []
+        found: list[tuple[int, StepDifference]] = []
         if len(case.actual) == 1 and case.actual == case.expected:
             return found
         for at, difference in differences(case.steps, case.expected, case.actual):
@@ -170,7 +170,7 @@ class Binaries:
                 self.commands[each.title].add(_name(each))
         return found
 
-    def _grouped(self, found: Difference) -> Difference:
+    def _grouped(self, found: StepDifference) -> StepDifference:
         """Give a difference the title of the confirmed difference that explains it, if any."""
         if variants := self._variants.get(found.title):
             own = _options(found)
@@ -183,7 +183,7 @@ class Binaries:
         title = self._titles_by_error.get(found.deviation.expected, found.title)
         return found._replace(title=title)
 
-    def _mismatch(self, found: Difference) -> Mismatch:
+    def _mismatch(self, found: StepDifference) -> Mismatch:
         deviation, call = found.deviation, " ".join(map(quoted, found.step.call))
         place = f" in {deviation.field}" if deviation.field and deviation.actual != ABSENT else ""
         if found.part == STATE:
@@ -206,17 +206,17 @@ def _commands(actions: Sequence[Action]) -> list[Command]:
     return [command for each in actions for command in each.commands]
 
 
-def _name(found: Difference) -> str:
+def _name(found: StepDifference) -> str:
     return name_of(found.step.call)
 
 
-def _options(found: Difference) -> set[str]:
+def _options(found: StepDifference) -> set[str]:
     arguments = found.step.call[len(_name(found).split()) :]
     options = {each.decode() for each in arguments if each.isalpha() and each.isupper()}
     options = {"an expiry" if each in ("EX", "PX", "EXAT", "PXAT") else each for each in options}
     return options.union(["expired data"] * found.step.meets_expired)
 
 
-def _varying_part(found: Difference) -> str:
+def _varying_part(found: StepDifference) -> str:
     what = found.deviation.field or found.deviation.property
     return f"{what} of the {found.part}" if found.part in (REPLY, STATE) else found.part

@@ -29,7 +29,7 @@ _RECORD_MARGIN_MS: Final = 60_000
 
 
 @dataclass
-class Outcome:
+class ComparisonOutcome:
     """The result of a conclusive comparison.
 
     Attributes:
@@ -57,8 +57,10 @@ class Excuses:
     paths: Sequence[Comparison]
     actions: Sequence[Action] | None
 
-    def compare(self, comparison: str, expected: ServerState, actual: ServerState) -> Outcome:
-        outcome = Outcome()
+    def compare(
+        self, comparison: str, expected: ServerState, actual: ServerState
+    ) -> ComparisonOutcome:
+        outcome = ComparisonOutcome()
         found = [
             each
             for each in differences(expected, actual, ignored=())
@@ -120,15 +122,17 @@ class QuietPoint:
         self._primary, self._excuses, self._wait_s = primary, excuses, wait_s
         self._states: dict[Position, ServerState] = {}
 
-    async def compare(self, replica: Node, *, full: bool = True) -> Outcome:
+    async def compare(self, replica: Node, *, full: bool = True) -> ComparisonOutcome:
         """Compare all state. Without `full`, equal digests suffice; they cover only values."""
         suspected = False
         for _ in range(ATTEMPTS):
             position, ahead = await self.catch_up(replica)
             if ahead:
-                return Outcome([_of_server("offset", position.offset, position.offset + ahead)])
+                return ComparisonOutcome(
+                    [_of_server("offset", position.offset, position.offset + ahead)]
+                )
             if not full and await self._digests_match(replica):
-                return Outcome()
+                return ComparisonOutcome()
             full = True
             if position not in self._states:
                 self._states[position] = await self._primary.state()
@@ -167,7 +171,9 @@ class QuietPoint:
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, LAST_POLL_S)
 
-    async def compare_reads(self, replica: Node, actions: Sequence[Action]) -> Outcome | None:
+    async def compare_reads(
+        self, replica: Node, actions: Sequence[Action]
+    ) -> ComparisonOutcome | None:
         """Compare the replies to deterministic reads. Return None if a key expired meanwhile."""
         reads = [c for each in actions if each.where == "read" for c in each.commands]
         position, _ = await self.catch_up(replica)
@@ -177,7 +183,7 @@ class QuietPoint:
         ]
         if before != after or not await self._still_at(position, replica):
             return None
-        return Outcome(
+        return ComparisonOutcome(
             [
                 Mismatch(
                     comparison="reads",
@@ -197,7 +203,7 @@ class QuietPoint:
         digest = await self._primary.admin.call("DEBUG", "DIGEST")
         return isinstance(digest, str) and digest == await replica.admin.call("DEBUG", "DIGEST")
 
-    async def _read(self, replica: Node, expected: ServerState) -> Outcome:
+    async def _read(self, replica: Node, expected: ServerState) -> ComparisonOutcome:
         actual = await replica.state()
         outcome = self._excuses.compare("replica", expected, actual)
         outcome.mismatches += [

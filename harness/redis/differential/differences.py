@@ -61,7 +61,7 @@ _GENERIC_EVENTS: Final = frozenset({"keymiss", "new", "overwritten", "type_chang
 _CACHED_TRANSCRIPTS: Final = 1024
 
 
-class Difference(NamedTuple):
+class StepDifference(NamedTuple):
     """A deviation in one part of the transcripts of a step.
 
     Attributes:
@@ -84,7 +84,7 @@ def differences(
     steps: Sequence[Step],
     expected: Sequence[Sequence[Transcript]],
     actual: Sequence[Sequence[Transcript]],
-) -> Iterator[tuple[int, Difference]]:
+) -> Iterator[tuple[int, StepDifference]]:
     """Yield what differs or varies, by step, without the consequences of earlier differences.
 
     Args:
@@ -109,16 +109,16 @@ def differences(
             yield from ((at, each) for each in _causes(own))
 
 
-def _lasts(found: Difference) -> bool:
+def _lasts(found: StepDifference) -> bool:
     """Return whether later commands meet different data, as they also do after a random pop."""
     return _has_effect(found) or (found.deviation.varies and found.deviation.field in _CONTENTS)
 
 
-def _has_effect(found: Difference) -> bool:
+def _has_effect(found: StepDifference) -> bool:
     return found.harm != "form" and not found.deviation.varies
 
 
-def _causes(found: Sequence[Difference]) -> list[Difference]:
+def _causes(found: Sequence[StepDifference]) -> list[StepDifference]:
     """Drop consequences: a rejected call writes nothing, and other data causes other signals."""
     for each in found:
         _, _, expected, actual, varies = each.deviation
@@ -134,19 +134,19 @@ def _causes(found: Sequence[Difference]) -> list[Difference]:
 
 def _named(
     step: Step, part: str, deviation: Deviation, one: Transcript, other: Transcript
-) -> Difference:
+) -> StepDifference:
     family = command_family(name_of(step.call))
     what, field, expected, actual, _ = deviation
     if title := _form_title(deviation):
-        return Difference(step, part, deviation, "form", title)
+        return StepDifference(step, part, deviation, "form", title)
     if title := _error_text_title(deviation, name_of(step.call)):
-        return Difference(step, part, deviation, "form", title, is_error_text=True)
+        return StepDifference(step, part, deviation, "form", title, is_error_text=True)
     if part == STATE:
         if field == "type" and _NO_KEY in (expected, actual):
             field = "a missing key" if actual == _NO_KEY else "an extra key"
-        return Difference(step, part, deviation, "data", f"{field or 'value'} after {family}")
+        return StepDifference(step, part, deviation, "data", f"{field or 'value'} after {family}")
     if part in (_PUSHES, _ACCESS):
-        return Difference(step, part, deviation, "signal", _mode_title(step, part, deviation))
+        return StepDifference(step, part, deviation, "signal", _mode_title(step, part, deviation))
     if part != REPLY:
         return _named_signal(step, part, deviation, _events(one), _events(other))
     detail = f"another {field or what}"
@@ -155,7 +155,7 @@ def _named(
     harm: Harm = "form" if what == "order" or family == "OBJECT ENCODING" else "reply"
     if any(each in (_UNFINISHED, _EXTRA) for each in (expected, actual)):
         harm = "protocol"
-    return Difference(step, part, deviation, harm, f"result of {family}: {detail}")
+    return StepDifference(step, part, deviation, harm, f"result of {family}: {detail}")
 
 
 def _mode_title(step: Step, part: str, deviation: Deviation) -> str:
@@ -170,7 +170,7 @@ def _mode_title(step: Step, part: str, deviation: Deviation) -> str:
 
 def _named_signal(
     step: Step, part: str, deviation: Deviation, one: set[str], other: set[str]
-) -> Difference:
+) -> StepDifference:
     """Name a difference in a signal, given the keyspace events that each binary sent.
 
     An event that accompanies others, such as an expiry, comes from code that commands share.
@@ -183,7 +183,7 @@ def _named_signal(
         title = f"{signal} for a key that has already expired"
     elif not (events and (one & other or events <= _GENERIC_EVENTS)):
         title += f" after {command_family(name_of(step.call))}"
-    return Difference(step, part, deviation, "signal", title, is_of_expiry=is_of_expiry)
+    return StepDifference(step, part, deviation, "signal", title, is_of_expiry=is_of_expiry)
 
 
 def _form_title(deviation: Deviation) -> str:

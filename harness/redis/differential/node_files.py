@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Sequence
 from typing import Final
 
 from harness.history.differential_events import Mismatch
-from harness.redis.differential.comparisons import Excuses, Outcome
+from harness.redis.differential.comparisons import ComparisonOutcome, Excuses
 from harness.redis.differential.connection import Interrupted, Rejected
 from harness.redis.differential.node import Node
 from harness.redis.differential.reloading import LoadFailed, await_children, reload
@@ -39,7 +39,9 @@ async def _require(node: Node, *command: str) -> object:
     return reply
 
 
-async def compare_files(node: Node, role: str, versions: Sequence[str]) -> AsyncIterator[Outcome]:
+async def compare_files(
+    node: Node, role: str, versions: Sequence[str]
+) -> AsyncIterator[ComparisonOutcome]:
     """Replace a node's data with its AOF, if any, and then with a new RDB. Raises `Interrupted`."""
     if (await node.info("persistence")).get("aof_rewrite_scheduled") == "1":
         await node.admin.call("BGREWRITEAOF")  # after failed rewrites, a server waits for minutes
@@ -50,7 +52,7 @@ async def compare_files(node: Node, role: str, versions: Sequence[str]) -> Async
             await reload(node, comparison, before)
         except LoadFailed as e:
             aspect = "data rejected"
-            yield Outcome(
+            yield ComparisonOutcome(
                 [Mismatch(comparison=comparison, failure=True, aspect=aspect, actual=str(e))]
             )
             return

@@ -21,7 +21,7 @@ from harness.redis.differential.actions import CONTROL, Action, commands_of, nam
 from harness.redis.differential.connection import END_MARK, ExtraReply
 from harness.redis.differential.node import Node
 from harness.redis.differential.reply_rules import (
-    Difference,
+    ReplyDifference,
     ReplyRules,
     describe,
     has_shortest_ttl,
@@ -281,14 +281,14 @@ class Lockstep:
         has_newer_options = Version.parse(self._version).since(*_NEWER_OPTIONS_SINCE)
         return has_newer_options and _is_error_like(_UNKNOWN_OPTION, expected)
 
-    def _known_bug(self, each: _Expectation, found: Difference) -> KnownBug | None:
+    def _known_bug(self, each: _Expectation, found: ReplyDifference) -> KnownBug | None:
         # The trigger of the SORT bug may be any earlier command.
         bugs = *each.bugs, *reply_bugs(each.cause, self._version), SORT_AFTER_UNDERFLOW
         version = Version.parse(self._version)
         wrong = name_of(each.command), encode_tree(found.actual), found.field
         return next((bug for bug in bugs if bug.affects(version) and bug.explains(*wrong)), None)
 
-    def _report(self, each: _Expectation, found: Difference) -> None:
+    def _report(self, each: _Expectation, found: ReplyDifference) -> None:
         family = command_family(name_of(each.cause))
         place = f" in {found.field}" if found.field else ""
         call = " ".join(map(quoted, each.command))

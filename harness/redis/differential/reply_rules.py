@@ -48,7 +48,7 @@ _MAX_COUNT_DIGITS: Final = 9
 _MAX_SHOWN_CHARS: Final = 200
 
 
-class Difference(NamedTuple):
+class ReplyDifference(NamedTuple):
     """The parts of two replies that differ, and the field of XINFO that contains them."""
 
     expected: Tree
@@ -120,12 +120,12 @@ class ReplyRules:
         self._command, self._name = command, name_of(command)
         self._slack_ms, self._population = slack_ms, population
 
-    def difference(self, expected: Tree, actual: Tree) -> Difference | None:
+    def difference(self, expected: Tree, actual: Tree) -> ReplyDifference | None:
         if expected == actual or (is_error(expected) and is_error(actual)):
             return None
         if self._name.startswith("XINFO"):
             return self._in_fields(expected, actual)
-        return None if self._agree(expected, actual) else Difference(expected, actual)
+        return None if self._agree(expected, actual) else ReplyDifference(expected, actual)
 
     def _agree(self, expected: Tree, actual: Tree) -> bool:
         name = self._name
@@ -168,7 +168,7 @@ class ReplyRules:
             and all(i in population or any(self._equal(p, i) for p in population) for i in items)
         )
 
-    def _in_fields(self, expected: Tree, actual: Tree, field: str = "") -> Difference | None:
+    def _in_fields(self, expected: Tree, actual: Tree, field: str = "") -> ReplyDifference | None:
         """Compare replies to XINFO by the fields that both have, since versions add fields."""
         one, other = _fields(expected), _fields(actual)
         if one and other and expected[0] == actual[0]:
@@ -181,7 +181,7 @@ class ReplyRules:
         elif self._equal(_without_times(expected), _without_times(actual)):
             return None
         else:
-            return Difference(expected, actual, field)
+            return ReplyDifference(expected, actual, field)
         return next(filter(None, found), None)
 
     def _equal(self, expected: Tree, actual: Tree, tolerance: int = 0) -> bool:

@@ -21,7 +21,7 @@ from harness.redis.differential.actions import (
     commands_of,
     name_of,
 )
-from harness.redis.differential.comparisons import Outcome
+from harness.redis.differential.comparisons import ComparisonOutcome
 from harness.redis.differential.generation import Command, Grammar, Round, Scope, Step
 from harness.redis.differential.generation.settings import choose_settings
 from harness.redis.differential.replies import ReplyTotals
@@ -123,7 +123,7 @@ class Source:
         elif trigger:
             self.avoided.add(trigger.upper())
 
-    def count(self, comparison: str, outcome: Outcome, times: int = 1) -> None:
+    def count(self, comparison: str, outcome: ComparisonOutcome, times: int = 1) -> None:
         self.compared[comparison] += times
         if all(self.versions):
             self.known[comparison].update(outcome.known)
@@ -308,7 +308,7 @@ class RoundPlan:
     def reads(self, now_ms: int) -> list[Action]:
         return self._actions([(each,) for each in self._round.reads(READS, now_ms)], now_ms, "read")
 
-    def deletions(self, outcome: Outcome) -> list[Action]:
+    def deletions(self, outcome: ComparisonOutcome) -> list[Action]:
         """Return actions that delete the keys with known differences, which could spread."""
         keys = dict.fromkeys((d.db, d.key) for _, d in outcome.excused if d.db != FUNCTIONS_DB)
         back = (b"SELECT", b"%d" % self.database)

@@ -8,7 +8,7 @@ from typing import Final
 
 from harness.history.differential_events import CONTINUED, REPLIES, Mismatch
 from harness.redis.differential.actions import QUIET, Action, commands_of
-from harness.redis.differential.comparisons import Outcome
+from harness.redis.differential.comparisons import ComparisonOutcome
 from harness.redis.differential.continuation import continued_round
 from harness.redis.differential.generation import Round, Scope
 from harness.redis.differential.generation.round import kinds_of
@@ -131,14 +131,14 @@ class ScratchRounds:
 
     async def _run_watched(self, actions: list[Action]) -> list[Mismatch]:
         outcome, changes = await self._trials.execute_watched(actions)
-        self._counted("blocked", Outcome(), self._blocked_clients(actions))
+        self._counted("blocked", ComparisonOutcome(), self._blocked_clients(actions))
         return self._counted("signals", outcome, changes)
 
     def _blocked_clients(self, actions: list[Action]) -> int:
         return sum(a.where == "blocked" for a in actions) * ("blocked" not in self._trials.omitted)
 
     async def _run_batches(self, plan: RoundPlan) -> list[Mismatch]:
-        trials, outcome = self._trials, Outcome()
+        trials, outcome = self._trials, ComparisonOutcome()
         while plan.left:
             now_ms = await trials.primary.time_ms()
             batch = plan.deletions(outcome) + plan.batch(now_ms)
@@ -148,12 +148,14 @@ class ScratchRounds:
             compared = await trials.compare_replica()
             if found := self._counted("replica", compared):
                 return found
-            outcome = compared or Outcome()
+            outcome = compared or ComparisonOutcome()
         if outcome.excused or plan.database:  # reads use database 0
             return []
         return self._counted("reads", await trials.compare_reads(plan.reads(now_ms)))
 
-    def _counted(self, comparison: str, outcome: Outcome | None, count: int = 1) -> list[Mismatch]:
+    def _counted(
+        self, comparison: str, outcome: ComparisonOutcome | None, count: int = 1
+    ) -> list[Mismatch]:
         if outcome is None:
             return []
         self._source.count(comparison, outcome, count)

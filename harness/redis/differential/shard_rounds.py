@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from harness.redis.differential.actions import QUIET, Action
 from harness.redis.differential.checker import AFTER_INTERRUPTION, NODE_FILES
-from harness.redis.differential.comparisons import Excuses, Outcome, QuietPoint
+from harness.redis.differential.comparisons import ComparisonOutcome, Excuses, QuietPoint
 from harness.redis.differential.connection import Interrupted, Pipeline
 from harness.redis.differential.node import MARKER, Node
 from harness.redis.differential.node_files import compare_files, silenced
@@ -208,7 +208,7 @@ class ShardRounds:
         flushed_under = self._stray.flushed_under
         return flushed_under is None or flushed_under != await _history_of(primary)
 
-    def _record(self, outcome: Outcome, replica: str, primary: str) -> None:
+    def _record(self, outcome: ComparisonOutcome, replica: str, primary: str) -> None:
         self.compared[replica] += 1
         self._source.count("replica", outcome)
         if outcome.mismatches:

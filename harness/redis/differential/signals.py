@@ -19,7 +19,7 @@ from harness.redis.client.replies import pairs_to_dict
 from harness.redis.client.support import NotSent
 from harness.redis.command_table import DATABASE_WRITES
 from harness.redis.differential.actions import CONTROL, Action, commands_of, name_of
-from harness.redis.differential.comparisons import Outcome
+from harness.redis.differential.comparisons import ComparisonOutcome
 from harness.redis.differential.connection import Pipeline, Rejected
 from harness.redis.differential.generation import inner_commands
 from harness.redis.differential.node import Node
@@ -144,9 +144,9 @@ def _decoded(reply: Any) -> Any:
 
 async def missed_signals(
     node: Node, actions: Sequence[Action], prefix: bytes, version: str
-) -> tuple[Outcome, int]:
+) -> tuple[ComparisonOutcome, int]:
     """Execute actions; return the missing signals and wake-ups, and the number of changes."""
-    outcome, changes, done = Outcome(), 0, 0
+    outcome, changes, done = ComparisonOutcome(), 0, 0
     writer, subscriber = node.writer.another(), node.writer.another()
     try:
         await _subscribe(writer, subscriber)
@@ -191,7 +191,11 @@ async def _execute(
 
 
 def _check_signals(
-    probe: _Probe, aspects: set[str], arrived: Sequence[bool], version: str, outcome: Outcome
+    probe: _Probe,
+    aspects: set[str],
+    arrived: Sequence[bool],
+    version: str,
+    outcome: ComparisonOutcome,
 ) -> None:
     """Report the first missing signal, unless known bugs explain each aspect of the change."""
     key, excuses = probe.key.decode("latin-1"), {}
@@ -290,7 +294,7 @@ async def _messages(subscriber: Pipeline) -> tuple[set[bytes], set[bytes]]:
 
 
 async def check_blocked(
-    node: Node, actions: Sequence[Action], version: str, outcome: Outcome
+    node: Node, actions: Sequence[Action], version: str, outcome: ComparisonOutcome
 ) -> None:
     """Unblock all clients, and report the first whose command returns when it is sent again.
 

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from harness.history.differential_events import REPLIES, Mismatch, SweepCoverage, command_family
 from harness.redis.command_table import COMMANDS
 from harness.redis.differential.actions import Action, action, script_of
-from harness.redis.differential.comparisons import Outcome
+from harness.redis.differential.comparisons import ComparisonOutcome
 from harness.redis.differential.connection import NoReply
 from harness.redis.differential.generation import Command, Step
 from harness.redis.differential.generation.cases import Case, controls, sweep_cases
@@ -246,7 +246,7 @@ class Sweep:
         """Compare every key with the replica. The other checks need each result only once."""
         trials, replies, differing = self._trials, dict[Command, object](), set[str]()
 
-        def record(name: str, outcome: Outcome | None, times: int = 1) -> None:
+        def record(name: str, outcome: ComparisonOutcome | None, times: int = 1) -> None:
             if outcome is not None:
                 self._source.count(name, outcome, times)
                 for mismatch in outcome.mismatches:

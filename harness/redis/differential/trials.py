@@ -18,7 +18,7 @@ from harness.redis.differential.actions import (
     moved_to,
 )
 from harness.redis.differential.binaries import Binaries
-from harness.redis.differential.comparisons import Excuses, Outcome, QuietPoint
+from harness.redis.differential.comparisons import ComparisonOutcome, Excuses, QuietPoint
 from harness.redis.differential.connection import BadFraming, Interrupted, NoReply, Rejected
 from harness.redis.differential.continuation import compare_continued
 from harness.redis.differential.node import Node, Observer
@@ -162,11 +162,15 @@ class Trials:
         comparison = self._loading or "crash"
         return [Mismatch(comparison=comparison, failure=True, aspect=cause, actual=quote)]
 
-    async def execute(self, batch: Sequence[Action], observe: Observer | None = None) -> Outcome:
+    async def execute(
+        self, batch: Sequence[Action], observe: Observer | None = None
+    ) -> ComparisonOutcome:
         """Execute a batch, and check that its blocked clients were served."""
         await self._send(batch, observe)
         self.actions.append(QUIET)
-        await check_blocked(self.primary, self.actions, self._version, outcome := Outcome())
+        await check_blocked(
+            self.primary, self.actions, self._version, outcome := ComparisonOutcome()
+        )
         return outcome
 
     async def _send(self, actions: Sequence[Action], observe: Observer | None = None) -> None:
@@ -196,7 +200,7 @@ class Trials:
                 return
             await asyncio.sleep(EXPIRY_POLL_S)
 
-    async def execute_watched(self, actions: Sequence[Action]) -> tuple[Outcome, int]:
+    async def execute_watched(self, actions: Sequence[Action]) -> tuple[ComparisonOutcome, int]:
         """Execute actions as `missed_signals` does."""
         self.actions += actions
         return await missed_signals(self.primary, actions, self.prefix, self._version)
@@ -228,7 +232,7 @@ class Trials:
         """Return the actions that led to a mismatch. A round continues after a wrong reply."""
         return self._causes.get(mismatch) or [*self.actions]
 
-    async def compare_replica(self) -> Outcome | None:
+    async def compare_replica(self) -> ComparisonOutcome | None:
         if self.servers.replica is None:
             return None
         outcome = await (await self._quiet_point()).compare(self.servers.replica)
@@ -238,20 +242,20 @@ class Trials:
             )
         return outcome
 
-    async def compare_reads(self, reads: Sequence[Action]) -> Outcome | None:
+    async def compare_reads(self, reads: Sequence[Action]) -> ComparisonOutcome | None:
         if self.servers.replica is None or not reads:
             return None
         self.actions += reads
         return await (await self._quiet_point()).compare_reads(self.servers.replica, reads)
 
-    async def compare_reloaded(self, comparison: str) -> Outcome:
+    async def compare_reloaded(self, comparison: str) -> ComparisonOutcome:
         before = await self.primary.state()
         self._loading = comparison
         await reload(self.primary, comparison, before)
         excuses = Excuses([self._version], RELOADS[comparison].paths, self.actions)
         return excuses.compare(comparison, before, await self.primary.state())
 
-    async def compare_continued(self, actions: Sequence[Action]) -> Outcome | None:
+    async def compare_continued(self, actions: Sequence[Action]) -> ComparisonOutcome | None:
         """Execute actions as `compare_continued` does, each time on empty servers."""
 
         async def reset() -> None:
@@ -259,7 +263,7 @@ class Trials:
             self.actions = [*actions]
 
         found = await compare_continued(self.primary, actions, reset)
-        return None if found is None else Outcome(found)
+        return None if found is None else ComparisonOutcome(found)
 
     async def _resynchronizations(self) -> int:
         """Count the new resynchronizations that no action explains."""
@@ -295,7 +299,7 @@ class Trials:
         if comparison == REPLIES:
             return list((await self.compare_replies(actions)).mismatches)
         if comparison == CONTINUED:
-            return (await self.compare_continued(actions) or Outcome()).mismatches
+            return (await self.compare_continued(actions) or ComparisonOutcome()).mismatches
         if comparison == "signals":
             return (await self.execute_watched(await self._moved_to_now(actions)))[0].mismatches
         found = []

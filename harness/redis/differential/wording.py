@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from harness.history.differential_events import MismatchFound
-from harness.violations.harm import HARMS, Difference
+from harness.violations.harm import HARMS, FailedComparison
 
 # By violation id: the class of harm, the title, and the expected and actual value.
 _COPY_DIFFERS: Final = (
@@ -52,7 +52,7 @@ _ASPECTS: Final = {
 
 def difference_of(
     found: MismatchFound, id: str, *, copy: str, after: str, server: str, notes: Sequence[str]
-) -> Difference:
+) -> FailedComparison:
     """Summarize a mismatch.
 
     Args:
@@ -85,4 +85,4 @@ def difference_of(
     key = mismatch.key and f"key {mismatch.key} in database {mismatch.db}"
     where = f"{key or 'observed'} on node {found.nodes[0]}" if found.nodes else key
     notes = [where, *notes] if where and not found.reproduced else [*notes]
-    return Difference(harm=harm, title=title, expected=expected, actual=actual, notes=notes)
+    return FailedComparison(harm=harm, title=title, expected=expected, actual=actual, notes=notes)

@@ -14,7 +14,7 @@ import pytest
 from harness.campaigns.engine import Executor
 from harness.campaigns.hunt.campaign import LOG, STATE, Hunt, HuntOptions, HuntState
 from harness.campaigns.hunt.generator import SpecGenerator
-from harness.campaigns.outcome import Outcome, Signature
+from harness.campaigns.outcome import RunSummary, Signature
 from harness.errors import UsageError
 from harness.spec import Spec
 from tests.support.runs.hunts import (
@@ -51,9 +51,9 @@ def fail_with_signatures(*signatures: Signature, with_ids: bool = True):
     A `Signature` holds the properties of a violation by which a hunt groups equivalent failures.
     """
 
-    def answer(spec: Spec) -> Outcome:
+    def answer(spec: Spec) -> RunSummary:
         signature = signatures[spec.seed // 1000 % len(signatures)]
-        return Outcome(
+        return RunSummary(
             spec=spec,
             verdict=False,
             violations=[(signature.claim, signature.kind)],
@@ -120,8 +120,8 @@ def run_guided_hunt(
     coverage.
     """
 
-    def answer(spec: Spec) -> Outcome:
-        return Outcome(spec=spec, verdict=True, reached=spec.nemesis.split(",") * reaches)
+    def answer(spec: Spec) -> RunSummary:
+        return RunSummary(spec=spec, verdict=True, reached=spec.nemesis.split(",") * reaches)
 
     folder.mkdir(exist_ok=True)
     found = HuntState(asked=HuntOptions(spec=Spec(), fixed=[], simulated=True, runs=runs))
@@ -162,7 +162,7 @@ def test_killed_hunt_resumes_without_losing_results(tmp_path: Path) -> None:
     (killed / LOG).write_text("\n".join([*intact_lines, lines[0][:40]]))
     executed_seeds: list[int] = []
 
-    def counted(spec: Spec) -> Outcome:
+    def counted(spec: Spec) -> RunSummary:
         executed_seeds.append(spec.seed)
         return default_outcome(spec)
 
@@ -179,7 +179,7 @@ def test_killed_hunt_resumes_without_losing_results(tmp_path: Path) -> None:
 
 
 def test_run_that_always_crashes_its_worker_counts_as_unknown(tmp_path: Path) -> None:
-    def dying(spec: Spec) -> Outcome:
+    def dying(spec: Spec) -> RunSummary:
         if spec.seed // 1000 == 3:
             raise BrokenExecutor("its process ended: SIGKILL")
         return default_outcome(spec)
@@ -196,13 +196,13 @@ def test_hunt_stops_at_its_budget(tmp_path: Path) -> None:
 
 
 def test_hunt_aborts_only_if_every_run_is_rejected(tmp_path: Path) -> None:
-    def reject_run(spec: Spec) -> Outcome:
+    def reject_run(spec: Spec) -> RunSummary:
         raise UsageError("--option x: no such option")
 
     with pytest.raises(UsageError, match="no such option"):
         run_hunt(tmp_path / "a", answer=reject_run)
 
-    def reject_one_run(spec: Spec) -> Outcome:
+    def reject_one_run(spec: Spec) -> RunSummary:
         return reject_run(spec) if spec.seed // 1000 == 4 else default_outcome(spec)
 
     found = run_hunt(tmp_path / "b", answer=reject_one_run, count=1, runs=5)
@@ -210,8 +210,8 @@ def test_hunt_aborts_only_if_every_run_is_rejected(tmp_path: Path) -> None:
 
 
 def test_hunt_with_only_unknown_runs_exits_with_2(tmp_path: Path) -> None:
-    def unknown(spec: Spec) -> Outcome:
-        return Outcome(spec=spec, verdict="unknown", error="it did not start")
+    def unknown(spec: Spec) -> RunSummary:
+        return RunSummary(spec=spec, verdict="unknown", error="it did not start")
 
     assert run_hunt(tmp_path, answer=unknown, runs=3).exit_code == 2
 

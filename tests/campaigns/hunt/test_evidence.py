@@ -11,7 +11,7 @@ from harness import pipeline
 from harness.campaigns.engine import IN_PROCESS
 from harness.campaigns.hunt import campaign, page
 from harness.campaigns.hunt.campaign import STATE, Hunt, HuntOptions, HuntState, Minimized
-from harness.campaigns.outcome import Outcome, RunFailure, Signature
+from harness.campaigns.outcome import RunFailure, RunSummary, Signature
 from harness.campaigns.shrinking.real_trials import ReproductionRate
 from harness.campaigns.workers import pack
 from harness.cli import run_command
@@ -46,7 +46,7 @@ def hunt(tmp_path: Path, monkeypatch, files: bytes):
             if job is campaign.shrink_job:
                 return Minimized(shrunk, ReproductionRate(3, 4), wall_s=args[3])
             scripted = {"verdict": True, **fields(args[0].seed // 1000 - 1)}
-            return Outcome(spec=args[0], cpu_s=2, wall_s=10, **scripted), files
+            return RunSummary(spec=args[0], cpu_s=2, wall_s=10, **scripted), files
 
         monkeypatch.setattr(campaign, "isolated", isolated)
         asked = HuntOptions(spec=Spec(), fixed=[], simulated=False, **options)
@@ -155,7 +155,7 @@ def test_worker_returns_the_files_of_a_checked_real_unknown_run(
     monkeypatch, environment: str, error: str, is_returned: bool
 ) -> None:
     spec = Spec(environment=environment)
-    outcome = Outcome(spec=spec, verdict="unknown", error=error)
+    outcome = RunSummary(spec=spec, verdict="unknown", error=error)
     monkeypatch.setattr(campaign, "run_one", lambda *_: outcome)
     monkeypatch.setattr(campaign, "pack", lambda _: b"files")
     assert bool(campaign.run_job(spec)[1]) == is_returned

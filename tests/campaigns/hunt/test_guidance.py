@@ -13,7 +13,7 @@ from harness.campaigns.hunt.gaps import Unexercised
 from harness.campaigns.hunt.generator import SpecGenerator
 from harness.campaigns.hunt.guidance import MAX_CORPUS_ENTRIES, MIN_LAG, Corpus
 from harness.campaigns.hunt.marks import marks_in
-from harness.campaigns.outcome import Outcome
+from harness.campaigns.outcome import RunSummary
 from harness.spec import Spec
 
 
@@ -67,6 +67,6 @@ def test_a_hunt_lists_the_marks_that_no_run_reached() -> None:
     assert {"a primary handed over", "an AZ granted its vote"} <= marks
     gaps = Unexercised.of([], marks)
     reached = sorted(marks - {"a primary handed over"})
-    gaps.record(Outcome(spec=Spec(), verdict=True, reached=reached), [])
+    gaps.record(RunSummary(spec=Spec(), verdict=True, reached=reached), [])
     assert gaps.by_kind() == {"mark": ['"a primary handed over"']}
     assert not SpecGenerator("memorydb", 1, {"environment": "local"}).marks()

@@ -11,7 +11,7 @@ import pytest
 from harness.campaigns.hunt import page
 from harness.campaigns.hunt.campaign import LOG, Hunt, HuntOptions, HuntState, RunEntry
 from harness.campaigns.journal import append_entry
-from harness.campaigns.outcome import Outcome
+from harness.campaigns.outcome import RunSummary
 from harness.cli import hunt, run_command
 from harness.cli.output import screen
 from harness.cli.output.hunts import print_hunt
@@ -45,7 +45,7 @@ def test_the_latest_unknown_run_and_unsupported_choices_are_explained(
     tmp_path, capsys, monkeypatch, field: str, terminal: bool
 ) -> None:
     for seed, verdict in enumerate(["unknown", "unknown", True]):
-        outcome = Outcome(spec=Spec(seed=seed), verdict=verdict, **{field: f"reason {seed}"})
+        outcome = RunSummary(spec=Spec(seed=seed), verdict=verdict, **{field: f"reason {seed}"})
         append_entry(tmp_path / LOG, RunEntry(seed, 1, outcome))
     unsupported = {"workload=set": "set needs SADD"}
     options = HuntOptions(spec=Spec(seed=9), fixed=[], simulated=False, unsupported=unsupported)

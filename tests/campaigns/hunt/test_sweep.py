@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from harness.campaigns.hunt import page
 from harness.campaigns.hunt.campaign import STATE
 from harness.campaigns.hunt.sweep import MAX_ATTEMPTS, OVERDUE_RUN, PARTS, SweepSchedule
-from harness.campaigns.outcome import Outcome
+from harness.campaigns.outcome import RunSummary
 from harness.cli.output.hunts import print_hunt
 from harness.history.differential_events import SweepCoverage
 from harness.spec import Spec
@@ -23,10 +23,10 @@ def _differential_runs(monkeypatch) -> None:
     monkeypatch.setattr(SeedOnlyGenerator, "next", lambda _: SPEC)
 
 
-def swept(spec: Spec, tried: int = 25) -> Outcome:
+def swept(spec: Spec, tried: int = 25) -> RunSummary:
     part = spec.workload_options["sweep"]
     coverage = SweepCoverage(part=part, total=100, planned=25, tried=tried, skipped=0)
-    return Outcome(spec=spec, verdict=True, sweep=None if part == "none" else coverage)
+    return RunSummary(spec=spec, verdict=True, sweep=None if part == "none" else coverage)
 
 
 def resume(folder: Path, jobs: int, answer, runs: int):
@@ -39,7 +39,7 @@ def resume(folder: Path, jobs: int, answer, runs: int):
 def test_only_unfinished_parts_are_repeated(tmp_path: Path, jobs: int) -> None:
     parts = []
 
-    def answer(spec: Spec) -> Outcome:
+    def answer(spec: Spec) -> RunSummary:
         parts.append(part := spec.workload_options["sweep"])
         if (part, parts.count(part)) == ("2/4", 1):
             raise OSError("the worker died")
@@ -54,7 +54,9 @@ def test_only_unfinished_parts_are_repeated(tmp_path: Path, jobs: int) -> None:
 
 
 def test_a_hunt_of_an_earlier_release_sweeps_when_resumed(tmp_path: Path, capsys) -> None:
-    assert run_hunt(tmp_path, 1, lambda _: Outcome(spec=SPEC, verdict=True), runs=5).sweep is None
+    assert (
+        run_hunt(tmp_path, 1, lambda _: RunSummary(spec=SPEC, verdict=True), runs=5).sweep is None
+    )
     state = resume(tmp_path, 2, swept, 9)
     page.write_page(state, tmp_path)
     print_hunt(state, tmp_path)

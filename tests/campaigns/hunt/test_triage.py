@@ -18,7 +18,7 @@ from harness.campaigns.hunt.campaign import LOG, STATE, Minimized, RunEntry
 from harness.campaigns.hunt.gaps import unknown_reason
 from harness.campaigns.hunt.groups import FailureGroups
 from harness.campaigns.journal import read_entries
-from harness.campaigns.outcome import Outcome, RunFailure, Signature
+from harness.campaigns.outcome import RunFailure, RunSummary, Signature
 from harness.checkers.replication.divergence import ReplicasMatchPrimary
 from harness.cli.output.hunts import print_hunt
 from harness.errors import ChoiceRefused, UsageError
@@ -49,8 +49,8 @@ def failure(cause: str, id: str = "replica-mismatch", **clues) -> RunFailure:
     )
 
 
-def invalid(spec: Spec, *failures: RunFailure, **fields) -> Outcome:
-    return Outcome(
+def invalid(spec: Spec, *failures: RunFailure, **fields) -> RunSummary:
+    return RunSummary(
         spec=spec, verdict=False, violations=[("c", "c")], failures=[*failures], **fields
     )
 
@@ -130,7 +130,7 @@ def test_data_loss_is_minimized_first_and_duplicates_never(tmp_path: Path, monke
 def test_later_runs_avoid_triggers_also_after_a_resume(tmp_path: Path) -> None:
     found = failure("a", "command-crashed-server", trigger="ZADD NX"), failure("b", trigger="SET")
     run_hunt(tmp_path, answer=lambda spec: invalid(spec, *found), runs=1)
-    state = resume(tmp_path, lambda spec: Outcome(spec=spec, verdict=True), 41)
+    state = resume(tmp_path, lambda spec: RunSummary(spec=spec, verdict=True), 41)
     first, *later = specs_in(tmp_path)
     assert not avoided_in(first)
     assert all("ZADD NX" in spec.command() for spec in later)
@@ -141,11 +141,11 @@ def test_later_runs_avoid_triggers_also_after_a_resume(tmp_path: Path) -> None:
 def test_a_refused_choice_is_dropped(tmp_path: Path, monkeypatch, jobs: int) -> None:
     refused = []
 
-    def answer(spec: Spec) -> Outcome:
+    def answer(spec: Spec) -> RunSummary:
         if spec.seed % 2000:
             refused.append(spec)
             raise pickle.loads(pickle.dumps(ChoiceRefused("needs X; choose", "workload=1000")))
-        return Outcome(spec=spec, verdict=True)
+        return RunSummary(spec=spec, verdict=True)
 
     monkeypatch.setattr(SeedOnlyGenerator, "choices_in", lambda _, s: [f"workload={s.seed % 2000}"])
     run_hunt(tmp_path, jobs, answer, runs=10)
@@ -162,7 +162,7 @@ def test_occurred_and_avoided_bugs_are_separate(tmp_path: Path, capsys) -> None:
     ttl, noack = "relative-ttl (redis 8433)", "noack-consumer (redis 7140)"
     found = failure("a", bug="default-user-off (valkey 3983)", error="'NOPERM' for EXEC")
 
-    def answer(spec: Spec) -> Outcome:
+    def answer(spec: Spec) -> RunSummary:
         return invalid(
             spec, found, known_bugs=[ttl, noack], occurred_bugs=[ttl] * (spec.seed == 2000)
         )
@@ -192,7 +192,7 @@ def test_a_logged_error_is_quoted_with_its_command() -> None:
 
 def test_an_unknown_reason_continues_after_its_context() -> None:
     headline = "Inconclusive: on the scratch servers: no reply within 10 s; more"
-    outcome = Outcome(spec=Spec(), verdict="unknown", headline=headline)
+    outcome = RunSummary(spec=Spec(), verdict="unknown", headline=headline)
     assert unknown_reason(outcome) == "on the scratch servers: no reply within N s"
 
 

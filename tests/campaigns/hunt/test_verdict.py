@@ -9,7 +9,7 @@ import pytest
 
 from harness.campaigns.hunt import page
 from harness.campaigns.hunt.campaign import STATE, HuntState
-from harness.campaigns.outcome import Outcome, UnknownCause
+from harness.campaigns.outcome import RunSummary, UnknownCause
 from harness.cli.output import screen
 from harness.cli.output.hunts import print_hunt
 from tests.support.exploration import random_for
@@ -31,7 +31,7 @@ RUNS = {
 
 def hunt_of(folder: Path, kinds: list[str]) -> HuntState:
     def outcome(spec):
-        return Outcome(spec=spec, **RUNS[kinds[spec.seed // 1000 - 1]])
+        return RunSummary(spec=spec, **RUNS[kinds[spec.seed // 1000 - 1]])
 
     return run_hunt(folder, 1, outcome, runs=len(kinds))
 

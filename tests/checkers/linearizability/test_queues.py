@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from harness.checkers.linearizability import deciders, queues
 from harness.checkers.linearizability.checker import OPEN, Budget, Entry, decide_by_key
-from harness.checkers.linearizability.outcome import Outcome
+from harness.checkers.linearizability.outcome import KeyOutcome
 from harness.models.list_queue import ListQueue
 from tests.support.brute_force import is_linearizable_by_brute_force
 
@@ -53,7 +53,7 @@ def random_queue_entries(
     return sorted(entries, key=lambda e: e.call)
 
 
-def decide_queue(entries: list[Entry]) -> Outcome:
+def decide_queue(entries: list[Entry]) -> KeyOutcome:
     return decide_by_key({0: entries}, ListQueue(), Budget())[0]
 
 

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from harness.checkers.linearizability import deciders, set_segments, set_snapshots
 from harness.checkers.linearizability.checker import OPEN, Budget, Entry, decide_by_key
-from harness.checkers.linearizability.outcome import Outcome
+from harness.checkers.linearizability.outcome import KeyOutcome
 from harness.checkers.linearizability.shrink import shrink_to_core
 from harness.models.set import Set
 from tests.support.brute_force import is_linearizable_by_brute_force
@@ -69,7 +69,7 @@ def random_set_entries(rng: random.Random, clients: int, operations: int) -> lis
     return sorted(entries, key=lambda e: e.call)
 
 
-def decide_set(entries: list[Entry]) -> Outcome:
+def decide_set(entries: list[Entry]) -> KeyOutcome:
     return decide_by_key({0: entries}, Set(), Budget())[0]
 
 

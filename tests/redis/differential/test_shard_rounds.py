@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from harness.history.differential_events import Mismatch
-from harness.redis.differential.comparisons import Outcome, QuietPoint
+from harness.redis.differential.comparisons import ComparisonOutcome, QuietPoint
 from harness.redis.differential.connection import Interrupted
 from harness.redis.differential.rounds import Source
 from harness.redis.differential.shard_rounds import ShardRounds
@@ -37,10 +37,12 @@ async def play(steps: str, monkeypatch: pytest.MonkeyPatch) -> tuple[int, str | 
             await rounds._flush(primary)
         return 1
 
-    async def compare(*_, full: bool) -> Outcome:
+    async def compare(*_, full: bool) -> ComparisonOutcome:
         if step == "skip":
             raise Interrupted("paused")
-        return Outcome([Mismatch(comparison="replica", aspect="value")] * (step != "match"))
+        return ComparisonOutcome(
+            [Mismatch(comparison="replica", aspect="value")] * (step != "match")
+        )
 
     rounds._node, rounds._send_batch = lambda _: node, send_batch
     monkeypatch.setattr(QuietPoint, "compare", compare)

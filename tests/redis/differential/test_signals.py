@@ -11,7 +11,7 @@ import pytest
 from harness.inputs.credentials import Credentials
 from harness.redis.differential import signals
 from harness.redis.differential.actions import QUIET, Action, action, commands_of, name_of
-from harness.redis.differential.comparisons import Outcome
+from harness.redis.differential.comparisons import ComparisonOutcome
 from harness.redis.differential.connection import Pipeline
 from harness.redis.differential.generation import Grammar, Round, Scope
 from harness.redis.differential.generation.round import kinds_of
@@ -45,8 +45,8 @@ def port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
             server.kill()
 
 
-def outcome_of(port: int, *actions: Action) -> Outcome:
-    async def execute() -> Outcome:
+def outcome_of(port: int, *actions: Action) -> ComparisonOutcome:
+    async def execute() -> ComparisonOutcome:
         node = Node("n1", Pipeline(("127.0.0.1", port), Credentials(), 10))
         try:
             return (
@@ -70,7 +70,7 @@ def outcome_of(port: int, *actions: Action) -> Outcome:
     ],
 )
 def test_each_part_of_a_key_must_abort_watch(port, monkeypatch, line, aspect) -> None:
-    assert outcome_of(port, action(line)) == Outcome()
+    assert outcome_of(port, action(line)) == ComparisonOutcome()
     pipeline = signals._Probe.pipeline
     monkeypatch.setattr(
         signals._Probe,

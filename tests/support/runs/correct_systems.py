@@ -18,7 +18,7 @@ from collections import Counter
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
-from harness.campaigns.outcome import Outcome, run_one
+from harness.campaigns.outcome import RunSummary, run_one
 from harness.errors import UsageError
 from harness.hunting import hunt_config_of
 from harness.registry import load, names
@@ -95,7 +95,7 @@ def random_spec(rng: random.Random, seed: int, target: str, workload: str) -> Sp
     )
 
 
-def run_seed(seed: int) -> Outcome:
+def run_seed(seed: int) -> RunSummary:
     """Execute the seed's first accepted run. Consecutive seeds take the workloads in turn."""
     rng = random.Random(seed)
     # The other workloads need real servers.
@@ -108,7 +108,7 @@ def run_seed(seed: int) -> Outcome:
     raise AssertionError(f"seed {seed}: every run of the workload {workload} was refused")
 
 
-def describe(outcome: Outcome) -> str:
+def describe(outcome: RunSummary) -> str:
     return f"{VERDICT_NAMES[outcome.verdict]}: {outcome.reason}\n  {outcome.spec.command()}"
 
 

@@ -15,7 +15,7 @@ from harness.campaigns.hunt import page
 from harness.campaigns.hunt.campaign import LOG, Hunt, HuntOptions, HuntState, RunEntry
 from harness.campaigns.hunt.groups import Group
 from harness.campaigns.journal import append_entry
-from harness.campaigns.outcome import Outcome
+from harness.campaigns.outcome import RunSummary
 from harness.spec import Spec
 
 LOST = ("linearizable", "a write is lost")
@@ -61,7 +61,7 @@ class SeedOnlyGenerator:
 class ScriptedExecutor(ThreadPoolExecutor):
     """Returns a scripted outcome for each run after a random delay."""
 
-    def __init__(self, count: int, answer: Callable[[Spec], Outcome], seed: int = 0) -> None:
+    def __init__(self, count: int, answer: Callable[[Spec], RunSummary], seed: int = 0) -> None:
         super().__init__(count)
         self._answer = answer
         self._rng = random.Random(seed)
@@ -69,17 +69,17 @@ class ScriptedExecutor(ThreadPoolExecutor):
     def submit(self, call):
         spec = call.args[1]
 
-        def run() -> tuple[Outcome, bytes]:
+        def run() -> tuple[RunSummary, bytes]:
             time.sleep(self._rng.random() / 300)
             return self._answer(spec), b""
 
         return super().submit(run)
 
 
-def default_outcome(spec: Spec) -> Outcome:
+def default_outcome(spec: Spec) -> RunSummary:
     """Return an outcome that is invalid for every third seed of `SeedOnlyGenerator`."""
     wrong = spec.seed // 1000 % 3 == 0
-    return Outcome(spec=spec, verdict=not wrong, violations=[LOST] if wrong else [], cpu_s=1.0)
+    return RunSummary(spec=spec, verdict=not wrong, violations=[LOST] if wrong else [], cpu_s=1.0)
 
 
 def run_hunt(
@@ -133,7 +133,7 @@ def write_hunt(folder: Path, headline: str = "A lost write on key 1") -> Path:
     runs = [("set", True), ("set", False), ("bank", False), ("bank", False)]
     for number, (workload, valid) in enumerate(runs):
         violations = [("copies", "differ")] * (number in (1, 2))
-        outcome = Outcome(spec=Spec(workload=workload), verdict=valid, violations=violations)
+        outcome = RunSummary(spec=Spec(workload=workload), verdict=valid, violations=violations)
         append_entry(folder / LOG, RunEntry(number, 1, outcome))
     options = HuntOptions(spec=Spec(target="memorydb", seed=5), fixed=[], simulated=True, runs=4)
     verdicts = {"valid": 1, "invalid": 3, "unknown": 0}

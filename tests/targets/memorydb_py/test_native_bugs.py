@@ -15,7 +15,7 @@ import pytest
 from harness.campaigns import selftest
 from harness.campaigns.hunt.generator import SpecGenerator
 from harness.campaigns.hunt.page import PAGE, write_page
-from harness.campaigns.outcome import Outcome
+from harness.campaigns.outcome import RunSummary
 from harness.cli import hunt, run_command
 from harness.cli.output import screen
 from harness.errors import UsageError
@@ -157,9 +157,9 @@ def test_real_failure_counts_if_it_recurs_and_the_correct_server_passes(
 ) -> None:
     script, runs = {BUG: with_bug.split(), None: without_bug.split()}, []
 
-    def run_one(spec: Spec, folder: Path) -> Outcome:
+    def run_one(spec: Spec, folder: Path) -> RunSummary:
         runs.append(spec.environment)
-        return Outcome(spec=spec, **OUTCOMES[script[spec.bug].pop(0)])
+        return RunSummary(spec=spec, **OUTCOMES[script[spec.bug].pop(0)])
 
     def generator(target: str, seed: int, fixed: dict) -> Mock:
         return Mock(SpecGenerator, next=lambda: Spec(target=target, **fixed))

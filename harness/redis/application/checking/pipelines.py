@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from harness.checkers.budget import BudgetShare
 from harness.checkers.linearizability.checker import decide_entries
 from harness.checkers.linearizability.entry import Entry
-from harness.checkers.linearizability.outcome import Budget, Outcome
+from harness.checkers.linearizability.outcome import Budget, KeyOutcome
 from harness.history.columns import OPEN
 from harness.models.base import INCONSISTENT
 from harness.redis.application.checking.budget import BYTES_PER_UNIT, SEARCH_SHARE, cost
@@ -177,7 +177,7 @@ def search_linearization(
     budget: Budget,
     executed: Container[int] | None = None,
     share: BudgetShare | None = None,
-) -> tuple[Sequence[AppOperation], Outcome]:
+) -> tuple[Sequence[AppOperation], KeyOutcome]:
     """Search for an order of the operations that explains their replies and respects pipelines.
 
     Args:
@@ -196,7 +196,7 @@ def search_linearization(
     """
     share = share or model.budget.share(SEARCH_SHARE)
     if share.left <= 0:
-        return [], Outcome(None, "configurations")
+        return [], KeyOutcome(None, "configurations")
     if model.budget.used_bytes > model.budget.bytes // 4:
         model.clear_cache()
         model.budget.used_bytes = 0
@@ -211,7 +211,7 @@ def search_linearization(
     try:
         outcome = decide_entries(entries, searched, budget)
     except _BudgetExceeded:
-        outcome = Outcome(None, "configurations")
+        outcome = KeyOutcome(None, "configurations")
     share.spend(len(entries) + outcome.configurations)
     return by_call, outcome
 

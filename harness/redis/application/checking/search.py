@@ -16,7 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.checkers.budget import BudgetShare
-from harness.checkers.linearizability.outcome import Budget, Outcome
+from harness.checkers.linearizability.outcome import Budget, KeyOutcome
 from harness.history.columns import OPEN
 from harness.history.recorded_commands import command_of
 from harness.redis.application.checking.budget import STEP_SHARE
@@ -394,7 +394,7 @@ class _SegmentChecker:
         budget: Budget,
         until: int = OPEN - 1,
         share: BudgetShare | None = None,
-    ) -> Outcome:
+    ) -> KeyOutcome:
         """Search for an order that explains the replies up to history index `until`."""
         _, outcome = search_linearization(
             self._model,
