@@ -9,8 +9,7 @@ from typing import Final
 import msgspec
 
 # The label of each class, the most harmful first. A violation without a `FailedComparison` has the
-class
-# that its rank names. Unlike in `RANKS`, data loss precedes a crash, which a restart repairs.
+# class that its rank names. Unlike in `RANKS`, data loss precedes a crash, which a restart repairs.
 HARMS: Final = {
     "lost": "data loss",
     "crash": "crash",

@@ -888,7 +888,7 @@ declare namespace data {
     others: Array<string>;
     timed: boolean;
     reproduction: Array<string>;
-    difference: Difference | null;
+    difference: FailedComparison | null;
   }
 
   /**
@@ -989,7 +989,7 @@ declare namespace data {
    *     actual: The server or copy, and its value.
    *     notes: Further facts, such as how often the failure reproduced.
    */
-  interface Difference {
+  interface FailedComparison {
     harm: string;
     title: string;
     expected: string;
