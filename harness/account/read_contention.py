@@ -67,7 +67,7 @@ def _written_until(
     """Return, for each operation, the last completion index of its key's writes invoked so far."""
     # The completions of reads become negative, so that they have no effect on the maximum.
     width = table.latest("ret", 0) + 1
-    shifts, column = table.encode(lambda p: width * (p.invoke.f in reads))
+    shifts, column = table.encode(lambda p: width if p.invoke.f in reads else 0)
     column = _core.take(array("q", shifts), column)
     column = _core.subtract(table.column("ret"), column)
     keys, key_ids = table.encode(lambda p: tuple(keys_of(p.invoke)), "key")

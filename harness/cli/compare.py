@@ -50,7 +50,8 @@ def command(before: Path, after: Path) -> int:
         else:
             changed, is_worse = differences(old, new)
         screen.echo_prose(f"{name}: {'; '.join(changed) or 'same verdicts'}")
-        worse += [name] * is_worse
+        if is_worse:
+            worse.append(name)
     for side, runs in (("before", old_runs), ("after", new_runs)):
         if note := simulation_note(runs):
             screen.echo_prose(f"note ({side}): {note}")

@@ -138,7 +138,7 @@ def _marks(path: Path, history: History, *, checks_nil: bool) -> list[str]:
     """Return the marks with which the export's reads are checked like those of the original."""
     if is_in_run(path):
         is_log = any(op.f == "poll" for op in history)
-        return [export_marks.NIL_IS_A_VALUE, *[export_marks.REPEATED_READS] * is_log]
+        return [export_marks.NIL_IS_A_VALUE, *([export_marks.REPEATED_READS] if is_log else [])]
     marks = {*export_marks.read_marks(read_head(path))} - {export_marks.INDEPENDENT}
     if checks_nil:
         marks.add(export_marks.NIL_IS_A_VALUE)
@@ -158,7 +158,7 @@ def _format_lines(
     if name == "csv":
         return write_table(events, marks, keyed=keyed)
     return (write_edn if name == "edn" else write_json)(
-        events, [*[export_marks.INDEPENDENT] * keyed, *marks]
+        events, [*([export_marks.INDEPENDENT] if keyed else []), *marks]
     )
 
 

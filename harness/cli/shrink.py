@@ -70,7 +70,9 @@ def command(run: Path, for_s: float | None, results_dir: Path) -> int:
     remark = (
         f"Minimized from {format_count(done.before.operations, 'operation')} to {sizes['after']}."
     )
-    print_verdict(done.results, folder, folder.read_record(), remarks=[remark] * is_smaller)
+    print_verdict(
+        done.results, folder, folder.read_record(), remarks=[remark] if is_smaller else []
+    )
     reproduces = done.rate is None or done.rate.failures > 0
     return 0 if done.results.valid is False and reproduces else 1
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from shlex import quote
-from typing import Any, Final, cast
+from typing import Any, Final, NamedTuple, cast
 
 from harness.errors import HistoryError
 from harness.formats import field_names, log_records, scalars
@@ -26,6 +26,37 @@ _NO_ERROR_WORDS: Final = ("ok", "false", "0", "none", "null", "nil", "<nil>", "n
 _NUMBERED_BOOLEANS: Final = {"1": True, "0": False, "t": True, "f": False}
 _BOOLEAN_FIELDS: Final = ("success", "succeeded", "ok", "committed", "acknowledged", "acked")
 _STEP_FIELDS: Final = {"t": "f", "variable": "key"}
+
+
+class _Parts(NamedTuple):
+    """The key, argument and result of an operation.
+
+    Attributes:
+        is_whole: Whether the row is a completion with a value of its own, which already has the
+            form that the model expects.
+        is_paired: Whether the file's own value was [key, argument].
+    """
+
+    key: Any
+    argument: Any
+    result: Any
+    is_whole: bool = False
+    is_paired: bool = False
+
+    def with_key_from_argument(self) -> _Parts:
+        key, argument = self.argument
+        return self._replace(key=key, argument=argument, is_paired=True)
+
+    def without_key_in_result(self) -> _Parts:
+        """Unwrap a result [key, collection]. A pair of scalars could be the result itself."""
+        key, value = self.result
+        is_wrapped = key == self.key and type(value) in (list, dict)
+        return self._replace(result=value) if is_wrapped else self
+
+
+def _takes_no_argument(signature: Signature, argument: Any) -> bool:
+    """Return whether an operation only returns something, so that its result is its value."""
+    return not signature.arguments and (argument is None or signature.kind == "read")
 
 
 class Row:
@@ -283,44 +314,66 @@ class Row:
                 argument.
         """
         fields, signature = self.fields, signature_of(self.fields.signatures, f)
-        argument, result, key = self.argument(), self.value("result"), None
+        argument, result = self.argument(), self.value("result")
         if fields.is_kafka and fields.has_kafka_steps and fields.has_events and result is None:
-            return argument, argument
+            return argument, argument  # Jepsen's events already have the steps that models expect
+        parts = self._parts(signature, argument, result, invocation)
+        if fields.has_keys_in_values and _is_pair(parts.argument):
+            parts = parts.with_key_from_argument()
+            if self._is_keyed_result(parts.result):
+                if _takes_no_argument(signature, parts.argument):
+                    return [parts.key, None], parts.result
+                parts = parts.without_key_in_result()
+        owned = with_lock_owner(f, parts.argument, process, keyed=False, declared=fields.signatures)
+        parts = parts._replace(argument=owned)
+        try:
+            if fields.is_kafka:
+                return self._kafka_values(f, parts, invocation)
+            invoked, completed = self._unkeyed_values(f, signature, parts)
+        except ValueError as e:
+            raise self.history_error(str(e)) from None
+        if parts.is_paired or fields.keyed:
+            return [parts.key, invoked], [parts.key, completed]
+        return invoked, completed
+
+    def _parts(
+        self, signature: Signature, argument: Any, result: Any, invocation: Row | None
+    ) -> _Parts:
+        """Return what the row states. A completion may leave a key or argument to `invocation`."""
+        fields, key = self.fields, None
         if fields.keyed or fields.is_kafka:
             key = (invocation if invocation and self.value("key") is None else self).key()
         if signature.is_update and self._is_acknowledgement(signature):
-            result = None
+            result = None  # OK states only the outcome
+        if invocation is None:
+            return _Parts(key, argument, result)
         has_result = result is not None or (signature.repeats and "result" in fields.roles)
-        if invocation and argument is None and has_result and signature.result:
+        if argument is None and has_result and signature.result:
             argument = invocation.argument()
-        # A completion with a value of its own already has the form that the model expects.
-        is_whole = invocation is not None and result is None and argument != invocation.argument()
-        is_paired = fields.has_keys_in_values and _is_pair(argument)
-        if is_paired:
-            key, argument = argument
-            if _is_pair(result) and type(result[0]) not in (list, dict) and not self.is_export:
-                if not signature.arguments and (argument is None or signature.kind == "read"):
-                    return [key, None], result
-                if result[0] == key and type(result[1]) in (list, dict):
-                    result = result[1]
-        argument = with_lock_owner(f, argument, process, keyed=False, declared=fields.signatures)
-        try:
-            if fields.is_kafka:
-                if invocation and is_whole and f == "send":
-                    argument, result = invocation.argument(), argument
-                return log_records.kafka_values(f, key, argument, result)
-            if self.is_export and "returned" in self.record and self._has_own_argument(is_paired):
-                values = argument, [argument, self.value("result")]
-            elif fields.is_log and not (is_whole and f == "append"):
-                values = log_records.log_values(f, argument, result)
-            else:
-                values = signature.values(argument, result)
-        except ValueError as e:
-            raise self.history_error(str(e)) from None
-        invoked, completed = argument if fields.has_events else values[0], values[1]
-        if is_paired or fields.keyed:
-            return [key, invoked], [key, completed]
-        return invoked, completed
+        is_whole = result is None and argument != invocation.argument()
+        return _Parts(key, argument, result, is_whole=is_whole)
+
+    def _is_keyed_result(self, result: Any) -> bool:
+        """Return whether a result may be [key, value]. An export's result never has the key."""
+        return _is_pair(result) and type(result[0]) not in (list, dict) and not self.is_export
+
+    @staticmethod
+    def _kafka_values(f: str, parts: _Parts, invocation: Row | None) -> tuple[Any, Any]:
+        if invocation and parts.is_whole and f == "send":  # the completion's value is the result
+            return log_records.kafka_values(f, parts.key, invocation.argument(), parts.argument)
+        return log_records.kafka_values(f, parts.key, parts.argument, parts.result)
+
+    def _unkeyed_values(self, f: str, signature: Signature, parts: _Parts) -> tuple[Any, Any]:
+        """Return the values of the invocation and the completion, without their key."""
+        fields, argument = self.fields, parts.argument
+        if self.is_export and "returned" in self.record and self._has_own_argument(parts.is_paired):
+            invoked, completed = argument, [argument, self.value("result")]
+        elif fields.is_log and not (parts.is_whole and f == "append"):
+            invoked, completed = log_records.log_values(f, argument, parts.result)
+        else:
+            invoked, completed = signature.values(argument, parts.result)
+        # A file of events records the invocation's value itself.
+        return argument if fields.has_events else invoked, completed
 
     def _has_own_argument(self, is_paired: bool) -> bool:
         value = self.argument()

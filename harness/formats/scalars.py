@@ -204,7 +204,9 @@ def _to_iso_format(text: str) -> str:
     hour, _, rest = clock.partition(":")
     if half is not None and not 1 <= int(hour) <= 12:
         raise ValueError(text)
-    hours = int(hour) if half is None else int(hour) % 12 + 12 * (half.upper() == "PM")
+    hours = int(hour)
+    if half is not None:
+        hours = hours % 12 + (12 if half.upper() == "PM" else 0)
     return f"{_parse_day(day)}T{hours:02}:{rest}{zone or ''}"
 
 

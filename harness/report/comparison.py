@@ -84,7 +84,9 @@ class Column(NamedTuple):
         if (found := self.results.get(label)) is None:
             return "-" if label == LOSS_WINDOW and "loss" in self.checks else NOT_MEASURED
         counts_writes = not {"loss", "availability"}.isdisjoint(found.checks)
-        return found.text + CONFIRMED_MARK * (self.has_write_concern and counts_writes)
+        if self.has_write_concern and counts_writes:
+            return found.text + CONFIRMED_MARK
+        return found.text
 
     def anchor_of(self, check: str) -> str:
         """Return the id of the evidence for a failed check, or else of the check itself."""

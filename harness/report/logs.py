@@ -142,7 +142,7 @@ def _lines_during_run(
                 round(since * 1e6),
                 file,
                 number,
-                text[:MAX_LINE_CHARS] + "…" * (len(text) > MAX_LINE_CHARS),
+                text[:MAX_LINE_CHARS] + ("…" if len(text) > MAX_LINE_CHARS else ""),
             )
 
 

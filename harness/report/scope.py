@@ -60,11 +60,8 @@ def _describe_commands(effects: Mapping[str, int] | None) -> Iterator[str]:
         )
         return
     never = [name for name, count in effects.items() if not count]
-    others = (
-        f" (not {', '.join(never[:MAX_COMMANDS])}{' …' * (len(never) > MAX_COMMANDS)})"
-        if never
-        else ""
-    )
+    more = " …" if len(never) > MAX_COMMANDS else ""
+    others = f" (not {', '.join(never[:MAX_COMMANDS])}{more})" if never else ""
     yield f"{len(effects) - len(never)} of {len(effects)} kinds of command took effect{others}"
 
 

@@ -113,7 +113,7 @@ def _describe_state(state: Sequence[FrozenEntry]) -> str:
         f"{item.key.decode(errors='backslashreplace')}: {summarize_value(item.value).describe()}"
         for item in state[:MAX_DESCRIBED]
     ]
-    more = [f"{len(state) - MAX_DESCRIBED} more keys"] * (len(state) > MAX_DESCRIBED)
+    more = [f"{len(state) - MAX_DESCRIBED} more keys"] if len(state) > MAX_DESCRIBED else []
     return "; ".join([*keys, *more]) or "nothing"
 
 

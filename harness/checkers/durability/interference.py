@@ -98,7 +98,7 @@ def describe_unrecorded_writes(seen: UnrecordedTrafficSeen) -> str:
     for node, counts in seen.written.items():
         commands = sorted(counts, key=lambda name: -counts[name])
         what = _truncated_list(
-            [f"{'up to ' * (n in seen.of_scripts)}{counts[n]} {n.upper()}" for n in commands]
+            [f"{'up to ' if n in seen.of_scripts else ''}{counts[n]} {n.upper()}" for n in commands]
         )
         who = f" from {_truncated_list(seen.writers)}" if seen.writers else ""
         return f"programs that bypassed the recording proxy also wrote to {node}: {what}{who}"

@@ -70,8 +70,10 @@ class KeyGroup(msgspec.Struct, kw_only=True):
         name = self.keys[0] if self.count == 1 else self.name
         if len(name) > MAX_PATTERN_CHARS or not name.isprintable():
             name = self.name[:MAX_PATTERN_CHARS].encode("unicode_escape").decode()
-            name += "…" * (len(self.name) > MAX_PATTERN_CHARS)
-        deleted, verb = "deleted " * (self.effect == "came-back"), _EFFECT_PHRASES[self.effect]
+            if len(self.name) > MAX_PATTERN_CHARS:
+                name += "…"
+        deleted = "deleted " if self.effect == "came-back" else ""
+        verb = _EFFECT_PHRASES[self.effect]
         if self.count == 1:
             return f"the {deleted}key {name} {verb[0]}"
         return f"{self.count:,} {deleted}{name} keys {verb[1]}"

@@ -63,7 +63,8 @@ def with_service_time(
         if any(r.began <= end and gap.since <= r.possibly_until + POLL_DELAY_NS for r in requests)
     ]
     subject = "writes succeeded" if outages_of else "a primary replied"
-    why = f"in the requested failover, {subject} {'again ' * bool(gaps)}{_duration(gaps)}"
+    again = "again " if gaps else ""
+    why = f"in the requested failover, {subject} {again}{_duration(gaps)}"
     evidence = verdict.evidence | _evidence("serves_again", gaps)
     # Another fault may block the clients for as long as it is active.
     own = [gap for gap in gaps if not others.possibly_active(gap.since, gap.since + gap.at_least)]

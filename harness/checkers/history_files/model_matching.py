@@ -89,7 +89,7 @@ class _ModelMatcher:
         if is_log:
             log = self._check_with_time_share(1, LOG_MODEL)
             verdict = _combine_verdicts(
-                {LOG_MODEL: log}, [LOG_MODEL] * (log.valid is True), len(pairs)
+                {LOG_MODEL: log}, [LOG_MODEL] if log.valid is True else [], len(pairs)
             )
             verdict.why += f"; {log.why}" if log.valid is True else ""  # it states the limits
             return verdict

@@ -136,7 +136,8 @@ def _encode_pair(pair: Pair) -> tuple[int, int, bytes]:
 
 def _quote(pair: Pair) -> str:
     argument, result = format_value(pair.invoke.value), format_value(pair.outcome.value)
-    return f"{pair.invoke.f} {result}" + f", invoked with {argument}" * (argument != result)
+    invoked = f", invoked with {argument}" if argument != result else ""
+    return f"{pair.invoke.f} {result}{invoked}"
 
 
 def _reasons_for_unknown(counts: Counts) -> Iterator[str]:
@@ -203,7 +204,8 @@ def _report(findings: Findings, violation: LogViolation, pair_at: Callable[[int]
     has_several_logs = any(each.key != wrong.key for each in sources)
     rows = []
     for each in sources:
-        pair, text = pair_at(each.call), f"log {each.key}: " * has_several_logs + each.describe()
+        pair = pair_at(each.call)
+        text = f"log {each.key}: {each.describe()}" if has_several_logs else each.describe()
         if pair.type == "info" and not each.poll and proofs:
             text += " (indeterminate, but the transaction is visible)"
         elif each in proofs:

@@ -98,7 +98,9 @@ class Source(Struct, forbid_unknown_fields=True):
             where = "" if self.position is None else f" at position {self.position}"
             return f"append {format_value(self.value)}{where}"
         shown = [f"{format_value(value)} at {position}" for position, value in poll.records]
-        excerpt = ", ".join(["…"] * (poll.preceding > 0) + shown + ["…"] * (poll.following > 0))
+        excerpt = ", ".join(
+            (["…"] if poll.preceding > 0 else []) + shown + (["…"] if poll.following > 0 else [])
+        )
         trimmed = "" if poll.start is None else f" (trimmed before {poll.start})"
         missing = "" if poll.has_record else f", without {format_value(self.value)}"
         return f"{poll.action}{trimmed}{missing}: {excerpt or 'no records'}"

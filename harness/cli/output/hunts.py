@@ -144,7 +144,8 @@ def _print_command(command: str) -> None:
     """Print a command for pasting. In a pipe, it continues on further lines after a backslash."""
     options: list[list[str]] = [[]]
     for argument in shlex.split(command):
-        options += [[]] * argument.startswith("--")
+        if argument.startswith("--"):
+            options.append([])
         options[-1].append(argument)
     rows = [command_line(options[0])]
     for option in map(command_line, options[1:]):

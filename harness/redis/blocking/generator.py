@@ -197,7 +197,9 @@ class ScenarioGenerator:
             change, delay_ms = [], pick(rng, (-4, -1, 0, 1, 1, 2))
         elif expiring:
             delay_ms = 1
-        forms: Any = ("transaction", "script") + ("plain",) * 3 * (len(change) < 2)
+        forms: Any = ("transaction", "script")
+        if len(change) < 2:
+            forms += ("plain",) * 3
         if features.flushes_alone and (flushes := [c for c in change if c.startswith("FLUSH")]):
             change, forms = flushes[:1], ("plain",)
         release: Any = pick(rng, ("TIMEOUT", "ERROR"))

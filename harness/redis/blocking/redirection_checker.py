@@ -133,8 +133,9 @@ def migration_violations(scenario: Migration, result: MigrationResult) -> Iterat
     transaction = Probe("source", f"EXEC of reads of {' '.join(scenario.queued)}")
     for probe, outcome in zip([*scenario.probes, transaction], result.outcomes, strict=True):
         if outcome != (expected := expected_outcome(probe, keys[probe.node])):
+            context = "in a transaction " if probe.transaction else ""
             detail = (
-                f"{'in a transaction ' * probe.transaction}on the {probe.node} of a migration to "
+                f"{context}on the {probe.node} of a migration to "
                 f"{result.target} (ASKING: {probe.asking}; keys present: "
                 f"{' '.join(sorted(keys[probe.node])) or 'none'}) was {outcome}; "
                 f"expected {expected}"

@@ -74,7 +74,7 @@ class BlockedCommand:
             ids = self._new_entries(key, keys)
             reply.append([key[1:], [[id, ["f", "v"]] for id in ids]])
             if self.waiter.name == "XREADGROUP":
-                pending = keys[key].pending + len(ids) * ("NOACK" not in self._args)
+                pending = keys[key].pending + (0 if "NOACK" in self._args else len(ids))
                 after[key] = replace(keys[key], delivered=ids[-1], pending=pending)
         return reply, after
 
@@ -133,7 +133,8 @@ def final_states(keys: Snapshot, clients: Sequence[Blocked], *, fair: bool) -> I
             seen, outcomes = client.replies[1], [push(keys, f"{waiter.db}{key}", element)]
         else:
             seen, outcomes = command.normalize(client.replies[0]), list(command.outcomes(keys))
-            outcomes += [("-WRONGTYPE", keys)] * command.may_fail(keys)
+            if command.may_fail(keys):
+                outcomes.append(("-WRONGTYPE", keys))
             if waiter.then.startswith("RPUSH"):
                 rest = [client._replace(is_served=True)]
         after = next((after for reply, after in outcomes if reply == seen), None)

@@ -437,7 +437,8 @@ def _describe(value: Value | None) -> str:
     if value is None:
         return "absent"
     group = f" (delivered {value.delivered}, {value.pending} pending)" if value.delivered else ""
-    return f"the {value.type} [{' '.join(value.items)}]{group}{' with a TTL' * value.volatile}"
+    ttl = " with a TTL" if value.volatile else ""
+    return f"the {value.type} [{' '.join(value.items)}]{group}{ttl}"
 
 
 def _difference(seen: Snapshot, expected: Snapshot) -> str:

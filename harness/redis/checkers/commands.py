@@ -233,7 +233,8 @@ class LinearizableCommands:
         f, keys = pair.invoke.f, []
         for each in args[2:] if f == WATCHED else [args]:
             named = [] if f == "script" else self._model.keys_of(each)
-            keys += named or [arg for arg in each[1 + 2 * (f == "script") :] if type(arg) is str]
+            first = 3 if f == "script" else 1
+            keys += named or [arg for arg in each[first:] if type(arg) is str]
         return [(group, key) for key in [*keys, *(args[1:2] if f == WATCHED else ())]]
 
 

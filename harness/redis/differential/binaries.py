@@ -188,7 +188,7 @@ class Binaries:
         place = f" in {deviation.field}" if deviation.field and deviation.actual != ABSENT else ""
         if found.part == STATE:
             place = f" as the key's {deviation.field or 'value'}"
-        context = " in a transaction" * (len(found.step.commands) > 1)
+        context = " in a transaction" if len(found.step.commands) > 1 else ""
         if found.step.call not in found.step.commands:
             context = " in a script"
         return Mismatch(
@@ -214,7 +214,7 @@ def _options(found: StepDifference) -> set[str]:
     arguments = found.step.call[len(_name(found).split()) :]
     options = {each.decode() for each in arguments if each.isalpha() and each.isupper()}
     options = {"an expiry" if each in ("EX", "PX", "EXAT", "PXAT") else each for each in options}
-    return options.union(["expired data"] * found.step.meets_expired)
+    return options.union(["expired data"] if found.step.meets_expired else [])
 
 
 def _varying_part(found: StepDifference) -> str:

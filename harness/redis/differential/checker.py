@@ -181,7 +181,8 @@ class NoMismatches:
             "known_bugs": dict(known),
             "avoided_bugs": totals.avoided_bugs,
             "commands_not_compared": "; ".join(totals.not_compared)
-            * (REPLIES in self._comparisons),
+            if REPLIES in self._comparisons
+            else "",
             "ignored_as_varying": REPLIES in self._comparisons and totals.varying,
             "shared_differences": REPLIES in self._comparisons and totals.shared,
             "refused_settings": REPLIES in self._comparisons and totals.refused_settings,

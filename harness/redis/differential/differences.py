@@ -336,5 +336,6 @@ def _invalidations(data: bytes) -> Tree:
 
 
 def _listed(noun: str, texts: Sequence[str]) -> Tree:
-    text = f"the {noun}{'s' * (len(texts) > 1)} {', '.join(texts)}" if texts else f"no {noun}"
+    counted = f"{noun}s" if len(texts) > 1 else noun
+    text = f"the {counted} {', '.join(texts)}" if texts else f"no {noun}"
     return NOTE, text.encode()

@@ -176,7 +176,8 @@ class Lockstep:
             await self.execute(command, reads_back=history not in matched)
             if history not in matched:
                 await self.flush()
-                matched.update([history] * (divergences == self._divergences))
+                if divergences == self._divergences:
+                    matched.add(history)
 
     async def execute(self, command: Command, *, reads_back: bool = True) -> None:
         """Execute a command on the reference, and queue it for the server."""

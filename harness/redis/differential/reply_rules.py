@@ -66,7 +66,9 @@ def is_specified(command: Command) -> bool:
     options = [a.upper() for a in command[1:] if a.isupper() or a.upper() in LOWER_CASE_SHARES]
     if len(set(options)) < len(options) and not name.startswith(("BITFIELD", "LMOVE", "BLMOVE")):
         return False  # servers reject a repeated option, or use either of its values
-    counts = command[2:-1] if command[0] in _SAMPLES else command[6:] * (name == "XAUTOCLAIM")
+    counts = command[6:] if name == "XAUTOCLAIM" else command[:0]
+    if command[0] in _SAMPLES:
+        counts = command[2:-1]
     if any(len(each) > _MAX_COUNT_DIGITS for each in counts):
         return False  # patch releases have added limits
     if name.startswith("SORT"):  # the order of ties and of sets is arbitrary, and ALPHA has locales
@@ -251,4 +253,4 @@ def describe(reply: Tree) -> str:
     else:
         text = quoted(content)
         text = f'"{text}"' if kind == "$" and not text.startswith('"') else text
-    return label + text[:_MAX_SHOWN_CHARS] + "…" * (len(text) > _MAX_SHOWN_CHARS)
+    return label + text[:_MAX_SHOWN_CHARS] + ("…" if len(text) > _MAX_SHOWN_CHARS else "")

@@ -115,10 +115,11 @@ class ScratchRounds:
             awaited = self._rng.choice(AWAITED_KINDS.get(kind, ("stream",)))
             round_ = Round(source.grammar, self._rng, scope, list(dict.fromkeys((kind, awaited))))
             for case in round_.signal_cases(now_ms):
-                actions += [Action(case.setup, time_ms=now_ms)] * bool(case.setup)
+                if case.setup:
+                    actions.append(Action(case.setup, time_ms=now_ms))
                 if blocks := case.blocked and "blocked" not in trials.omitted:
                     actions.append(Action((case.blocked,), "blocked"))
-                actions += [Action(case.write, time_ms=now_ms), *[QUIET] * bool(blocks)]
+                actions += [Action(case.write, time_ms=now_ms), *([QUIET] if blocks else [])]
             actions = list(filter(self._is_safe, actions))
             source.commands += sum(len(each.commands) for each in actions)
             if found := await self._run_watched(actions):
@@ -135,7 +136,9 @@ class ScratchRounds:
         return self._counted("signals", outcome, changes)
 
     def _blocked_clients(self, actions: list[Action]) -> int:
-        return sum(a.where == "blocked" for a in actions) * ("blocked" not in self._trials.omitted)
+        if "blocked" in self._trials.omitted:
+            return 0
+        return sum(a.where == "blocked" for a in actions)
 
     async def _run_batches(self, plan: RoundPlan) -> list[Mismatch]:
         trials, outcome = self._trials, ComparisonOutcome()

@@ -139,8 +139,9 @@ class ScratchServers:
                     raise
                 self._peer_options = ()  # before Redis 7.0, DEBUG needs no option
                 await self._start_empty(peer)
-            for node in (twin, peer) * (not number):  # a blocking command ends at the next tick
-                await node.admin.call("CONFIG", "SET", "hz", "500")
+            if not number:
+                for node in (twin, peer):  # a blocking command ends at the next tick
+                    await node.admin.call("CONFIG", "SET", "hz", "500")
             self._started_pairs.add(number)
         return twin, peer
 
@@ -280,7 +281,7 @@ class ScratchServers:
                 # The stack trace may be incomplete, so its frames would vary between replays.
                 signal = re.search(FATAL_SIGNAL, log)
                 cause = f"signal {signal[1]}" if signal else crashes[-1].cause
-                origin = "in the second binary: " * name.startswith(PEER)
+                origin = "in the second binary: " if name.startswith(PEER) else ""
                 return Crash(origin + cause, origin + (crashes[-1].quote or cause))
             if code and not _OUT_OF_RESOURCES.search(log):
                 # A server exits without a crash report if it rejects its own file.

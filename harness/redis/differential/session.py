@@ -166,7 +166,8 @@ class Session:
                     latest_end += now() - began
                 except Interrupted as e:
                     self._note_problem(e)
-                resume = now() + (now() - began) * REST_UNDER_FAULTS * bool(self.run.faults)
+                rest = REST_UNDER_FAULTS if self.run.faults else 0
+                resume = now() + (now() - began) * rest
             elif self._is_finishing:
                 return
             else:

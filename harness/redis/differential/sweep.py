@@ -288,7 +288,8 @@ class Sweep:
         """Large encodings are tried in RESP3, so that each option meets both protocols."""
         lines = ["DEBUG SET-ACTIVE-EXPIRE 0"]
         if calls[0].case.is_large:
-            lines += ["HELLO 3"] * ("HELLO" not in self._source.missing)
+            if "HELLO" not in self._source.missing:
+                lines.append("HELLO 3")
             lines += [f"CONFIG SET {name} {value}" for name, value in LARGE_ENCODINGS.items()]
         return list(map(action, lines))
 
@@ -316,7 +317,7 @@ class Sweep:
         if origin not in origins:
             origins.add(origin)
             actions = self._settings(calls) + [a for each in calls for a in each.actions()]
-            self._report(Found(mismatch, actions, origin * (len(origins) <= MAX_ORIGINS)))
+            self._report(Found(mismatch, actions, origin if len(origins) <= MAX_ORIGINS else ""))
 
     async def _isolate(self, failure: Mismatch, batch: _Batch, calls: Sequence[_Call]) -> None:
         """Report the failure of a single call, or queue the parts of a larger batch."""

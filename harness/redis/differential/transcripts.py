@@ -268,7 +268,11 @@ class Transcriber:
         if NO_TOUCH in step.opening:
             before += [(b"EVAL", _MAKE_IDLE, b"1", key) for key in keys]
             probes = [(b"EVAL", _IS_IDLE, b"1", key) for key in keys]
-        sent = *step.opening, *step.commands, *[UNDO[REPLY_OFF]] * (REPLY_OFF in step.opening)
+        sent = (
+            *step.opening,
+            *step.commands,
+            *([UNDO[REPLY_OFF]] if REPLY_OFF in step.opening else []),
+        )
         undo = [UNDO[each[:3]] for each in step.opening if each[:3] in UNDO]
         writes &= REPLY_OFF not in step.opening  # a silent rejection would pass for different data
         reads = [read for key in keys * writes for read in self._reads_of(key, ())]
@@ -280,11 +284,11 @@ class Transcriber:
         """Return the commands before and after a step. Four marks delimit its transcript."""
         watches, separator = bool(keys) and WATCH not in self.lacking, [_PUBLISH]
         separator *= self._has_messages
-        before: list[Command] = [(b"WATCH", *keys)] * watches
+        before: list[Command] = [(b"WATCH", *keys)] if watches else []
         if keys and not meets_expired:
             before.append((b"EXISTS", *keys))  # makes the server track the keys
         reads = [read for key in keys * writes for read in self._reads_of(key, databases)]
-        after = _ECHO, *separator, *[_MULTI, _EXEC] * watches, _ECHO, *reads, _ECHO
+        after = _ECHO, *separator, *([_MULTI, _EXEC] if watches else []), _ECHO, *reads, _ECHO
         return self._pack(*before, *separator, _ECHO), self._pack(*after)
 
     def _reads_of(self, key: bytes, databases: Command) -> list[Command]:

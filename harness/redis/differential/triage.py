@@ -153,7 +153,8 @@ class Triage:
             script.insert(0, "# not minimal, because shrinking ran out of time")
         mismatch, command = replays.mismatch, last_write(suspects)
         if mismatch.comparison in RELOADS:
-            script += [f"{WAIT}, and any short TTL has ended"] * (REWRITE in actions)
+            if REWRITE in actions:
+                script.append(f"{WAIT}, and any short TTL has ended")
             script += RELOADS[mismatch.comparison].script
         if mismatch.comparison.startswith("aof"):
             script.insert(0, "# on a server with appendonly yes")

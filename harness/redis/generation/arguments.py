@@ -215,7 +215,7 @@ class Arguments:
     def _range_limit(self, *, is_end: bool) -> bytes:
         name, shape = self._name, self._shape
         infinity = b"+" if (is_end != (b"REV" in shape)) != (self._random() < 0.05) else b"-"
-        is_open, exclusive = self._random() < 0.4, b"(" * (self._random() < 0.3)
+        is_open, exclusive = self._random() < 0.4, b"(" if self._random() < 0.3 else b""
         if name.startswith("X"):
             return infinity if is_open else exclusive + self._values.stream_id(self.keys[0])
         if "LEX" in name or b"BYLEX" in shape or name == "VRANGE":

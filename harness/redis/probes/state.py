@@ -212,4 +212,6 @@ def _excerpt(text: str, other: str) -> str:
     common_length = next(mismatches, min(len(text), len(other)))
     if common_length > 3 * CONTEXT_CHARS:
         text = f"{text[:CONTEXT_CHARS]}…{text[common_length - CONTEXT_CHARS :]}"
-    return f"{text[:MAX_SHOWN_CHARS]}{'…' * (len(text) > MAX_SHOWN_CHARS)} (sha256 {digest})"
+    if len(text) > MAX_SHOWN_CHARS:
+        text = f"{text[:MAX_SHOWN_CHARS]}…"
+    return f"{text} (sha256 {digest})"

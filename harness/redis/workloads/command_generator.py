@@ -458,5 +458,5 @@ def key_kinds_for(command: CommandDoc) -> Sequence[str]:
     if name == "SETRANGE":  # LCS takes quadratic time, so the keys of the kind `string` stay short
         return ("bitmap", "payload")
     if kinds == STRING_KINDS:
-        return ("string", "payload", *["number"] * (name in ANY_STRING_COMMANDS))
+        return ("string", "payload", *(["number"] if name in ANY_STRING_COMMANDS else []))
     return kinds if kinds[0] in KEYS_PER_KIND else tuple(KEYS_PER_KIND)

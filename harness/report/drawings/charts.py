@@ -107,7 +107,9 @@ def _plot_lines(
             # Start a new subpath after a gap. Its 1 px stroke ("h1") keeps an isolated point
             # visible.
             pen = "L" if bucket == last + 1 else "M"
-            path += f"{pen}{at:.1f} {top + CHART_HEIGHT * (1 - share):.1f}" + "h1" * (pen == "M")
+            path += f"{pen}{at:.1f} {top + CHART_HEIGHT * (1 - share):.1f}"
+            if pen == "M":
+                path += "h1"
             last = bucket
         yield f'<path d="{path}" class="axis-line" style="stroke:{colour}"/>'
         yield _svg_text(x, top + 11, name, colour=colour)

@@ -74,7 +74,11 @@ def shortened(text: str, max_px: float) -> str:
     # The text may already have an ellipsis on either side.
     before, after = re.sub("…,?$", "", before), re.sub("^,? ?…", "", after)
     # Without spaces, `12…34` would look like one long number.
-    return f"{before}{' ' * before[-1:].isdigit()}…{' ' * bool(_NUMBER.match(after))}{after}"
+    if before[-1:].isdigit():
+        before += " "
+    if _NUMBER.match(after):
+        after = f" {after}"
+    return f"{before}…{after}"
 
 
 def escape(text: object) -> markupsafe.Markup:

@@ -131,9 +131,15 @@ class Connection(Session):
         of the running command to `qbuf`. Redis buffers that a node lacks are reported as 0.
         """
         tracking, queued = self.tracking, self.queued or ()
-        flags += "P" * bool(self.subscriptions) + "x" * (self.queued is not None)
-        flags += "t" * (tracking is not None) + "B" * bool(tracking and tracking.prefixes)
-        flags += "d" * self.touched + "r" * self.readonly
+        is_set = {
+            "P": bool(self.subscriptions),
+            "x": self.queued is not None,
+            "t": tracking is not None,
+            "B": bool(tracking and tracking.prefixes),
+            "d": self.touched,
+            "r": self.readonly,
+        }
+        flags += "".join(flag for flag in is_set if is_set[flag])
         active_ns, command = self.last_activity()
         kinds = [kind for kind, _ in self.subscriptions]
         own = self.transport.get_extra_info("socket")

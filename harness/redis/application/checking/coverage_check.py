@@ -100,7 +100,8 @@ def _describe_unchecked(groups: Sequence[UncheckedWrites]) -> str:
     keys = [*dict.fromkeys(key for each in groups for key in each.keys)]
     reasons = [*dict.fromkeys(each.reason for each in groups)]
     names = join_with_and([brief_name(key, MAX_NAME_CHARS) for key in keys], MAX_LISTED_NAMES)
-    where = f" on the key{'s' * (len(keys) > 1)} {names}" if keys else ""
+    noun = "keys" if len(keys) > 1 else "key"
+    where = f" on the {noun} {names}" if keys else ""
     if commands.keys() >= set(reasons) and len(commands) == len(reasons):
         return f"{_format_command_counts(commands)}{where}, which the checker cannot model"
     return (

@@ -240,6 +240,6 @@ def _describe(counts: Counter[tuple[str, str]]) -> str:
         by_code.setdefault(code, Counter())[command] = count
     texts = []
     for code, commands in sorted(by_code.items(), key=lambda each: -each[1].total()):
-        mostly = ", mostly" * (len(commands) > 1)
+        mostly = ", mostly" if len(commands) > 1 else ""
         texts.append(f"{code} ({commands.total():,}{mostly} to {commands.most_common(1)[0][0]})")
     return join_with_and(texts, MAX_LISTED_ERRORS)

@@ -137,7 +137,8 @@ def _truncate(text: str, max_chars: int) -> str:
 
 def describe_with_reply(pair: Pair, describe: Callable[[Pair], str], recorded: Recorded) -> str:
     is_final = recorded.final_index is not None and pair.invoke.index > recorded.final_index
-    return f"{'the final read ' * is_final}{describe(pair)} returned {describe_reply(pair)}"
+    subject = f"the final read {describe(pair)}" if is_final else describe(pair)
+    return f"{subject} returned {describe_reply(pair)}"
 
 
 def counterexample_keys(keys: Iterable[bytes]) -> list[str]:

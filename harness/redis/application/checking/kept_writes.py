@@ -159,7 +159,7 @@ class AcknowledgedWritesChecker:
             )
         evidence["lost_commands"] = _losses_by_command(lost)
         evidence["terms"] = msgspec.to_builtins(losses_by_term(recorded, lost, describe))
-        example = "for example, " * (len(lost) > 1) + findings.detailed[0].sentence
+        example = ("for example, " if len(lost) > 1 else "") + findings.detailed[0].sentence
         why = f"{WRITE_LOST.counted(len(lost))}: {effects}; {example}"
         return replace(findings.verdict(evidence), why=why)
 
@@ -227,7 +227,7 @@ def _why_undetermined(analysis: Analysis) -> str | None:
     return (
         "neither a position nor a reply shows whether the database kept "
         f"{format_count(len(required), 'acknowledged write')}, "
-        f"{'such as ' * (len(required) > 1)}{describe_command(required[0].pair)}"
+        f"{'such as ' if len(required) > 1 else ''}{describe_command(required[0].pair)}"
     )
 
 

@@ -163,7 +163,9 @@ class LossPolicy:
             if (unwaited := waits.unwaited - expendable) > 0:
                 # The keys of the writes that a sampled history omits are unknown.
                 is_sampled = any(each.verified is not None for each in self._traffic)
-                unless = ", unless --may-lose covers them" * bool(is_sampled and self.spec.may_lose)
+                unless = (
+                    ", unless --may-lose covers them" if is_sampled and self.spec.may_lose else ""
+                )
                 yield (
                     f"{option}: no {command} followed {format_count(unwaited, 'write')} on "
                     f"the same connection, {counted}{unless}; the application must send {command} "

@@ -241,5 +241,6 @@ def _to_search_entry(op: AppOperation, until: int, executed: Container[int] | No
     """Convert an operation to an entry for the search, as if the history ended at index `until`."""
     value = op.value, frozenset(op.keys), cost([op])
     if op.closed <= until and (executed is None or op.call in executed):
-        return Entry(_OPTIONAL * (executed is None) + op.f, value, False, op.call, op.closed)
+        f = _OPTIONAL + op.f if executed is None else op.f
+        return Entry(f, value, False, op.call, op.closed)
     return Entry(op.f, value, op.known, op.call, op.ret if op.ret <= until else OPEN)

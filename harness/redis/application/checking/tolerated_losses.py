@@ -83,9 +83,10 @@ class Losses(msgspec.Struct):
                 f"({_effects(self.within_limit)})"
             )
         if self.window_s is not None:
+            or_more = " or more" if self.unmeasured else ""
             yield (
-                f"the longest loss window is {self.window_s:.3f} s"
-                f"{' or more' * bool(self.unmeasured)}, and --max-loss allows {spec.max_loss_s:g} s"
+                f"the longest loss window is {self.window_s:.3f} s{or_more}, "
+                f"and --max-loss allows {spec.max_loss_s:g} s"
             )
 
 

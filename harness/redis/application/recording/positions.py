@@ -150,7 +150,7 @@ class EpochLog:
     def note_refusal(self, node: str, error: str) -> None:
         """Record that a node replied to INFO with an error."""
         if not error.startswith(_TRANSIENT_ERRORS):
-            remedy = "; grant the user +info" * error.startswith("NOPERM")
+            remedy = "; grant the user +info" if error.startswith("NOPERM") else ""
             self.unmeasured = f"{node} refused INFO with {error[:100]}{remedy}"
 
     def mark_final(self, probe: Probe) -> None:

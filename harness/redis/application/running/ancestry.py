@@ -62,8 +62,8 @@ class AncestrySampler:
             return [
                 b"INFO",
                 b"replication",
-                *[b"persistence"] * self.log.aof.is_enabled,
-                *[b"positions"] * self.log.has_log,
+                *([b"persistence"] if self.log.aof.is_enabled else []),
+                *([b"positions"] if self.log.has_log else []),
             ]
         return []
 

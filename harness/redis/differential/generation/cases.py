@@ -54,7 +54,7 @@ class Case(NamedTuple):
         for number, state in enumerate(self.states):
             setup += state.commands(b"%s%d" % (prefix, number), is_varied=number == 1)
         call = [a if isinstance(a, bytes) else b"%s%d" % (prefix, a.number) for a in self.template]
-        return setup + [tuple(call)] * self.is_retry, tuple(call)
+        return setup + ([tuple(call)] if self.is_retry else []), tuple(call)
 
 
 def sweep_cases(

@@ -79,7 +79,7 @@ class Round:
         self._scope = scope
         self._dumps = grammar.dumps
         self._names = {name.partition(" ")[0].encode() for name in grammar.names}
-        foreign = ["COPY DB"] * (not scope.owned)
+        foreign = ["COPY DB"] if not scope.owned else []
         self._excluded = Exclusions((*scope.excluded, *grammar.missing, *foreign))
         commands = grammar.keyed + grammar.privileged if scope.owned else grammar.keyed
         self._values = values = RoundValues(rng, scope, kinds or _choose_kinds(rng, commands))
@@ -113,9 +113,9 @@ class Round:
             self._extract_keys: rng.choice((0, 0, 3)) * scope.owned,
             self._transaction: rng.choice((0, 0, 3, 15)),
             self._script: 10 if self._uses_functions else rng.choice((0, 0, 3, 15)),
-            self._select: 3 * (values.databases > 1),
+            self._select: 3 if values.databases > 1 else 0,
             self._expire_lazily: rng.choice((0, 2)) * values.short_ttls,
-            self._dump: 3 * (self._uses_dumps or self._uses_functions),
+            self._dump: 3 if self._uses_dumps or self._uses_functions else 0,
         }
         self._ttl_share = rng.choice((0.0, 0.3, 0.9))
 
@@ -141,7 +141,8 @@ class Round:
         for key in self.keys:
             if self._rng.random() < 0.85:
                 commands += self._seed(key)
-                commands += [(b"DUMP", key)] * self._uses_dumps
+                if self._uses_dumps:
+                    commands.append((b"DUMP", key))
         if self._uses_functions:
             for name in scripts.LIBRARIES[:2]:
                 code = scripts.library_code(self._rng, name)
@@ -270,7 +271,7 @@ class Round:
         """Refill a key, in half of the cases from scratch."""
         self._misses[key] = 0
         deletes = self._rng.random() < 0.5 and self._allows((b"DEL",))
-        return *[(b"DEL", key)] * deletes, *self._seed(key)
+        return *([(b"DEL", key)] if deletes else []), *self._seed(key)
 
     def _body(self) -> list[Command]:
         """Return the commands of a transaction or script. They end in the current database."""
@@ -316,7 +317,8 @@ class Round:
             watch = (b"WATCH", pick(rng, self.keys), pick(rng, self.keys))
             # WATCH must not land in the transaction around a blocking command.
             before.insert(0 if (b"MULTI",) in before else rng.randint(0, len(before)), watch)
-            before += [(b"UNWATCH",)] * (rng.random() < 0.1)
+            if rng.random() < 0.1:
+                before.append((b"UNWATCH",))
         if self._step_weights[self._script] and rng.random() < 0.2:
             body += self._script()
         return *before, (b"MULTI",), *body, (b"DISCARD" if rng.random() < 0.05 else b"EXEC",)
@@ -331,7 +333,7 @@ class Round:
         script = pick(rng, scripts.INVALID_SCRIPTS if rng.random() < 0.02 else scripts.SCRIPTS)
         if rng.random() < 0.7:
             return ((b"EVAL" + suffix, script, *arguments),)
-        load = [(b"SCRIPT", b"LOAD", script)] * (self._scope.owned and rng.random() < 0.8)
+        load = [(b"SCRIPT", b"LOAD", script)] if self._scope.owned and rng.random() < 0.8 else []
         return *load, (b"EVALSHA" + suffix, scripts.sha_of(script), *arguments)
 
     def _select(self) -> Step:

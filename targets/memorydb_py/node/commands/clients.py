@@ -126,9 +126,9 @@ def _client_list_line(node: Node, session: Connection, executing: Command) -> st
     counts_in_query_buffer = executing and not node.settings.version.since(valkey=(8, 0))
     # The flag `b` does not use `session.blocked`, which also covers postponed commands that have
     # not started.
-    flags = "O" * (session.number in node.activity.monitors) + "b" * node.blocking.is_blocked(
-        session
-    )
+    flags = "O" if session.number in node.activity.monitors else ""
+    if node.blocking.is_blocked(session):
+        flags += "b"
     return (
         session.client_list_line(
             node.host.spent_ns(), flags, len(pack(executing)) if counts_in_query_buffer else 0

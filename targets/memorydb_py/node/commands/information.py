@@ -264,7 +264,7 @@ def _info_command(node: Node, session: Connection, command: Command) -> None:
     text = format_info_sections(node, sections)
     if "positions" in sections:
         entries = ",".join(f"{name}={old}-{new}" for name, old, new in session.positions or ())
-        text += "\r\n" * bool(text) + f"# Positions\r\nclient_positions:{entries}\r\n"
+        text += ("\r\n" if text else "") + f"# Positions\r\nclient_positions:{entries}\r\n"
     # The harness's first probe on a connection is a plain INFO.
     if not sections or "positions" in sections:
         session.positions = []

@@ -135,11 +135,11 @@ def _client_trackinginfo(node: Node, session: Connection, command: Command) -> N
     tracking = session.tracking or TrackingState(redirect=-1)
     flags = (
         "off" if session.tracking is None else "on",
-        "bcast" * bool(tracking.prefixes),
+        "bcast" if tracking.prefixes else "",
         tracking.mode,
         {"optin": "caching-yes", "optout": "caching-no"}.get(tracking.mode, "") * tracking.turned,
-        "noloop" * tracking.noloop,
-        "broken_redirect" * tracking.broken,
+        "noloop" if tracking.noloop else "",
+        "broken_redirect" if tracking.broken else "",
     )
     flag_set = Members(flag.encode() for flag in flags if flag)
     session.reply(

@@ -69,7 +69,8 @@ def unobserved_intervals(
         if op.known and (state := states.get(op.call)) is not None:
             expires_ms, has_ttl = state.expires_ms, state.has_ttl or (has_ttl and bool(unseen))
             may_be_recreated = bool(unseen) and (may_be_recreated or op.may_change_data)
-            writes += [op] * op.may_change_data
+            if op.may_change_data:
+                writes.append(op)
             unseen.append(op)
             if not expires_ms:
                 unseen = []
