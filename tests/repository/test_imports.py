@@ -1,4 +1,4 @@
-"""Rules for imports, besides the layers in pyproject.toml that `lint-imports` checks."""
+"""Rules for imports, besides the layers in importlinter.toml that `lint-imports` checks."""
 
 from __future__ import annotations
 
