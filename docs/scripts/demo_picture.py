@@ -2,7 +2,7 @@
 
     python docs/scripts/demo_picture.py
 
-It needs a redis-server. `tests/test_demo.py` fails if docs/images/demo.svg is out of date.
+It needs a redis-server. `tests/redis/test_demo.py` fails if docs/images/demo.svg is out of date.
 """
 
 from __future__ import annotations

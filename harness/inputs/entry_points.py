@@ -3,7 +3,7 @@
 Importing `importlib.metadata` and parsing every package's entry points makes `harness check` of a
 small file a third slower (`benchmarks/startup.py`, with 134 installed packages). This module reads
 the same files, and uses `importlib.metadata` only if a package may be installed somewhere other
-than in a folder. `tests/test_entry_points.py` compares the two.
+than in a folder. `tests/inputs/test_entry_points.py` compares the two.
 """
 
 from __future__ import annotations

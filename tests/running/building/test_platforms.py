@@ -13,7 +13,7 @@ from harness.nemesis import partition
 from harness.running.building.assembly import assemble
 from harness.testing.options import spec_from_options
 
-SQLITE = Path(__file__).parents[1] / "examples/sqlite/sqlite.toml"
+SQLITE = Path(__file__).parents[3] / "examples/sqlite/sqlite.toml"
 HOSTS = "a.invalid,b.invalid,c.invalid"
 
 

@@ -22,7 +22,7 @@ from harness.results import plan_run
 from tests.support.browsing import NARROW, Page
 from tests.support.runs.demo import simulated_spec
 
-PICTURE = Path(__file__).parents[1] / "docs/images/demo.svg"
+PICTURE = Path(__file__).parents[2] / "docs/images/demo.svg"
 FAULTS = {
     "demo-redis": {"partition": 1, "kill": 1, "failover": 1},
     "demo-memorydb": {"partition-log": 1},

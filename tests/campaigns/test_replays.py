@@ -25,7 +25,7 @@ from harness.spec import Spec
 from targets.replicated.redis_model.target import RedisModel
 from tests.support.exploration import seeds, soak
 
-SCRIPT = Path(__file__).parent / "support" / "simulated_run.py"
+SCRIPT = Path(__file__).parents[1] / "support" / "simulated_run.py"
 SEEDS = seeds(30, nightly=30)
 # The paths of other interpreters that have this project installed.
 OTHER_PYTHONS = [path for path in os.environ.get("HARNESS_PYTHONS", "").split(os.pathsep) if path]
@@ -158,9 +158,9 @@ def test_replay_finds_a_planted_source_of_randomness(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch, trace: bool
 ) -> None:
     base_spec = make_spec(7, workload="set", nemesis="none")
-    planted = msgspec.structs.replace(base_spec, target="tests.test_replays:Planted")
+    planted = msgspec.structs.replace(base_spec, target="tests.campaigns.test_replays:Planted")
     execute(planted, Run(tmp_path / "run"), trace=trace)
-    monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[1]))
+    monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[2]))
     assert run_command(["replay", str(tmp_path / "run")]) == 1
     out = capsys.readouterr().out
     assert "different" in out
@@ -216,7 +216,7 @@ def test_a_run_that_ended_in_a_livelock_replays(
 ) -> None:
     run = Run(tmp_path / "run")
     run_spec = Spec(
-        target="tests.test_replays:Hangs",
+        target="tests.campaigns.test_replays:Hangs",
         environment="simulated",
         nemesis="kill",
         time_limit_s=12,

@@ -490,11 +490,15 @@ class OddFault(Kill):
 
 
 def test_arguments_of_a_users_fault_have_its_own_types(tmp_path: Path) -> None:
-    spec = Spec(target="redis-model", environment="simulated", nemesis="tests.test_plans:OddFault")
+    spec = Spec(
+        target="redis-model",
+        environment="simulated",
+        nemesis="tests.running.building.test_plans:OddFault",
+    )
     assembled = assemble(spec, tmp_path)
     assert complete(assembled.plan.faults, spec, assembled.system).faults == assembled.plan.faults
     wrong = PlannedFault(
-        fault="tests.test_plans:OddFault", at_s=1, until_s=2, arguments={"to": "x"}
+        fault="tests.running.building.test_plans:OddFault", at_s=1, until_s=2, arguments={"to": "x"}
     )
     with pytest.raises(UsageError, match="to must be an integer, not 'x'"):
         complete([wrong], spec, assembled.system)

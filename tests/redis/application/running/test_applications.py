@@ -100,7 +100,7 @@ def test_stopping_an_application_stops_its_children(tmp_path: Path, exits: bool)
 def test_application_does_not_inherit_variables_of_another_database(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    page = (Path(__file__).parents[1] / "docs/reference/application-reference.md").read_text()
+    page = (Path(__file__).parents[4] / "docs/reference/application-reference.md").read_text()
     documented = set(re.findall(r"`(REDIS_\w+)`", page))
     assert len(documented) > 8
     for name in {*documented, *DATABASE_VARIABLES}:
