@@ -4,16 +4,15 @@ The harness learns the primary from the Sentinels, as clients do. The newest con
 wins, because a partitioned Sentinel still reports the old primary. The role that a server reports
 for itself is not trusted: a replaced primary is demoted only seconds later.
 
-Servers and Sentinels persist their state by rewriting their configuration files, so a restarted
-process keeps its file. With the original file, a former primary would return as a primary, and a
-Sentinel would forget its peers and its votes.
+`sentinel_starting.py` configures the processes that the harness starts, and `sentinel_attaching.py`
+finds running ones.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -22,15 +21,7 @@ import redis.exceptions as rx
 from msgspec import structs
 
 from harness.db import TargetOptions
-from harness.environments.protocol import (
-    CanAnnounce,
-    CanRevive,
-    Environment,
-    EnvironmentOptions,
-    HasMonitors,
-    ProcessSpec,
-    ProxiesOtherServers,
-)
+from harness.environments.protocol import CanRevive, CanStart, Environment, ProcessSpec
 from harness.errors import EnvironmentFailed, NotExecuted, UsageError
 from harness.history.deployment import ProcessState
 from harness.history.elections import (
@@ -41,30 +32,27 @@ from harness.history.elections import (
 from harness.history.events import NodeRole
 from harness.history.record import Setting
 from harness.host import Address
-from harness.inputs.credentials import SENTINEL_LOGIN_ADVICE
 from harness.inputs.quantities import parse_duration_s
 from harness.inputs.suggestions import Suggestion
 from harness.redis.client import ConnectFailed, Credentials, RedisConnection
 from harness.redis.client.replies import pairs_to_dict
 from harness.redis.info import parse_info_fields
-from harness.redis.version import Version
 from harness.topology import Shard, Topology
 from targets.control import PolledValue, suppress_unless_refused
 from targets.replicated import search_space, simulation
-from targets.replicated.attached import AttachedServers
 from targets.replicated.balancer import PROCESS, HAProxyBalancer, LoadBalancerDiscovery
 from targets.replicated.client_discovery import QueryCoalescer, SentinelDiscovery, ServerRotation
 from targets.replicated.config.sentinel import PRIMARY_NAME, SentinelConfig
-from targets.replicated.config.syntax import quote_argument
-from targets.replicated.discovery import (
-    discover_sentinel_nodes,
-    discover_sentinels,
-    find_monitored_primary,
-)
+from targets.replicated.discovery import discover_sentinel_nodes
 from targets.replicated.observed_settings import SENTINEL_SETTINGS
 from targets.replicated.recovery import RecoveryCheck
-from targets.replicated.replication_state import PrimaryClaim
+from targets.replicated.sentinel_attaching import MonitoredServers, attach_to_sentinels
 from targets.replicated.sentinel_rejoin import Rejoin
+from targets.replicated.sentinel_starting import (
+    StartedProcesses,
+    declare_sentinels,
+    require_coordinated_failover,
+)
 from targets.replicated.sentinel_status import TILT_MS, is_down, is_live_peer, query_failover_status
 from targets.replicated.vanilla import Vanilla
 
@@ -85,27 +73,6 @@ SENTINEL_TARGET_OPTIONS: Mapping[str, str] = {
 }
 
 TIMEOUT_OPTIONS = ("down-after-milliseconds", "failover-timeout")
-
-
-class _MonitoredServers(AttachedServers):
-    """Running servers whose primary is chosen by their Sentinels."""
-
-    def __init__(
-        self, query_sentinels: Callable[[], Awaitable[Callable[[], None]]], *arguments: Any
-    ) -> None:
-        super().__init__(*arguments)
-        self._query_sentinels = query_sentinels
-
-    async def _query_primary_claims(self) -> Callable[[], Sequence[Sequence[PrimaryClaim]]]:
-        apply_claims = await super()._query_primary_claims()
-        apply_reports = await self._query_sentinels()
-
-        def apply_claims_and_reports() -> Sequence[Sequence[PrimaryClaim]]:
-            claims = apply_claims()
-            apply_reports()  # last, so that the Sentinels overrule the nodes
-            return claims
-
-        return apply_claims_and_reports
 
 
 class Sentinel(Vanilla):
@@ -154,37 +121,41 @@ class Sentinel(Vanilla):
         self._rotation = ServerRotation(env.client_hosts)
         self._epoch = 0  # the newest configuration epoch that any Sentinel reports
         self._reports: dict[str, dict[str, str]] = {}  # each Sentinel's last SENTINEL MASTER reply
-        self._configured: set[str] = set()  # processes whose configuration file exists
+        self._processes: StartedProcesses | None = None  # None if attached
         self._sentinel_poll = PolledValue(env, self._query_sentinels, POLL_INTERVAL_NS)
         if self.starter is None:
-            self._attached = _MonitoredServers(
-                self._query_sentinels,
-                env,
-                self.control,
-                options.credentials,
-                self._known,
-                self.topology,
-            )
             self._attach_to_sentinels(options)
-            return
-        if not isinstance(env, CanAnnounce):
-            raise UsageError(f"target {self.name}: --env {env.name} cannot start Sentinels")
-        self.sentinels = [f"sentinel{i + 1}" for i in range(self._sentinel_options["sentinels"])]
-        self.sentinel_config.require_reachable_quorum()
+        else:
+            self._prepare_to_start(self.starter, balancer)
+
+    def _attach_to_sentinels(self, options: TargetOptions) -> None:
+        """Attach to running Sentinels and their servers. Raises `UsageError`."""
+        self._attached = MonitoredServers(
+            self._query_sentinels,
+            self.env,
+            self.control,
+            options.credentials,
+            self._known,
+            self.topology,
+        )
+        found = attach_to_sentinels(self.name, self.env, options)
+        self.sentinels = found.names
+        self._attached_sentinel_addresses = dict(found.addresses)
+        if found.monitored is not None:
+            self._primary_name = found.monitored.name
+            self._sentinel_credentials = found.monitored.login
+            self._sentinel_options["down-after-milliseconds"] = found.monitored.down_after_ms
+
+    def _prepare_to_start(self, env: CanStart, balancer: str | None) -> None:
+        """Declare the processes that `start` starts. Raises `UsageError`."""
+        self.sentinels = declare_sentinels(self.name, env, self.sentinel_config)
+        self._processes = StartedProcesses(
+            env, self.sentinel_config, self._binary_for, self._announced_address
+        )
         retry_ms = 2 * self._sentinel_options["failover-timeout"]  # after a failed election
         self.relinks_ms = max(self.relinks_ms, retry_ms + self.failover_ms)
-        for i, sentinel in enumerate(self.sentinels):
-            env.declare(sentinel, env.nodes[i % len(env.nodes)])
-        found = Version.parse(self.version)
-        if (
-            self._failover_args
-            and found.kind in ("redis", "valkey")
-            and not found.since(valkey=(9, 0))
-        ):
-            raise UsageError(
-                "--option failover=coordinated requires Valkey 9 or later, but found "
-                f"{self.version}"
-            )
+        if self._failover_args:
+            require_coordinated_failover(self.version)
         if env.simulated:
             simulation.require_supported_settings(self.sentinel_config, self.version)
         if balancer is not None and env.simulated:
@@ -210,58 +181,6 @@ class Sentinel(Vanilla):
             if each.name in SENTINEL_SETTINGS
         )
         return [*super().configured_settings(), *own] if self.starter is not None else ()
-
-    def _attach_to_sentinels(self, options: TargetOptions) -> None:
-        """Attach to running Sentinels."""
-        if options.options:
-            raise UsageError(
-                "--option applies only to Sentinels and servers that the harness starts"
-            )
-        if self._is_only_listed():
-            self.sentinels = ["sentinel1"]  # the addresses are placeholders, so query nothing
-            return
-        if isinstance(self.env, HasMonitors):
-            if not self.env.monitors:
-                raise UsageError(
-                    f"target {self.name}: no Sentinel is running in the selected members, or none "
-                    "accepts the login; select the Sentinels' containers, pods or hosts too, "
-                    f"{SENTINEL_LOGIN_ADVICE}, or remove --target"
-                )
-            self.sentinels = list(self.env.monitors)
-            for sentinel in self.sentinels:
-                self.env.adopt(sentinel)
-            addresses: Sequence[Address] = [
-                self.env.control_address(each) for each in self.sentinels
-            ]
-        elif options.given:
-            addresses = options.given
-        else:
-            raise UsageError(
-                f"target {self.name}: to attach to running Sentinels, pass their addresses with "
-                "--nodes"
-            )
-        monitored = find_monitored_primary(addresses, options.credentials)
-        self._primary_name, self._sentinel_credentials = monitored.name, monitored.login
-        self._sentinel_options["down-after-milliseconds"] = monitored.down_after_ms
-        if not isinstance(self.env, HasMonitors):
-            self._use_addresses(discover_sentinels(addresses, monitored))
-
-    def _use_addresses(self, addresses: Sequence[Address]) -> None:
-        """Name the running Sentinels at some addresses."""
-        self._attached_sentinel_addresses = {
-            f"sentinel{i}": at for i, at in enumerate(addresses, 1)
-        }
-        self.sentinels = list(self._attached_sentinel_addresses)
-        if isinstance(self.env, ProxiesOtherServers):
-            for sentinel, address in self._attached_sentinel_addresses.items():
-                self.env.reach(sentinel, address)
-
-    def _is_only_listed(self) -> bool:
-        """Return whether `harness list` created an environment that could provide Sentinels."""
-        given: EnvironmentOptions | None = getattr(self.env, "given", None)
-        if given is None or not given.only_listed:
-            return False
-        return isinstance(self.env, HasMonitors) or given.addresses is not None
 
     @property
     def watched_as(self) -> str:
@@ -298,63 +217,16 @@ class Sentinel(Vanilla):
 
     def spec(self, node: str) -> ProcessSpec:
         """Return how to start a process. A restart keeps the rewritten configuration file."""
-        assert self.starter is not None
-        if self._balancer is not None and node == PROCESS:
-            login = self.options.credentials
-            return self._balancer.spec(self.sentinels, PRIMARY_NAME, login.password, login.username)
-        file = "server.conf"
-        path = f"{self.starter.data_dir(node)}/{file}"
-        if node in self.sentinels:
-            argv, text = (
-                [str(self._binary_for(node)), path, "--sentinel"],
-                self._sentinel_config_text(node),
-            )
-            host = self.env.processes[node]
-        else:
-            settings, host = self._config_directives(node), node
-            self.config.list_forced(settings)
-            # Put `replicaof` in the file, where the server rewrites it. On the command line it
-            # would override the rewritten role at every restart.
-            followed = settings.pop("replicaof", None)
-            text = self._config_text()
-            text += f"replicaof {' '.join(followed)}\n" if followed else ""
-            argv = [str(self._binary_for(node)), path]
-            for name, arguments in settings.items():
-                argv += [f"--{name}", *arguments]
-        files = {} if node in self._configured else {file: text.encode()}
-        self._configured.add(node)
-        return ProcessSpec(name=node, node=host, argv=argv, files=files)
-
-    def _sentinel_config_text(self, sentinel: str) -> str:
-        assert self.starter is not None
-        (host, port), (own_host, own_port) = (
-            self.env.control_address(sentinel),
-            self._announced_address(sentinel),
-        )
-        primary = " ".join(map(str, self._announced_address(self.env.nodes[0])))
-        options = self._sentinel_options
-        lines = [
-            f"bind {host}",
-            f"port {port}",
-            f"dir {quote_argument(self.starter.data_dir(sentinel))}",
-            "protected-mode no",
-            f"sentinel announce-ip {own_host}",
-            f"sentinel announce-port {own_port}",
-            f"sentinel monitor {PRIMARY_NAME} {primary} {options['quorum']}",
-            *(directive.line for directive in self.sentinel_config.kept),
-            f"sentinel down-after-milliseconds {PRIMARY_NAME} {options['down-after-milliseconds']}",
-            f"sentinel failover-timeout {PRIMARY_NAME} {options['failover-timeout']}",
-        ]
-        announced = ("sentinel announce-ip", "sentinel announce-port")
-        self.sentinel_config.list_forced(("bind", "port", "dir", "protected-mode", *announced))
-        lines += [f"{name} {value}" for name, (value,) in self._simulation_directives().items()]
-        lines += self._login_directives()
+        assert self._processes is not None
         login = self.options.credentials
-        for name, text in (("user", login.username), ("pass", login.password)):
-            if text:
-                lines.append(f"sentinel sentinel-{name} {quote_argument(text)}")
-                lines.append(f"sentinel auth-{name} {PRIMARY_NAME} {quote_argument(text)}")
-        return "\n".join(lines) + "\n"
+        if self._balancer is not None and node == PROCESS:
+            return self._balancer.spec(self.sentinels, PRIMARY_NAME, login.password, login.username)
+        if node in self.sentinels:
+            lines = [f"{name} {value}" for name, (value,) in self._simulation_directives().items()]
+            return self._processes.sentinel_spec(node, login, [*lines, *self._login_directives()])
+        directives = self._config_directives(node)
+        self.config.list_forced(directives)
+        return self._processes.server_spec(node, directives, self._config_text())
 
     async def start(self) -> None:
         await super().start()  # servers first, so that Sentinels find the replicas at once
@@ -391,7 +263,8 @@ class Sentinel(Vanilla):
 
     async def restart_empty(self, node: str, /) -> None:
         if await self.env.state(node) == "dead":
-            self._configured.discard(node)  # the new file names the current primary
+            if self._processes is not None:
+                self._processes.forget_config_file(node)  # the new file names the current primary
             await self.restart(node)
 
     def why_addresses_are_fixed(self) -> str | None:
