@@ -379,6 +379,7 @@ class CommandModel(EngineModel):
         return named(value[0])
 
     def _step(self, state: Any, f: str, value: Any, known: bool) -> Any:
+        """Choose the rule for an operation, and return the state after it or INCONSISTENT."""
         if f == "expire":
             return _expire_key(state, *value)
         if f == "watched":
@@ -387,51 +388,90 @@ class CommandModel(EngineModel):
             raise unknown_operation("redis", f, "read, write, script, watched and expire")
         if value[0][0].upper() in RANDOM_MEMBER_COMMANDS and len(value[0]) in (2, 3):
             return self._step_random_members(state, value, known)
+        return self._step_command(state, value, known, is_script=f == "script")
+
+    def _step_command(self, state: Any, value: Any, known: bool, *, is_script: bool) -> Any:
+        """Execute a deterministic command or a script, and compare the reply if it is `known`.
+
+        A reply that only a known bug explains is accepted, and leaves the state unchanged.
+        """
         args, observed, *times = value
         called, returned = times if times else (None, None)
         time_ms = TIME_MS if called is None else called
         command = command_bytes(args)
         entry = find(self._commands, command)
         keys = _keys_of(entry, command)
-        items = state if f == "script" else [item for item in state if item.key in keys]
-        changes = f == "script" or _may_write(entry)
+        group_names: Container[bytes] | None
+        if is_script:  # it may change any key and any consumer group
+            items, may_write, group_names = state, True, None
+        else:  # thawing is costly, so it is limited to what the command names
+            items = [item for item in state if item.key in keys]
+            may_write, group_names = _may_write(entry), _possible_group_names(command)
         thawed = self._empty_state()
-        thaw(
-            thawed,
-            items,
-            changing=changes,
-            words=None if f == "script" else _possible_group_names(command),
-        )
+        thaw(thawed, items, changing=may_write, words=group_names)
         call = Call(thawed, self._commands, Context(time_ms, UNUSED_RNG))
         reply = self._normalize_reply(args, call.run(command))
         if self._before_7:
             reply, observed = without_minus_zero(reply), without_minus_zero(observed)
         duration_ms = NEVER_MS if returned is None else returned - time_ms
         if known:
-            name, tolerance_ms = args[0].upper(), _expiry_uncertainty_ms(items) + duration_ms
-            reply_matches = (
-                reply_agrees(name, reply, observed, tolerance_ms)
-                or reply_agrees(name, reply, renormalize_reply(args, observed), tolerance_ms)
-                or (
-                    name in GEO_SEARCH_COMMANDS
-                    and self._differs_only_in_geo_ties(state, command, reply, observed)
-                )
-            )
-            if not reply_matches:
-                is_excused = (
-                    not is_error(reply) and self._is_sort_errno_bug(items, command, observed)
-                ) or (
-                    reply is None
-                    and not self.is_engine
-                    and is_woken_by_deleted_entry(self.version, args, observed, thawed.values)
-                    and call.has_bug(WOKEN_BY_DELETED_ENTRY)
-                )
+            tolerance_ms = _expiry_uncertainty_ms(items) + duration_ms
+            if not self._reply_matches(state, args, command, reply, observed, tolerance_ms):
+                is_excused = self._is_known_bug(call, items, args, command, reply, observed)
                 return state if is_excused else INCONSISTENT
-        if not changes or not call.writes:
+        if not may_write or not call.writes:
             return state
-        duration_ms = duration_ms if called is not None else 0
+        if called is None:  # without recorded times, the command runs exactly at TIME_MS
+            duration_ms = 0
         self.bytes_kept += sum(map(size_of, map(thawed.values.get, call.writes)))
         return freeze_state(thawed, state, call.writes, duration_ms, self._slack_ms)
+
+    def _reply_matches(
+        self,
+        state: Any,
+        args: Sequence[Any],
+        command: tuple[bytes, ...],
+        reply: Any,
+        observed: Any,
+        tolerance_ms: int,
+    ) -> bool:
+        """Return whether a correct server may return `observed` where the engine returns `reply`.
+
+        A TTL may differ by `tolerance_ms`, because the time of execution is known only roughly.
+        """
+        name = args[0].upper()
+        if reply_agrees(name, reply, observed, tolerance_ms):
+            return True
+        # An earlier release, which normalized replies differently, may have written the history.
+        if reply_agrees(name, reply, renormalize_reply(args, observed), tolerance_ms):
+            return True
+        # A server may return places at the same distance in any order.
+        return name in GEO_SEARCH_COMMANDS and self._differs_only_in_geo_ties(
+            state, command, reply, observed
+        )
+
+    def _is_known_bug(
+        self,
+        call: Call,
+        items: Sequence[FrozenEntry],
+        args: Sequence[Any],
+        command: tuple[bytes, ...],
+        reply: Any,
+        observed: Any,
+    ) -> bool:
+        """Return whether a known server bug explains why `observed` differs from `reply`.
+
+        The engine cannot imitate these two bugs, because they depend on what other clients did: a
+        SORT that fails wrongly, and a blocked stream read that a deleted entry wakes.
+        """
+        if not is_error(reply) and self._is_sort_errno_bug(items, command, observed):
+            return True
+        return (
+            reply is None
+            and not self.is_engine
+            and is_woken_by_deleted_entry(self.version, args, observed, call.state.values)
+            and call.has_bug(WOKEN_BY_DELETED_ENTRY)
+        )
 
     def _is_sort_errno_bug(
         self, items: Sequence[FrozenEntry], command: tuple[bytes, ...], observed: Any

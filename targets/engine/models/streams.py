@@ -16,7 +16,11 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from harness.redis.resp import Command, Error, RefusedInScript
-from targets.engine.datatypes.stream_reads import DEFAULT_BLOCKED_COUNT, parse_read_options
+from targets.engine.datatypes.stream_reads import (
+    DEFAULT_BLOCKED_COUNT,
+    ReadOptions,
+    parse_read_options,
+)
 from targets.engine.datatypes.streams import (
     AddOptions,
     id_text,
@@ -224,53 +228,111 @@ def _require_exact_trimming(stream: Stream, parsed: AddOptions) -> None:
 
 
 def _check_xadd(keyspace: Keyspace, sent: SentCommand) -> bool:
+    """Check XADD, by executing it with an explicit id and without approximate trimming."""
     command, key = sent.command, sent.keys[0]
     parsed = parse_add_options(keyspace.state, command, adding=True)
     stream = _stream_or_empty(keyspace, key)
-    if parsed.at >= len(command):
+    if parsed.at >= len(command):  # the command has no id argument
         raise _UndecidedError
-    if parsed.idempotent and not sent.known:
+    if parsed.idempotent and _idempotent_xadd_adds_nothing(stream, parsed, sent):
+        return True
+    if sent.known:
+        id_arg = _id_arg_from_reply(stream, parsed, sent)
+    else:
+        id_arg = _id_arg_without_reply(stream, parsed, command)
+    options = _options_with_exact_trimming(stream, parsed, command)
+    added_before = stream.added
+    exact = (*command[:2], *options, id_arg, *command[parsed.at + 1 :])
+    is_correct = keyspace.check(sent._replace(command=exact), time_ms=0)
+    stream = _stream_or_empty(keyspace, key)  # the command may have created the stream
+    if stream.added > added_before:
+        if not sent.known and parsed.id is None:
+            _mark_last_id_as_placeholder(stream)
+        if parsed.approximate:
+            _trim_approximately(stream, parsed)
+    return is_correct
+
+
+def _generated_id(parsed: AddOptions, sent: SentCommand) -> StreamId | None:
+    """Return the id in the reply to XADD, if the server chose it: for `*` or `5-*`."""
+    is_generated = parsed.id is None or not parsed.id.exact
+    return _parse_reply_id(sent.seen) if is_generated and sent.seen is not None else None
+
+
+def _idempotent_xadd_adds_nothing(stream: Stream, parsed: AddOptions, sent: SentCommand) -> bool:
+    """Return whether an idempotent XADD was refused, or discarded as a duplicate.
+
+    The model lacks the idempotency records. It recognizes a duplicate only by the reply, which is
+    the id of an existing entry.
+    """
+    if not sent.known:
         if parsed.id is not None:
             return True  # an idempotent XADD is refused unless its id is *
         if stream.added:
             raise _UndecidedError  # it may be a duplicate
-    id_arg, generated = command[parsed.at], parsed.id is None or not parsed.id.exact
-    is_unseen = False
-    if sent.known and sent.seen is not None and generated:
-        entry_id = _parse_reply_id(sent.seen)
-        if parsed.idempotent and (entry_id <= stream.last_id or stream.last_id in stream.unseen):
-            _require_unambiguous(stream, [entry_id])
-            return True  # a duplicate, which added no entry
-        if parsed.id is None or (
-            stream.last_id in stream.unseen and parsed.id.id[0] == entry_id[0]
-        ):
-            id_arg = id_text(entry_id)
-    elif not sent.known and parsed.id is None:
-        # The new id is unknown, so the entry gets the smallest possible id as a placeholder. That
-        # works only if it compares with the groups' positions and MINID as the real id does.
-        ahead = any(group.last_id > stream.last_id for group in stream.groups.values())
-        if ahead or (parsed.least > stream.last_id and not parsed.approximate):
-            raise _UndecidedError
-        id_arg, is_unseen = id_text(successor_id(stream.last_id) or LAST_ID), True
-    elif not sent.known and stream.last_id in stream.unseen:
-        raise _UndecidedError  # the id may have been too small
-    options = command[2 : parsed.at]
+        return False
+    entry_id = _generated_id(parsed, sent)
+    if entry_id is None:
+        return False
+    if entry_id <= stream.last_id or stream.last_id in stream.unseen:
+        _require_unambiguous(stream, [entry_id])
+        return True
+    return False
+
+
+def _id_arg_from_reply(stream: Stream, parsed: AddOptions, sent: SentCommand) -> bytes:
+    """Return the id argument with which the engine repeats an XADD that has a reply.
+
+    The id for `*` depends on the server's clock, so it is taken from the reply. The engine computes
+    the id for `5-*` itself, unless the last id, from which it would count, is a placeholder.
+    """
+    entry_id = _generated_id(parsed, sent)
+    if entry_id is None:
+        return sent.command[parsed.at]
+    if parsed.id is None:
+        return id_text(entry_id)
+    has_requested_ms = parsed.id.id[0] == entry_id[0]
+    if stream.last_id in stream.unseen and has_requested_ms:
+        return id_text(entry_id)
+    return sent.command[parsed.at]
+
+
+def _id_arg_without_reply(stream: Stream, parsed: AddOptions, command: Sequence[bytes]) -> bytes:
+    """Return the id argument with which the engine repeats an XADD that has no reply.
+
+    The id for `*` is unknown, so the entry gets the smallest possible id as a placeholder. That
+    works only if it compares with the groups' positions and MINID as the real id does.
+    """
+    if parsed.id is not None:
+        if stream.last_id in stream.unseen:
+            raise _UndecidedError  # the requested id may have been too small
+        return command[parsed.at]
+    is_group_ahead = any(group.last_id > stream.last_id for group in stream.groups.values())
+    is_minid_ahead = parsed.least > stream.last_id and not parsed.approximate
+    if is_group_ahead or is_minid_ahead:
+        raise _UndecidedError
+    return id_text(successor_id(stream.last_id) or LAST_ID)
+
+
+def _options_with_exact_trimming(
+    stream: Stream, parsed: AddOptions, command: Sequence[bytes]
+) -> Sequence[bytes]:
+    """Return the options of XADD that the engine can apply exactly as the server did.
+
+    How far approximate trimming goes is the server's choice, so it is omitted here.
+    """
     if parsed.approximate:
-        options = () if parsed.create else (b"NOMKSTREAM",)
-    elif parsed.strategy is not None:
+        return () if parsed.create else (b"NOMKSTREAM",)
+    if parsed.strategy is not None:
         _require_exact_trimming(stream, parsed)
-    added = stream.added
-    exact = (*command[:2], *options, id_arg, *command[parsed.at + 1 :])
-    is_correct = keyspace.check(sent._replace(command=exact), time_ms=0)
-    stream = _stream_or_empty(keyspace, key)
-    if stream.added > added:
-        if is_unseen:
-            stream.unseen.add(stream.last_id)
-            if stream.last_id not in stream.entries:
-                raise _UndecidedError
-        if parsed.approximate:
-            _trim_approximately(stream, parsed)
-    return is_correct
+    return command[2 : parsed.at]
+
+
+def _mark_last_id_as_placeholder(stream: Stream) -> None:
+    """Record that the real id of the entry just added is unknown."""
+    stream.unseen.add(stream.last_id)
+    if stream.last_id not in stream.entries:  # trimmed at once, so no read will return the entry
+        raise _UndecidedError
 
 
 def _check_xtrim(keyspace: Keyspace, sent: SentCommand) -> bool:
@@ -392,55 +454,95 @@ def _has_several_ids(keys: Sequence[bytes], ids: Sequence[bytes]) -> bool:
 
 
 def _check_xread(keyspace: Keyspace, sent: SentCommand) -> bool:
-    call = Call(keyspace.state, keyspace.commands, Context(0, UNUSED_RNG))
-    parsed = parse_read_options(call, sent.command, in_group=sent.entry.write)
-    if b"$" in parsed.ids:  # `$` is resolved at the time of the call, not of the reply
-        raise _UndecidedError
-    if (
-        parsed.block_ms is not None
-        and parsed.group is None
-        and _has_several_ids(parsed.keys, parsed.ids)
-    ):
-        # Redis 7.0 waits for the first id only, and later versions for each id.
-        raise _UndecidedError
+    """Check XREAD, or XREADGROUP without CLAIM, after refining uncertain streams with the reply."""
     state = keyspace.state
+    call = Call(state, keyspace.commands, Context(0, UNUSED_RNG))
+    parsed = parse_read_options(call, sent.command, in_group=sent.entry.write)
+    _require_known_start_ids(parsed)
     if is_woken_by_deleted_entry(state.version, sent.words, sent.seen, state.values):
-        sent = sent._replace(seen=None)
-    replies = (
-        dict(_reply_array(each, 2)[:2] for each in _reply_array(sent.seen)) if sent.known else {}
-    )
-    most = parsed.most
-    if (
-        parsed.block_ms is not None
-        and not most
-        and DEFAULT_BLOCKED_COUNT in map(len, map(_reply_array, replies.values()))
-    ):
-        most = DEFAULT_BLOCKED_COUNT  # the default for a client that was blocked
-        sent = sent._replace(command=(sent.command[0], b"COUNT", b"%d" % most, *sent.command[1:]))
+        sent = sent._replace(seen=None)  # a known bug; a correct server would have returned nil
+    replies = _entries_by_key(sent.seen) if sent.known else None
+    if replies and _has_default_blocked_count(parsed, replies):
+        parsed = parsed._replace(most=DEFAULT_BLOCKED_COUNT)
+        name, *args = sent.command
+        sent = sent._replace(command=(name, b"COUNT", b"%d" % parsed.most, *args))
     groups: dict[bytes, ConsumerGroup] = {}
-    for key, arg in zip(parsed.keys, parsed.ids, strict=True):
+    for key, id_arg in zip(parsed.keys, parsed.ids, strict=True):
         stream = _stream_or_empty(keyspace, key)
-        group = None if parsed.group is None else stream.groups.get(parsed.group[0])
-        if group is not None:
+        group: ConsumerGroup | None = None
+        if parsed.group is not None:
+            group = stream.groups.get(parsed.group[0])
+            if group is None:
+                continue  # the engine replies NOGROUP, whatever the entries are
             groups[key] = group
-        if not is_uncertain(stream) or (parsed.group is not None and group is None):
-            continue
-        if arg == b"+" or parsed.keys.count(key) > 1:
-            raise _UndecidedError
-        entries = _reply_array(replies.get(_as_reply_text(key))) if sent.known else None
-        start = group.last_id if group is not None and arg == b">" else parse_stream_id(arg)
-        if arg != b">":
-            _require_unambiguous(stream, [start])
-        if group is not None and parsed.group is not None and arg != b">":
-            _observe_pending_read(
-                stream, group, parsed.group[1], _RequestedRange(start, LAST_ID, most), entries
-            )
-        elif (first := successor_id(start)) is not None:
-            seen = None if entries is None else _reply_ids(entries)
-            _observe_range(stream, _RequestedRange(first, LAST_ID, most), seen)
+        if is_uncertain(stream):
+            entries = _entries_of_uncertain_stream(parsed, key, id_arg, replies)
+            _observe_read(stream, group, parsed, id_arg, entries)
     if parsed.group is None:
         return keyspace.check(sent, time_ms=0)
     return _check_consumer_command(keyspace, sent, groups, parsed.group[1])
+
+
+def _require_known_start_ids(parsed: ReadOptions) -> None:
+    """Leave a read unchecked if the model cannot tell after which ids it starts."""
+    if b"$" in parsed.ids:  # `$` is resolved at the time of the call, not of the reply
+        raise _UndecidedError
+    is_blocking_xread = parsed.block_ms is not None and parsed.group is None
+    if is_blocking_xread and _has_several_ids(parsed.keys, parsed.ids):
+        # Redis 7.0 waits for the first id only, and later versions for each id.
+        raise _UndecidedError
+
+
+def _entries_by_key(seen: Any) -> dict[Any, Any]:
+    """Return the entries of each stream in a reply to XREAD or XREADGROUP."""
+    return dict(_reply_array(each, 2)[:2] for each in _reply_array(seen))
+
+
+def _has_default_blocked_count(parsed: ReadOptions, replies: Mapping[Any, Any]) -> bool:
+    """Return whether a reply may have been cut off at the default COUNT of a blocked client.
+
+    The engine executes the read without blocking, so it needs that COUNT spelled out.
+    """
+    if parsed.block_ms is None or parsed.most:
+        return False
+    return any(len(_reply_array(each)) == DEFAULT_BLOCKED_COUNT for each in replies.values())
+
+
+def _entries_of_uncertain_stream(
+    parsed: ReadOptions, key: bytes, id_arg: bytes, replies: Mapping[Any, Any] | None
+) -> Sequence[Any] | None:
+    """Return the entries that a read returned for a key; None if there was no reply.
+
+    They can refine the stream only if they are one range after a start id. That excludes `+`, which
+    reads the last entry, and a key that the command names twice.
+    """
+    if id_arg == b"+" or parsed.keys.count(key) > 1:
+        raise _UndecidedError
+    return None if replies is None else _reply_array(replies.get(_as_reply_text(key)))
+
+
+def _observe_read(
+    stream: Stream,
+    group: ConsumerGroup | None,
+    parsed: ReadOptions,
+    id_arg: bytes,
+    entries: Sequence[Any] | None,
+) -> None:
+    """Refine the model's stream with the entries that XREAD or XREADGROUP returned for it.
+
+    XREAD reads the entries after its id, and XREADGROUP with `>` those after the group's position.
+    With any other id, XREADGROUP reads the consumer's pending entries instead.
+    """
+    reads_new = id_arg == b">"
+    start = group.last_id if group is not None and reads_new else parse_stream_id(id_arg)
+    if not reads_new:
+        _require_unambiguous(stream, [start])
+    if group is not None and parsed.group is not None and not reads_new:
+        requested = _RequestedRange(start, LAST_ID, parsed.most)
+        _observe_pending_read(stream, group, parsed.group[1], requested, entries)
+    elif (first := successor_id(start)) is not None:
+        seen = None if entries is None else _reply_ids(entries)
+        _observe_range(stream, _RequestedRange(first, LAST_ID, parsed.most), seen)
 
 
 def _check_xreadgroup(keyspace: Keyspace, sent: SentCommand) -> bool:
@@ -478,11 +580,9 @@ def _check_xreadgroup(keyspace: Keyspace, sent: SentCommand) -> bool:
             continue
         rest = tuple(_reply_array(entry, 2)[:2] for entry in _reply_array(entries)[claimed:])
         seen = ((_as_reply_text(key), rest),) if rest or arg != b">" else None
-        options = (
-            b"COUNT",
-            b"%d" % max(0, parsed.most - claimed),
-            *[b"NOACK"] * (not parsed.acknowledge),
-        )
+        options = [b"COUNT", b"%d" % max(0, parsed.most - claimed)]
+        if not parsed.acknowledge:
+            options.append(b"NOACK")
         single_key_read = (*command[:4], *options, b"STREAMS", key, arg)
         if not _check_xread(
             keyspace, sent._replace(command=single_key_read, keys=[key], seen=seen)
@@ -594,12 +694,34 @@ def _check_claim(keyspace: Keyspace, sent: SentCommand) -> bool:
         return _check_with_placeholders(keyspace, sent)
     if not keyspace.state.version.since((7, 0), (0, 0)):  # 6.2 claims deleted entries
         raise _UndecidedError
-    claimed: Sequence[Any] = ()
-    if sent.known:
-        claimed = _reply_array(_reply_array(sent.seen, 3)[1] if automatic else sent.seen)
-        _resolve_placeholder_ids(stream, claimed)
+    ids = _observe_claim(stream, group, sent)
+    has_min_idle_time = command[4].isdigit() and int(command[4]) > 0
+    _require_predictable_claim(stream, ids, sent, has_min_idle_time=has_min_idle_time)
+    if has_min_idle_time and not sent.known:
+        _note_possible_claims(group, ids, consumer=command[3])
+        keyspace.written.add(key)
+    is_correct = _check_consumer_command(keyspace, sent, {key: group}, command[3])
+    # With FORCE, versions start the delivery count of a new pending entry at 0 or at 1.
+    if not automatic and b"FORCE" in map(bytes.upper, command):
+        for pending in filter(None, map(group.pending.get, ids)):
+            pending.count_varies = True
+    return is_correct
+
+
+def _observe_claim(stream: Stream, group: ConsumerGroup, sent: SentCommand) -> list[StreamId]:
+    """Refine the model's stream with the reply to a claim, and return `_claim_candidates`.
+
+    The claimed entries exist and were idle. XAUTOCLAIM also lists the pending entries that it found
+    deleted, which shows how far approximate trimming went.
+    """
+    if not sent.known:
+        return _claim_candidates(stream, group, sent)
+    automatic = sent.entry.name == "XAUTOCLAIM"
+    claimed = _reply_array(_reply_array(sent.seen, 3)[1] if automatic else sent.seen)
+    _resolve_placeholder_ids(stream, claimed)
     ids = _claim_candidates(stream, group, sent)
-    for entry_id in _reply_ids(sent.seen[2]) if automatic and sent.known else ():
+    deleted = _reply_ids(sent.seen[2]) if automatic else []
+    for entry_id in deleted:
         _require_unambiguous(stream, [entry_id])
         if may_be_trimmed(stream, entry_id):
             trim_through(stream, entry_id)
@@ -608,27 +730,39 @@ def _check_claim(keyspace: Keyspace, sent: SentCommand) -> bool:
         if entry_id in group.pending:
             # Make the entry idle for longer than any minimum, so that the engine claims it too.
             group.pending[entry_id].time_ms = -INT64
-    if not (automatic and sent.known) and any(may_be_trimmed(stream, each) for each in ids):
+    return ids
+
+
+def _require_predictable_claim(
+    stream: Stream, ids: Sequence[StreamId], sent: SentCommand, *, has_min_idle_time: bool
+) -> None:
+    """Leave a claim unchecked if its effect on `ids` depends on something that no reply shows."""
+    automatic = sent.entry.name == "XAUTOCLAIM"
+    # A claim drops the pending entries that were trimmed, and only XAUTOCLAIM's reply lists them.
+    lists_deleted = automatic and sent.known
+    if not lists_deleted and any(may_be_trimmed(stream, each) for each in ids):
         raise _UndecidedError
-    by_idle_time = command[4].isdigit() and int(command[4]) > 0
-    if by_idle_time and not automatic and len(set(ids)) < len(ids):
+    if not has_min_idle_time:
+        return
+    # Claiming an entry resets its idle time, which decides whether a repeated id is claimed again.
+    if not automatic and len(set(ids)) < len(ids):
         raise _UndecidedError
-    if by_idle_time and not sent.known:
-        # How many deleted entries XAUTOCLAIM reaches depends on how many it claims.
-        if automatic and any(each not in stream.entries for each in ids):
-            raise _UndecidedError
-        for pending in filter(None, map(group.pending.get, ids)):
-            pending.count_varies = True
-            if pending.consumer != command[3]:
-                pending.consumer = UNKNOWN_OWNER
-                group.consumers[UNKNOWN_OWNER] = 0
-        keyspace.written.add(key)
-    is_correct = _check_consumer_command(keyspace, sent, {key: group}, command[3])
-    # With FORCE, versions start the delivery count of a new pending entry at 0 or at 1.
-    if not automatic and b"FORCE" in map(bytes.upper, command):
-        for pending in filter(None, map(group.pending.get, ids)):
-            pending.count_varies = True
-    return is_correct
+    # How many deleted entries XAUTOCLAIM reaches depends on how many it claims.
+    if automatic and not sent.known and any(each not in stream.entries for each in ids):
+        raise _UndecidedError
+
+
+def _note_possible_claims(group: ConsumerGroup, ids: Iterable[StreamId], consumer: bytes) -> None:
+    """Record that a consumer may or may not have claimed each of some pending entries.
+
+    Without a reply, the model cannot tell which entries were idle for long enough. Their delivery
+    counts become unknown, and so do their owners, unless the consumer already owned them.
+    """
+    for pending in filter(None, map(group.pending.get, ids)):
+        pending.count_varies = True
+        if pending.consumer != consumer:
+            pending.consumer = UNKNOWN_OWNER
+            group.consumers[UNKNOWN_OWNER] = 0
 
 
 def _claim_candidates(stream: Stream, group: ConsumerGroup, sent: SentCommand) -> list[StreamId]:

@@ -79,6 +79,14 @@ class _Segment(NamedTuple):
     branch: Branch
 
 
+class _TermStart(NamedTuple):
+    """The time in ns at which a node was observed to begin a term as the primary of a shard."""
+
+    since: int
+    shard: str
+    node: str
+
+
 class Lineage:
     """The tree of a run's epochs. An epoch's number is its index in `epochs`.
 
@@ -345,43 +353,95 @@ class Lineage:
 
 
 def _epochs_of_terms(recorded: Recorded) -> list[Epoch]:
-    """Return an epoch for each observed term of a primary, in order."""
-    replies: dict[str, list[int]] = {}
-    for p in recorded.primary_pairs:
-        if p.type == "ok" and p.done is not None and p.done.node:
-            replies.setdefault(p.done.node, []).append(p.done.time)
-    changes = [(at, shard, node) for at, shard, node in terms_of_primaries(recorded) if node]
-    named, any_shard = {node for _, _, node in changes}, changes[0][1] if changes else ""
-    changes += [
-        (min(times), any_shard, node) for node, times in replies.items() if node not in named
-    ]
-    # Without INFO, only the injected fault shows that a primary restarted.
+    """Return an epoch for each observed term of a primary, in order.
+
+    A term that only gives the same server a new name continues the previous epoch. The last epoch
+    of each shard is final.
+    """
+    reply_times = _reply_times(recorded)
+    starts = _term_starts(recorded, reply_times)
     for window in data_reload_windows(recorded):
-        begun = [each for each in changes if each[0] <= window.end + PROMOTION_DETECTION_DELAY_NS]
-        shard = next((shard for _, shard, node in begun if node == window.node), None)
-        last = max((each for each in begun if each[1] == shard), default=None)
-        if last is not None and last[2] == window.node and last[0] < window.visible_at:
-            changes.append((window.end, last[1], last[2]))
+        if (restart := _restart_as_primary(window, starts)) is not None:
+            starts.append(restart)
     epochs: list[Epoch] = []
-    latest: dict[str, Epoch] = {}
+    latest: dict[str, Epoch] = {}  # by shard
     renames = _renames(Primaries.of(recorded))
-    for since, shard, node in sorted(changes, key=lambda change: change[0]):
-        if (since, node) in renames:
-            epoch = latest[shard]
-            epoch.node, epoch.aliases = node, tuple(name for name in epoch.names if name != node)
-            if (promoted := renames[since, node]) > epoch.since - POLL_SKEW_NS:
-                epoch.since = min(epoch.since, promoted)
+    for observed, shard, node in sorted(starts, key=lambda start: start.since):
+        if (observed, node) in renames:
+            _rename_epoch(latest[shard], node, promoted=renames[observed, node])
             continue
-        times = sorted(replies.get(node, ()))
+        times = sorted(reply_times.get(node, ()))
         if shard in latest and any(each.node == node for each in epochs):
-            since = _return_time(times, latest[shard].since, since)
-        elif times and times[0] > since - PROMOTION_DETECTION_DELAY_NS:
-            since = min(since, times[0])
+            since = _return_time(times, latest[shard].since, observed)
+        else:
+            since = _first_promotion_time(times, observed)
         latest[shard] = Epoch(node=node, shard=shard, history="", since=since, until=OPEN)
         epochs.append(latest[shard])
     for final in latest.values():
         final.is_final = True
     return epochs
+
+
+def _reply_times(recorded: Recorded) -> dict[str, list[int]]:
+    """Return, by node, the times in ns of its successful replies as a primary."""
+    times: dict[str, list[int]] = {}
+    for pair in recorded.primary_pairs:
+        if pair.type == "ok" and pair.done is not None and pair.done.node:
+            times.setdefault(pair.done.node, []).append(pair.done.time)
+    return times
+
+
+def _term_starts(recorded: Recorded, reply_times: Mapping[str, Sequence[int]]) -> list[_TermStart]:
+    """Return the starts of the observed terms, and a start for every other node that replied.
+
+    The operations of a node that was never observed as a primary need an epoch too. Its term begins
+    with its first reply. Its shard is unknown, so the shard of the first observed term is used.
+    """
+    starts = [
+        _TermStart(at, shard, node) for at, shard, node in terms_of_primaries(recorded) if node
+    ]
+    observed_nodes = {start.node for start in starts}
+    default_shard = starts[0].shard if starts else ""
+    return starts + [
+        _TermStart(min(times), default_shard, node)
+        for node, times in reply_times.items()
+        if node not in observed_nodes
+    ]
+
+
+def _restart_as_primary(reload: RiskWindow, starts: Sequence[_TermStart]) -> _TermStart | None:
+    """Return the term that begins when a primary reloads its data and remains the primary.
+
+    Without INFO, only the injected fault shows that a primary restarted. Returns None if the node
+    is not its shard's latest primary, or if a new term of the node was observed anyway.
+    """
+    begun = [each for each in starts if each.since <= reload.end + PROMOTION_DETECTION_DELAY_NS]
+    shard = next((each.shard for each in begun if each.node == reload.node), None)
+    last = max((each for each in begun if each.shard == shard), default=None)
+    if last is not None and last.node == reload.node and last.since < reload.visible_at:
+        return last._replace(since=reload.end)
+    return None
+
+
+def _rename_epoch(epoch: Epoch, node: str, *, promoted: int) -> None:
+    """Give an epoch's server a new name, and keep its other names as aliases.
+
+    Clients may have used the new name since the time `promoted`, so the epoch is extended back to
+    that time, by less than the skew between polls.
+    """
+    epoch.node, epoch.aliases = node, tuple(name for name in epoch.names if name != node)
+    if promoted > epoch.since - POLL_SKEW_NS:
+        epoch.since = min(epoch.since, promoted)
+
+
+def _first_promotion_time(times: Sequence[int], observed: int) -> int:
+    """Estimate when a node first became the primary, from the sorted times of its replies.
+
+    A promotion is observed with a delay, so a first reply within that delay is the better estimate.
+    """
+    if times and times[0] > observed - PROMOTION_DETECTION_DELAY_NS:
+        return min(observed, times[0])
+    return observed
 
 
 def _renames(primaries: Primaries) -> dict[tuple[int, str], int]:

@@ -153,6 +153,20 @@ class _Trail:
             self.actual_until = lifetime
 
 
+class _Execution(NamedTuple):
+    """The result of executing an operation in the model that includes the lost writes.
+
+    Attributes:
+        fits: Whether the model accepts the recorded reply.
+        is_known: Whether the model knew the operation's keys both before and afterwards.
+        commands: The commands that the operation executed; empty for a read.
+    """
+
+    fits: bool
+    is_known: bool
+    commands: Sequence[Command]
+
+
 class EffectTracker:
     """Follows the effects of lost and undetermined writes through the later operations.
 
@@ -275,71 +289,162 @@ class EffectTracker:
         self._end(list(self._trails), flush, proves=False)
 
     def _on_operation(self, op: AppOperation, invisible: InvisibleWrites) -> None:
+        """Execute an operation, and update the trails of its keys.
+
+        A surviving operation may show or supersede the writes of the trails that it meets. A lost
+        or undetermined write is itself followed, on the keys that it changes.
+        """
         keyspace, trails, is_lost = self._keyspace, self._trails, op in self._lost
         is_followed = is_lost or op in self._undetermined
         keys = sorted(keyspace.keys if op.whole else op.keys)
-        if not is_lost:
+        if is_lost:
+            self._drop_harmless_trails(op, keys)
+        else:
             self._compare(keys)
-        else:  # the writes of an earlier branch may have cancelled out
-            branch = self._lost[op]
-            self._compare(k for k in keys if k in trails and branch not in trails[k].branches)
-        for key in trails.keys() & keys if is_lost else ():
-            if (
-                trails[key].expected_until
-                and trails[key].loss.effect_at(op.value.called_ms) is None
-            ):
-                self._note_absence(trails.pop(key))
         met = {key: trails[key] for key in keys if key in trails}
-        if not (met or is_followed):
-            (execute_or_forget if op in self._unexplained else fast_forward)(keyspace, op)
-            return
-        own = {key: met.get(key) or _Trail(keyspace, key) for key in keys if is_followed}
+        if is_followed:
+            self._on_followed_write(op, keys, met, invisible)
+        elif met:
+            self._execute_on_trails(op, keys, met)
+        elif op in self._unexplained:
+            execute_or_forget(keyspace, op)
+        else:
+            fast_forward(keyspace, op)
+
+    def _drop_harmless_trails(self, write: AppOperation, keys: Sequence[bytes]) -> None:
+        """End the trails that no longer make a difference, before a lost write would extend them.
+
+        The lost writes of an earlier branch may have cancelled out, or the key may have expired
+        both with and without them. Extending such a trail would report its writes with this write.
+        """
+        trails, branch = self._trails, self._lost[write]
+        self._compare(key for key in keys if key in trails and branch not in trails[key].branches)
+        for key in trails.keys() & keys:
+            trail = trails[key]
+            if trail.expected_until and trail.loss.effect_at(write.value.called_ms) is None:
+                self._note_absence(trails.pop(key))
+
+    def _execute_on_trails(
+        self, op: AppOperation, keys: Sequence[bytes], met: Mapping[bytes, _Trail]
+    ) -> _Execution:
+        """Execute an operation, and apply the result to `met`, the existing trails of its keys."""
+        execution = self._execute(op, keys, met)
+        if met and op not in self._lost:
+            self._meet(op, met, fits=execution.fits, is_known=execution.is_known)
+        self._follow_data(met, execution.commands)
+        return execution
+
+    def _execute(
+        self, op: AppOperation, keys: Sequence[bytes], met: Mapping[bytes, _Trail]
+    ) -> _Execution:
+        """Execute an operation in the model. `keyspace.written` then has the keys that it wrote."""
+        keyspace = self._keyspace
         was_known = keyspace.unknown.isdisjoint(keys)
         # A key whose value was learned from a reply seems to have expired whenever it is missing.
         without_ttl = [key for key in met if keyspace.until(key) < keyspace.lifetime(key)]
-        lifetimes = {key: keyspace.lifetime(key) for key in own}
         keyspace.written.clear()
         lapsed = keyspace.lapsed
         # A script near a key's expiry may have recreated the key. Assume that a lost script did,
         # so that the old expiry does not excuse the loss.
-        fits = (is_lost and try_renewing_keys(keyspace, op)) or execute_or_forget(keyspace, op)
+        is_renewed = op in self._lost and try_renewing_keys(keyspace, op)
+        fits = is_renewed or execute_or_forget(keyspace, op)
         is_known = was_known and keyspace.unknown.isdisjoint(keys)
         if without_ttl:  # the operation itself may have recreated the missing key
             is_known &= keyspace.lapsed == lapsed and all(map(keyspace.lifetime, without_ttl))
         commands = [] if op.is_read else executed_commands(self._model, keyspace, op)
-        if met and not is_lost:
-            self._meet(op, met, fits=fits, is_known=is_known)
-        self._follow_data(met, commands)
-        if not is_followed:
+        return _Execution(fits, is_known, commands)
+
+    def _on_followed_write(
+        self,
+        write: AppOperation,
+        keys: Sequence[bytes],
+        met: Mapping[bytes, _Trail],
+        invisible: InvisibleWrites,
+    ) -> None:
+        """Execute a lost or undetermined write, and add it to the trail of each changed key."""
+        keyspace, trails = self._keyspace, self._trails
+        # A new trail takes a snapshot of its key, so it must be created before the write executes.
+        prepared = {key: met.get(key) or _Trail(keyspace, key) for key in keys}
+        old_lifetimes = {key: keyspace.lifetime(key) for key in prepared}
+        execution = self._execute_on_trails(write, keys, met)
+        if not _may_write_data(write):
+            self.unchanged.add(write)
             return
-        # The model treats PFCOUNT as a write, but the count that it caches is not data.
-        if op.f != "script" and not any(COMMANDS.find(c).may_write for c in op.value.commands):
-            self.unchanged.add(op)
-            return
-        changed = keyspace.written if fits else self._destinations(commands) or op.keys
-        changed = changed or self._repeated_keys(op, met)
-        if is_lost:
-            # The write's branch lacked the lost writes of other branches, which may have mattered.
-            affected = self._unchecked_after_other_losses(op, met, is_known=is_known)
-            if not fits or (not changed and op.position is not None):
-                affected = self._lost_on_other_branches(op, met)
-            for key in affected:
-                self._report(trails.pop(key), op, proves=not fits)
-                keyspace.forget([key])
-                own.pop(key)
-                changed, is_known = {*changed, key}, False
+        changed, is_known = self._changed_keys(write, met, execution), execution.is_known
+        for key in self._keys_showing_other_losses(write, met, execution, changed):
+            # The model's value includes writes that this write's branch lacked, so it is unusable.
+            self._report(trails.pop(key), write, proves=not execution.fits)
+            keyspace.forget([key])
+            prepared.pop(key)
+            changed, is_known = {*changed, key}, False
         if not is_known:
-            self.untracked.add(op)
+            self.untracked.add(write)
         elif not changed:
-            self.unchanged.add(op)
+            self.unchanged.add(write)
         for key in sorted(changed):
-            trail = trails.setdefault(key, own.get(key) or _Trail(keyspace, key, is_known=False))
-            trail.add(op, keyspace.lifetime(key), self._lost.get(op))
-            trail.is_invisible |= any(
-                map(may_be_invisible if is_lost else invisible.includes, commands)
+            new = prepared.get(key) or _Trail(keyspace, key, is_known=False)
+            trail = trails.setdefault(key, new)
+            trail.add(write, keyspace.lifetime(key), self._lost.get(write))
+            trail.is_invisible |= self._may_reads_miss(
+                write, execution.commands, invisible, old_lifetimes.get(key), trail.expected_until
             )
-            if invisible.includes_ttls and lifetimes.get(key) and trail.expected_until:
-                trail.is_invisible |= not is_lost and trail.expected_until != lifetimes[key]
+
+    def _changed_keys(
+        self, write: AppOperation, met: Mapping[bytes, _Trail], execution: _Execution
+    ) -> Collection[bytes]:
+        """Return the keys on which a write that has just been executed must be followed.
+
+        If its reply does not fit, the model did not see what it wrote. It is then assumed to have
+        changed the keys into which it copies data, or else all its keys.
+        """
+        changed: Collection[bytes]
+        if execution.fits:
+            changed = self._keyspace.written
+        else:
+            changed = self._destinations(execution.commands) or write.keys
+        return changed or self._repeated_keys(write, met)
+
+    def _keys_showing_other_losses(
+        self,
+        write: AppOperation,
+        met: Mapping[bytes, _Trail],
+        execution: _Execution,
+        changed: Collection[bytes],
+    ) -> list[bytes]:
+        """Return the keys on which a lost write may have shown the loss of another branch.
+
+        The write's branch lacked the lost writes of other branches, but the model includes them.
+        That mattered if the reply does not fit, or if a write with a position changes nothing in
+        the model. It may have mattered if the model cannot check the reply.
+        """
+        if write not in self._lost:
+            return []
+        # Called in every case, because it also updates the trails of the replaced keys.
+        unchecked = self._unchecked_after_other_losses(write, met, is_known=execution.is_known)
+        if not execution.fits or (not changed and write.position is not None):
+            return self._lost_on_other_branches(write, met)
+        return unchecked
+
+    def _may_reads_miss(
+        self,
+        write: AppOperation,
+        commands: Sequence[Command],
+        invisible: InvisibleWrites,
+        old_lifetime: int | None,
+        new_lifetime: int,
+    ) -> bool:
+        """Return whether a read of a key may fit both with and without a followed write.
+
+        Such a read cannot verify the write. For an undetermined write, `invisible` decides which
+        commands count, and whether a change of an existing key's TTL counts too.
+        """
+        if write in self._lost:
+            return any(map(may_be_invisible, commands))
+        if any(map(invisible.includes, commands)):
+            return True
+        if not old_lifetime or not new_lifetime:  # creating or deleting a key is not a TTL change
+            return False
+        return invisible.includes_ttls and new_lifetime != old_lifetime
 
     def _lost_on_other_branches(self, op: AppOperation, met: Mapping[bytes, _Trail]) -> list[bytes]:
         return [key for key, trail in met.items() if trail.branches - {self._lost[op]}]
@@ -470,6 +575,14 @@ class EffectTracker:
             pending += each.sources
             each.writes, each.sources = [], {}
             each.branches, each.readable, each.has_unacknowledged = set(), set(), False
+
+
+def _may_write_data(op: AppOperation) -> bool:
+    """Return whether an operation is a script or contains a write command.
+
+    The model treats PFCOUNT as a write, but the count that it caches is not data.
+    """
+    return op.f == "script" or any(COMMANDS.find(each).may_write for each in op.value.commands)
 
 
 def _classify_change(differences: Mapping[Hashable, Any]) -> Change:

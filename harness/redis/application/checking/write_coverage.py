@@ -65,6 +65,24 @@ class _UncheckedWrite(msgspec.Struct):
     keys: set[bytes] = set()
 
 
+class _Writes(msgspec.Struct, kw_only=True):
+    """The acknowledged writes of one database.
+
+    Attributes:
+        identities: The result of `WriteAccount.command_of` for each write, in order of reply.
+        lost: The writes that are not on the surviving branch.
+        undetermined: The writes that may or may not have survived.
+        keys: The keys that the writes name.
+        lost_keys: The keys that the lost writes name.
+    """
+
+    identities: dict[AppOperation, Hashable]
+    lost: set[AppOperation]
+    undetermined: set[AppOperation]
+    keys: set[bytes]
+    lost_keys: set[bytes]
+
+
 class TrackingReplay(Replay):
     """A replay that records when and why the model loses track of the value of each key.
 
@@ -180,53 +198,107 @@ class WriteCoverage:
         return sorted(found, key=lambda each: (not each.at_risk, -each.writes, each.command))
 
     def add(self, operations: Sequence[AppOperation], replay: TrackingReplay) -> None:
-        """Add the writes of one database, using the finished replay of its surviving branch."""
+        """Add the writes of one database, using the finished replay of its surviving branch.
+
+        The order of the `_mark` steps matters, because a write keeps the first reason it is given.
+        """
         answered = sorted((op for op in operations if op.known), key=lambda op: op.ret)
+        writes = self._classify_writes(answered)
+        self._note_risks(writes)
+        self.written_keys += len((writes.keys & replay.written) | writes.lost_keys)
+        self._mark_keyless_writes(writes)
+        self._mark_untracked_writes(writes, answered, replay)
+        self._mark_undetermined_writes(writes, replay)
+        self._mark_ambiguous_errors(operations)
+        self._note_unchecked_replies(answered, replay)
+
+    def _classify_writes(self, answered: Sequence[AppOperation]) -> _Writes:
+        """Select the acknowledged writes, and find the lost and the undetermined writes."""
         account = self._account
-        writes = {op: each for op in answered if (each := account.command_of(op)) is not None}
-        lost = set(filter(account.is_discarded, writes))
-        undetermined = {op for op in writes if account.fate_of(op) == "undetermined"}
-        for op, identity in writes.items():
-            is_affected = op in lost or op in undetermined
+        identities = {op: each for op in answered if (each := account.command_of(op)) is not None}
+        lost = set(filter(account.is_discarded, identities))
+        return _Writes(
+            identities=identities,
+            lost=lost,
+            undetermined={op for op in identities if account.fate_of(op) == "undetermined"},
+            keys={key for op in identities for key in op.keys},
+            lost_keys={key for op in lost for key in op.keys},
+        )
+
+    def _note_risks(self, writes: _Writes) -> None:
+        """Record which writes a fault could have lost.
+
+        A lost or undetermined write was at risk even if its time is outside every risk window.
+        """
+        for op, identity in writes.identities.items():
+            is_affected = op in writes.lost or op in writes.undetermined
             self._is_at_risk[identity] = is_affected or self._lineage.is_at_risk(op)
-            if op.f == "other" and not op.keys and op not in lost:
+
+    def _mark_keyless_writes(self, writes: _Writes) -> None:
+        """Mark the unmodelled writes that name no key, because no read of a key can check them."""
+        for op, identity in writes.identities.items():
+            if op.f == "other" and not op.keys and op not in writes.lost:
                 self._mark_unchecked(op, identity, command_name(op.pair), ())
-        written = {key for op in writes for key in op.keys}
-        lost_keys = {key for op in writes if op in lost for key in op.keys}
-        self.written_keys += len(written & replay.written | lost_keys)
+
+    def _mark_untracked_writes(
+        self, writes: _Writes, answered: Sequence[AppOperation], replay: TrackingReplay
+    ) -> None:
+        """Mark the surviving writes whose key the model did not track until a read or overwrite.
+
+        A `KEYS *` after a key's last operation can stand in for the read.
+        """
         listed_at = max((op.call for op in answered if op.value.args == ("KEYS", "*")), default=-1)
-        surviving = (op for op in answered if op not in lost)
-        for key, history in _since_last_flush(surviving, written).items():
+        surviving = (op for op in answered if op not in writes.lost)
+        for key, history in _since_last_flush(surviving, writes.keys).items():
             found = self._unchecked_writes_to_key(
                 key,
                 history,
                 replay.unknown_at.get(key, {}),
                 is_read=listed_at > history[-1].call and replay.listing_covers(key),
             )
-            unchecked = [(op, reason) for op, reason in found if op in writes]
+            unchecked = [(op, reason) for op, reason in found if op in writes.identities]
             for op, reason in unchecked:
-                self._mark_unchecked(op, writes[op], reason, [key])
-            self.unchecked_keys.update(reason for _, reason in unchecked[:1])
-        for op in undetermined:
+                self._mark_unchecked(op, writes.identities[op], reason, [key])
+            if unchecked:  # a key counts once, with the reason of its newest unchecked write
+                _, newest_reason = unchecked[0]
+                self.unchecked_keys[newest_reason] += 1
+
+    def _mark_undetermined_writes(self, writes: _Writes, replay: TrackingReplay) -> None:
+        """Mark the writes for which neither a position nor a reply shows whether they survived.
+
+        If one of a write's keys was unknown during or after the write, the cause of that is the
+        more useful reason.
+        """
+        for op in writes.undetermined:
             causes = (
                 reason
                 for key in sorted(op.keys)
                 for call, reason in replay.unknown_at.get(key, {}).items()
                 if call >= op.call
             )
-            reason = next(causes, NO_EVIDENCE)
-            self._mark_unchecked(op, writes[op], reason, op.keys)
+            self._mark_unchecked(op, writes.identities[op], next(causes, NO_EVIDENCE), op.keys)
+
+    def _mark_ambiguous_errors(self, operations: Sequence[AppOperation]) -> None:
+        """Mark the operations whose error reply does not show which writes took effect."""
         for op in filter(has_ambiguous_error, operations):
-            identity = account.command_of(op)
+            identity = self._account.command_of(op)
             self._is_at_risk[identity] = self._lineage.is_at_risk(op)
             self._mark_unchecked(op, identity, AMBIGUOUS_ERROR, op.keys)
-        calls = {call for unknown_at in replay.unknown_at.values() for call in unknown_at}
+
+    def _note_unchecked_replies(
+        self, answered: Sequence[AppOperation], replay: TrackingReplay
+    ) -> None:
+        """Record the untraced script calls, and the replies that the model accepted unchecked.
+
+        The model accepts any reply to a command that it skips, or to a read of an unknown key.
+        """
+        on_unknown_keys = {call for calls in replay.unknown_at.values() for call in calls}
         self.untraced_calls += sum(
             op.f == "script" and self._model.trace_of(op.value.args) is None for op in answered
         )
         self.unchecked_replies |= replay.keyspace.skipped
         self.unchecked_replies.update(
-            command_name(op.pair) for op in answered if op.call in calls and op.is_read
+            command_name(op.pair) for op in answered if op.call in on_unknown_keys and op.is_read
         )
 
     def _mark_unchecked(

@@ -60,6 +60,20 @@ class KeyState(NamedTuple):
     has_ttl: bool
 
 
+class _Explanation(NamedTuple):
+    """The evictions that an operation's reply implies.
+
+    Attributes:
+        vanished: The keys that exist in the model, but that the server must have evicted.
+        returned: The evicted keys that must be back, because this server lacks their eviction.
+        is_complete: Whether there are such keys, and they explain the whole reply.
+    """
+
+    vanished: list[Vanished]
+    returned: list[bytes]
+    is_complete: bool
+
+
 class EvictionFinder:
     """Explains replies by evictions in one replay.
 
@@ -169,38 +183,72 @@ class EvictionFinder:
         # A write may have concealed an eviction, and no search covers these reads.
         return any(key not in overwritten_keys(self._model, writes[key]) for key in own)
 
-    def _explanation(
-        self, op: AppOperation, *, is_stale: bool
-    ) -> tuple[list[Vanished], list[bytes], bool]:
-        """Return (vanished keys, returned keys, whether they explain the whole reply)."""
+    def _explanation(self, op: AppOperation, *, is_stale: bool) -> _Explanation:
+        """Find keys that must vanish or return for a reply to fit, preferring few keys.
+
+        Each independent part of the operation is explained separately, by the first subset of its
+        keys that fits. `is_stale` says that the reply may come from a replaced primary.
+        """
         vanished, returned, is_complete = list[Vanished](), list[bytes](), True
         for part in independent_parts(self._model, op):
-            present = self.evictable(op, part.keys)
-            if len(present) > 1 and op.is_read and not is_stale:
-                present = [key for key in present if not self._is_found_next(op, key)]
-            absent = [
-                key
-                for key in sorted(part.keys)
-                if key in self._evicted and not self._keyspace.lifetime(key)
-                if self.may_return(shown := self._evicted[key][0], op)
-                or (is_stale and shown.epoch != op.epoch)
-            ]
+            present = self._keys_that_may_vanish(op, part.keys, is_stale=is_stale)
+            absent = self._keys_that_may_return(op, part.keys, is_stale=is_stale)
             fitting = (s for s in self._subsets(part, present, absent) if self._fits(part, s))
             if (keys := next(fitting, None)) is None:
                 is_complete = False
                 continue
-            returned += (key for key in keys if key in absent)
             suspects = tuple(present) if len(keys) < len(present) else ()
             # If another key was evicted instead, a later reply shows that and is charged for it.
-            is_guess = bool(keys and suspects) and not deletes_several_keys(part)
-            if is_guess and part.value.name.upper() not in COUNTING_COMMANDS:
-                is_guess = not all(map(set(keys).issubset, fitting))
-            for key in (key for key in keys if key not in absent):
-                last = self._absent_after.get(key)
-                has_ttl = any(map(self._has_ttl, suspects or [key]))
-                absent_at = last.call if last else -1
-                vanished.append(Vanished(key, op, has_ttl, absent_at, suspects, not is_guess))
-        return vanished, returned, is_complete and bool(vanished or returned)
+            is_guess = bool(suspects) and _is_arbitrary_choice(part, keys, alternatives=fitting)
+            for key in keys:
+                if key in absent:
+                    returned.append(key)
+                else:
+                    vanished.append(self._vanished(key, op, suspects, is_charged=not is_guess))
+        return _Explanation(vanished, returned, is_complete and bool(vanished or returned))
+
+    def _keys_that_may_vanish(
+        self, op: AppOperation, keys: Iterable[bytes], *, is_stale: bool
+    ) -> list[bytes]:
+        """Return the existing keys whose eviction could explain an operation's reply.
+
+        If a read has several candidates, those that the next operation still finds are ruled out.
+        That does not hold for a replaced primary, which evicts on its own.
+        """
+        present = self.evictable(op, keys)
+        if len(present) > 1 and op.is_read and not is_stale:
+            return [key for key in present if not self._is_found_next(op, key)]
+        return present
+
+    def _keys_that_may_return(
+        self, op: AppOperation, keys: Iterable[bytes], *, is_stale: bool
+    ) -> list[bytes]:
+        """Return the evicted keys that the server of an operation may still have.
+
+        A failover can lose an eviction, and a replaced primary may lack any eviction of another
+        epoch.
+        """
+        absent = []
+        for key in sorted(keys):
+            if key in self._evicted and not self._keyspace.lifetime(key):
+                shown, _ = self._evicted[key]
+                if self.may_return(shown, op) or (is_stale and shown.epoch != op.epoch):
+                    absent.append(key)
+        return absent
+
+    def _vanished(
+        self, key: bytes, shown: AppOperation, suspects: tuple[bytes, ...], *, is_charged: bool
+    ) -> Vanished:
+        """Describe a key's disappearance. It counts as having a TTL if any suspect has a TTL."""
+        last_absence = self._absent_after.get(key)
+        return Vanished(
+            key=key,
+            shown=shown,
+            has_ttl=any(map(self._has_ttl, suspects or [key])),
+            absent_at=last_absence.call if last_absence else -1,
+            suspects=suspects,
+            is_charged=is_charged,
+        )
 
     @cached_property
     def _histories(self) -> KeyHistories:
@@ -244,6 +292,22 @@ class EvictionFinder:
 
     def _has_ttl(self, key: bytes) -> bool:
         return bool(self._keyspace.maybe_expired_keys([key], 0, None))
+
+
+def _is_arbitrary_choice(
+    op: AppOperation, keys: Sequence[bytes], alternatives: Iterable[Sequence[bytes]]
+) -> bool:
+    """Return whether a later reply may show that other keys were evicted instead of `keys`.
+
+    `alternatives` are the other subsets that fit the reply. They are costly, and are read last.
+    """
+    if not keys:
+        return False
+    if deletes_several_keys(op):  # all candidates are gone, so no later reply tells them apart
+        return False
+    if op.value.name.upper() in COUNTING_COMMANDS:  # a count does not identify the missing keys
+        return True
+    return not all(map(set(keys).issubset, alternatives))
 
 
 def independent_parts(model: ServerModel, op: AppOperation) -> Iterator[AppOperation]:
