@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from harness.models.base import ANY, INCONSISTENT, KEEP, unknown_operation
 from harness.models.signatures import OBSERVES, Signature, Signatures
 
 TRANSFERS = ("transfer", "transfer-script")
+
+# (account, change of its balance) for the source and the destination of a transfer
+_Changes = Sequence[tuple[str, Any]]
 
 
 class Bank:
@@ -34,9 +37,6 @@ class Bank:
         return self._initial is not None, self._initial or frozenset()
 
     def step(self, state: tuple[bool, frozenset[Any]], f: str, value: Any, known: bool) -> Any:
-        # Until a read reveals the balances, track each account's net change and the lowest value of
-        # that change. The first read then gives the initial balances, and shows whether an account
-        # was overdrawn.
         balances_known, accounts = state
         if f == "read":
             if not known or value is None:
@@ -44,15 +44,7 @@ class Bank:
             snapshot = _parse_balances(value)
             if balances_known:
                 return state if snapshot == accounts else INCONSISTENT
-            seen = dict(snapshot)
-            first = {account: seen.get(account, 0) - change for account, change, _, _ in accounts}
-            if any(
-                implied_first not in (None, first[account])
-                for account, _, _, implied_first in accounts
-            ):
-                return INCONSISTENT
-            least = {account: first[account] + low for account, _, low, _ in accounts}
-            return INCONSISTENT if min((seen | least).values(), default=0) < 0 else (True, snapshot)
+            return (True, snapshot) if _is_legal_first_read(accounts, snapshot) else INCONSISTENT
         if f not in TRANSFERS:
             raise unknown_operation("bank", f, "transfer and read")
         transfer = _as_dict(value)
@@ -60,30 +52,10 @@ class Bank:
             (str(transfer["from"]), -transfer["amount"]),
             (str(transfer["to"]), transfer["amount"]),
         )
-        balances = (transfer.get("balances") if known else None) or (None, None)
-        if not balances_known:
-            known_so_far = {account: fields for account, *fields in accounts}
-            for (account, delta), balance in zip(changes, balances, strict=True):
-                change, low, first = known_so_far.get(account, (0, 0, None))
-                change += delta
-                implied_first = None if balance is None else balance - change
-                if implied_first is not None and first not in (None, implied_first):
-                    return INCONSISTENT
-                first = first if implied_first is None else implied_first
-                low = min(low, change)
-                if first is not None and first + low < 0:
-                    return INCONSISTENT
-                known_so_far[account] = [change, low, first]
-            return False, frozenset((account, *fields) for account, fields in known_so_far.items())
-        after = dict(accounts)
-        for account, delta in changes:
-            after[account] = after.get(account, 0) + delta
-            if after[account] < 0:
-                return INCONSISTENT
-        for (account, _), balance in zip(changes, balances, strict=True):
-            if balance is not None and after[account] != balance:
-                return INCONSISTENT
-        return True, frozenset(after.items())
+        reported = transfer.get("balances") if known else None
+        if balances_known:
+            return _apply_transfer(accounts, changes, reported)
+        return _track_transfer(accounts, changes, reported)
 
     def told(self, state: tuple[bool, frozenset[Any]]) -> str:
         balances_known, accounts = state
@@ -103,6 +75,66 @@ class Bank:
 
     def versions(self, f: str, value: Any, known: bool) -> tuple[Any, Any] | None:
         return (ANY, KEEP) if f == "read" and (not known or value is None) else None
+
+
+def _apply_transfer(
+    accounts: frozenset[Any], changes: _Changes, reported: Sequence[Any] | None
+) -> Any:
+    """Return the state after a transfer between known balances, or INCONSISTENT.
+
+    No account may be overdrawn, and the new balances must equal the `reported` ones, if any.
+    """
+    after = dict(accounts)
+    for account, delta in changes:
+        after[account] = balance = after.get(account, 0) + delta
+        if balance < 0:
+            return INCONSISTENT
+    if reported:
+        for (account, _), balance in zip(changes, reported, strict=True):
+            if balance is not None and after[account] != balance:
+                return INCONSISTENT
+    return True, frozenset(after.items())
+
+
+def _track_transfer(
+    accounts: frozenset[Any], changes: _Changes, reported: Sequence[Any] | None
+) -> Any:
+    """Return the state after a transfer that precedes the first read, or INCONSISTENT.
+
+    The balances are unknown, so the state tracks each account's net change and the lowest value of
+    that change. A `reported` balance reveals the initial balance, which must be the same each time,
+    and large enough that the account was never overdrawn.
+    """
+    tracked = {fields[0]: fields for fields in accounts}
+    for (account, delta), balance in zip(changes, reported or (None, None), strict=True):
+        _, change, lowest_change, initial = tracked.get(account, (account, 0, 0, None))
+        change += delta
+        if balance is not None:
+            implied_initial = balance - change
+            if initial not in (None, implied_initial):
+                return INCONSISTENT
+            initial = implied_initial
+        lowest_change = min(lowest_change, change)
+        if initial is not None and initial + lowest_change < 0:
+            return INCONSISTENT
+        tracked[account] = (account, change, lowest_change, initial)
+    return False, frozenset(tracked.values())
+
+
+def _is_legal_first_read(accounts: frozenset[Any], snapshot: frozenset[Any]) -> bool:
+    """Return whether the first read fits the transfers that `_track_transfer` has tracked.
+
+    The read implies each initial balance: the balance that it returned, minus the net change. That
+    must equal an initial balance that a transfer revealed, and no account may ever have been
+    overdrawn.
+    """
+    seen = dict(snapshot)
+    initial = {account: seen.get(account, 0) - change for account, change, _, _ in accounts}
+    if any(revealed not in (None, initial[account]) for account, _, _, revealed in accounts):
+        return False
+    lowest = {account: initial[account] + change for account, _, change, _ in accounts}
+    is_overdrawn = min((seen | lowest).values(), default=0) < 0
+    return not is_overdrawn
 
 
 def _parse_balances(value: Any) -> frozenset[Any]:

@@ -311,49 +311,94 @@ def check_columns(
     """
     model = simplest_equivalent_model(model, columns.names)
     budget = budget or default_budget(len(columns))
-    names = columns.keys or [None]
     models = [simplest_equivalent_model(each, columns.names) for each in models]
     keys, operations, outcomes = (
         _decide_with_model_per_key(columns, models, budget)
         if models
         else _decide_all_keys(columns, model, budget)
     )
-    invalid = [k for k, o in enumerate(outcomes) if o.valid is False]
-    undecided = [k for k, o in enumerate(outcomes) if o.valid is None]
-    evidence: dict[str, Any] = {
-        "operations": operations,
-        "keys": sum(o.how != "nothing to check" for o in outcomes),
-        "invalid_keys": len(invalid),
-        "undecided_keys": [str(names[k]) for k in undecided],
-        "configurations": sum(o.configurations for o in outcomes),
-        "decided_by": sorted({o.how for o in outcomes if o.how != "nothing to check"}),
-    }
+    evidence = _summary_evidence(columns, operations, outcomes)
+    # One invalid key decides the verdict, even if other keys are undecided.
+    invalid = {k: o for k, o in enumerate(outcomes) if o.valid is False}
     if invalid:
         try:
-            models = models or [model] * len(names)
+            models = models or [model] * len(_key_names(columns))
             shrinker = _KeyShrinker(
                 keys, columns.keys, models, pairs(), recorded, of_reads, omitted
             )
-            if ranking is None:
-                ranking = Ranking() if recorded is None else Ranking.of(recorded)
-            found = shrinker.clearest({k: outcomes[k] for k in invalid}, ranking, witnesses)
+            found = shrinker.clearest(invalid, _ranking_or_default(ranking, recorded), witnesses)
         except _core.Unusual:
             raise  # the file must be read again with the full parser, not the fast C++ reader
         except (Exception, BudgetExceeded) as e:
-            where = f"key {key_label(names[invalid[0]])}: " if columns.keys else ""
-            why = f"{where}not linearizable; {_why_no_counterexample(e)}"
-            reasons = () if isinstance(e, BudgetExceeded) else (Reason.NO_COUNTEREXAMPLE,)
-            return Verdict(valid=False, why=why, evidence=evidence, reasons=reasons)
+            return _verdict_without_counterexample(columns, min(invalid), e, evidence)
         evidence["witnesses"] = [w.as_json() for w in found[:witnesses]]
         return Verdict(valid=False, why=found[0].sentence, evidence=evidence)
-    if undecided:
-        first = undecided[:MAX_DESCRIBED_KEYS]
-        hard = {str(names[k]): hardness(columns, keys.rows[k], outcomes[k]) for k in first}
-        evidence["hard"] = hard
-        why = _why_undecided(columns, model, outcomes, names[first[0]], hard[str(names[first[0]])])
-        is_spent = any(outcomes[k].how in (*BUDGETS, UNCONFIRMED_REASON) for k in undecided)
-        reason = Reason.BUDGET if is_spent else Reason.INSUFFICIENT_EVIDENCE
-        return Verdict(valid=UNKNOWN, why=why, evidence=evidence, reasons=(reason,))
+    if evidence["undecided_keys"]:
+        return _undecided_verdict(columns, model, keys, outcomes, evidence)
+    return _verdict_of_valid_keys(columns, operations, evidence)
+
+
+def _key_names(columns: Columns) -> Sequence[Hashable]:
+    """Return the name of each key. A history without keys is checked as the single key None."""
+    return columns.keys or [None]
+
+
+def _summary_evidence(
+    columns: Columns, operations: int, outcomes: Sequence[KeyOutcome]
+) -> dict[str, Any]:
+    """Return the evidence that every verdict has: what was checked, and by which algorithms."""
+    names = _key_names(columns)
+    checked = [o for o in outcomes if o.how != "nothing to check"]
+    return {
+        "operations": operations,
+        "keys": len(checked),
+        "invalid_keys": sum(o.valid is False for o in outcomes),
+        "undecided_keys": [str(names[k]) for k, o in enumerate(outcomes) if o.valid is None],
+        "configurations": sum(o.configurations for o in outcomes),
+        "decided_by": sorted({o.how for o in checked}),
+    }
+
+
+def _ranking_or_default(ranking: Ranking | None, recorded: Recorded | None) -> Ranking:
+    """Return the caller's ranking, or else a ranking by the faults of `recorded`, if it is set."""
+    if ranking is not None:
+        return ranking
+    return Ranking() if recorded is None else Ranking.of(recorded)
+
+
+def _verdict_without_counterexample(
+    columns: Columns, key_index: int, error: BaseException, evidence: dict[str, Any]
+) -> Verdict:
+    """Return an invalid verdict: a failure to explain a proven violation must not hide it."""
+    where = f"key {key_label(columns.keys[key_index])}: " if columns.keys else ""
+    why = f"{where}not linearizable; {_why_no_counterexample(error)}"
+    reasons = () if isinstance(error, BudgetExceeded) else (Reason.NO_COUNTEREXAMPLE,)
+    return Verdict(valid=False, why=why, evidence=evidence, reasons=reasons)
+
+
+def _undecided_verdict(
+    columns: Columns,
+    model: Model,
+    keys: OperationsByKey,
+    outcomes: Sequence[KeyOutcome],
+    evidence: dict[str, Any],
+) -> Verdict:
+    """Return an unknown verdict that shows what made the first undecided keys hard to decide."""
+    names = _key_names(columns)
+    undecided = [k for k, o in enumerate(outcomes) if o.valid is None]
+    hard = {
+        str(names[k]): hardness(columns, keys.rows[k], outcomes[k])
+        for k in undecided[:MAX_DESCRIBED_KEYS]
+    }
+    first_key = names[undecided[0]]
+    why = _why_undecided(columns, model, outcomes, first_key, hard[str(first_key)])
+    is_spent = any(outcomes[k].how in (*BUDGETS, UNCONFIRMED_REASON) for k in undecided)
+    reason = Reason.BUDGET if is_spent else Reason.INSUFFICIENT_EVIDENCE
+    return Verdict(valid=UNKNOWN, why=why, evidence={**evidence, "hard": hard}, reasons=(reason,))
+
+
+def _verdict_of_valid_keys(columns: Columns, operations: int, evidence: dict[str, Any]) -> Verdict:
+    """Return a valid verdict, or unknown if no operation completed, which proves nothing."""
     if all(ret == OPEN for ret in columns.ret):
         why = "no operation completed successfully, so there is nothing to check"
         return Verdict(

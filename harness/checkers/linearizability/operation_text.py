@@ -6,7 +6,7 @@ reads use the recorded result instead, so that they match the history.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from harness.checkers.linearizability.entry import Entry
@@ -20,13 +20,27 @@ from harness.models.semaphore import Semaphore
 from harness.models.transactions import READS, in_group
 
 PAST_TENSE: Final = {
-    "write": "wrote", "put": "put", "get": "got", "append": "appended", "add": "added",
-    "remove": "removed", "enqueue": "enqueued", "dequeue": "dequeued", "push": "pushed",
-    "pop": "popped", "insert": "inserted", "acquire": "acquired", "release": "released",
-    "set": "set", "delete": "deleted", "contains": "checked for",
+    "write": "wrote",
+    "put": "put",
+    "get": "got",
+    "append": "appended",
+    "add": "added",
+    "remove": "removed",
+    "enqueue": "enqueued",
+    "dequeue": "dequeued",
+    "push": "pushed",
+    "pop": "popped",
+    "insert": "inserted",
+    "acquire": "acquired",
+    "release": "released",
+    "set": "set",
+    "delete": "deleted",
+    "contains": "checked for",
     "expire": "had set the expiring value",
-    "remove-min": "removed", "pop-min": "popped", "publish": "published",
-}  # fmt: skip
+    "remove-min": "removed",
+    "pop-min": "popped",
+    "publish": "published",
+}
 # Operations that return the element that they remove.
 REMOVALS: Final = frozenset({"dequeue", "pop", "remove-min", "pop-min"})
 LOCK_OPERATIONS: Final = frozenset({"acquire", "release"})  # operations whose key is a lock
@@ -79,11 +93,9 @@ def action_text(e: Entry) -> str:
     Terms of one model, such as *lease* or *transfer*, are used only for that model. An entry
     without a model is an operation of a built-in workload, and is identified by its name.
     """
-    value: Any = e.value
-    # Prefer the recorded value: the checker stores equal values only once, and Python considers [0,
-    # True] equal to [False, 1].
-    if e.pair is not None and (recorded := freeze(shown_value(e))) == value:
-        value = recorded
+    value = _value_as_recorded(e)
+    # Registers come first, because a register may hold a value that looks like a command or a
+    # transaction. Those two are recognized by their shape, whatever the operation is called.
     if _is_register(e.model) and e.f in ("read", "write") and e.pair is not None:
         return f"{PAST_TENSE.get(e.f, e.f)} {abbreviate(freeze(shown_value(e)))}"
     if sent_command(e):
@@ -93,50 +105,135 @@ def action_text(e: Entry) -> str:
         return _transaction_text(e, value)
     if e.f == "read":
         return _read_text(e)
-    if e.f.startswith("cas") and isinstance(value, tuple) and len(value) in (2, 3):
-        if e.known and len(value) == 3 and value[2] is DIFFERED:
-            return f"compared with {abbreviate(value[0])} and saw another value"
-        if e.known and len(value) == 3 and value[2] != value[0]:
-            return f"compared with {abbreviate(value[0])} and saw {abbreviate(value[2])}"
-        return f"compared and set {abbreviate(value[0])} to {abbreviate(value[1])}"
-    if e.f in TRANSFERS and isinstance(e.model, Bank | None):
-        return _transfer_text(dict(value))
-    if e.f == "contains" and e.known and isinstance(value, tuple) and len(value) == 2:
-        return f"found {format_value(value[0])} {'present' if value[1] else 'absent'}"
-    if (
-        e.f in ("append", "add", "remove")
-        and e.known
-        and isinstance(value, tuple)
-        and len(value) == 2
-    ):
-        return f"{PAST_TENSE[e.f]} {format_value(value[0])}{_result_suffix(e.f, value[1])}"
-    is_pair = isinstance(value, tuple) and len(value) == 2
-    if e.f in LOCK_OPERATIONS and e.known and is_pair and isinstance(e.model, Lease | None):
-        owner, result = format_value(value[0]), value[1]
-        if e.f == "release":
-            return (
-                f"released the lock as owner {owner}"
-                if result
-                else f"failed to release the lock as owner {owner}"
-            )
-        granted = f"acquired the lock for owner {owner} with token {format_value(result)}"
-        return granted if result is not None else f"failed to acquire the lock for owner {owner}"
-    # No client observes an expiry. The checker infers it from the TTL.
-    if e.f == "expire" and is_pair:
-        if isinstance(e.model, Lease):
-            return f"had a lease for owner {format_value(value[0])} that was due to expire"
-        return f"had set {format_value(value[0])}, which was due to expire"
-    if e.f == "expire" and value is None:
-        return "had set a value that was due to expire"
-    if e.f == "push" and e.known and isinstance(value, tuple) and len(value) == 2:
-        length = "" if value[1] is None else f" (length {format_value(value[1])})"
-        return f"pushed {format_value(value[0])}{length}"
+    describe = _DESCRIBERS.get("cas" if e.f.startswith("cas") else e.f, _generic_text)
+    return describe(e, value)
+
+
+def _value_as_recorded(e: Entry) -> Any:
+    """Return the entry's value, in the form that the history recorded if the two are equal.
+
+    The checker stores equal values only once, and Python considers [0, True] equal to [False, 1].
+    """
+    if e.pair is not None and (recorded := freeze(shown_value(e))) == e.value:
+        return recorded
+    return e.value
+
+
+def _generic_text(e: Entry, value: Any) -> str:
+    """Describe an operation as a verb and a value, such as `enqueued 3`."""
     verb = PAST_TENSE.get(e.f, e.f)
-    if value is None and e.f in LOCK_OPERATIONS:
+    if value is None and e.f in LOCK_OPERATIONS:  # a plain lock takes no argument
         return verb
-    if value is None and not e.known and e.f in REMOVALS:
+    if value is None and not e.known and e.f in REMOVALS:  # `nothing` would mean that it was empty
         return f"{verb} an unknown value"
     return f"{verb} {abbreviate(value)}"
+
+
+def _is_pair(value: Any) -> bool:
+    return isinstance(value, tuple) and len(value) == 2
+
+
+def _has_result(e: Entry, value: Any) -> bool:
+    """Return whether the value is [argument, result]. Without a reply, it is only an argument."""
+    return e.known and _is_pair(value)
+
+
+def _describe_cas(e: Entry, value: Any) -> str:
+    """Describe a compare-and-set, whose value is [expected, new] or [expected, new, seen]."""
+    if not isinstance(value, tuple) or len(value) not in (2, 3):
+        return _generic_text(e, value)
+    expected, new = value[:2]
+    if e.known and len(value) == 3:
+        seen = value[2]
+        if seen is DIFFERED:
+            return f"compared with {abbreviate(expected)} and saw another value"
+        if seen != expected:
+            return f"compared with {abbreviate(expected)} and saw {abbreviate(seen)}"
+    return f"compared and set {abbreviate(expected)} to {abbreviate(new)}"
+
+
+def _describe_transfer(e: Entry, value: Any) -> str:
+    """Describe a bank transfer. The `transfer` of another model may have any shape."""
+    if not isinstance(e.model, Bank | None):
+        return _generic_text(e, value)
+    return _transfer_text(dict(value))
+
+
+def _describe_contains(e: Entry, value: Any) -> str:
+    """Describe a membership test, whose value is [element, whether it was present]."""
+    if not _has_result(e, value):
+        return _generic_text(e, value)
+    element, is_present = value
+    return f"found {format_value(element)} {'present' if is_present else 'absent'}"
+
+
+def _describe_element_change(e: Entry, value: Any) -> str:
+    """Describe an append, an add or a remove, whose value is [element, result]."""
+    if not _has_result(e, value):
+        return _generic_text(e, value)
+    element, result = value
+    return f"{PAST_TENSE[e.f]} {format_value(element)}{_result_suffix(e.f, result)}"
+
+
+def _describe_push(e: Entry, value: Any) -> str:
+    """Describe a push, whose value is [element, length of the list afterwards or nil]."""
+    if not _has_result(e, value):
+        return _generic_text(e, value)
+    element, length = value
+    suffix = "" if length is None else f" (length {format_value(length)})"
+    return f"pushed {format_value(element)}{suffix}"
+
+
+def _is_lease_reply(e: Entry, value: Any) -> bool:
+    """Return whether the value is a lease's [owner, result]. Other locks have their own shapes."""
+    return _has_result(e, value) and isinstance(e.model, Lease | None)
+
+
+def _describe_acquire(e: Entry, value: Any) -> str:
+    """Describe a request for a lease, whose value is [owner, token or nil if it was refused]."""
+    if not _is_lease_reply(e, value):
+        return _generic_text(e, value)
+    owner, token = format_value(value[0]), value[1]
+    if token is None:
+        return f"failed to acquire the lock for owner {owner}"
+    return f"acquired the lock for owner {owner} with token {format_value(token)}"
+
+
+def _describe_release(e: Entry, value: Any) -> str:
+    """Describe the release of a lease, whose value is [owner, whether it succeeded]."""
+    if not _is_lease_reply(e, value):
+        return _generic_text(e, value)
+    owner, succeeded = format_value(value[0]), value[1]
+    if succeeded:
+        return f"released the lock as owner {owner}"
+    return f"failed to release the lock as owner {owner}"
+
+
+def _describe_expiry(e: Entry, value: Any) -> str:
+    """Describe an expiry as *due*: no client observes it, and the checker infers it from a TTL."""
+    if value is None:
+        return "had set a value that was due to expire"
+    if not _is_pair(value):
+        return _generic_text(e, value)
+    if isinstance(e.model, Lease):
+        return f"had a lease for owner {format_value(value[0])} that was due to expire"
+    return f"had set {format_value(value[0])}, which was due to expire"
+
+
+# The operations that have their own wording, by name. `cas` stands for every name that begins with
+# it. A custom model may reuse a name, so a value of an unexpected shape gets `_generic_text`.
+_DESCRIBERS: Final[Mapping[str, Callable[[Entry, Any], str]]] = {
+    "cas": _describe_cas,
+    **dict.fromkeys(TRANSFERS, _describe_transfer),
+    "contains": _describe_contains,
+    "append": _describe_element_change,
+    "add": _describe_element_change,
+    "remove": _describe_element_change,
+    "push": _describe_push,
+    "acquire": _describe_acquire,
+    "release": _describe_release,
+    "expire": _describe_expiry,
+}
 
 
 def _transfer_text(transfer: dict[str, Any]) -> str:

@@ -5,9 +5,9 @@ These prefixes are Porcupine's partial linearizations, with a reason for each re
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -49,6 +49,20 @@ class Prefix:
     rejected: list[tuple[Entry, str]]
 
 
+class _DeadEnd(NamedTuple):
+    """A partial linearization that no completed operation can extend, as the search finds it.
+
+    Attributes:
+        initial: The state in which the order begins.
+        order: The indices of the linearized entries.
+        completed: The number of these entries that have a completion.
+    """
+
+    initial: Any
+    order: list[int]
+    completed: int
+
+
 def longest_prefixes(core: Core, model: Model) -> list[Prefix]:
     """Return up to `MAX_PREFIXES` partial linearizations with the most completed operations.
 
@@ -58,57 +72,78 @@ def longest_prefixes(core: Core, model: Model) -> list[Prefix]:
     entries = [with_recorded_completion(e) for e in core.entries]
     if len(entries) > MAX_CORE_OPS:
         return []
-    completed = sum(1 << i for i, e in enumerate(entries) if e.ret != OPEN)
-    # The operations are not linearizable, so a prefix omits at least one completed operation.
+    initial_states = core.initial if core.initial is not None else [model.init()]
+    dead_ends = _find_dead_ends(entries, model, initial_states)
+    # Among equally complete prefixes, prefer those with fewer operations of unknown outcome.
+    dead_ends.sort(key=lambda end: (-end.completed, len(end.order)))
+    prefixes: list[Prefix] = []
+    for end in dead_ends:
+        if end.completed < dead_ends[0].completed or len(prefixes) == MAX_PREFIXES:
+            break
+        prefix = _describe_dead_end(entries, model, end)
+        # Different initial states can lead to prefixes that a reader could not tell apart.
+        if all(other.order != prefix.order or other.leaves != prefix.leaves for other in prefixes):
+            prefixes.append(prefix)
+    return prefixes
+
+
+def _find_dead_ends(
+    entries: list[Entry], model: Model, initial_states: Iterable[Any]
+) -> list[_DeadEnd]:
+    """Search depth first, from each initial state, for orders that are dead ends.
+
+    The search stops early once it has `MAX_PREFIXES` dead ends that omit only one completed
+    operation. No dead end can be longer, because the operations are not linearizable.
+    """
+    completed = sum(1 << i for i, e in enumerate(entries) if e.ret != OPEN)  # a bit set
     all_but_one = completed.bit_count() - 1
-    maximal_prefixes = 0  # prefixes found with `all_but_one` completed operations
-    dead_ends: list[tuple[int, int, list[int], Any]] = []
-    tried = 0
-    for first in core.initial if core.initial is not None else [model.init()]:
+    dead_ends: list[_DeadEnd] = []
+    tried = maximal_prefixes = 0
+    for initial in initial_states:
         seen: set[tuple[int, Hashable]] = set()
-        stack: list[tuple[int, Any, list[int]]] = [(0, first, [])]
+        stack: list[tuple[int, Any, list[int]]] = [(0, initial, [])]
         while stack and tried < MAX_CONFIGURATIONS and maximal_prefixes < MAX_PREFIXES:
             done, state, order = stack.pop()
             if (done, state) in seen:
                 continue
             seen.add((done, state))
             tried += 1
-            extended = False
-            # Push completed operations last, so that they are tried first.
-            for i in sorted(
-                _next_candidates(entries, done), key=lambda i: (entries[i].ret != OPEN, -i)
-            ):
-                e = entries[i]
-                after = _apply_operation(model, state, e)
-                if after is not INCONSISTENT:
-                    extended = extended or e.ret != OPEN
-                    stack.append((done | 1 << i, after, [*order, i]))
-            if not extended:
+            is_dead_end = True
+            for i in _candidates_in_stack_order(entries, done):
+                after = _apply_operation(model, state, entries[i])
+                if after is INCONSISTENT:
+                    continue
+                stack.append((done | 1 << i, after, [*order, i]))
+                if entries[i].ret != OPEN:
+                    is_dead_end = False
+            if is_dead_end:
                 count = (done & completed).bit_count()
-                dead_ends.append((count, -len(order), order, first))
-                maximal_prefixes += count == all_but_one
-    dead_ends.sort(key=lambda end: end[:2], reverse=True)
-    prefixes: list[Prefix] = []
-    best_count = dead_ends[0][0] if dead_ends else 0
-    for count, _, order, first in dead_ends:
-        if count < best_count or len(prefixes) == MAX_PREFIXES:
-            break
-        states = _states_along_order(model, first, [entries[i] for i in order])
-        state = states[-1]
-        rejected = [
-            i
-            for i in _next_candidates(entries, sum(1 << i for i in order))
-            if entries[i].ret != OPEN
-        ]
-        prefix = Prefix(
-            [entries[i] for i in order],
-            [state_text(model, each) for each in states[1:]],
-            state_text(model, state),
-            [(entries[i], _rejection_reason(model, state, entries[i])) for i in rejected],
-        )
-        if all(other.order != prefix.order or other.leaves != prefix.leaves for other in prefixes):
-            prefixes.append(prefix)
-    return prefixes
+                dead_ends.append(_DeadEnd(initial, order, count))
+                if count == all_but_one:
+                    maximal_prefixes += 1
+    return dead_ends
+
+
+def _candidates_in_stack_order(entries: list[Entry], done: int) -> list[int]:
+    """Return `_next_candidates` with the earliest completed operation last, to be tried first.
+
+    Only completed operations must be linearized, so they lead to a long prefix soonest.
+    """
+    return sorted(_next_candidates(entries, done), key=lambda i: (entries[i].ret != OPEN, -i))
+
+
+def _describe_dead_end(entries: list[Entry], model: Model, end: _DeadEnd) -> Prefix:
+    """Replay a dead end, to get its states and the reason why each next operation is illegal."""
+    order = [entries[i] for i in end.order]
+    states = _states_along_order(model, end.initial, order)
+    done = sum(1 << i for i in end.order)
+    rejected = [entries[i] for i in _next_candidates(entries, done) if entries[i].ret != OPEN]
+    return Prefix(
+        order=order,
+        states=[state_text(model, state) for state in states[1:]],
+        leaves=state_text(model, states[-1]),
+        rejected=[(e, _rejection_reason(model, states[-1], e)) for e in rejected],
+    )
 
 
 def _states_along_order(model: Model, first: Any, order: Sequence[Entry]) -> list[Any]:

@@ -114,31 +114,49 @@ def _decide_or_prepare(
     if the key needs the general search.
     """
     elements = [parse_push(e.value)[0] for e in entries if e.f == "push"]
-    if len(set(elements)) != len(elements):
+    if len(set(elements)) != len(elements):  # both methods identify a push by its element
         return None
     certain = [e for e in entries if e.known and e.ret != OPEN]
     last = cast(Entry | None, last_read(certain))
-    is_plain_fifo = not any(
-        (e.f == "push" and parse_push(e.value)[1] is not None)
-        or (e.f == "read" and e.known and e is not last)
-        or (e.known and e.ret == OPEN)
-        for e in entries
-    )
+    is_plain_fifo = _is_plain_fifo(entries, last)
     outcome = _check_as_fifo(entries, last)
+    # The FIFO check only ignores constraints, so a violation that it finds is always real.
     if outcome.valid is False:
+        # Its counterexample refers to `entries` only if it checked these operations unchanged.
         return outcome if is_plain_fifo and last is None else KeyOutcome(False, "fifo")
     if outcome.valid and is_plain_fifo:
         return outcome
-    if len(elements) > MAX_ELEMENTS or any(
-        e.f == "read" and e.known and e is not last for e in entries
-    ):
-        return None
-    # `_PushOrderAttempt` indexes tables by queue length, so a history with an impossible length is
-    # left to the general search.
-    lengths = (parse_push(e.value)[1] for e in entries if e.f == "push")
-    if any(n is not None and not (0 < n <= len(elements) and type(n) is int) for n in lengths):
+    if not _can_construct_order(entries, last, pushes=len(elements)):
         return None
     return _OrderFinder(entries, last, chains)
+
+
+def _is_plain_fifo(entries: Sequence[Entry], last: Entry | None) -> bool:
+    """Return whether `_check_as_fifo` covers every result, so that passing it proves validity.
+
+    That check ignores the lengths that pushes returned, all reads but the final read `last`, and
+    the results of operations without a completion.
+    """
+    for e in entries:
+        if e.f == "push" and parse_push(e.value)[1] is not None:
+            return False
+        if e.f == "read" and e.known and e is not last:
+            return False
+        if e.known and e.ret == OPEN:
+            return False
+    return True
+
+
+def _can_construct_order(entries: Sequence[Entry], last: Entry | None, pushes: int) -> bool:
+    """Return whether `_OrderFinder` supports a key whose final read, if any, is `last`."""
+    if pushes > MAX_ELEMENTS:  # the work of a construction is quadratic
+        return False
+    # A construction orders only pushes and pops, and appends the final read.
+    if any(e.f == "read" and e.known and e is not last for e in entries):
+        return False
+    # `_PushOrderAttempt` indexes tables by queue length, so each length must be a possible one.
+    lengths = (parse_push(e.value)[1] for e in entries if e.f == "push")
+    return all(n is None or (0 < n <= pushes and type(n) is int) for n in lengths)
 
 
 def final_elements(last: Entry | None) -> tuple[Hashable, ...]:

@@ -257,45 +257,60 @@ class _Shrinker:
     def choose_initial_core(self, entries: KeyEntries, outcome: KeyOutcome) -> None:
         """Choose the operations from which shrinking starts.
 
-        These are the operations that the deciding algorithm reported, or else all operations up to
-        the completion that could not be linearized. In a long history, a window at the end of that
-        range is used if it suffices.
+        Shrinking is faster from fewer operations, so the candidates are tried roughly from the
+        smallest to the largest. The first candidate that is still a violation becomes `core`.
         """
         if outcome.about and self._try_restricting_to_values(entries, outcome.about):
             return
-        # Indices, because the report may be a chain of compare-and-sets as long as the history.
-        reported = sorted(outcome.core)
-        # A read of an unreachable state is reported without any write. Removing elements from that
-        # read could leave a state that the omitted writes do reach.
-        if self.cumulative or (outcome.how == "thin air" and _is_collection(self.model)):
-            reported = []
-
-        def try_reported() -> bool:
-            return bool(reported) and self.try_candidate([entries[i] for i in reported])
-
-        if len(reported) <= WINDOW_SIZES[0] and try_reported():
+        reported = self._reported_indices(outcome)
+        # A report that is longer than the smallest window is tried only after the windows.
+        if len(reported) <= WINDOW_SIZES[0] and self._try_indices(entries, reported):
             return
-        stuck = entries[outcome.stuck] if outcome.stuck >= 0 else None
-        if stuck is not None and stuck.ret != OPEN:
-            end = stuck.ret
-        else:
-            located = (entries[i] for i in reported) if reported else entries
-            end = max((e.ret for e in located if e.ret != OPEN), default=OPEN)
+        end = _failure_position(entries, outcome, reported)
         stop = bisect_right(range(len(entries)), end, key=lambda i: entries[i].call)
-        if self._find_window(entries, stop, end) or try_reported():
+        if self._find_window(entries, stop, end) or self._try_indices(entries, reported):
             return
         is_long = len(entries) >= MIN_OPS_FOR_STRANDED_READ
         if is_long and end != OPEN and self.try_stranded_read(entries, stop, end):
             return
+        if not self._try_history_until(entries, stop, end):
+            self._start_from_whole_history(entries, outcome, end)
+
+    def _reported_indices(self, outcome: KeyOutcome) -> list[int]:
+        """Return the operations that the deciding algorithm blamed, if shrinking may start there.
+
+        They are indices, because the report may be a chain of compare-and-sets as long as the
+        history.
+        """
+        if self.cumulative:  # every state depends on all earlier writes, which a report may omit
+            return []
+        # A read of an unreachable state is reported without any write. Removing elements from that
+        # read could leave a state that the omitted writes do reach.
+        if outcome.how == "thin air" and _is_collection(self.model):
+            return []
+        return sorted(outcome.core)
+
+    def _try_indices(self, entries: KeyEntries, indices: Sequence[int]) -> bool:
+        """Try the operations at `indices`, if there are any, as the counterexample."""
+        return bool(indices) and self.try_candidate([entries[i] for i in indices])
+
+    def _try_history_until(self, entries: KeyEntries, stop: int, end: int) -> bool:
+        """Try the first `stop` operations, cut at the position `end`, as the counterexample."""
         if stop == len(entries):  # if truncation changes nothing, there is no candidate to check
             self.core = list(entries)
-        if self.try_candidate(self._truncate_history(entries[:stop], end)):
-            return
+        return self.try_candidate(self._truncate_history(entries[:stop], end))
+
+    def _start_from_whole_history(self, entries: KeyEntries, outcome: KeyOutcome, end: int) -> None:
+        """Adopt all operations, which are known to be a violation, or a window at their end.
+
+        The window may suffice although none at the position `end` did: the search looks ahead, and
+        so may have stopped before it reached the violation.
+        """
         self.core = list(entries)
         last = max((e.ret for e in self.core if e.ret != OPEN), default=end)
         if end != last and self._find_window(entries, len(entries), last):
-            return  # the search looked ahead, and stopped before it reached the violation
-        if outcome.how == "search":
+            return
+        if outcome.how == "search":  # the cost of refuting all operations is already known
             self.core_cost = outcome.configurations
 
     def try_stranded_read(self, entries: KeyEntries, stop: int, end: int) -> bool:
@@ -594,6 +609,19 @@ class _Shrinker:
         self._relax_all(unneeded, self._core_without)
 
 
+def _failure_position(entries: KeyEntries, outcome: KeyOutcome, reported: Sequence[int]) -> int:
+    """Return the position in the history by which the violation has probably happened.
+
+    That is the completion that could not be linearized. Failing that, it is the last completion of
+    the `reported` operations, or of all operations if none is reported, or OPEN if there is none.
+    """
+    stuck = entries[outcome.stuck] if outcome.stuck >= 0 else None
+    if stuck is not None and stuck.ret != OPEN:
+        return stuck.ret
+    suspects = (entries[i] for i in reported) if reported else entries
+    return max((e.ret for e in suspects if e.ret != OPEN), default=OPEN)
+
+
 def with_initial_state(model: Model, state: Hashable) -> Model:
     """Return a copy of the model with another initial state."""
     other = copy.copy(model)
@@ -745,7 +773,8 @@ def _needed_predicate_for_collection(core: Sequence[Entry], model: Any) -> Calla
     for e in core:
         for v in model.mentions(e.f, e.value, e.known):
             mentioned[v] = mentioned.get(v, 0) + 1
-        with_result += model.forget(e.f, e.value, e.known) != e.value
+        if model.forget(e.f, e.value, e.known) != e.value:
+            with_result += 1
 
     def needed(e: Entry) -> bool:
         own = model.mentions(e.f, e.value, e.known)

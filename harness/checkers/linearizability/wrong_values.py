@@ -7,7 +7,7 @@ successful write produced.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable, Iterable, Iterator, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain, islice, takewhile
 from typing import Any, Final, NamedTuple
 
@@ -379,45 +379,89 @@ def find_duplicate_value(history: KeyHistory, core: Sequence[Entry]) -> Duplicat
 def find_unwritten_value(
     history: KeyHistory, core: Sequence[Entry], read: Entry
 ) -> UnwrittenValue | None:
-    """Return a value that `read` returned and that no write explains, or None."""
+    """Return a value that `read` returned and that no write explains, or None.
+
+    The counterexample `core` supplies the suspects. Shrinking may have dropped their writes, so
+    each suspect is then looked up among all attempted writes of the key.
+    """
     seen = next(history.accesses(read), None)
-    if (
-        seen is None
-        or read.f not in READS
-        or seen.part is not None
-        or completion_index(read) == OPEN
-    ):
+    if seen is None or not _is_successful_read_of_key(read, seen):
         return None
+    returned = _values_needing_a_write(history, read, seen)
+    suspects = _unexplained_by_core(history, core, read, returned)
+    if not suspects:
+        return None
+    if isinstance(history.initial, str):
+        return _find_unwritten_substring(history, read, seen)
+    if len(suspects) == 1:  # a search for one value may avoid decoding the whole history
+        return _unwritten(suspects[0], seen, read, history.attempted_writes(suspects[0], read))
+    return _first_unwritten(suspects, seen, read, _attempts_by_value(history, read))
+
+
+def _is_successful_read_of_key(read: Entry, seen: Access) -> bool:
+    """Return whether `read` returned the whole key's value, and not a part as in a transaction."""
+    return read.f in READS and seen.part is None and completion_index(read) != OPEN
+
+
+def _values_needing_a_write(history: KeyHistory, read: Entry, seen: Access) -> list[Any]:
+    """Return the values in a read's result that can only have come from a write."""
     if seen.collection and not history.is_text:  # consider only the elements that shrinking kept
         in_core = frozenset(read.value if isinstance(read.value, tuple) else ())
-        values = [each for each in seen.value if freeze(each) in in_core]
-    else:  # other models return computed values, such as sums and tokens, which no operation wrote
-        values = [seen.value] if history.is_register or history.is_text else []
+        return [each for each in seen.value if freeze(each) in in_core]
+    if history.is_register or history.is_text:
+        return [seen.value]
+    return []  # other models return computed values, such as sums and tokens
+
+
+def _unexplained_by_core(
+    history: KeyHistory, core: Sequence[Entry], read: Entry, values: Iterable[Any]
+) -> list[Any]:
+    """Return the values that are neither initial nor written in `core` before `read` completed."""
     earlier = (e for e in core if invocation_index(e) < completion_index(read))
-    explained = {value for e in earlier for _, value in history.writes(e)}
-    values = [v for v in values if freeze(v) not in explained and not _is_initial(history, v)]
-    if not values:
-        return None
-    if len(values) == 1 and not isinstance(history.initial, str):
-        return _unwritten(values[0], seen, read, history.attempted_writes(values[0], read))
-    writes: dict[Hashable, list[Pair]] = {}
+    written = {value for e in earlier for _, value in history.writes(e)}
+    return [v for v in values if freeze(v) not in written and not _is_initial(history, v)]
+
+
+def _attempts_by_value(history: KeyHistory, read: Entry) -> dict[Hashable, list[Pair]]:
+    """Return all attempted writes of the key that `read` reads, by their frozen value."""
+    attempts: dict[Hashable, list[Pair]] = {}
     for pair in history.attempts():
         for value in history.written_values(pair, read):
-            writes.setdefault(value, []).append(pair)
-    if isinstance(history.initial, str):  # a string may be composed of several writes
-        failed = (pair for pair in history.attempts() if pair.type == "fail")
-        tried = [as_text(payload_of(p.invoke) if read.keyed else p.invoke.value) for p in failed]
-        text = as_text(seen.value)
-        appends = any(pair.invoke.f in INSERTS for pair in history.attempts())
-        count, pieces = _count_concatenations(
-            text, [*_written_strings(history), *tried] if appends else ()
-        )
-        # With several ways to split the string, no single write can be blamed.
-        if count > 1:
-            return None
-        values = [each for each in pieces if each != history.initial] if count else [seen.value]
-        writes = {as_text(value): attempts for value, attempts in writes.items()}
-    found = (_unwritten(value, seen, read, writes.get(freeze(value), [])) for value in values)
+            attempts.setdefault(value, []).append(pair)
+    return attempts
+
+
+def _find_unwritten_substring(
+    history: KeyHistory, read: Entry, seen: Access
+) -> UnwrittenValue | None:
+    """Like `find_unwritten_value`, for a string, which may be composed of several writes."""
+    attempts = _attempts_by_value(history, read)
+    count, pieces = _count_concatenations(as_text(seen.value), _possible_pieces(history, read))
+    if count > 1:  # with several ways to split the string, no single write can be blamed
+        return None
+    # A string that cannot be split into writes is suspect as a whole.
+    suspects = [each for each in pieces if each != history.initial] if count == 1 else [seen.value]
+    by_text = {as_text(value): pairs for value, pairs in attempts.items()}
+    return _first_unwritten(suspects, seen, read, by_text)
+
+
+def _possible_pieces(history: KeyHistory, read: Entry) -> list[str]:
+    """Return the strings of which a read's result may be composed; none if no client appends.
+
+    Failed writes are included, because a faulty server may have applied them.
+    """
+    failed = (pair for pair in history.attempts() if pair.type == "fail")
+    tried = [as_text(payload_of(p.invoke) if read.keyed else p.invoke.value) for p in failed]
+    if not any(pair.invoke.f in INSERTS for pair in history.attempts()):
+        return []
+    return [*_written_strings(history), *tried]
+
+
+def _first_unwritten(
+    values: Iterable[Any], seen: Access, read: Entry, attempts: Mapping[Any, Sequence[Pair]]
+) -> UnwrittenValue | None:
+    """Return the first of `values` that none of its `attempts` can have written before `read`."""
+    found = (_unwritten(value, seen, read, attempts.get(freeze(value), [])) for value in values)
     return next(filter(None, found), None)
 
 
