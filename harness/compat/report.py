@@ -8,7 +8,8 @@ from typing import Any, Final
 import msgspec
 
 from harness.account.faults import Faults
-from harness.checkers.findings import Finding, TableBuilder
+from harness.checkers.finding_table import TableBuilder
+from harness.checkers.findings import Finding
 from harness.checkers.witness import witnesses
 from harness.history.events import FaultBegan, FaultEnded
 from harness.history.operations import Pair

@@ -11,7 +11,7 @@ import re
 import signal
 from collections.abc import Iterator, Sequence
 from itertools import takewhile
-from typing import Final
+from typing import Final, NamedTuple
 
 from harness.history.events import Crashed, CrashKind
 from harness.inputs.redaction import redact_evidence
@@ -119,6 +119,42 @@ _TIMESTAMP: Final = re.compile(r"\[?\d{4}[-/]\d\d[-/]\d\d[T ][\d:.,]+(?:Z| ?[-+]
 _DIRECTORY: Final = re.compile(r"(?<![\w/])(?:[\w.-]*/)(?:[^\s/'\"]+/)*(?=[\w.])")
 
 
+class _LoggedCrash(NamedTuple):
+    """A crash and its position in a log.
+
+    Attributes:
+        at: The index of the line that shows the crash; the log's length if no line does.
+    """
+
+    at: int
+    kind: CrashKind
+    cause: str
+
+
+class _Exit(NamedTuple):
+    """What the exit status of a process shows.
+
+    Attributes:
+        signal_name: The signal that ended the process, if that signal indicates a crash.
+        is_spontaneous: The process exited unexpectedly, and no signal from outside stopped it.
+        is_error: The exit was spontaneous, and its code is not 0 or is unknown.
+    """
+
+    signal_name: str | None
+    is_spontaneous: bool
+    is_error: bool
+
+    @property
+    def may_be_crash(self) -> bool:
+        """Whether a crash may have ended the process. A wrapper may exit with 0 after a crash."""
+        return self.is_spontaneous or self.signal_name is not None
+
+    @property
+    def may_be_panic(self) -> bool:
+        """Whether the process ended as it does after a panic: by SIGABRT or with an error code."""
+        return self.signal_name == "SIGABRT" or (self.is_error and self.signal_name is None)
+
+
 def signal_of(code: int) -> int | None:
     """Return the signal that an exit code stands for; a shell reports signal n as 128 + n."""
     return -code if code < 0 else code - 128 if code > 128 else None
@@ -170,39 +206,95 @@ def find_crashes(
         or list(_child_signals(lines))
         or list(_matching_lines(log, lines, patterns))
     )
-    # Redis marks the lines of a forked child with the role C. A child's crash does not end the
-    # server.
-    server_reports = [
-        r for r in reports if (prefix := prefixes[r[0]]) is None or prefix["role"] != "C"
-    ]
-    signal_name = fatal_signal(code)
-    failed = exited and (code is None or signal_of(code) not in _STOP_SIGNALS)
-    fatal_report = server_reports[-1] if server_reports and (failed or signal_name) else None
-    if fatal_report is not None and not _explains_exit(fatal_report, lines, signal_name):
-        fatal_report = None
-    aborted = signal_name == "SIGABRT" or (failed and code != 0 and signal_name is None)
-    # A logged panic is a more specific cause than the SIGABRT that follows it.
-    if aborted and (fatal_report is None or fatal_report[2] == "SIGABRT"):
-        panic = _find_panic(lines[: None if fatal_report is None else fatal_report[0]], prefixes)
-        reports = [r for r in reports if panic is None or r is not fatal_report]
-        fatal_report = panic or fatal_report
-    if fatal_report is None and signal_name is not None:
-        fatal_report = len(lines), "signal", signal_name
-    if fatal_report is None and failed and code != 0 and restarted:
-        fatal_report = _find_load_failure(lines, damage)
-    others = {r[2]: r for r in reports if fatal_report is None or r[2] != fatal_report[2]}
+    status = _classify_exit(code, exited=exited)
+    fatal = _logged_cause_of_exit(reports, lines, prefixes, status)
+    if panic := _panic_behind_exit(fatal, lines, prefixes, status):
+        reports = [each for each in reports if each is not fatal]  # the abort is the same crash
+        fatal = panic
+    if fatal is None:
+        fatal = _unreported_cause_of_exit(lines, status, damage, restarted=restarted)
     return [
         Crashed(
             process=process,
-            kind=kind,
-            cause=cause,
-            fatal=report is fatal_report,
-            quote=_quote(" ".join(lines[at : at + 1])),
+            kind=report.kind,
+            cause=report.cause,
+            fatal=report is fatal,
+            quote=_quote(" ".join(lines[report.at : report.at + 1])),
         )
-        for report in [*others.values(), *([fatal_report] if fatal_report else [])][-MAX_CRASHES:]
-        for at, kind, cause in [report]
-        if not _is_resource_shortage(lines, at, cause)
+        for report in _one_per_cause(reports, fatal)[-MAX_CRASHES:]
+        if not _is_resource_shortage(lines, report.at, report.cause)
     ]
+
+
+def _classify_exit(code: int | None, *, exited: bool) -> _Exit:
+    """Return what an exit status shows. The arguments are those of `find_crashes`."""
+    is_spontaneous = exited and (code is None or signal_of(code) not in _STOP_SIGNALS)
+    return _Exit(fatal_signal(code), is_spontaneous, is_error=is_spontaneous and code != 0)
+
+
+def _logged_cause_of_exit(
+    reports: Sequence[_LoggedCrash],
+    lines: Sequence[str],
+    prefixes: Sequence[re.Match[str] | None],
+    status: _Exit,
+) -> _LoggedCrash | None:
+    """Return the server's last crash report if that crash ended the process, or None.
+
+    The reports of forked children are skipped, because a child's crash does not end the server.
+    """
+    own = [each for each in reports if not _is_from_forked_child(prefixes[each.at])]
+    if own and status.may_be_crash and _explains_exit(own[-1], lines, status.signal_name):
+        return own[-1]
+    return None
+
+
+def _is_from_forked_child(prefix: re.Match[str] | None) -> bool:
+    """Return whether a log line's prefix has the role C, which Redis gives to a forked child."""
+    return prefix is not None and prefix["role"] == "C"
+
+
+def _panic_behind_exit(
+    fatal: _LoggedCrash | None,
+    lines: Sequence[str],
+    prefixes: Sequence[re.Match[str] | None],
+    status: _Exit,
+) -> _LoggedCrash | None:
+    """Return the logged panic that ended a process, if it says more than the crash report `fatal`.
+
+    A panic is a more specific cause than the SIGABRT that follows it. Any other report is already
+    specific.
+    """
+    if not status.may_be_panic:
+        return None
+    if fatal is None:
+        return _find_panic(lines, prefixes)
+    return _find_panic(lines[: fatal.at], prefixes) if fatal.cause == "SIGABRT" else None
+
+
+def _unreported_cause_of_exit(
+    lines: Sequence[str], status: _Exit, damage: Sequence[str], *, restarted: bool
+) -> _LoggedCrash | None:
+    """Return the crash that ended a process without a crash report or a panic, or None.
+
+    A fatal signal proves a crash by itself. A failure to load data counts only after a restart,
+    because only then did the server write that data.
+    """
+    if status.signal_name is not None:
+        return _LoggedCrash(len(lines), "signal", status.signal_name)
+    if status.is_error and restarted:
+        return _find_load_failure(lines, damage)
+    return None
+
+
+def _one_per_cause(
+    reports: Sequence[_LoggedCrash], fatal: _LoggedCrash | None
+) -> list[_LoggedCrash]:
+    """Return the last report of each cause, with `fatal` at the end, so that a bug counts once."""
+    by_cause = {each.cause: each for each in reports}
+    if fatal is None:
+        return list(by_cause.values())
+    by_cause.pop(fatal.cause, None)
+    return [*by_cause.values(), fatal]
 
 
 def failed_start_reason(log: Sequence[str], code: int) -> str | None:
@@ -222,9 +314,6 @@ def failed_start_reason(log: Sequence[str], code: int) -> str | None:
 
 def _quote(line: str) -> str:
     return " ".join(redact_evidence(line).split())[:MAX_QUOTE_CHARS]
-
-
-_LoggedCrash = tuple[int, CrashKind, str]  # (index of the log line, kind of crash, cause)
 
 
 def _explains_exit(report: _LoggedCrash, lines: Sequence[str], exit_signal: str | None) -> bool:
@@ -252,7 +341,7 @@ def _matching_lines(
         if not number.isdecimal():
             yield _panic_at(lines, at)
         elif int(number) in FATAL_SIGNALS:
-            yield at, "signal", FATAL_SIGNALS[int(number)]
+            yield _LoggedCrash(at, "signal", FATAL_SIGNALS[int(number)])
 
 
 def _panic_at(lines: Sequence[str], at: int) -> _LoggedCrash:
@@ -260,14 +349,16 @@ def _panic_at(lines: Sequence[str], at: int) -> _LoggedCrash:
     following = [i for i in range(at + 1, min(at + 5, len(lines))) if lines[i]]
     if following[1:] and _BANNER_RULE.fullmatch(lines[following[0]]):
         reason = following[1]
-        return reason, "assertion", normalize_log_line(f"{lines[at]}: {lines[reason]}")
+        return _LoggedCrash(
+            reason, "assertion", normalize_log_line(f"{lines[at]}: {lines[reason]}")
+        )
     cause = normalize_log_line(lines[at])
     if not any("[signal SIGSEGV" in line for line in lines[at : at + 2]):
-        return at, "assertion", cause
+        return _LoggedCrash(at, "assertion", cause)
     # Go prints the same message for every nil pointer.
     frames = map(_GO_FRAME_FUNCTION.match, lines[at + 2 : at + _MAX_TRACE_LINES])
     frame = next(filter(None, frames), None)
-    return at, "signal", f"SIGSEGV in {frame[1]}" if frame else f"SIGSEGV: {cause}"
+    return _LoggedCrash(at, "signal", f"SIGSEGV in {frame[1]}" if frame else f"SIGSEGV: {cause}")
 
 
 def _logged_crashes(lines: Sequence[str]) -> Iterator[_LoggedCrash]:
@@ -278,16 +369,16 @@ def _logged_crashes(lines: Sequence[str]) -> Iterator[_LoggedCrash]:
             in_report = False
         elif found := _ASSERTION.match(line):
             in_report = True
-            yield at, "assertion", _assertion_cause(found, lines[:at])
+            yield _LoggedCrash(at, "assertion", _assertion_cause(found, lines[:at]))
         elif (found := _SIGNAL.match(line)) and int(found[1]) in FATAL_SIGNALS and not in_report:
             in_report = True
             function = _faulting_function(found, lines[at : at + _MAX_TRACE_LINES])
-            yield at, "signal", FATAL_SIGNALS[int(found[1])] + function
+            yield _LoggedCrash(at, "signal", FATAL_SIGNALS[int(found[1])] + function)
         elif (found := _NAMED_SIGNAL.search(line)) and int(found[1]) in FATAL_SIGNALS:
             if not in_report:
                 frames = map(_CPP_FRAME_METHOD.match, lines[at : at + _MAX_TRACE_LINES])
                 method = next((f" in {frame[1]}" for frame in frames if frame), "")
-                yield at, "signal", FATAL_SIGNALS[int(found[1])] + method
+                yield _LoggedCrash(at, "signal", FATAL_SIGNALS[int(found[1])] + method)
             in_report = True
 
 
@@ -335,7 +426,7 @@ def _child_signals(lines: Sequence[str]) -> Iterator[_LoggedCrash]:
         if found := _CHILD_SIGNAL.search(line):
             number = int(found[1]) if found[1] else _SIGNALS_BY_SHELL_MESSAGE[found[2]]
             if number in FATAL_SIGNALS:
-                yield at, "signal", FATAL_SIGNALS[number]
+                yield _LoggedCrash(at, "signal", FATAL_SIGNALS[number])
 
 
 def _find_panic(
@@ -376,7 +467,7 @@ def _find_load_failure(lines: Sequence[str], damage: Sequence[str]) -> _LoggedCr
     ]
     if not failures:
         return None
-    return (
+    return _LoggedCrash(
         failures[0],
         "data",
         normalize_log_line(re.split(r"[:.]\s+make a backup", lines[failures[0]])[0]),

@@ -33,6 +33,16 @@ class Cause(NamedTuple):
     promoted: str | None = None
 
 
+class _Promotion(NamedTuple):
+    """A node began a term as primary, which the harness saw at `time`, in ns."""
+
+    time: int
+    node: str
+
+    def as_cause(self) -> Cause:
+        return Cause(f"after {self.node} was promoted", self.time, promoted=self.node)
+
+
 def likely_cause(
     recorded: Recorded,
     begin: int,
@@ -142,50 +152,101 @@ def _explaining_promotion(
     exposed_by: str | None,
     span: tuple[int, int],
 ) -> Cause | None:
-    """Return the promotion of another node that falls within a counterexample, if any."""
+    """Return the promotion of another node that falls within a counterexample, if any.
+
+    The arguments are those of `likely_cause`. The first of these explanations that applies is used:
+
+    1. The node that exposed the violation had returned as a second primary.
+    2. The node that acknowledged the write had already been replaced at `begin`.
+    3. Terms as primary began between `begin` and `end`.
+    4. The node that exposed the violation had already been replaced at `begin`.
+    """
     promotions = Promotions.of(recorded)
     returned_at = promotions.second_primary_since(exposed_by, end)
     if returned_at is not None and exposed_by != acked_by:
         return Cause(f"after {exposed_by} returned as a second primary", returned_at)
+    if replacement := _promotion_replacing(promotions, acked_by, begin, not_before=span[0]):
+        return replacement.as_cause()
+    new_terms = _new_terms(promotions, begin, end, acked_by, exposed_by, not_after=span[1])
+    if _is_one_primary_seen_repeatedly(recorded, begin):
+        new_terms = new_terms[:1]
+    if new_terms:
+        return _describe_new_terms(promotions, new_terms, begin, acked_by)
+    if replacement := _promotion_replacing(promotions, exposed_by, begin, not_before=span[0]):
+        return replacement.as_cause()
+    return None
 
-    def promotion_replacing(old: str | None) -> tuple[int, str] | None:
-        """Return the promotion that had replaced the primary `old` by `begin`, if any."""
-        if old is None or not promotions.term_count_at(old, begin):
-            return None
-        found = promotions.other_primary(old, begin)
-        return found if found is not None and found[0] >= span[0] else None
 
-    found = promotion_replacing(acked_by)
-    if found is None:
-        new_terms = [
-            (since, new)
-            for since, new in promotions.between(acked_by, begin, end)
-            if new != acked_by
-            # otherwise the node was already the primary at `begin`
-            or since > begin + PROMOTION_DETECTION_DELAY_NS
-            # The harness sees a promotion late, but a reply of the new primary proves it.
-            if since <= span[1] or new == exposed_by
-        ]
-        routes = [each for each in Primaries.of(recorded).routes if each.node and each.server]
-        later = {(each.server, each.node) for each in routes if begin < each.since}
-        moved = any(f.old == f.new and begin < f.time for f in Primaries.of(recorded).failovers)
-        if len({server for server, _ in later}) == 1 and (moved or len(later) > 1):
-            del new_terms[1:]  # one new primary was seen several times, or under several names
-        # The history does not show which of these failovers or restarts caused the violation.
-        if len(new_terms) > 1:
-            was_replaced = promotions.other_primary(acked_by, begin) is not None or any(
-                new != acked_by for _, new in new_terms
-            )
-            kinds = "failovers or restarts" if was_replaced else "restarts"
-            return Cause(f"after {len(new_terms)} {kinds} of the primary", new_terms[0][0])
-        # The same node restarted. The fault that restarted it is the more informative cause.
-        if new_terms and new_terms[0][1] == acked_by:
-            return None
-        found = new_terms[0] if new_terms else promotion_replacing(exposed_by)
+def _promotion_replacing(
+    promotions: Promotions, old: str | None, time: int, *, not_before: int
+) -> _Promotion | None:
+    """Return the promotion that had replaced the former primary `old` by `time`, if any.
+
+    A promotion before `not_before`, the start of the counterexample, is too old to explain it.
+    """
+    if old is None or not promotions.term_count_at(old, time):
+        return None
+    found = promotions.other_primary(old, time)
     if found is None:
         return None
-    time, new = found
-    return Cause(f"after {new} was promoted", time, promoted=new)
+    promotion = _Promotion(*found)
+    return promotion if promotion.time >= not_before else None
+
+
+def _new_terms(
+    promotions: Promotions,
+    begin: int,
+    end: int,
+    acked_by: str,
+    exposed_by: str | None,
+    *,
+    not_after: int,
+) -> list[_Promotion]:
+    """Return the promotions and restarts of primaries in the shard of `acked_by` in an interval.
+
+    The harness sees a promotion late, which has two consequences. A term of `acked_by` that is seen
+    just after `begin` is the term in which it acknowledged the write, so it is not new. A term that
+    is seen after `not_after`, the end of the counterexample, counts only if a reply of the new
+    primary proves that it had begun.
+    """
+    terms = []
+    for seen_at, node in promotions.between(acked_by, begin, end):
+        was_already_primary = node == acked_by and seen_at <= begin + PROMOTION_DETECTION_DELAY_NS
+        began_in_time = seen_at <= not_after or node == exposed_by
+        if began_in_time and not was_already_primary:
+            terms.append(_Promotion(seen_at, node))
+    return terms
+
+
+def _is_one_primary_seen_repeatedly(recorded: Recorded, begin: int) -> bool:
+    """Return whether the terms after `begin` are one promotion that was seen several times.
+
+    That is so if all later routes lead to one server, and either that server has several node
+    names, or a failover moved a node name from one server to another.
+    """
+    primaries = Primaries.of(recorded)
+    routes = [each for each in primaries.routes if each.node and each.server and begin < each.since]
+    servers, names = {each.server for each in routes}, {each.node for each in routes}
+    name_moved = any(each.old == each.new and begin < each.time for each in primaries.failovers)
+    return len(servers) == 1 and (name_moved or len(names) > 1)
+
+
+def _describe_new_terms(
+    promotions: Promotions, terms: Sequence[_Promotion], begin: int, acked_by: str
+) -> Cause | None:
+    """Return one or more terms that began after `begin` as a cause.
+
+    Several terms are only counted, because the history does not show which caused the violation.
+    A single restart of `acked_by` gives None: the fault behind it is the more informative cause.
+    """
+    first = terms[0]
+    if len(terms) == 1:
+        return None if first.node == acked_by else first.as_cause()
+    was_replaced = promotions.other_primary(acked_by, begin) is not None or any(
+        each.node != acked_by for each in terms
+    )
+    kinds = "failovers or restarts" if was_replaced else "restarts"
+    return Cause(f"after {len(terms)} {kinds} of the primary", first.time)
 
 
 def _most_relevant_fault(faults: Sequence[FaultSpan], begin: int, node: str | None) -> FaultSpan:

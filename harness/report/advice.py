@@ -6,7 +6,7 @@ Changes of the faults or the workload were also validated by `running.building.f
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from typing import Any
 
 import msgspec
@@ -140,53 +140,90 @@ def _untested_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
 
 def _missing_evidence_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
     """Yield the remedies for the reasons of an unknown verdict, causes before symptoms."""
-    spec = record.spec
-    if spec.is_background:
+    if record.spec.is_background:
         return
     unknown = [each for each in results.claims.values() if each.judged and each.valid == UNKNOWN]
     reasons = {reason for check in unknown for reason in check.reasons}
+    # An early end or a failed request explains all other reasons, so it is the only advice.
     if Reason.INCOMPLETE_RUN in reasons:
         yield Advice(text="The run ended early. Repeat it to its end.", command=record.command)
-        return
-    if Reason.REQUEST_FAILED in reasons:
+    elif Reason.REQUEST_FAILED in reasons:
         yield Advice(text="The request was not retried. Resolve its error before the next run.")
-        return
+    else:
+        yield from _setup_advice(record, reasons)
+        yield from _coverage_advice(record, results, reasons)
+
+
+def _setup_advice(record: RunRecord, reasons: Container[str]) -> Iterator[Advice]:
+    """Yield a remedy for each problem with the run's configuration, load or memory."""
+    spec = record.spec
     if Reason.REPAIRED_CONFIGURATION in reasons:
         text = "Correct the lines that prevent a failover, and repeat the run."
         yield Advice(text=text, command=record.command)
-    if spec.application is None and Reason.OVERLOAD in reasons:
+    controls_load = spec.application is None  # an application sets its own rate and concurrency
+    if controls_load and Reason.OVERLOAD in reasons:
         text = "The machine was overloaded. Stop other programs, or lower the rate."
         yield from _suggest(record, text, rate=spec.rate / 2 or Spec().rate)
-    if spec.application is None and Reason.BUDGET in reasons:
+    if controls_load and Reason.BUDGET in reasons:
         text = "The checker exceeded its budget. Fewer clients make the history easier to check."
         yield from _suggest(record, text, concurrency=max(3, spec.concurrency // 2))
     if Reason.EVICTION in reasons:
         yield from _memory_advice(record, "Evicted keys cannot be distinguished from lost writes.")
+
+
+def _coverage_advice(
+    record: RunRecord, results: Results, reasons: Container[str]
+) -> Iterator[Advice]:
+    """Yield at most one remedy for too few effective faults or successful operations.
+
+    A longer run is the last resort, because more time removes none of the other obstacles.
+    """
+    coverage = results.claims.get("coverage")
+    if (kind := _forbidden_fault(record, results)) is not None:
+        text = f"The servers do not seem to permit {kind}. Allow it, or choose another fault."
+        yield Advice(text=text)
+    elif Reason.INEFFECTIVE_FAULTS in reasons and record.spec.requested_failovers:
+        yield from _pending_failover_advice(record, results)
+    elif coverage is not None and "always_failed" in coverage.evidence:
+        failed = msgspec.convert(coverage.evidence["always_failed"], AlwaysFailed)
+        yield from _always_failed_advice(record, failed)
+    else:
+        yield from _longer_run_advice(record, results)
+
+
+def _forbidden_fault(record: RunRecord, results: Results) -> str | None:
+    """Return the first kind of fault that the servers refused and that never had an effect."""
     injected = results.tested.faults if results.tested else {}
     for kind in record.deployment.refused_faults if record.deployment else ():
         if kind not in injected or not injected[kind].effective:
-            text = f"The servers do not seem to permit {kind}. Allow it, or choose another fault."
-            yield Advice(text=text)
-            return
-    if Reason.INEFFECTIVE_FAULTS in reasons and spec.requested_failovers:
-        if any(kind in injected and injected[kind].injected for kind in spec.requested_failovers):
-            yield Advice(
-                text="Check the provider's events before another request, because a failover may "
-                "still be in progress. If the provider is slow, raise the fault's timeout."
-            )
-        return
-    coverage = results.claims.get("coverage")
-    if coverage is not None and "always_failed" in coverage.evidence:
-        failed = msgspec.convert(coverage.evidence["always_failed"], AlwaysFailed)
-        text = (
-            f"Every {failed.operation} operation failed in the same way, "
-            "so more time will not help."
+            return kind
+    return None
+
+
+def _pending_failover_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
+    """Yield a warning if a failover was requested, because the provider may still perform it."""
+    faults = results.tested.faults if results.tested else {}
+    if any(kind in faults and faults[kind].injected for kind in record.spec.requested_failovers):
+        yield Advice(
+            text="Check the provider's events before another request, because a failover may "
+            "still be in progress. If the provider is slow, raise the fault's timeout."
         )
-        if failed.error.startswith("OOM "):  # the server's error code
-            yield from _memory_advice(record, text)
-        else:
-            yield Advice(text=f"{text} Check the client and the server's settings and logs.")
-    elif shortage := _shortage(record, results):
+
+
+def _always_failed_advice(record: RunRecord, failed: AlwaysFailed) -> Iterator[Advice]:
+    """Yield the remedy for a kind of operation that always failed with the same error."""
+    text = f"Every {failed.operation} operation failed in the same way, so more time will not help."
+    if failed.error.startswith("OOM "):  # the server's error code
+        yield from _memory_advice(record, text)
+    else:
+        yield Advice(text=f"{text} Check the client and the server's settings and logs.")
+
+
+def _longer_run_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
+    """Yield a longer run, if more time could provide the missing faults or operations."""
+    if shortage := _shortage(record, results):
+        spec = record.spec
+        # An application that runs once ends by itself, so its time limit is not worth doubling.
         runs_once = spec.application is not None and spec.repeat_s is None
         longer = spec.lasting(max(MIN_LONGER_RUN_S, 0 if runs_once else 2 * spec.time_limit_s))
         yield from _suggest(record, f"{shortage}. Try a longer run.", **longer)

@@ -15,7 +15,7 @@ import msgspec
 from markupsafe import Markup
 
 from harness.checkers.accesses import is_transaction
-from harness.checkers.findings import OUTCOME_LABELS, Row
+from harness.checkers.finding_table import OUTCOME_LABELS, Row
 from harness.checkers.witness import Diagnosis, Edge, Order, Witness, witnesses
 from harness.history.names import client_name
 from harness.history.operations import Pair

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from harness.checkers.findings import TableBuilder, format_violation_count
+from harness.checkers.finding_table import TableBuilder
+from harness.checkers.findings import format_violation_count
 from harness.history import History, Op
 from harness.history.events import NodeRole, RolesSeen, operations
 from harness.history.recorded import Recorded

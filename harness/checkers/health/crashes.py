@@ -8,8 +8,8 @@ exits, such as a SIGKILL or a port conflict, prove nothing, and the check `cover
 from __future__ import annotations
 
 import re
-from collections.abc import Container, Iterator, Mapping
-from typing import Final
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -30,7 +30,7 @@ from harness.history.events import (
 from harness.history.fault_timeline import FaultSpan
 from harness.history.migrations import reports_lost_log
 from harness.history.reasons import Reason
-from harness.history.record import ResolvedSpec
+from harness.history.record import Promise, ResolvedSpec, RunRecord
 from harness.history.recorded import Recorded
 from harness.history.sentences import join_with_and
 from harness.violations import TYPES
@@ -127,27 +127,45 @@ def crashes_of(recorded: Recorded) -> list[Crashed]:
     if crashes or any(each.at is not None for each in exits):
         return crashes
     alarms = [event.what for event in recorded.events.of(Alarm)]
+    return list(_derive_crashes(exits, alarms))
+
+
+def _derive_crashes(exits: Sequence[ProcessEnded], alarms: Sequence[Alarm]) -> Iterator[Crashed]:
+    """Yield the crashes of a run of an earlier release, from its exits and matched log patterns."""
     for process in dict.fromkeys([e.process for e in exits] + [a.process for a in alarms]):
         logged = " ".join(each.what for each in alarms if each.process == process)
-        if _OUT_OF_MEMORY in logged:
+        if _OUT_OF_MEMORY in logged:  # an abort for lack of memory is not a bug of the server
             continue
-        found = [
-            Crashed(process=process, kind=kind, cause="an unrecorded cause", quote=text)
-            for text, kind in _CRASH_PATTERNS.items()
-            if repr(text) in logged
-        ]
-        by_exit = [
-            # The log line that the exit event quotes may come from a later start of the process, so
-            # it is used only to detect a refusal to load data.
-            crash
-            for each in exits
-            if each.process == process and each.code is not None
-            for line in [each.what.partition(": ")[2] if each.code == 1 else ""]
-            for crash in find_crashes(process, [line], code=each.code, exited=True, restarted=True)
-        ]
-        asserted = [each for each in found if each.kind == "assertion"]
-        # The time is not known, so any fault of the run may have preceded the crash.
-        crashes += [replace(each, fatal=False, after=0) for each in asserted or by_exit or found]
+        by_log = _crashes_by_log_pattern(process, logged)
+        by_exit = _crashes_by_exit_code(process, exits)
+        assertions = [each for each in by_log if each.kind == "assertion"]
+        # Use only the most specific evidence, because one crash leaves several traces: a failed
+        # assertion ends in a signal, and only the exit code shows which signal was logged.
+        for each in assertions or by_exit or by_log:
+            # The time is not known, so any fault of the run may have preceded the crash.
+            yield replace(each, fatal=False, after=0)
+
+
+def _crashes_by_log_pattern(process: str, logged: str) -> list[Crashed]:
+    """Return a crash for each crash pattern that `logged`, the text of the alarms, quotes."""
+    return [
+        Crashed(process=process, kind=kind, cause="an unrecorded cause", quote=text)
+        for text, kind in _CRASH_PATTERNS.items()
+        if repr(text) in logged
+    ]
+
+
+def _crashes_by_exit_code(process: str, exits: Sequence[ProcessEnded]) -> list[Crashed]:
+    """Return the crashes that the known exit codes of a process prove.
+
+    The log line that an exit event quotes may come from a later start of the process, so it is used
+    only to detect a refusal to load data, which has the exit code 1.
+    """
+    crashes: list[Crashed] = []
+    for each in exits:
+        if each.process == process and each.code is not None:
+            line = each.what.partition(": ")[2] if each.code == 1 else ""
+            crashes += find_crashes(process, [line], code=each.code, exited=True, restarted=True)
     return crashes
 
 
@@ -203,35 +221,144 @@ def _has_served(crash: Crashed, recorded: Recorded) -> bool:
     )
 
 
+class _FaultPolicy(NamedTuple):
+    """What a run declares about one kind of fault.
+
+    Attributes:
+        guarantee: The target's guarantee under the fault; None if the target declares none.
+        alters_data: The fault may change both a server's files and its memory.
+    """
+
+    guarantee: Promise | None
+    alters_data: bool
+
+
+def _policy_for(kind: str, record: RunRecord | None) -> _FaultPolicy:
+    """Return what a run declares about a kind of fault."""
+    if record is not None and kind in record.spec.fault_commands:
+        # A user's command may do anything, even if it has the name of a built-in fault.
+        return _FaultPolicy(guarantee=None, alters_data=True)
+    resolved = (None if record is None else record.asked) or ResolvedSpec()
+    return _FaultPolicy(
+        guarantee=resolved.under.get(kind),
+        alters_data={"disks", "memory"} <= set(resolved.harms.get(kind, ())),
+    )
+
+
+def _fault_end(fault: FaultSpan) -> int | None:
+    """Return when a fault was healed or its injection failed, in ns; None if it never ended."""
+    return fault.injected if fault.error else fault.healed
+
+
+def _may_be_during(crash: Crashed, fault: FaultSpan, delay_ns: int) -> bool:
+    """Return whether a crash may have occurred no later than `delay_ns` after a fault's end."""
+    # A crash that only the log shows may have occurred at any time since the previous exit.
+    earliest = (crash.until if crash.fatal else crash.after) or 0
+    end = _fault_end(fault)
+    return end is None or earliest <= end + delay_ns
+
+
+def _may_have_loaded_altered_data(crash: Crashed, policy: _FaultPolicy) -> bool:
+    """Return whether the process had restarted, and so may have read files that a fault altered."""
+    return policy.alters_data and crash.after is not None
+
+
+def _is_refusal_to_start(crash: Crashed, fault: FaultSpan, policy: _FaultPolicy) -> bool:
+    """Return whether a restart failed after a fault that may change data or configuration.
+
+    A correct server may reject the files or the settings that such a fault leaves behind.
+    """
+    return crash.kind == "restart" and (policy.alters_data or fault.facts.has("reconfigures"))
+
+
+def _is_exit_on_disk_error(crash: Crashed, fault: FaultSpan, policy: _FaultPolicy) -> bool:
+    """Return whether a process may have stopped deliberately because its disk calls failed.
+
+    Stopping is a safe response to a disk error, although it looks like a failed assertion.
+    """
+    if "fails" not in fault.details:
+        return False
+    end = _fault_end(fault)
+    if end is not None and (crash.after or 0) > end:
+        return False  # the process started after the fault, so none of its calls failed
+    if crash.cause == "SIGABRT" and not crash.quote:
+        return True  # without a log line, as in earlier releases, any abort may be such a panic
+    if crash.kind != "assertion":
+        return False
+    # An unknown server may word its panic in any way, so only the time links it to the disk error.
+    if policy.guarantee is None and _may_be_during(crash, fault, PANIC_DELAY_NS):
+        return True
+    return _DISK_ERROR.search(crash.quote) is not None
+
+
+def _is_unspecified(crash: Crashed, fault: FaultSpan, policy: _FaultPolicy) -> bool:
+    """Return whether altered data or clocks may explain a crash, and no guarantee is declared.
+
+    Every server must survive other faults, such as partitions, but it may rely on its data and its
+    clock. Such a fault explains a crash while it is active, and altered files also after a restart.
+    """
+    if policy.guarantee is not None:
+        return False
+    if _may_have_loaded_altered_data(crash, policy):
+        return True
+    alters_data_or_clock = policy.alters_data or fault.facts.has("clock")
+    return alters_data_or_clock and _may_be_during(crash, fault, EXIT_DELAY_NS)
+
+
+def _is_disclaimed(crash: Crashed, fault: FaultSpan, policy: _FaultPolicy) -> bool:
+    """Return whether the target declares that it guarantees nothing under the fault.
+
+    A crash then breaks no guarantee. A fault that alters data excuses only a process that has
+    restarted, because a server reads its files when it starts.
+    """
+    if policy.guarantee is None or policy.guarantee.binds:
+        return False
+    return not policy.alters_data or _may_have_loaded_altered_data(crash, policy)
+
+
+def _is_refusal_to_load(crash: Crashed, fault: FaultSpan, policy: _FaultPolicy) -> bool:
+    """Return whether a server with a binding guarantee refused damaged or unreadable data.
+
+    Refusing such data keeps the guarantee, whereas serving it would not. A damaged file stays
+    damaged, but failing disk calls explain a refusal only while the fault is active.
+    """
+    if policy.guarantee is None or not policy.guarantee.binds or crash.kind != "data":
+        return False
+    if "file" in fault.details:
+        return True
+    return "fails" in fault.details and _may_be_during(crash, fault, EXIT_DELAY_NS)
+
+
+class _CrashRule(NamedTuple):
+    """A condition under which a fault permits a crash.
+
+    Attributes:
+        reason: The explanation for the user, in which `{kind}` stands for the kind of fault.
+    """
+
+    applies: Callable[[Crashed, FaultSpan, _FaultPolicy], bool]
+    reason: str
+
+
+# The first rule that applies gives the reason. The first two hold whatever the target guarantees.
+# Of the others, one each covers a missing, a non-binding and a binding guarantee.
+_ALLOWED_CRASHES: Final = (
+    _CrashRule(_is_refusal_to_start, "a server may refuse to start after {kind} faults"),
+    _CrashRule(
+        _is_exit_on_disk_error, "a server may exit under {kind} faults when it cannot write"
+    ),
+    _CrashRule(_is_unspecified, "the target does not specify its behavior under {kind} faults"),
+    _CrashRule(_is_disclaimed, "the target guarantees nothing under {kind} faults"),
+    _CrashRule(_is_refusal_to_load, "a server may refuse to load its data under {kind} faults"),
+)
+
+
 def _reason_crash_is_allowed(fault: FaultSpan, crash: Crashed, recorded: Recorded) -> str | None:
     """Return why a fault that hit a process before its crash permits that crash, or None."""
-    record, kind, details = recorded.record, fault.fault, fault.details
-    asked = (None if record is None else record.asked) or ResolvedSpec()
-    is_command = record is not None and kind in record.spec.fault_commands
-    guarantee = None if is_command else asked.under.get(kind)
-    alters_data = is_command or {"disks", "memory"} <= set(asked.harms.get(kind, ()))
-    if crash.kind == "restart" and (alters_data or fault.facts.has("reconfigures")):
-        return f"a server may refuse to start after {kind} faults"
-    earliest = (crash.until if crash.fatal else crash.after) or 0
-    end = fault.injected if fault.error else fault.healed
-    active = end is None or earliest <= end + EXIT_DELAY_NS
-    may_have_loaded = alters_data and crash.after is not None  # a restart reads the altered data
-    same_start = end is None or (crash.after or 0) <= end
-    # An unknown server may word its panic in any way, so only the time links it to the disk error.
-    is_prompt = guarantee is None and (end is None or earliest <= end + PANIC_DELAY_NS)
-    gave_up = crash.kind == "assertion" and (is_prompt or _DISK_ERROR.search(crash.quote))
-    # Without a log line, as in runs of earlier releases, an abort may be a disk error panic.
-    may_have_given_up = crash.cause == "SIGABRT" and not crash.quote
-    if "fails" in details and same_start and (gave_up or may_have_given_up):
-        return f"a server may exit under {kind} faults when it cannot write"
-    if guarantee is None:
-        if may_have_loaded or (active and (alters_data or fault.facts.has("clock"))):
-            return f"the target does not specify its behavior under {kind} faults"
-    elif not guarantee.binds:
-        if may_have_loaded or not alters_data:
-            return f"the target guarantees nothing under {kind} faults"
-    elif crash.kind == "data" and ("file" in details or ("fails" in details and active)):
-        return f"a server may refuse to load its data under {kind} faults"
+    policy = _policy_for(fault.fault, recorded.record)
+    for rule in _ALLOWED_CRASHES:
+        if rule.applies(crash, fault, policy):
+            return rule.reason.format(kind=fault.fault)
     return None
 
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
-from typing import Any
+from collections.abc import Iterator, Sequence
+from typing import Any, NamedTuple
 
 from harness.checkers.datatypes.expiry import RELATIVE_TTL_NOTE
 from harness.checkers.deadlines import Deadline, max_recovery_of
@@ -29,80 +29,135 @@ class ReplicasMatchPrimary:
     """
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        shards = recorded.events.of(ReplicasCompared)
+        shards = [event.what for event in recorded.events.of(ReplicasCompared)]
         if not shards:
-            compares = recorded.record is not None and recorded.record.compares
-            why = (
-                "replicas were not compared with the primary at the end of the run, so it is "
-                "unknown whether their data matches"
-                if compares
-                else ("this run does not compare the data of the replicas with that of the primary")
-            )
-            return Verdict(valid=UNKNOWN, judged=compares, why=why)
-        findings = Findings(recorded)
-        for event in shards:
-            found = event.what
-            for each in found.differences:
-                time = event.time if each.time is None else each.time
-                findings.report(
-                    REPLICA_DIVERGED,
-                    key=each.key,
-                    nodes=[each.node, each.primary],
-                    time=time,
-                    cause=_cause(recorded, each, time),
-                    difference=each,
-                    leaderless=found.leaderless,
-                )
-            findings.count(REPLICA_DIVERGED, found.count - len(found.differences))
-        keys_on_primary = sum(event.what.held for event in shards)
-        replicas = sorted({name for event in shards for name in event.what.replicas})
-        evidence: dict[str, Any] = {
-            "keys": sum(event.what.keys for event in shards),
-            "held": keys_on_primary,
-            "replicas": replicas,
-            "looks": max(event.what.looks for event in shards),
-        }
-        if early := sum(event.what.early for event in shards):
-            evidence["early"] = early
-        if excused := sum((Counter(event.what.excused) for event in shards), Counter[str]()):
-            evidence["known_bugs"] = dict(excused)
-        if findings:
-            return _with_deadline(findings.verdict(evidence), recorded)
-        errors = [event.what.error for event in shards if event.what.error is not None]
-        if errors:
-            return Verdict(valid=UNKNOWN, why="; ".join(errors), evidence=evidence)
-        if not replicas and any(event.what.gone or not event.what.looks for event in shards):
-            why = "no replica was left to compare with the primary at the end of the run"
-            return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
-        if not keys_on_primary:
-            why = (
-                "the primary had none of this run's keys at the end, so comparing it with its "
-                "replicas proves nothing"
-            )
-            # An application may delete all its keys, so an empty primary does not make its run
-            # unknown.
-            is_application = bool(recorded.events.of(TrafficSeen))
-            return Verdict(valid=UNKNOWN, judged=not is_application, why=why, evidence=evidence)
-        reference = shards[0].what.primary if shards[0].what.leaderless else "the primary"
-        why = f"{replicas_match(replicas)} {reference} on {format_count(keys_on_primary, 'key')}"
-        if early:
-            why += f", and in {format_count(early, 'comparison')} during the run"
-        if excused:
-            why += f"; known differences of this version are excused: {', '.join(sorted(excused))}"
-        late = sum(event.what.late for event in shards)
-        if late:
-            longest = max(event.what.late_ms for event in shards) / 1000
-            why += (
-                f"; {format_count(late, 'key expires', 'keys expire')} up to "
-                f"{longest:.1f} s later on a "
-                f"replica: {RELATIVE_TTL_NOTE}"
-            )
-        return Verdict(
-            valid=True,
-            evidence={**evidence, "late": late},
-            why=why,
-            exemptions=exempt(Excuse.KNOWN_BUG, "violated", len(excused), "known bug"),
+            return _verdict_without_comparison(recorded)
+        findings = _find_divergence(recorded)
+        totals = _Totals.of(shards)
+        if findings:  # a difference is a violation even if another shard could not be compared
+            return _with_deadline(findings.verdict(totals.evidence()), recorded)
+        if (inconclusive := _inconclusive_verdict(recorded, shards, totals)) is not None:
+            return inconclusive
+        return _matching_verdict(shards, totals)
+
+
+class _Totals(NamedTuple):
+    """The fields of `ReplicasCompared`, combined over all shards."""
+
+    keys_queried: int
+    keys_on_primary: int
+    replicas: list[str]
+    rounds: int
+    comparisons_during_run: int
+    excused_by_bug: Counter[str]
+
+    @classmethod
+    def of(cls, shards: Sequence[ReplicasCompared]) -> _Totals:
+        return cls(
+            keys_queried=sum(shard.keys for shard in shards),
+            keys_on_primary=sum(shard.held for shard in shards),
+            replicas=sorted({name for shard in shards for name in shard.replicas}),
+            rounds=max(shard.looks for shard in shards),
+            comparisons_during_run=sum(shard.early for shard in shards),
+            excused_by_bug=sum((Counter(shard.excused) for shard in shards), Counter[str]()),
         )
+
+    def evidence(self) -> dict[str, Any]:
+        """Return the totals in the format of results.json."""
+        evidence: dict[str, Any] = {
+            "keys": self.keys_queried,
+            "held": self.keys_on_primary,
+            "replicas": self.replicas,
+            "looks": self.rounds,
+        }
+        if self.comparisons_during_run:
+            evidence["early"] = self.comparisons_during_run
+        if self.excused_by_bug:
+            evidence["known_bugs"] = dict(self.excused_by_bug)
+        return evidence
+
+
+def _verdict_without_comparison(recorded: Recorded) -> Verdict:
+    """Return an unknown verdict, which counts only if the run was meant to compare replicas."""
+    if recorded.record is not None and recorded.record.compares:
+        why = (
+            "replicas were not compared with the primary at the end of the run, so it is "
+            "unknown whether their data matches"
+        )
+        return Verdict(valid=UNKNOWN, judged=True, why=why)
+    why = "this run does not compare the data of the replicas with that of the primary"
+    return Verdict(valid=UNKNOWN, judged=False, why=why)
+
+
+def _find_divergence(recorded: Recorded) -> Findings:
+    """Return a violation for each difference, including those that the history only counts."""
+    findings = Findings(recorded)
+    for event in recorded.events.of(ReplicasCompared):
+        shard = event.what
+        for each in shard.differences:
+            time = event.time if each.time is None else each.time
+            findings.report(
+                REPLICA_DIVERGED,
+                key=each.key,
+                nodes=[each.node, each.primary],
+                time=time,
+                cause=_cause(recorded, each, time),
+                difference=each,
+                leaderless=shard.leaderless,
+            )
+        findings.count(REPLICA_DIVERGED, shard.count - len(shard.differences))
+    return findings
+
+
+def _inconclusive_verdict(
+    recorded: Recorded, shards: Sequence[ReplicasCompared], totals: _Totals
+) -> Verdict | None:
+    """Return an unknown verdict if finding no difference proves nothing; otherwise None.
+
+    That is so if a comparison failed, or had no replica or no key to compare.
+    """
+    evidence = totals.evidence()
+    errors = [shard.error for shard in shards if shard.error is not None]
+    if errors:
+        return Verdict(valid=UNKNOWN, why="; ".join(errors), evidence=evidence)
+    if not totals.replicas and any(shard.gone or not shard.looks for shard in shards):
+        why = "no replica was left to compare with the primary at the end of the run"
+        return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
+    if not totals.keys_on_primary:
+        why = (
+            "the primary had none of this run's keys at the end, so comparing it with its "
+            "replicas proves nothing"
+        )
+        # An application may delete all its keys, so an empty primary does not make its run unknown.
+        is_application = bool(recorded.events.of(TrafficSeen))
+        return Verdict(valid=UNKNOWN, judged=not is_application, why=why, evidence=evidence)
+    return None
+
+
+def _matching_verdict(shards: Sequence[ReplicasCompared], totals: _Totals) -> Verdict:
+    """Return a valid verdict that says what was compared, and which differences were tolerated."""
+    reference = shards[0].primary if shards[0].leaderless else "the primary"
+    keys, excused = format_count(totals.keys_on_primary, "key"), totals.excused_by_bug
+    why = f"{replicas_match(totals.replicas)} {reference} on {keys}"
+    if totals.comparisons_during_run:
+        why += (
+            f", and in {format_count(totals.comparisons_during_run, 'comparison')} during the run"
+        )
+    if excused:
+        why += f"; known differences of this version are excused: {', '.join(sorted(excused))}"
+    late = sum(shard.late for shard in shards)
+    if late:
+        longest_s = max(shard.late_ms for shard in shards) / 1000
+        why += (
+            f"; {format_count(late, 'key expires', 'keys expire')} up to {longest_s:.1f} s later "
+            f"on a replica: {RELATIVE_TTL_NOTE}"
+        )
+    return Verdict(
+        valid=True,
+        evidence={**totals.evidence(), "late": late},
+        why=why,
+        exemptions=exempt(Excuse.KNOWN_BUG, "violated", len(excused), "known bug"),
+    )
 
 
 def _with_deadline(verdict: Verdict, recorded: Recorded) -> Verdict:

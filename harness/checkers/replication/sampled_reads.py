@@ -13,7 +13,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from harness.account.faults import Faults
-from harness.checkers.findings import Findings, Row, violation_count
+from harness.checkers.finding_table import Row
+from harness.checkers.findings import Findings, violation_count
 from harness.checkers.replication.replica_reads import (
     Converged,
     FinalReads,

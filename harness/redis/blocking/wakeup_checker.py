@@ -14,7 +14,8 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from harness.account.faults import Faults
-from harness.checkers.findings import Findings, Row
+from harness.checkers.finding_table import Row
+from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.faults import FaultFacts, Tag
 from harness.history.operations import Pair

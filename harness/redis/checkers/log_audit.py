@@ -104,68 +104,46 @@ class LogAudit:
         self._beside = workload.beside if isinstance(workload, HasAccompanyingEffects) else None
 
     def check(self, recorded: Recorded, /) -> Verdict:
+        shards = [event.what for event in recorded.events.of(Digests)]
+        if why := _why_log_is_missing(shards):
+            return Verdict(valid=UNKNOWN, why=why)
         log = [entry for event in recorded.events.of(LogRead) for entry in event.what.entries]
-        digest_events = recorded.events.of(Digests)
-        if not digest_events:
-            return Verdict(
-                valid=UNKNOWN,
-                why=(
-                    "the transaction log was not read at the end of the run, so it could not be "
-                    "compared with the history"
-                ),
-            )
-        shards = [event.what for event in digest_events]
-        failed = [digests.error for digests in shards if digests.error is not None]
-        if failed:
-            return Verdict(valid=UNKNOWN, why=f"the transaction log could not be read: {failed[0]}")
         logged, findings = _LogIndex(log), Findings(recorded)
-        checked, examples = self._check_operations(findings, recorded, logged)
+        writes, examples = self._check_operations(findings, recorded, logged)
         self._check_sampled_reads(findings, recorded, logged)
         self._check_commit_times(findings, recorded)
-        problems = findings.summary()
-        violation_count = findings.counts.total()
+        # Violations in the history are only counted, whereas each differing copy is described.
+        history_problems, history_violations = findings.summary(), findings.counts.total()
+        state_problems = self._check_digests(findings, recorded, shards)
+        entries = sum(digests.entries for digests in shards) or len(log)
+        evidence: dict[str, Any] = {
+            "entries": entries,
+            "effects": len(logged.entry_of) + logged.repeats.total(),
+            "wrong": history_violations,
+            "examples": examples[:MAX_EXAMPLES],
+            "digests": msgspec.to_builtins(shards),
+        }
+        if different := _describe_different_keys(shards):
+            evidence["different_keys"] = different
+        if findings:
+            why = "; ".join([*history_problems, *state_problems])
+            return Verdict(valid=False, why=why, evidence={**evidence, **findings.evidence()})
+        if why := _why_log_replicas_are_unchecked(shards):
+            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+        why = _describe_agreement(shards, writes, entries)
+        return Verdict(valid=True, why=why, evidence=evidence)
+
+    def _check_digests(
+        self, findings: Findings, recorded: Recorded, shards: Sequence[Digests]
+    ) -> list[str]:
+        """Report the copies of the data that differ from the log, and return their descriptions."""
         damaged = {str(each.details.get("file")) for each in Faults.of(recorded)}
         differing = [
             what for digests in shards for what in self._digest_mismatches(digests, damaged)
         ]
         for each in differing:
             findings.report(STATE_DIFFERS, difference=each)
-        evidence: dict[str, Any] = {
-            "entries": sum(digests.entries for digests in shards) or len(log),
-            "effects": len(logged.entry_of) + logged.repeats.total(),
-            "wrong": violation_count,
-            "examples": examples[:MAX_EXAMPLES],
-            "digests": msgspec.to_builtins(shards),
-        }
-        if different := [
-            f"{k.holder}, {_describe_difference(k)}" for shard in shards for k in shard.keys
-        ]:
-            evidence["different_keys"] = different
-        if findings:
-            why = "; ".join([*problems, *differing])
-            return Verdict(valid=False, why=why, evidence={**evidence, **findings.evidence()})
-        for digests in shards:
-            unread = [az for az, entries in digests.copies.items() if not entries]
-            if unread or (len(digests.copies) > 1 and not digests.compared):
-                source = ", ".join(unread) if unread else "more than one log replica"
-                why = (
-                    f"no transaction log entry was read from {source}, so it is unknown whether "
-                    "the replicas of the log agree"
-                )
-                return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
-        agree = (
-            f"the outcomes that clients saw for {format_count(checked, 'write')} agree with the "
-            f"{format_count(evidence['entries'], 'entry', 'entries')} of the transaction log"
-        )
-        if not checked:  # the workload does not say which writes to expect in the log
-            agree = (
-                f"the transaction log has {format_count(evidence['entries'], 'entry', 'entries')}"
-            )
-        holders = format_count(sum(len(digests.nodes) for digests in shards), "node")
-        if snapshots := sum(len(digests.snapshots) for digests in shards):
-            holders += f" and {format_count(snapshots, 'snapshot')}"
-        why = f"{agree}; replaying the log reproduces the data of {holders}"
-        return Verdict(valid=True, why=why, evidence=evidence)
+        return differing
 
     def _check_operations(
         self, findings: Findings, recorded: Recorded, logged: _LogIndex
@@ -318,6 +296,64 @@ class LogAudit:
             )
         problems += digests.moved_wrong
         return problems
+
+
+def _why_log_is_missing(shards: Sequence[Digests]) -> str | None:
+    """Return why the log of some shard was not read, or None if all logs were.
+
+    Against an incomplete log, committed writes would appear to be missing.
+    """
+    if not shards:
+        return (
+            "the transaction log was not read at the end of the run, so it could not be "
+            "compared with the history"
+        )
+    for digests in shards:
+        if digests.error is not None:
+            return f"the transaction log could not be read: {digests.error}"
+    return None
+
+
+def _why_log_replicas_are_unchecked(shards: Sequence[Digests]) -> str | None:
+    """Return why the replicas of a shard's log could differ unnoticed, or None.
+
+    Their agreement is shown only if each replica returned entries and, where there are several
+    replicas, some entry was read from more than one.
+    """
+    for digests in shards:
+        unread = [zone for zone, entries in digests.copies.items() if not entries]
+        if unread:
+            source = ", ".join(unread)
+        elif len(digests.copies) > 1 and not digests.compared:
+            source = "more than one log replica"
+        else:
+            continue
+        return (
+            f"no transaction log entry was read from {source}, so it is unknown whether "
+            "the replicas of the log agree"
+        )
+    return None
+
+
+def _describe_agreement(shards: Sequence[Digests], writes: int, entries: int) -> str:
+    """Describe a passed audit of `writes` attempted writes against a log of `entries` entries."""
+    log_size = format_count(entries, "entry", "entries")
+    if writes:
+        agreement = (
+            f"the outcomes that clients saw for {format_count(writes, 'write')} agree with the "
+            f"{log_size} of the transaction log"
+        )
+    else:  # the workload does not say which writes to expect in the log
+        agreement = f"the transaction log has {log_size}"
+    holders = format_count(sum(len(digests.nodes) for digests in shards), "node")
+    if snapshots := sum(len(digests.snapshots) for digests in shards):
+        holders += f" and {format_count(snapshots, 'snapshot')}"
+    return f"{agreement}; replaying the log reproduces the data of {holders}"
+
+
+def _describe_different_keys(shards: Sequence[Digests]) -> list[str]:
+    """Describe each recorded key in which a node or a snapshot differs from the log."""
+    return [f"{key.holder}, {_describe_difference(key)}" for each in shards for key in each.keys]
 
 
 def _is_keyed(value: Any) -> bool:

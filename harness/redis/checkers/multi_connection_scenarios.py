@@ -19,7 +19,8 @@ from typing import Any, Final, NamedTuple
 from harness.account.faults import Faults
 from harness.account.promotions import terms_of_primaries
 from harness.checkers.datatypes.expiry import ClockErrors, unknown_if_migrations_explain
-from harness.checkers.findings import Findings, Row
+from harness.checkers.finding_table import Row
+from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN as UNDECIDED
 from harness.checkers.verdict import Verdict
 from harness.history.dialogues import HANG_UP, StepResult, steps_of, transcript_of
