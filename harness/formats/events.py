@@ -27,7 +27,7 @@ from harness.formats.history_builder import (
     Line,
 )
 from harness.formats.log_records import join_polls, messages
-from harness.formats.porcupine import NEVER_RETURNED
+from harness.formats.porcupine_records import NEVER_RETURNED
 from harness.formats.record_fields import Row
 from harness.formats.scalars import EXACT, Time, add_times
 from harness.history.columns import freeze

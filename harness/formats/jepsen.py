@@ -27,7 +27,7 @@ from harness.formats import (
     kafka,
     log_records,
     missing_results,
-    porcupine,
+    porcupine_records,
     scalars,
 )
 from harness.formats.fields import JEPSEN_EXCEPTION, SAMPLE_RECORDS, is_nemesis
@@ -295,12 +295,12 @@ def _build_source(
             lines.append(line)
     source.records, source.lines = records, lines
     missing_results.fill_in(source)
-    porcupine.join_events(source)
+    porcupine_records.join_events(source)
     etcd.translate(source)
     if any(name.encode() in data for name in kafka.EXTRA_FIELDS):
         kafka.translate(source)
     flatten_nested_fields(source, options)
-    porcupine.name_operations(source, options)
+    porcupine_records.name_operations(source, options)
     return source
 
 

@@ -48,12 +48,12 @@ def test_the_remaining_keys_get_a_smaller_budget_once_a_key_is_refuted(
 ) -> None:
     seen = []
 
-    def refute_first_key(problem: Problem) -> deciders.OutcomesByKey:
-        return {0: deciders.Outcome(False, "first")}
+    def refute_first_key(problem: Problem) -> deciders.KeyOutcomesByKey:
+        return {0: deciders.KeyOutcome(False, "first")}
 
-    def record_budget(problem: Problem) -> deciders.OutcomesByKey:
+    def record_budget(problem: Problem) -> deciders.KeyOutcomesByKey:
         seen.append((len(problem.keys), problem.budget.configurations))
-        return dict(enumerate([deciders.Outcome(True, "last")] * len(problem.keys)))
+        return dict(enumerate([deciders.KeyOutcome(True, "last")] * len(problem.keys)))
 
     rows = (
         deciders.Decider(object, refute_first_key, work=1),
@@ -77,9 +77,9 @@ def test_a_subclass_of_a_builtin_model_keeps_the_full_search_budget(
 
     seen = []
 
-    def record_budget(problem: Problem) -> deciders.OutcomesByKey:
+    def record_budget(problem: Problem) -> deciders.KeyOutcomesByKey:
         seen.append(problem.budget.configurations)
-        return {0: deciders.Outcome(True, "last")}
+        return {0: deciders.KeyOutcome(True, "last")}
 
     rows = [*deciders.DECIDERS[:7], deciders.Decider(object, record_budget)]
     assert deciders.ListQueue in [row.of for row in rows]
