@@ -24,7 +24,7 @@ class FloatDurations:
 
     def __init__(self, rows: Sequence[Row]) -> None:
         self._starts: dict[float, Time] = {}
-        if not any(map(_has_float_duration, rows)):
+        if not _has_float_durations(rows):
             return
         for row in rows:
             as_float, start = _start_as_float(row), row.time("start")
@@ -45,12 +45,24 @@ class FloatDurations:
         return self._starts.get(start + float(in_unit_of_start), exact_end)
 
 
-def _has_float_duration(row: Row) -> bool:
-    duration = row.recorded_time("duration") if "duration" in row.fields.roles else None
-    if not isinstance(duration, Decimal):
-        return False
-    scaled = EXACT.scaleb(duration, DURATION_PLACES)
-    return scaled != int(scaled)
+def _has_float_durations(rows: Sequence[Row]) -> bool:
+    """Return whether some duration has more decimal places than a clock would supply.
+
+    That is more than `DURATION_PLACES`, or more than any start in the same unit. The difference of
+    two floats needs more places than the shortest text that identifies either float.
+    """
+    timed = [row for row in rows if row.value("end") is None and row.value("duration") is not None]
+    longest = max((_places(row, "duration") for row in timed), default=0)
+    if longest == 0 or longest > DURATION_PLACES:
+        return longest > 0
+    units = timed[0].fields.units
+    is_same_unit = units.get("start", 1) == units.get("duration", 1)
+    return is_same_unit and longest > max(_places(row, "start") for row in timed)
+
+
+def _places(row: Row, role: str) -> int:
+    time = row.recorded_time(role)
+    return -int(EXACT.normalize(time).as_tuple().exponent) if isinstance(time, Decimal) else 0
 
 
 def _start_as_float(row: Row) -> float | None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import chain
+from itertools import chain, pairwise
 from typing import Any, Final
 
 from harness.errors import HistoryError
@@ -35,7 +35,6 @@ def join_events(source: RecordSource) -> None:
     operations: list[Record] = []
     lines: list[int] = []
     pending: dict[str, Record] = {}
-    has_overlaps = False
     for position, (line, event) in enumerate(zip(source.lines, source.records, strict=True)):
         others = dict(event)  # such as an error, which the reader of records uses or reports
         kind, value = others.pop(names["kind"], None), others.pop(names["value"], None)
@@ -48,7 +47,6 @@ def join_events(source: RecordSource) -> None:
             stated = {name: each for name, each in others.items() if each is not None}
             pending.pop(event_id).update(stated, Output=value, Return=position)
             continue
-        has_overlaps = has_overlaps or bool(pending)
         pending[event_id] = {
             "ClientId": client,
             "Input": value,
@@ -63,14 +61,23 @@ def join_events(source: RecordSource) -> None:
         "Porcupine's call and return events are joined by their id; the Value of a call is read "
         "as Input, and that of a return as Output"
     )
-    # Porcupine needs no client ids, so many programs leave them all at 0.
-    if has_overlaps and len({str(each["ClientId"]) for each in operations}) == 1:
+    if "clientid" not in names or _has_unset_clients(operations):
         for operation in operations:
             del operation["ClientId"]
         source.notes.append(
             "the events do not distinguish clients, so each operation has a client of its own, "
             "which is numbered by the position of its call"
         )
+
+
+def _has_unset_clients(operations: Sequence[Record]) -> bool:
+    """Return whether all operations have one client id, although some overlap.
+
+    Porcupine needs no client ids, so many programs leave them all at 0.
+    """
+    if len({str(each["ClientId"]) for each in operations}) > 1:
+        return False
+    return any(one["Return"] > other["Call"] for one, other in pairwise(operations))
 
 
 def _event_fields(records: Sequence[Record]) -> dict[str, str] | None:

@@ -28,7 +28,7 @@ _FLOAT_DIGITS: Final = 15  # a float distinguishes all numbers with this many di
 _MAX_TIME_EXPONENT: Final = 400
 # Python's operators round a `Decimal` to 28 digits. This context holds the sum of any two times.
 EXACT: Final = Context(prec=DIGITS_MAX + 3 * _MAX_TIME_EXPONENT, rounding=ROUND_HALF_UP)
-# A duration with more decimal places is the difference of two floats, and is rounded.
+# A duration with more decimal places is a difference of floats (`float_durations`), and is rounded.
 DURATION_PLACES: Final = 12
 SECOND_EXPONENT: Final = 9  # a second has 10**9 nanoseconds
 

@@ -54,6 +54,15 @@ def test_a_single_client_keeps_its_session(tmp_path, kinds):
     assert check(tmp_path, events, "strong-session-serializable").verdict.valid is False
 
 
+def test_a_call_that_never_returns_does_not_end_a_session(tmp_path):
+    steps = ([["append", "x", 1]], [["append", "x", 1]], [["r", "x", None]], [["r", "x", []]])
+    events = [{"Kind": False, "Id": 9, "Value": [["append", "y", 1]]}]
+    events += [{"Kind": n % 2 == 1, "Id": n // 2, "Value": value} for n, value in enumerate(steps)]
+    assert check(tmp_path, events, "strong-session-serializable").verdict.valid is True
+    events = [event | {"ClientId": 0} for event in events]
+    assert check(tmp_path, events, "strong-session-serializable").verdict.valid is False
+
+
 def test_inputs_may_have_names_and_outputs_may_be_plain_values(tmp_path):
     events = [
         {"kind": "call", "id": 0, "value": {"op": "write", "value": 1}},

@@ -3,7 +3,7 @@
 import json
 import random
 import re
-from itertools import pairwise
+from itertools import pairwise, product
 
 import pytest
 from msgspec.structs import replace
@@ -226,8 +226,16 @@ def test_nanoseconds_order_seconds_since_1970(
     assert check_file(path, REGISTER).verdict.valid is False
 
 
-@pytest.mark.parametrize("clock", [0.1, 5.0, 259200.0, 1715938200.0])
-@pytest.mark.parametrize("names", [("start", "duration", 1), ("start_s", "latency_ms", 1000)])
+@pytest.mark.parametrize(
+    ("clock", "names"),
+    [
+        *product(
+            [0.1, 5.0, 259200.0, 1715938200.0],
+            [("start", "duration", 1), ("start_s", "latency_ms", 1000)],
+        ),
+        (1715938200e3, ("start_ms", "duration_ms", 1)),
+    ],
+)
 def test_a_difference_of_floats_ends_where_the_next_operation_starts(tmp_path, clock, names):
     rng, (start, duration, scale), records = random.Random(clock), names, []
     for record in sequential():

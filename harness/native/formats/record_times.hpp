@@ -68,9 +68,9 @@ class TimeParser {
   // Takes the text before and after a date's seconds. Returns nanoseconds, or -1 if it is invalid.
   using ParseMinute = std::function<int64_t(std::string_view, std::string_view)>;
 
-  int places = 0;                    // of every `Time`; final once `form` has seen all cells
-  bool has_fraction = false;         // whether `parse` has seen a number that is not whole
-  bool has_float_durations = false;  // whether `form` has seen a duration that must be rounded
+  int places = 0;                         // of every `Time`; final once `form` has seen all cells
+  bool has_fraction = false;              // whether `parse` has seen a number that is not whole
+  bool has_fractional_durations = false;  // among the cells that `form` has seen
 
   TimeParser(char delimiter, int duration_places, ParseMinute parse_minute)
       : delimiter_(delimiter),
@@ -80,7 +80,7 @@ class TimeParser {
   Form form(std::string_view cell, bool is_duration) {
     std::optional<Decimal> number = parse_number(cell);
     if (number && is_duration) {
-      has_float_durations |= number->places > duration_places_;
+      has_fractional_durations |= number->places > 0;
       number->round_to(duration_places_);
     }
     if (number) places = std::max(places, number->places);
@@ -97,6 +97,13 @@ class TimeParser {
     }
     if (auto date = parse_date(cell)) return shifted(*date, places);
     throw UnsupportedInput();
+  }
+
+  int duration_places() const { return duration_places_; }
+
+  // Returns the decimal places of a number; 0 for a date.
+  int places_of(std::string_view cell) const {
+    return parse_number(cell).value_or(Decimal()).places;
   }
 
   // Returns the double that is nearest to a number times 10^`exponent`; NaN for a date.

@@ -79,7 +79,9 @@ class Translator {
   struct Floats {
     double start, end;  // NaN if the time was not a float
   };
-  std::vector<Floats> floats_;  // by operation, if the durations are differences of floats
+  std::vector<Floats> floats_;  // by operation, if the durations may be differences of floats
+  int start_places_ = 0, duration_places_ = 0;  // the maximum, in the rows with a duration
+  bool is_same_unit_ = true;
 
   Interval& start(const Row& row, uint32_t process, Time time) {
     Interval& op = out_->ops.emplace_back();
@@ -96,7 +98,7 @@ class Translator {
     op.last_line = each.row.line;
     if (end.field >= 0) op.end = times_.parse(each.row, end) + (end.is_duration ? time : 0);
     if (op.end < op.start) throw UnsupportedInput();
-    if (times_.has_float_durations) add_floats(each.row, *shapes_[each.shape].row);
+    if (times_.has_fractional_durations) add_floats(each.row, *shapes_[each.shape].row);
     fill(op, each, nullptr);
   }
 
@@ -107,12 +109,17 @@ class Translator {
     if (form.end.is_duration) {
       int exponent = form.end.exponent - form.start.exponent;
       ended = began + times_.as_float(row.cell(form.end.field), exponent);
+      start_places_ = std::max(start_places_, times_.places_of(row.cell(form.start.field)));
+      duration_places_ = std::max(duration_places_, times_.places_of(row.cell(form.end.field)));
+      is_same_unit_ = exponent == 0;
     }
     floats_.push_back({began, ended});
   }
 
   // `harness.formats.float_durations` explains this.
   void move_ends_to_equal_floats() {
+    bool exceeds_starts = is_same_unit_ && duration_places_ > start_places_;
+    if (duration_places_ <= times_.duration_places() && !exceeds_starts) return;
     std::vector<Interval>& ops = out_->ops;
     std::vector<uint32_t> by_start;
     for (size_t i = 0; i < floats_.size(); i++)
