@@ -152,7 +152,7 @@ def _explaining_promotion(
     exposed_by: str | None,
     span: tuple[int, int],
 ) -> Cause | None:
-    """Return the promotion of another node that falls within a counterexample, if any.
+    """Return the promotion or restart of a primary that falls within a counterexample, if any.
 
     The arguments are those of `likely_cause`. The first of these explanations that applies is used:
 

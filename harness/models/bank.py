@@ -132,8 +132,8 @@ def _is_legal_first_read(accounts: frozenset[Any], snapshot: frozenset[Any]) -> 
     initial = {account: seen.get(account, 0) - change for account, change, _, _ in accounts}
     if any(revealed not in (None, initial[account]) for account, _, _, revealed in accounts):
         return False
-    lowest = {account: initial[account] + change for account, _, change, _ in accounts}
-    is_overdrawn = min((seen | lowest).values(), default=0) < 0
+    lowest_balances = {account: initial[account] + lowest for account, _, lowest, _ in accounts}
+    is_overdrawn = min((seen | lowest_balances).values(), default=0) < 0
     return not is_overdrawn
 
 

@@ -615,10 +615,10 @@ def _failure_position(entries: KeyEntries, outcome: KeyOutcome, reported: Sequen
     That is the completion that could not be linearized. Failing that, it is the last completion of
     the `reported` operations, or of all operations if none is reported, or OPEN if there is none.
     """
-    stuck = entries[outcome.stuck] if outcome.stuck >= 0 else None
+    stuck: Entry | None = entries[outcome.stuck] if outcome.stuck >= 0 else None
     if stuck is not None and stuck.ret != OPEN:
         return stuck.ret
-    suspects = (entries[i] for i in reported) if reported else entries
+    suspects: Iterable[Entry] = (entries[i] for i in reported) if reported else entries
     return max((e.ret for e in suspects if e.ret != OPEN), default=OPEN)
 
 

@@ -282,12 +282,12 @@ class Transcriber:
         self, keys: Command, databases: Command, writes: bool, meets_expired: bool
     ) -> tuple[bytes, bytes]:
         """Return the commands before and after a step. Four marks delimit its transcript."""
-        watches, separator = bool(keys) and WATCH not in self.lacking, [_PUBLISH]
-        separator *= self._has_messages
+        watches = bool(keys) and WATCH not in self.lacking
+        separator = [_PUBLISH] if self._has_messages else []
         before: list[Command] = [(b"WATCH", *keys)] if watches else []
         if keys and not meets_expired:
             before.append((b"EXISTS", *keys))  # makes the server track the keys
-        reads = [read for key in keys * writes for read in self._reads_of(key, databases)]
+        reads = [read for key in keys if writes for read in self._reads_of(key, databases)]
         after = _ECHO, *separator, *([_MULTI, _EXEC] if watches else []), _ECHO, *reads, _ECHO
         return self._pack(*before, *separator, _ECHO), self._pack(*after)
 

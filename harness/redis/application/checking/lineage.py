@@ -427,7 +427,7 @@ def _rename_epoch(epoch: Epoch, node: str, *, promoted: int) -> None:
     """Give an epoch's server a new name, and keep its other names as aliases.
 
     Clients may have used the new name since the time `promoted`, so the epoch is extended back to
-    that time, by less than the skew between polls.
+    that time if the gap is less than the skew between polls.
     """
     epoch.node, epoch.aliases = node, tuple(name for name in epoch.names if name != node)
     if promoted > epoch.since - POLL_SKEW_NS:

@@ -114,7 +114,7 @@ class Round:
             self._transaction: rng.choice((0, 0, 3, 15)),
             self._script: 10 if self._uses_functions else rng.choice((0, 0, 3, 15)),
             self._select: 3 if values.databases > 1 else 0,
-            self._expire_lazily: rng.choice((0, 2)) * values.short_ttls,
+            self._expire_lazily: rng.choice((0, 2) if values.short_ttls else (0, 0)),
             self._dump: 3 if self._uses_dumps or self._uses_functions else 0,
         }
         self._ttl_share = rng.choice((0.0, 0.3, 0.9))

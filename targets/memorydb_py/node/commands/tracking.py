@@ -137,7 +137,9 @@ def _client_trackinginfo(node: Node, session: Connection, command: Command) -> N
         "off" if session.tracking is None else "on",
         "bcast" if tracking.prefixes else "",
         tracking.mode,
-        {"optin": "caching-yes", "optout": "caching-no"}.get(tracking.mode, "") * tracking.turned,
+        {"optin": "caching-yes", "optout": "caching-no"}.get(tracking.mode, "")
+        if tracking.turned
+        else "",
         "noloop" if tracking.noloop else "",
         "broken_redirect" if tracking.broken else "",
     )
