@@ -22,7 +22,7 @@ from harness.errors import HistoryError
 from harness.formats import field_names
 from harness.formats.completions import WRITE_OPERATIONS
 from harness.formats.fields import JEPSEN_EXCEPTION, JEPSEN_FIELDS, SAMPLE_RECORDS, FieldMap
-from harness.formats.history_builder import SORTED_BY_TIME_NOTE, nil_reads_note
+from harness.formats.history_builder import SORTED_BY_TIME_NOTE, nil_reads_note, parse_process
 from harness.formats.layout import FieldOptions, Layout, RecordSource
 from harness.formats.records import INTERPRETED_OPERATIONS, add_fields_to_layout
 from harness.formats.text import check_line_lengths
@@ -224,8 +224,10 @@ class LazyEventHistory(LazyHistory):
         # harness's additional fields with another meaning.
         if self._fields is not None:
             fields = {name: fields[name] for name in self._fields if name in fields}
-            if fields.get("error") is not None:
-                fields["error"] = str(fields["error"])
+            fields["process"] = parse_process(fields["process"])
+            error = fields.pop("error", None)
+            if error is not None and fields["type"] != "invoke":
+                fields["error"] = str(error)
         fields["index"] = index
         if not self.text.is_timed or "time" not in fields:
             fields["time"] = 0 if self.text.is_timed else index

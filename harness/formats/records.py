@@ -124,7 +124,8 @@ def _convert_events(
                     continue
             elif kind == "info" and f != "read" and value is not None and value != argument:
                 return None
-        ops.append(Op(len(ops), time, kind, process, f, value, line.error))
+        error = None if kind == "invoke" else line.error
+        ops.append(Op(len(ops), time, kind, process, f, value, error))
     return ops
 
 

@@ -38,6 +38,20 @@ def event(kind, process, f, value=None, **more):
     return {"type": kind, "process": process, "f": f, "value": value, **more}
 
 
+@pytest.mark.parametrize("reply", ["OK", None])
+@pytest.mark.parametrize("key", [{}, {"key": "x"}])
+def test_the_acknowledgement_of_a_synonym_is_not_its_value(check, reply, key):
+    events = [
+        event("invoke", 0, "SET", 1, **key),
+        event("ok", 0, "SET", reply, **key),
+        event("invoke", 0, "GET", **key),
+        event("ok", 0, "GET", 1, **key),
+    ]
+    assert check(events)[0] == 0
+    events[-1]["value"] = "OK"
+    assert check(events)[0] == 1
+
+
 def test_a_request_may_be_nested_under_call(check):
     records = [
         {"client": 1, "call": {"op": "write", "value": 1}, "invoke_ns": 1, "return_ns": 2},

@@ -7,9 +7,9 @@ are also the operations of the hash model, and `put` and `get` are the operation
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from typing import Final
+from typing import Any, Final
 
-from harness.formats.completions import is_transaction
+from harness.formats.completions import WRITE_OPERATIONS, is_transaction, match_completion
 from harness.history import NEMESIS, History
 
 DELETES: Final = frozenset({"del", "delete"})  # these operations are translated to a write of nil
@@ -48,6 +48,7 @@ def translations(names: Collection[str], model: str, *, has_lists: bool) -> Mapp
 
 def translate(history: History, new_names: Mapping[str, str], *, keyed: bool) -> None:
     """Rename the operations of a history in place."""
+    invoked: dict[int | str, Any] = {}  # by process
     for op in history:
         if op.f in new_names and op.process != NEMESIS and not is_transaction(op.value):
             if op.f.lower() in DELETES:  # the recorded result is just a count of deleted keys
@@ -55,3 +56,9 @@ def translate(history: History, new_names: Mapping[str, str], *, keyed: bool) ->
                 key = op.value[0] if type(op.value) is list and op.value else op.value
                 op.value = [key, None] if has_key else None
             op.f = new_names[op.f]
+            if op.type == "invoke":
+                invoked[op.process] = op.value
+            elif op.type == "ok" and op.f in WRITE_OPERATIONS:
+                # The reader did not know that SET is a write, whose reply OK is not its value.
+                argument = invoked.pop(op.process, None)
+                op.value = match_completion(op.f, argument, op.value, keyed=keyed).value
