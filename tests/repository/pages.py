@@ -7,7 +7,6 @@ Above a shell block:
     not run: REASON           The block needs something that tests do not have.
     not run (TEXT): REASON    The same, for the commands of the block that contain TEXT.
     tested by: FILE::TEST     The block needs a deployment, on which that test runs it in CI.
-    nightly (TEXT): REASON    CI omits the commands that contain TEXT, which another page runs.
     verdicts: invalid valid   The expected verdicts, one for each run or check.
     time limit: 6             The expected results hold in runs this short. `full`: run as written.
     time limit: night         The results need long runs, so only `make nightly` checks them.
@@ -59,7 +58,6 @@ MARKS = {
     "replace",
     "file",
     "output",
-    "nightly",
 }
 BLOCK = re.compile(r"^((?:<!--.*-->\n)*)```(\S*)\n((?s:.*?))^```$", re.MULTILINE)
 MARK = re.compile(r"<!-- ([a-z ]+?)(?: \((.+?)\))?(?:: (.+))? -->")
@@ -116,9 +114,6 @@ class Block:
         return not any(
             mark.name in ("not run", "tested by") and mark.scope in command for mark in self.marks
         )
-
-    def is_nightly(self, command: str) -> bool:
-        return any(mark.name == "nightly" and mark.scope in command for mark in self.marks)
 
 
 def blocks(page: str) -> list[Block]:

@@ -291,11 +291,9 @@ def run_shell_block(reader: PageRunner, block: Block, *, in_full: bool) -> bool:
     for command in block.values("before"):
         assert reader.execute(command) == 0, f"{block.where}: {command}"
     for command in commands:
-        expected = verdicts.pop(0) if verdicts and has_verdict(command) else None
-        if block.is_nightly(command) and not in_full:
-            continue
         code = reader.execute(shorten_command(command, time_limit))
         failure = f"{block.where}: {command}\n{reader.output}"
+        expected = verdicts.pop(0) if verdicts and has_verdict(command) else None
         if expected and check_results:
             assert code == EXIT_CODES[expected], failure
             assert expected in (printed_verdict(reader.output), *reader.output.split()), failure
@@ -359,9 +357,7 @@ def page_test_cases() -> Iterator[object]:
         in_full = {
             block.where
             for block in shell
-            if block.values("shortened")
-            or block.values("nightly")
-            or block.values("time limit") not in ([], ["full"])
+            if block.values("shortened") or block.values("time limit") not in ([], ["full"])
         }
         if in_full:
             yield pytest.param(page, in_full, id=f"{page} in full", marks=pytest.mark.soak)
@@ -450,7 +446,6 @@ def test_ci_runs_the_main_command_of_a_guide(page: str) -> None:
     assert not [block.where for block, _ in calls if block.values("time limit") == ["night"]]
     block, command = calls[0]
     assert block.is_run(command) or block.values("tested by"), f"{block.where} must run"
-    assert not block.is_nightly(command), f"{block.where} must run in CI"
     for test in block.values("tested by"):
         file, function = test.split("::")
         source = (ROOT / file).read_text()
