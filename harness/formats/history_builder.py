@@ -103,7 +103,8 @@ class HistoryBuilder:
                     f"operation from line {self._in_flight[process][0]} is still in flight"
                 )
             self._in_flight[process] = line, len(self._ops)
-            if f in WRITE_OPERATIONS and self._without_key(value) is None:
+            # Case is ignored, because a synonym such as SET is renamed only afterwards.
+            if (f or "").lower() in WRITE_OPERATIONS and self._without_key(value) is None:
                 self._writes_without_value[len(self._ops)] = line
             invocation = self._append("invoke", process, f or "txn", value, time, None)
             if final:

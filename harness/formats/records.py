@@ -95,7 +95,7 @@ def _convert_events(
             if keyed and (type(value) is not list or len(value) != 2 or value[1] is None):
                 if f != "read":
                     return None
-            elif value is None and f in WRITE_OPERATIONS:
+            elif value is None and f.lower() in WRITE_OPERATIONS:
                 return None
             in_flight[process] = len(ops)
         else:

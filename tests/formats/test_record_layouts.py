@@ -52,6 +52,13 @@ def test_the_acknowledgement_of_a_synonym_is_not_its_value(check, reply, key):
     assert check(events)[0] == 1
 
 
+def test_an_indeterminate_synonym_without_a_value_may_explain_any_read(check):
+    events = [event(kind, 1, "SET", 1) for kind in ("invoke", "ok")]
+    events += [event("invoke", 1, "GET"), event("ok", 1, "GET", 7)]
+    assert check(events)[0] == 1
+    assert check([event("invoke", 0, "SET"), event("info", 0, "SET"), *events])[0] == 2
+
+
 def test_a_request_may_be_nested_under_call(check):
     records = [
         {"client": 1, "call": {"op": "write", "value": 1}, "invoke_ns": 1, "return_ns": 2},
