@@ -39,6 +39,7 @@ gc.set_threshold(50_000, 20, 100)
 for package in Path(__file__).parent.glob("support/*/__init__.py"):
     pytest.register_assert_rewrite(f"tests.support.{package.parent.name}")
 pytest_plugins = (
+    "tests.support.cpu_time",
     "tests.support.deadline",
     "tests.support.failed_runs",
     "tests.support.nightly_only",
