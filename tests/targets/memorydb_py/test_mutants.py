@@ -23,8 +23,6 @@ CASES = [
     for name, each in MUTANTS.items()
 ]
 NIGHTLY = [each._replace(marks=[*each.marks, pytest.mark.soak]) for each in CASES]
-# CI runs every test that detects a mutant, but verifies the detection only for every fourth mutant.
-SAMPLED = [(NIGHTLY if index % 4 else CASES)[index] for index in range(len(CASES))]
 CONTROLS = [CASES[0], *NIGHTLY[1:]]
 
 
@@ -73,7 +71,7 @@ def run_mutant(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunMutant]:
 
 @pytest.mark.system
 @pytest.mark.xdist_group("mutants")
-@pytest.mark.parametrize("mutant", SAMPLED)
+@pytest.mark.parametrize("mutant", CASES)
 def test_a_mutant_fails_its_test(run_mutant: RunMutant, mutant: Mutant) -> None:
     outcome = run_mutant(mutant)
     if outcome.status == "skipped":
