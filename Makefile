@@ -1,7 +1,8 @@
 # make run: set up and run the main job. make check: lint and types.
 # make test: the fast unit tests and tests/test_end_to_end.py.
 # make test-all: also simulated and real clusters, containers, SSH, browsers and packaging.
-# make nightly: explore with fresh seeds. make lock: update the pinned versions.
+# make nightly FOR=30m: further cases and fresh seeds. make coverage: measure branch coverage.
+# make lock: update the pinned versions.
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
@@ -28,54 +29,42 @@ test: $(VENV)/installed-test
 test-all:
 	@$(MAKE) --keep-going --jobs=1 test test-simulated test-real
 
+# Every worker collects all files that it is given, so one process first lists those of the stage.
+# After an error in any file the list is empty, and the stage collects all files and reports it.
+STAGE_FILES = $$(listed=$$($(BIN)/python -m pytest --collect-only -qq -m '$(STAGE)') && \
+  echo "$$listed" | sed -n 's/: [0-9]*$$//p')
+
+test-simulated: STAGE := (build or (slow or system) and not real) and not soak
 test-simulated: $(VENV)/installed-test
-	$(PYTEST) --numprocesses=$(CPUS) -m '(build or (slow or system) and not real) and not soak'
+	$(PYTEST) --numprocesses=$(CPUS) -m '$(STAGE)' $(STAGE_FILES)
 
 # Tests of real systems mostly wait, so there are more processes than CPUs. They do not overlap the
 # builds, whose use of the CPUs and the disk delays a server's replies past the clients' timeouts.
+test-real: STAGE := real and not (build or soak)
 test-real: $(VENV)/installed-test
-	$(PYTEST) --numprocesses=$$((2 * $(CPUS) + 1)) -m 'real and not (build or soak)'
+	$(PYTEST) --numprocesses=$$((2 * $(CPUS) + 1)) -m '$(STAGE)' $(STAGE_FILES)
 
-# `make nightly SEED=N` repeats a night. A part that fails does not stop the others.
-SEED := $(shell od -An -N3 -tu4 /dev/urandom | tr -d ' ')
-HUNT_FOR := 5m
-NIGHTLY_PARTS := nightly-soak nightly-properties nightly-bugs nightly-hunts nightly-coverage \
-  nightly-versions
-NIGHT := results/nightly-$(SEED)
-nightly-%: REPORTS := $(NIGHT)/reports
-EXPLORE = HARNESS_SEED=$(SEED) $(PYTEST) --hypothesis-seed=$(SEED)
-nightly: $(VENV)/installed-test
-	@echo "seed $(SEED): make nightly SEED=$(SEED) repeats this run; its results are in $(NIGHT)"
-	@$(MAKE) --keep-going SEED=$(SEED) $(NIGHTLY_PARTS)
+# Continues the current round of nightly cases; see tests/support/nightly.py.
+FOR := 30m
+SEED_FILE := .pytest_cache/d/nightly/seed
+SEED = $(shell cat $(SEED_FILE))
+nightly: REPORTS = results/nightly-$(SEED)
+nightly: $(VENV)/installed-test $(SEED_FILE)
+	HARNESS_SEED=$(SEED) $(PYTEST) --hypothesis-seed=$(SEED) --nightly-for=$(FOR) -m '' \
+	  --no-loadscope-reorder --numprocesses=$$(($(CPUS) + 1)) --timeout=1800
 
-# A hunt minimizes each failure, and leaves its plan and a regression test in $(NIGHT).
-nightly-hunts: nightly-hunt-memorydb nightly-hunt-redis-model
-nightly-hunt-%: $(VENV)/installed
-	$(BIN)/harness hunt --target $* --env simulated --seed $(SEED) --for $(HUNT_FOR) --results $(NIGHT)/$*
+$(SEED_FILE):
+	@mkdir -p $(@D)
+	@od -An -N3 -tu4 /dev/urandom | tr -d ' ' >$@
 
-nightly-bugs: $(VENV)/installed
-	$(BIN)/harness selftest --for $(HUNT_FOR) --seed $(SEED) --results $(NIGHT)/bugs
-
-nightly-properties: $(VENV)/installed-test
-	$(EXPLORE) --numprocesses=$(CPUS) --timeout=1800 -m 'seeded and not (real or build or soak)'
-
-# With the sizes of `make test`: tracing the larger ones of the night would take too long.
-nightly-coverage: export COVERAGE_FILE := $(abspath $(NIGHT))/coverage/data
-nightly-coverage: $(VENV)/installed-test
+coverage: export COVERAGE_FILE := $(abspath $(REPORTS))/coverage/data
+coverage: $(VENV)/installed-test
 	$(BIN)/python -m coverage run -m pytest $(PYTEST_OPTIONS) --numprocesses=$(CPUS) --timeout=1800 \
 	  -m 'not (real or build or soak)'; tested=$$?; \
-	$(BIN)/coverage combine --quiet && $(BIN)/coverage html --directory=$(NIGHT)/coverage/html && \
+	$(BIN)/coverage combine --quiet && $(BIN)/coverage html --directory=$(REPORTS)/coverage/html && \
 	for part in harness harness/checkers harness/judging targets targets/memorydb_py; do \
 	  echo "covered lines and branches of $$part: $$($(BIN)/coverage report --format=total --include="$$part/*")%"; \
 	done && exit $$tested
-
-nightly-soak: $(VENV)/installed-test
-	$(EXPLORE) --numprocesses=$$(($(CPUS) + 1)) -m 'soak or (real and seeded)'
-
-nightly-versions: nightly-versions-lowest nightly-versions-newest
-nightly-versions-%:
-	rm -rf .venv-$*
-	$(MAKE) test VENV=.venv-$* VERSIONS=$* REPORTS=$(REPORTS)/$*
 
 check: $(VENV)/installed-test node_modules/installed
 	$(BIN)/ruff check .
@@ -115,4 +104,4 @@ lock:
 	  --python-version 3.11 --custom-compile-command 'make lock' --output-file constraints.txt
 	npm update --package-lock-only --no-audit --no-fund
 
-.PHONY: run test test-all test-simulated test-real check lock nightly $(NIGHTLY_PARTS)
+.PHONY: run test test-all test-simulated test-real check lock nightly coverage

@@ -42,6 +42,7 @@ pytest_plugins = (
     "tests.support.cpu_time",
     "tests.support.deadline",
     "tests.support.failed_runs",
+    "tests.support.nightly",
     "tests.support.nightly_only",
     "tests.support.protocol_cache",
     "tests.support.skip_summary",
@@ -125,16 +126,6 @@ XDIST_GROUP_BY_FIXTURE = {
     "browser": "browser",
     "running_kubernetes": "kubernetes",
 }
-# A test module that imports one of these names uses randomly generated input.
-GENERATED_INPUT_NAMES = {
-    "exploration",
-    "seeds",
-    "amount",
-    "random_for",
-    "EXPLORING",
-    "SEED",
-    "given",
-}
 NEEDS_LOCKSTEP_LIBRARY = pytest.mark.skipif(
     platform.machine() != "x86_64" or platform.libc_ver()[0] != "glibc",
     reason="simulating real servers needs x86-64 Linux with glibc",
@@ -150,8 +141,6 @@ def pytest_collection_modifyitems(items: Sequence[pytest.Item]) -> None:
         if item.get_closest_marker("simulated_servers"):
             item.add_marker("system")
             item.add_marker(NEEDS_LOCKSTEP_LIBRARY)
-        if GENERATED_INPUT_NAMES & vars(getattr(item, "module", item)).keys():
-            item.add_marker("seeded")
 
 
 @pytest.hookimpl(wrapper=True)

@@ -1,22 +1,27 @@
-# Explores with a fresh seed. The log begins with the seed; pass it here to repeat a night.
+# Continues the round of nightly cases, whose record is kept between nights, and measures coverage.
 name: nightly
 on:
   schedule: [{cron: "17 1 * * *"}]
   workflow_dispatch:
     inputs:
-      seed: {description: "Seed of the night to repeat", type: number, required: false}
+      seed: {description: "Seed to use instead of the current round's", type: number, required: false}
 permissions: {contents: read}
 jobs:
   nightly:
     runs-on: ubuntu-latest
     timeout-minutes: 350
     container: {image: "python:3.11-bookworm", options: --privileged}
-    env: {CI: "1", SEED: "${{ inputs.seed }}"}
+    env: {CI: "1", FOR: 3h, SEED: "${{ inputs.seed }}"}
     steps:
       - uses: actions/checkout@v4
       - uses: mamba-org/setup-micromamba@v2  # for servers that Debian lacks
         with: {micromamba-version: 2.9.0-0, init-shell: none}
-      - run: .ci/run nightly
+      - uses: actions/cache/restore@v4
+        with: {path: .pytest_cache/d/nightly, key: "nightly-${{ github.run_id }}", restore-keys: nightly-}
+      - run: .ci/run nightly coverage
+      - uses: actions/cache/save@v4
+        if: always()
+        with: {path: .pytest_cache/d/nightly, key: "nightly-${{ github.run_id }}"}
       - uses: actions/upload-artifact@v4
         if: always()
-        with: {name: nightly, path: results/nightly-*}
+        with: {name: nightly, path: "results/nightly-*\nbuild/reports"}

@@ -34,7 +34,7 @@ UNUSED_BY_LIST = {"aetcd", "docker", "networkx", "paramiko", "psycopg"}
 
 def imported_by(*arguments: str) -> set[str]:
     command = [sys.executable, "-c", LIST_MODULES_AT_EXIT, *arguments]
-    # The nightly measurement of coverage would import modules of its own.
+    # `make coverage` would import modules of its own.
     env = {name: value for name, value in os.environ.items() if not name.startswith("COVERAGE_")}
     done = subprocess.run(command, capture_output=True, text=True, check=True, env=env)
     assert "nanobind" not in done.stderr  # it can report the objects that remain at exit as leaks

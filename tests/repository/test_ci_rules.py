@@ -132,5 +132,5 @@ def test_every_stage_runs_after_a_failure(tmp_path):
 
 
 def test_coverage_is_reported_after_a_failure(tmp_path):
-    output = make_with_failing_tests(tmp_path, "nightly-coverage")
+    output = make_with_failing_tests(tmp_path, "coverage")
     assert "harness/judging: ran coverage report" in output

@@ -126,7 +126,7 @@ def test_a_script_stops_within_its_limits(
     assert isinstance(reply, Error), reply
     assert any(text in str(reply) for text in LIMIT_ERROR_MESSAGES), reply
     # Some scripts stop at a size limit, which this test does not reduce, so allow the full time
-    # limit. The time is meaningless while the nightly run traces each line for coverage.
+    # limit. The time is meaningless while `make coverage` traces each line.
     assert sys.gettrace() or time.process_time() - began < MAX_SECONDS + 1
     monkeypatch.undo()
     # The failed script's garbage must not count against the next script's memory limit.
