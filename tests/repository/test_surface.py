@@ -34,6 +34,7 @@ RELEASES = {
     "f63831ef": "ba8d60ec540b",
     "eff13469": "3a9982bf6a09",
     "02fa604a": "cf7d1e0ed8bc",
+    "0c0fb45c": "edc6fe9bb706",
 }
 
 

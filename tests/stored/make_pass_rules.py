@@ -21,6 +21,7 @@ INPUT_FILES = {
     "drop.json": '[{"at_s": 1, "until_s": 2, "fault": "command", "arguments": '
     '{"action": "drop-reply", "command": "incr", "percent": 50, "delay_ms": 10}}]',
     "redis.conf": "appendonly yes\nappendfsync always\n",
+    "lossy.conf": "appendonly no\nport 7000\n",
     "retry.sh": "for i in $(seq 30); do\n"
     'until redis-cli -u "$REDIS_URL" INCR n; do :; done; sleep 0.1; done\n',
     "app.sh": 'for i in $(seq 30); do redis-cli -u "$REDIS_URL" SET k:$i $i; sleep 0.1; done\n'
@@ -63,7 +64,15 @@ SAMPLES_SINCE_0_6 = {
     "allow-unknown": f"{SIMULATED} --time-limit 2 --require-ok 10000 --allow-unknown",
     "config": f"{RESTART} --config redis.conf --variant durable --application-must-pass",
 }
-SAMPLES_BY_RELEASE = {"eff13469": SAMPLES, "02fa604a": SAMPLES | SAMPLES_SINCE_0_6}
+SAMPLES_SINCE_0_7 = {
+    "config-findings": f"{RESTART} --config lossy.conf",
+    "secret": f"{APPLICATION} --application-variable API_TOKEN=sample-token",
+}
+SAMPLES_BY_RELEASE = {
+    "eff13469": SAMPLES,
+    "02fa604a": SAMPLES | SAMPLES_SINCE_0_6,
+    "0c0fb45c": SAMPLES | SAMPLES_SINCE_0_6 | SAMPLES_SINCE_0_7,
+}
 
 
 def make_samples(commit: str, harness: str) -> None:

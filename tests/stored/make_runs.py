@@ -47,6 +47,7 @@ WORKLOADS = {
     "f63831ef": (*SECOND_RELEASE_WORKLOADS, "messages", "dialogues"),
     "eff13469": (*SECOND_RELEASE_WORKLOADS, "messages", "dialogues", "log"),
     "02fa604a": (*SECOND_RELEASE_WORKLOADS, "messages", "dialogues", "log"),
+    "0c0fb45c": (*SECOND_RELEASE_WORKLOADS, "messages", "dialogues", "log"),
 }
 # These releases have a fault-free sample of every workload. Later ones write the same format.
 FIRST_OF_A_FORMAT = ("d120ed1", "8f14c01")
@@ -68,6 +69,19 @@ REAL_RUNS = {
         ("--target", "sentinel", "--workload", "set", "--nemesis", "kill", "--time-limit", "10"),
         ("--target", "etcd", "--nemesis", "compact,kill", "--time-limit", "6"),
         ("--target", "paxos:Paxos", "--nemesis", "kill", "--time-limit", "4"),
+    ),
+    "0c0fb45c": (
+        ("--target", "etcd", "--nemesis", "compact,kill", "--time-limit", "6"),
+        ("--target", "redis", "--workload", "register", "--time-limit", "2"),  # reads replicas
+        # The model of another version makes the replies differ.
+        ("--workload", "differential", "--answers-as", "redis-6.2", "--time-limit", "1"),
+    ),
+}
+# Simulated runs that record the events which a release introduced.
+SIMULATED_RUNS = {
+    "0c0fb45c": (
+        ("--target", "redis", "--workload", "set", "--nemesis", "partition,failover"),
+        ("--target", "memorydb", "--nemesis", "buggify", "--bug", "one-az-is-enough"),
     ),
 }
 SMALL_RUN_OPTIONS = ("--rate", "60", "--concurrency", "4", "--seed", "1")
@@ -108,6 +122,8 @@ def sample_run_arguments(commit: str) -> list[tuple[str, ...]]:
             runs.append((*quiet, "--env", "simulated"))
         if workload != "dialogues":  # redis-model lacks commands that `dialogues` needs
             runs.append((*faulty, "--env", "simulated"))
+    for arguments in SIMULATED_RUNS.get(commit, ()):
+        runs.append((*arguments, "--env", "simulated", "--time-limit", "4"))
     memorydb = ("--target", "memorydb", "--env", "simulated", "--time-limit", "6")
     return [
         *runs,
@@ -136,6 +152,13 @@ def execute(folder: Path, *command: str) -> int:
     return done.returncode
 
 
+def remove_absolute_paths(root: Path, files: Iterable[Path]) -> None:
+    """Make the paths that a hunt stores relative to `root` or to the temporary folder."""
+    for file in files:
+        text = file.read_text().replace(f"{root}/", "")
+        file.write_text(text.replace(f"{tempfile.gettempdir()}/", ""))
+
+
 def write_archive(archive: Path, root: Path, files: Iterable[Path]) -> None:
     with tarfile.open(archive, "w:xz", preset=9) as packed:
         for file in sorted(files):
@@ -160,9 +183,7 @@ def make_hunt(commit: str, harness: str) -> None:
         root = Path(folder)
         execute(root, harness, "hunt", *SMALL_RUN_OPTIONS, *HUNT_OPTIONS)
         files = [file for file in root.rglob("*.json*") if not file.name.startswith(".")]
-        for file in files:  # a hunt stores absolute paths
-            text = file.read_text().replace(f"{root}/", "")
-            file.write_text(text.replace(f"{tempfile.gettempdir()}/", ""))
+        remove_absolute_paths(root, files)
         write_archive(ARCHIVE.with_name(f"hunt-{commit}.tar.xz"), root, files)
 
 

@@ -20,6 +20,7 @@ COMMAND_LINE_COUNTS = {
     "f63831ef": 139,
     "eff13469": 162,
     "02fa604a": 145,
+    "0c0fb45c": 149,
 }
 SWARM = "run --target memorydb --env simulated --workload transactions --nemesis all --seed 7"
 

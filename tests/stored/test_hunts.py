@@ -17,7 +17,7 @@ from tests.stored import SAFE_EXTRACT_OPTIONS
 pytestmark = pytest.mark.system
 
 
-@pytest.fixture(params=["c9740fa9", "f63831ef", "eff13469", "02fa604a"])
+@pytest.fixture(params=["c9740fa9", "f63831ef", "eff13469", "02fa604a", "0c0fb45c"])
 def hunt(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     with tarfile.open(Path(__file__).with_name(f"hunt-{request.param}.tar.xz")) as archive:
         archive.extractall(tmp_path, **SAFE_EXTRACT_OPTIONS)

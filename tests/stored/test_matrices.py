@@ -14,7 +14,7 @@ from harness.results.listing import entries
 from tests.stored.make_matrix import TABLES
 from tests.support.runs.archives import unpack_archive
 
-RELEASES = ("eff13469", "02fa604a")
+RELEASES = ("eff13469", "02fa604a", "0c0fb45c")
 
 
 def unpack_matrix(release: str, into: Path) -> Path:

@@ -9,13 +9,21 @@ import pytest
 
 from harness import pipeline
 from harness.judging.baseline import Gate, read_baseline
+from harness.report.run_summary import summarize
 from harness.results import Run
-from tests.stored.make_pass_rules import SAMPLES_BY_RELEASE
+from tests.stored.make_pass_rules import SAMPLES_BY_RELEASE, SAMPLES_SINCE_0_7
+from tests.support.exploration import soak
 from tests.support.runs.archives import unpack_archive
 
 pytestmark = pytest.mark.slow
 
-CASES = [(release, name) for release, names in SAMPLES_BY_RELEASE.items() for name in names]
+# Release 0.7 stores the other samples like 0.6 does, so only `make nightly` rechecks them.
+CHANGED_IN_0_7 = ("baseline", "gate-baseline", "allow-unknown", *SAMPLES_SINCE_0_7)
+CASES = [
+    soak(release, name) if release == "0c0fb45c" and name not in CHANGED_IN_0_7 else (release, name)
+    for release, names in SAMPLES_BY_RELEASE.items()
+    for name in names
+]
 
 
 @pytest.fixture(scope="module")
@@ -34,7 +42,7 @@ def test_a_run_keeps_its_verdicts_and_exit_code(release: str, name: str, release
     assert checked.results.valid == stored.valid
     for check, verdict in stored.claims.items():
         assert checked.results.claims[check].valid == verdict.valid, check
-    # A run stores neither --baseline nor --allow-unknown.
+    # A recheck applies neither the run's --baseline nor its --allow-unknown.
     baseline = re.search(r"--baseline (\S+)", options)
     gate = Gate(
         baseline=read_baseline(samples / baseline[1]) if baseline else (),
@@ -43,3 +51,12 @@ def test_a_run_keeps_its_verdicts_and_exit_code(release: str, name: str, release
     expected = int((samples / name / "exit-code").read_text())
     for results in (stored, checked.results):
         assert gate.outcome(checked.record.spec, results).code == expected
+
+
+def test_a_stored_pass_rule_gives_the_summary_its_exit_code(releases: Path) -> None:
+    """From 0.7 on, a run stores the effect of --baseline and --allow-unknown."""
+    samples = releases / "0c0fb45c"
+    for name in SAMPLES_BY_RELEASE["0c0fb45c"]:
+        run = Run(next(samples.glob(f"{name}/*/*Z")))
+        expected = int((samples / name / "exit-code").read_text())
+        assert summarize(run.read_record(), run.read_results()).code == expected, name

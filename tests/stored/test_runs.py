@@ -79,7 +79,7 @@ def recheck_and_compare_verdicts(
     rechecked = pipeline.recheck_run(run)
     tested = msgspec.to_builtins(rechecked.results.tested)
     assert tested.keys() >= (stored.get("tested") or {}).keys(), "released fields of `tested`"
-    claims = msgspec.to_builtins(rechecked.results.claims)
+    claims = json.loads(msgspec.json.encode(rechecked.results.claims))
     # Earlier releases reported the wait for a dropped request as an outage. If that was a run's
     # only outage, the list of windows is now empty, and its items' fields are absent.
     if claims.get("availability", {}).get("evidence", {}).get("windows") == []:
@@ -101,8 +101,10 @@ def recheck_and_compare_verdicts(
 
 
 def is_nightly_only_sample(name: str) -> bool:
-    """Return whether a stored run is fault-free and its workload also has a run with faults."""
+    """Return whether another stored run has the same workload and the same kinds of events."""
     release, test, _ = name.split("/")
+    if release == "0c0fb45c":  # these workloads record the same events as in 0.6
+        return test.startswith("redis-model") and not re.search("model-(register|set)-", test)
     fault_free = test.endswith("-none") and not re.search("commands|set", test)
     return release in FIRST_OF_A_FORMAT and fault_free
 
@@ -175,6 +177,8 @@ def test_the_faults_of_a_stored_run_can_be_injected_again(
         if spec.target == "redis-model" and spec.workload in ("messages", "dialogues"):
             assert run.read_results().valid is not True, name  # which is why they are refused
             spec = spec.changed(workload="register")
+        if (spec.target, spec.environment) == ("redis", "simulated"):
+            spec = spec.changed(environment="local")  # unit tests find only a stub of the server
         plan = assemble(spec, tmp_path, plan=Plan(faults=tuple(record.plan))).plan
         began = Recorded(read_history(run.history)[0]).events.of(FaultBegan)
         assert len(plan.faults) >= sum(event.happened for event in began), name
