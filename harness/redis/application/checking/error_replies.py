@@ -16,7 +16,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import TrafficSeen
 from harness.history.client_activity import ClientActivity
 from harness.history.columns import freeze
-from harness.history.operations import Pair, unclassified
+from harness.history.operations import Op, Pair, unclassified
 from harness.history.recorded import Recorded
 from harness.history.recorded_commands import command_of, group_of
 from harness.history.sentences import format_count, join_with_and
@@ -53,6 +53,12 @@ class _Error(NamedTuple):
     command: str
     pair: Pair
     is_result: bool = False
+
+    @property
+    def reply(self) -> Op:
+        """The completion. `Pair.outcome` would return the invocation of a refused command."""
+        assert self.pair.done is not None
+        return self.pair.done
 
 
 class ErrorReplies:
@@ -170,7 +176,7 @@ class _Writes:
             # A command that sometimes succeeds may be a poll, as with RENAME.
             is_intended = code == "BUSYGROUP" or error.command in self.commands
             return _has_only_errors(error.pair) and (code in _PERMANENT or not is_intended)
-        replied = error.pair.outcome.time
+        replied = error.reply.time
         if any(
             code == each and since <= replied and time <= end for since, end, each in self._injected
         ):
@@ -180,7 +186,7 @@ class _Writes:
         return not (code in _ROUTINE and self._was_retried(error)) and not self._in_outage(replied)
 
     def _was_retried(self, error: _Error) -> bool:
-        time, node = error.pair.invoke.time, error.pair.outcome.node
+        time, node = error.pair.invoke.time, error.reply.node
         if error.code == "NOSCRIPT":  # the keys of a script are known only once it has run
             return self._last_script > time
         # A sample may lack the retry, but shows whether the client reaches other nodes.
