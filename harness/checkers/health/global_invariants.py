@@ -12,6 +12,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.exemptions import ANOMALY, Excuse, exempt
 from harness.history.global_invariants import GlobalViolation, InvariantsObserved
 from harness.history.recorded import Recorded
+from harness.history.results import StrictResult
 from harness.history.sentences import format_count, join_with_and
 from harness.violations import TYPES
 
@@ -24,12 +25,9 @@ class GlobalInvariants:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         observed = recorded.events.of(InvariantsObserved)[-1].what
-        faults, findings, void = Faults.of(recorded), Findings(recorded), 0
+        faults, findings, void = Faults.of(recorded), Findings(recorded), Findings(recorded)
         for each in observed.violations:
-            if _is_void(each, faults):
-                void += 1
-                continue
-            findings.report(
+            (void if _is_void(each, faults) else findings).report(
                 GLOBAL_INVARIANT_BROKEN,
                 nodes=[each.process],
                 time=each.time,
@@ -39,7 +37,9 @@ class GlobalInvariants:
             )
         evidence = {"evaluations": observed.evaluations}
         verdict = findings.verdict(evidence) if findings else _without_violation(observed)
-        exemptions = exempt(Excuse.CLOCK_FAULT, "violated", void, ANOMALY)
+        if void and not findings:  # only the guarantee is missing, so --gate fails
+            verdict = replace(verdict, strict=StrictResult.of(void.verdict(evidence)))
+        exemptions = exempt(Excuse.CLOCK_FAULT, "violated", void.counts.total(), ANOMALY)
         return replace(verdict, evidence=verdict.evidence or evidence, exemptions=exemptions)
 
 
