@@ -107,7 +107,7 @@ class Recovers:
             if examined_writes(recorded):
                 why += ", and the workload's writes succeeded afterwards"
             return Verdict(valid=True, why=why, evidence=evidence)
-        if seen.stalled_ms > limit_s * 1000 * MAX_STALLED_SHARE:
+        if _stalls_explain_delay(event, limit_s * 1000):
             why = (
                 "the machine was too busy to measure recovery: the harness stalled for "
                 f"{seen.stalled_ms / 1000:.1f} s"
@@ -173,6 +173,14 @@ class Recovers:
         )
         verdict = deadline.apply(Verdict(valid=False, why=why))
         return Stalls(recorded).excuse(verdict, healed, until, until - healed - deadline.ns)
+
+
+def _stalls_explain_delay(event: Event[Settled], limit_ms: float) -> bool:
+    """Return whether the harness's stalls cover the excess, or much of an abandoned wait."""
+    seen = event.what
+    if event.error is None and seen.ms is not None:
+        return seen.stalled_ms >= seen.ms - limit_ms
+    return seen.stalled_ms > limit_ms * MAX_STALLED_SHARE
 
 
 def may_have_written(done: Op, wrote: Callable[[Op], bool | None] | None) -> bool:

@@ -139,15 +139,17 @@ def _apply_limit(
     """Return `passed`, or a verdict with the reason `why` if a gap may exceed the limit."""
     if all(gap.at_most is not None and gap.at_most <= limit_ns for gap in gaps):
         return passed
-    since, length, _ = max(gaps, key=lambda gap: gap.at_least)
-    if length <= limit_ns:
+    too_long = [gap for gap in gaps if gap.at_least > limit_ns]
+    if not too_long:
         why += ", so the limit may have been exceeded"
         return replace(passed, valid=UNKNOWN, why=why, reasons=(Reason.INSUFFICIENT_EVIDENCE,))
-    failed = replace(passed, valid=False, why=why)
-    # The run abandons a wait just after the limit, so a brief stall must not excuse that.
-    is_open = any(gap.at_most is None for gap in gaps)
-    late_ns = max(length - limit_ns, length * MAX_STALLED_SHARE if is_open else 0)
-    return Stalls(recorded).excuse(failed, since, since + length, late_ns)
+    failed, stalls, verdicts = replace(passed, valid=False, why=why), Stalls(recorded), []
+    for since, length, at_most in too_long:
+        # The run abandons a wait just after the limit, so a brief stall must not excuse that.
+        late_ns = max(length - limit_ns, length * MAX_STALLED_SHARE if at_most is None else 0)
+        verdicts.append(stalls.excuse(failed, since, since + length, late_ns))
+    # One gap that the stalls cannot explain is proof.
+    return min(verdicts, key=lambda each: each.valid is not False)
 
 
 def _bounds_s(gaps: Sequence[_Gap]) -> tuple[float, float | None]:
