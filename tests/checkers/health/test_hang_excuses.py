@@ -1,0 +1,127 @@
+"""The conditions under which a silent node passes the check `responsive`, or leaves it unknown."""
+
+import pytest
+from msgspec.structs import replace
+
+from harness.history.events import ProcessEnded
+from harness.history.operations import DRIVER_TIMED_OUT
+from harness.history.record import EnvironmentInfo
+from tests.support.health_runs import HealthRun, blind, roles, stalled, table
+from tests.support.judged_runs import INVALID, UNKNOWN, VALID
+
+
+def series(since, until, wait=1000):
+    """Return requests that follow each other from `since` to `until`. The last may be shorter."""
+    return [(at, min(at + wait, until)) for at in range(since, until, wait)]
+
+
+HANG = series(3000, 8000)
+
+
+def hang(timeouts=HANG, error="timeout", replies=(), events=None, **options):
+    """n1 serves a request at 2 s, and then times out. `replies` are (sent, node, error)."""
+    run = HealthRun(events=[stalled()] if events is None else events, **options)
+    run.read(2000)
+    for since, until in timeouts:
+        run.read(since, until, error)
+    for at, node, refusal in replies:
+        run.read(at, error=refusal, node=node)
+    return run.finish()
+
+
+SLOW = {"max_recovery_s": 10}
+REQUESTS = table(
+    silent_for_5_s=({}, INVALID),
+    silent_for_less=({"timeouts": series(3000, 7999)}, VALID),
+    three_timeouts=({"timeouts": series(3000, 9000, 2000)}, INVALID),
+    two_timeouts=({"timeouts": [*series(3000, 9000, 3000), (20_000, 21_000)]}, VALID),
+    requests_1_s_apart=({"timeouts": [(3000, 4000), *series(5000, 8000)]}, INVALID),
+    requests_further_apart=({"timeouts": [(3000, 4000), *series(5001, 8000)]}, VALID),
+    timeouts_of_750_ms=({"timeouts": series(3000, 8000, 750)}, INVALID),
+    shorter_timeouts=({"timeouts": series(3000, 8000, 749)}, UNKNOWN),
+    one_long_timeout=({"timeouts": [(3000, 4000), *series(4000, 8000, 500)]}, INVALID),
+    an_unproven_hang_before_a_proven_one=(
+        {"timeouts": [*series(3000, 8000, 500), *series(20_000, 25_000)]},
+        INVALID,
+    ),
+    the_driver_was_silent=({"error": DRIVER_TIMED_OUT}, UNKNOWN),
+    timed_out=({"error": "request timed out"}, INVALID),
+    deadline_exceeded=({"error": "DEADLINE_EXCEEDED"}, INVALID),
+    other_errors=({"error": "no quorum"}, VALID),
+    a_reply_before_the_first_request=({"replies": [(2999, "n1", "no quorum")]}, INVALID),
+    a_reply_during_the_first_request=({"replies": [(3000, "n1", "no quorum")]}, VALID),
+    a_reply_of_another_node=({"replies": [(5500, "n2", "no quorum")]}, INVALID),
+    a_fault_after_5_s=({"faults": [("slow", 8000, 9000)]}, INVALID),
+    a_fault_within_5_s=({"faults": [("slow", 7999, 9000)]}, VALID),
+    served_after_a_fault=({"faults": [("slow", 1000, 2000)]}, INVALID),
+    not_served_since_a_fault=({"faults": [("slow", 1000, 2001)]}, VALID),
+    only_refused_since_a_fault=(
+        {"faults": [("slow", 1000, 2001)], "replies": [(2500, "n1", "loading")]},
+        VALID,
+    ),
+    stalled_for_a_tenth=({"events": [stalled((4000, 4500))]}, UNKNOWN),
+    stalled_for_less=({"events": [stalled((4000, 4499))]}, INVALID),
+    stalled_mostly_before=({"events": [stalled((2100, 3499))]}, INVALID),
+    stalled_mostly_afterwards=({"events": [stalled((7501, 9000))]}, INVALID),
+    no_access_for_a_tenth=({"events": [stalled(), blind(4000, 4500)]}, UNKNOWN),
+    no_access_for_less=({"events": [stalled(), blind(4000, 4499)]}, INVALID),
+    max_recovery_does_not_shorten=({"max_recovery_s": 1, "timeouts": series(3000, 7999)}, VALID),
+    max_recovery_of_5_s_changes_nothing=({"max_recovery_s": 5}, INVALID),
+    lasts_for_max_recovery=({**SLOW, "timeouts": series(3000, 13_000)}, INVALID),
+    no_end_is_seen=({**SLOW, "timeouts": series(3000, 12_999)}, UNKNOWN),
+    ends_at_max_recovery=({**SLOW, "replies": [(12_999, "n1", None)]}, VALID),
+    ends_later=({**SLOW, "replies": [(13_000, "n1", None)]}, UNKNOWN),
+    ends_with_an_error=({**SLOW, "replies": [(9000, "n1", "loading")]}, UNKNOWN),
+    only_another_node_serves=({**SLOW, "replies": [(9000, "n2", None)]}, UNKNOWN),
+    ends_before_a_fault=(
+        {**SLOW, "replies": [(8999, "n1", None)], "faults": [("slow", 9000, 9500)]},
+        VALID,
+    ),
+    ends_after_a_fault=(
+        {**SLOW, "replies": [(9000, "n1", None)], "faults": [("slow", 9000, 9500)]},
+        UNKNOWN,
+    ),
+)
+
+
+@pytest.mark.parametrize(("options", "code"), **REQUESTS)
+def test_unanswered_requests(options, code):
+    hang(**options).assert_result("responsive", code)
+
+
+ROLE_QUERIES = table(
+    silent_for_5_s=("replica", 8000, {}, INVALID),
+    silent_for_less=("replica", 7999, {}, VALID),
+    silent_until_healing=("replica", None, {}, INVALID),
+    a_primary_is_checked_by_its_clients=("primary", 8000, {}, VALID),
+    a_fault_before_the_last_poll=("replica", 8000, {"faults": [("slow", 1000, 2000)]}, INVALID),
+    a_fault_near_the_last_poll=("replica", 8000, {"faults": [("slow", 1000, 2001)]}, VALID),
+    returns_within_max_recovery=("replica", 12_999, SLOW, VALID),
+    returns_at_max_recovery=("replica", 13_000, SLOW, INVALID),
+    returns_before_a_fault=("replica", 9000, {**SLOW, "faults": [("slow", 9000, 9500)]}, VALID),
+    returns_after_a_fault=("replica", 9001, {**SLOW, "faults": [("slow", 9000, 9500)]}, UNKNOWN),
+)
+
+
+@pytest.mark.parametrize(("role", "back_at", "options", "code"), **ROLE_QUERIES)
+def test_unanswered_role_queries(role, back_at, options, code):
+    changes = [(0, "n2", role), (3000, "n2", None), *([(back_at, "n2", role)] if back_at else [])]
+    run = hang(timeouts=(), events=[stalled(), roles(*changes)], **options)
+    run.assert_result("responsive", code)
+
+
+@pytest.mark.parametrize(("exited", "code"), [("n1", VALID), ("n2", INVALID)])
+def test_a_node_that_exited_did_not_hang(exited, code):
+    run = hang(events=[stalled(), ProcessEnded(process=exited, what="was killed", code=-9)])
+    run.assert_result("responsive", code, coverage=UNKNOWN, crashes=UNKNOWN)
+
+
+@pytest.mark.parametrize(
+    ("environment", "events", "code"),
+    [("local", [stalled()], INVALID), ("local", [], VALID), ("external", [stalled()], VALID)],
+)
+def test_hangs_are_checked_only_if_other_causes_can_be_excluded(environment, events, code):
+    run = hang(events=events)
+    run.record = replace(run.record, environment=EnvironmentInfo(environment=environment))
+    results = run.judge()
+    assert (results.exit_code, "responsive" in results.claims) == (code, code == INVALID)
