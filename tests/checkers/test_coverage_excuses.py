@@ -167,6 +167,13 @@ def test_a_requested_failover_must_replace_a_primary_with_clients(options, first
     assert_coverage(run.finish(), *reasons)
 
 
+def test_an_unidentified_node_may_have_been_the_replaced_primary():
+    changes = [(0, "s1", "n1"), (0, "s2", "n2"), (1500 * 10**6, "s2", "n3")]
+    run = HealthRun(**REQUESTED, events=[replace(primaries(), changes=changes)])
+    run.write(500, node=None)
+    assert_coverage(run.finish())
+
+
 def compared(**fields):
     return ReplicasCompared(**{"keys": 1, "held": 1, "primary": "n1", "replicas": ["n2"], **fields})
 

@@ -5,8 +5,10 @@ import json
 import pytest
 
 from harness.checkers.budget import BudgetExceeded
-from harness.checkers.history_files import check, model_matching
+from harness.checkers.history_files import check, isolation_check, model_matching
 from harness.checkers.history_files.loading import HistoryUnderCheck
+from harness.checkers.isolation.outcome import RepeatedValue
+from harness.checkers.verdict import Verdict
 from harness.cli import run_command
 from harness.formats.layout import AlternativeMapping, FieldOptions, Layout
 from tests.support.health_runs import table
@@ -39,6 +41,8 @@ OBSERVATIONS = table(
     a_value=("register", [write(1), read(1)], [], VALID),
     the_value_zero=("register", [write(0), read(0)], [], VALID),
     no_read=("register", [write(1)], [], UNKNOWN),
+    a_written_list_is_no_result=("register", [write([1, 2, 3])], [], UNKNOWN),
+    a_broadcast_without_reads=("broadcast", [(0, "ok", "broadcast", 1)], [], UNKNOWN),
     a_failed_read=("register", [write(1), read(1, "fail")], [], UNKNOWN),
     an_indeterminate_read=("register", [write(1), read(1, "info")], [], UNKNOWN),
     only_nil=("register", [read(None), write(1)], [], UNKNOWN),
@@ -202,9 +206,17 @@ REPEATED = [write(1), write(2), write(1), write(3), read(1)]
     ("model", "operations", "code"),
     [
         ("strict-serializable", REPEATED, INVALID),
-        ("strict-serializable", [*REPEATED[:3], read(1)], VALID),
-        ("serializable", REPEATED, VALID),
+        ("serializable", REPEATED, UNKNOWN),
+        ("serializable", [*REPEATED[:3], read(1)], VALID),
     ],
 )
-def test_linearizability_refutes_only_strict_serializability(exit_code, model, operations, code):
+def test_linearizability_proves_every_level_but_refutes_only_the_strictest(
+    exit_code, monkeypatch, model, operations, code
+):
+    def undecided(subject, model, repeated=""):
+        if not repeated:
+            raise RepeatedValue("1 is written twice")
+        return Verdict(valid="unknown", why=repeated)
+
+    monkeypatch.setattr(isolation_check, "_check_level_or_model", undecided)
     assert exit_code(model, operations) == code
