@@ -2,26 +2,34 @@
 
 Under some faults a target guarantees nothing, such as Redis on a disk that ignores fsync. An
 anomaly after such a fault is reported as a measurement, and the run's verdict is unknown. A
-violation before the first such fault still makes the run invalid.
+violation still makes the run invalid if it precedes the first such fault, or if it involves only
+nodes that no such fault had reached; see `fault_reach`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+import math
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import takewhile
 
-from msgspec import structs
+from msgspec import convert, structs
 
 from harness.account.faults import Faults
 from harness.account.primaries import Primaries
-from harness.checkers.findings import violation_count
+from harness.checkers.fault_reach import spreads_at
+from harness.checkers.findings import Finding, violation_count
+from harness.checkers.replication.divergence import REPLICA_DIVERGED
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
+from harness.checkers.witness import witnesses
 from harness.history.events import ProcessEnded
 from harness.history.exemptions import ANOMALY, Excuse, exempt
+from harness.history.fault_timeline import FaultSpan
 from harness.history.operations import History
 from harness.history.reasons import Reason
 from harness.history.record import Promise, RunRecord
 from harness.history.recorded import Recorded
 from harness.violations.checks import CHECKS
+from harness.violations.wording import node_of
 
 CLAIM = "promised"
 
@@ -42,7 +50,7 @@ def apply_guarantees(
         guarantees: The target's guarantees by fault kind.
         recorded: The history.
         workload_checkers: The checkers to run again on the part of the history that precedes the
-            first fault without a guarantee.
+            effects of the faults without a guarantee.
         requested: The checks that the user explicitly requires, which are never excused.
     """
     kinds = {kind for kind, guarantee in guarantees.items() if not guarantee.binds}
@@ -52,21 +60,65 @@ def apply_guarantees(
     failed = [n for n, v in claims.items() if v.judged and v.valid is False and n not in binding]
     if not faults or not failed:
         return dict(claims)
-    kind, earlier = faults[0].fault, History(recorded.history[: faults[0].index])
-    before = Recorded(earlier, recorded.record, fenced=recorded.fenced)
+    repeatable = [workload_checkers[name] for name in failed if name in workload_checkers]
+    before = _prefix(History(recorded.history[: faults[0].index]), recorded)
     # A violation that is already visible before that fault cannot be blamed on the fault.
-    if any(
-        workload_checkers[name].check(before).valid is False
-        for name in failed
-        if name in workload_checkers
-    ):
+    if any(checker.check(before).valid is False for checker in repeatable):
         return dict(claims)
+    if _spares_a_violation(faults, [claims[name] for name in failed], repeatable, recorded):
+        return dict(claims)
+    kind = faults[0].fault
     why = (
         f"the target guarantees nothing under {kind} faults ({guarantees[kind].says}), so this "
         f"anomaly does not count as a violation: {failed[0]}: {claims[failed[0]].why}"
     )
     rest = {n: _as_measurement(v) if n in failed else v for n, v in claims.items()}
     return {CLAIM: Verdict(valid=UNKNOWN, why=why, reasons=(Reason.NO_GUARANTEE,)), **rest}
+
+
+def _prefix(history: History, recorded: Recorded) -> Recorded:
+    return Recorded(history, recorded.record, fenced=recorded.fenced)
+
+
+def _spares_a_violation(
+    faults: Sequence[FaultSpan],
+    failed: Sequence[Verdict],
+    repeatable: Sequence[Checker],
+    recorded: Recorded,
+) -> bool:
+    """Return whether nodes other than the victims show a violation before any fault spread."""
+    spread = min(spreads_at(each, recorded) for each in faults)
+    confined = [each for each in faults if each.began < spread]
+    if not confined:
+        return False
+    if spread < math.inf:
+        earlier = History(takewhile(lambda op: op.time < spread, recorded.history))
+        recorded = _prefix(earlier, recorded)
+        failed = [checker.check(recorded) for checker in repeatable]
+    victims = {node for each in confined for node in each.victims}
+    return any(
+        nodes and None not in nodes and victims.isdisjoint(nodes)
+        for verdict in failed
+        if verdict.valid is False
+        for nodes in _nodes_of_counterexamples(verdict, recorded)
+    )
+
+
+def _nodes_of_counterexamples(failed: Verdict, recorded: Recorded) -> Iterator[set[str | None]]:
+    """Yield the nodes that show each violation in the data; None stands for an unknown node.
+
+    Other violations, such as a wrong topology or a slow recovery, may depend on any node.
+    """
+
+    def nodes_at(indices: Iterable[int]) -> set[str | None]:
+        return {node_of(recorded.by_index[index]) for index in indices}
+
+    for witness in witnesses(failed.evidence):
+        yield nodes_at(witness.operations)
+    for finding in convert(failed.evidence.get("findings", ()), list[Finding]):
+        indices = [row.index for row in finding.rows if row.index is not None]
+        if indices or finding.id == REPLICA_DIVERGED.id:
+            yield nodes_at(indices) | {*finding.nodes}
 
 
 def _as_measurement(failed: Verdict) -> Verdict:

@@ -184,8 +184,12 @@ def _apply_excuses_and_requests(
     database = apply_requests(database, requirements)
     # 3. A fault under which the target guarantees nothing excuses the failures that remain, except
     #    those that the user requested. It comes last, because it applies only to required checks.
+    #    A common check is repeated on the start of the history only if it waits for no deadline.
+    proven = {name for name, check in database.items() if check.basis == "proof"}
+    repeatable = {name: each for name, each in checkers.common.items() if name in proven}
+    repeatable.update(checkers.of_workload)
     database = apply_guarantees(
-        database, _guarantees(record), recorded, checkers.of_workload, requirements.requested
+        database, _guarantees(record), recorded, repeatable, requirements.requested
     )
     return database | application
 
