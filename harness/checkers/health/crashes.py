@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from harness.account.faults import Faults
+from harness.checkers.fault_reach import spreads_at
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.crash_reports import find_crashes
@@ -54,6 +55,8 @@ _CRASH_PATTERNS: Final[Mapping[str, CrashKind]] = {
 # A server may stop deliberately when its disk fails. A Redis 7 replica does so with the panic
 # "Replica was unable to write command to disk", at any time until its next successful save.
 _DISK_ERROR: Final = re.compile(r"(?i)\bto disk\b|no space left|input/output error")
+_UNRECORDED_CAUSE: Final = "an unrecorded cause"
+_CLOCK_ERROR_SIGNALS: Final = ("SIGABRT", "SIGFPE", _UNRECORDED_CAUSE)
 _OUT_OF_MEMORY: Final = "Out Of Memory allocating"
 ENVIRONMENTS_WITHOUT_LOGS: Final = ("external", "ssh-service")
 # The reasons for an unknown verdict that releases up to 0.4 recorded for a missing log.
@@ -149,7 +152,7 @@ def _derive_crashes(exits: Sequence[ProcessEnded], alarms: Sequence[Alarm]) -> I
 def _crashes_by_log_pattern(process: str, logged: str) -> list[Crashed]:
     """Return a crash for each crash pattern that `logged`, the text of the alarms, quotes."""
     return [
-        Crashed(process=process, kind=kind, cause="an unrecorded cause", quote=text)
+        Crashed(process=process, kind=kind, cause=_UNRECORDED_CAUSE, quote=text)
         for text, kind in _CRASH_PATTERNS.items()
         if repr(text) in logged
     ]
@@ -191,7 +194,8 @@ def reported_as_crashes(recorded: Recorded) -> set[int]:
 
 def crash_excuse(crash: Crashed, recorded: Recorded) -> str | None:
     """Return why a crash is not a violation, such as an injected fault, or None if it is one."""
-    if crash.kind in ("data", "restart") and _has_served(crash, recorded):
+    until = crash.until or recorded.ended_at
+    if crash.kind in ("data", "restart") and _has_served(crash, until, recorded):
         return (
             "this does not count as a failure to load its data, because it had already served "
             "clients since it started"
@@ -204,21 +208,34 @@ def crash_excuse(crash: Crashed, recorded: Recorded) -> str | None:
         victims = _disk_fault_victims(fault)
         if victims and crash.process not in victims:
             continue
+        if _is_out_of_reach(crash, fault, recorded):
+            continue
         if why := _reason_crash_is_allowed(fault, crash, recorded):
             return why
     return None
 
 
-def _has_served(crash: Crashed, recorded: Recorded) -> bool:
-    """Return whether the crashed process had served an operation since its last start.
+def _is_out_of_reach(crash: Crashed, fault: FaultSpan, recorded: Recorded) -> bool:
+    """Return whether a node crashed while a fault was confined to other nodes.
+
+    An auxiliary process, such as a log replica, may share the host of a victim.
+    """
+    nodes = recorded.record.nodes if recorded.record else []
+    if crash.process not in nodes or crash.process in fault.victims:
+        return False
+    latest = recorded.ended_at if crash.until is None else crash.until
+    return latest < spreads_at(fault, recorded)
+
+
+def _has_served(crash: Crashed, before: int, recorded: Recorded) -> bool:
+    """Return whether the crashed process served an operation between its last start and `before`.
 
     The log cannot show this for a server whose log messages the harness does not know.
     """
-    return crash.after is not None and any(
-        p.type == "ok" and p.done is not None and p.done.node == crash.process
-        for p in recorded.table
-        if crash.after < p.invoke.time < (crash.until or recorded.ended_at) and crash.fatal
-    )
+    if crash.after is None or not crash.fatal:
+        return False
+    since_start = recorded.table.between("began", crash.after + 1).between("ended", high=before - 1)
+    return any(p.type == "ok" and p.outcome.node == crash.process for p in since_start.examples())
 
 
 class _FaultPolicy(NamedTuple):
@@ -263,6 +280,16 @@ def _may_have_loaded_altered_data(crash: Crashed, policy: _FaultPolicy) -> bool:
     return policy.alters_data and crash.after is not None
 
 
+def _may_follow_from_clock(crash: Crashed, fault: FaultSpan, delay_ns: int) -> bool:
+    """Return whether a process may have stopped because a clock was wrong.
+
+    A server may assert that time passes, or divide by an elapsed time. A wrong clock explains
+    neither a memory error nor rejected files.
+    """
+    is_memory_error = crash.kind == "signal" and not crash.cause.startswith(_CLOCK_ERROR_SIGNALS)
+    return not is_memory_error and crash.kind != "data" and _may_be_during(crash, fault, delay_ns)
+
+
 def _is_refusal_to_start(crash: Crashed, fault: FaultSpan, policy: _FaultPolicy) -> bool:
     """Return whether a restart failed after a fault that may change data or configuration.
 
@@ -301,19 +328,23 @@ def _is_unspecified(crash: Crashed, fault: FaultSpan, policy: _FaultPolicy) -> b
         return False
     if _may_have_loaded_altered_data(crash, policy):
         return True
-    alters_data_or_clock = policy.alters_data or fault.facts.has("clock")
-    return alters_data_or_clock and _may_be_during(crash, fault, EXIT_DELAY_NS)
+    if policy.alters_data:
+        return _may_be_during(crash, fault, EXIT_DELAY_NS)
+    return fault.facts.has("clock") and _may_follow_from_clock(crash, fault, EXIT_DELAY_NS)
 
 
 def _is_disclaimed(crash: Crashed, fault: FaultSpan, policy: _FaultPolicy) -> bool:
     """Return whether the target declares that it guarantees nothing under the fault.
 
     A crash then breaks no guarantee. A fault that alters data excuses only a process that has
-    restarted, because a server reads its files when it starts.
+    restarted, because a server reads its files when it starts. A wrong clock acts until the leases
+    and timers that it affected have expired. Any other fault may leave a wrong state behind.
     """
     if policy.guarantee is None or policy.guarantee.binds:
         return False
-    return not policy.alters_data or _may_have_loaded_altered_data(crash, policy)
+    if policy.alters_data:
+        return _may_have_loaded_altered_data(crash, policy)
+    return not fault.facts.has("clock") or _may_follow_from_clock(crash, fault, PANIC_DELAY_NS)
 
 
 def _is_refusal_to_load(crash: Crashed, fault: FaultSpan, policy: _FaultPolicy) -> bool:
@@ -356,6 +387,8 @@ _ALLOWED_CRASHES: Final = (
 def _reason_crash_is_allowed(fault: FaultSpan, crash: Crashed, recorded: Recorded) -> str | None:
     """Return why a fault that hit a process before its crash permits that crash, or None."""
     policy = _policy_for(fault.fault, recorded.record)
+    if _has_served(crash, fault.began, recorded):
+        crash = replace(crash, after=None)  # the process read its files before the fault
     for rule in _ALLOWED_CRASHES:
         if rule.applies(crash, fault, policy):
             return rule.reason.format(kind=fault.fault)

@@ -115,7 +115,8 @@ def crash(kind: Any, at_s: int, *, restarted: bool = False, process: str = "n1")
         ("upgrade", None, crash("restart", 40, restarted=True), "unknown"),
         ("full-disk", BINDING_PROMISE, crash("restart", 40, restarted=True), "unknown"),
         ("clock-jump", None, crash("assertion", 15), "unknown"),
-        ("clock-freeze", NONBINDING_PROMISE, crash("assertion", 40), "unknown"),
+        ("clock-freeze", NONBINDING_PROMISE, crash("assertion", 25), "unknown"),
+        ("clock-freeze", NONBINDING_PROMISE, crash("assertion", 40), False),
     ],
 )
 def test_a_fault_excuses_only_the_crashes_that_it_may_explain(
