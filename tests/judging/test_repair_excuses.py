@@ -1,0 +1,54 @@
+"""A failover that only the harness's repair made possible does not pass `fails-over`."""
+
+import pytest
+
+from harness.checkers.verdict import Verdict
+from harness.history.config_findings import ConfigFinding, Effect, Kind
+from harness.history.reasons import Reason
+from harness.judging.repairs import discount_repaired_failover
+from tests.support.judged_runs import UNKNOWN, VALID
+from tests.support.replicated_runs import change, decided, replicated_run
+
+REPAIRED = (Reason.REPAIRED_CONFIGURATION,)
+
+
+def findings_with(effects):
+    return [
+        ConfigFinding(kind=Kind.NEVER_PROMOTED, origin="redis.conf:1", text="", effect=each)
+        for each in effects
+    ]
+
+
+def results_with(effects, *, fails_over=True, primaries=((0, "n1"), (2000, "n2"))):
+    run = replicated_run(primaries=primaries)
+    run.fault("kill", 1000, 5000, node="n1")
+    change(run, "target", findings=findings_with(effects))
+    change(run, "asked", fails_over=fails_over)
+    return run.judge()
+
+
+@pytest.mark.parametrize(
+    ("effects", "expected"),
+    [
+        ([], (VALID,)),
+        ([Effect.REMARK], (VALID,)),
+        ([Effect.REPAIR], (VALID,)),
+        ([Effect.NO_FAILOVER], (UNKNOWN, "fails-over")),
+        ([Effect.REMARK, Effect.NO_FAILOVER], (UNKNOWN, "fails-over")),
+    ],
+)
+def test_only_a_repair_that_enables_failovers_counts(effects, expected):
+    results = results_with(effects)
+    assert decided(results) == expected
+    assert results.claims["fails-over"].reasons == (() if expected == (VALID,) else REPAIRED)
+
+
+def test_a_target_without_automatic_failover_passes():
+    assert decided(results_with([Effect.NO_FAILOVER], fails_over=False)) == (VALID,)
+
+
+def test_a_check_that_did_not_pass_keeps_its_result():
+    results = results_with([Effect.NO_FAILOVER], primaries=())
+    assert results.claims["fails-over"].reasons == (Reason.INCOMPLETE_RUN,)
+    failed = {"fails-over": Verdict(valid=False, why="no replica was promoted")}
+    assert discount_repaired_failover(failed, findings_with([Effect.NO_FAILOVER])) == failed
