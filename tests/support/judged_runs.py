@@ -87,7 +87,8 @@ class HandMadeRun:
         """Return the `Results`, by the same steps as `harness check`."""
         ordered = sorted(self._operations, key=lambda op: op.time)
         record = complete_record(self.record)
-        recorded = Recorded(History(replace(op, index=i) for i, op in enumerate(ordered)), record)
+        history = History(replace(op, index=i) for i, op in enumerate(ordered))
+        recorded = Recorded(history, record, fenced="fenced" in record.asked.promises)
         return judge(recorded, applicable_record(record, recorded), workload_of(record))
 
 

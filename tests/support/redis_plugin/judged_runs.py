@@ -3,11 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from harness.checkers.guarantees import applicable_record
-from harness.history import History
-from harness.history.recorded import Recorded
-from harness.judging.judge import judge
-from harness.running.resolution.resolving import complete_record, workload_of
 from tests.support.judged_runs import HandMadeRun
 
 
@@ -32,14 +27,6 @@ class RedisRun(HandMadeRun):
         """Add an operation. Its invocation also has `how`, which names the variant that ran."""
         super().operation(*args, how=how, **fields)
         self._operations[-2].how = how
-
-    def judge(self):
-        """Return the `Results`. Unlike the base class, this applies the guarantee `fenced`."""
-        ordered = sorted(self._operations, key=lambda op: op.time)
-        history = History(replace(op, index=i) for i, op in enumerate(ordered))
-        record = complete_record(self.record)
-        recorded = Recorded(history, record, fenced="fenced" in record.asked.promises)
-        return judge(recorded, applicable_record(record, recorded), workload_of(record))
 
     def index_at(self, at):
         """Return the history index of the first line at a time, once all lines are added."""
