@@ -222,7 +222,6 @@ def test_an_engine_that_cannot_be_inspected_is_reported(tmp_path, monkeypatch):
 
 
 @pytest.mark.system
-@pytest.mark.seeded
 @pytest.mark.parametrize("seed", seeds(1, nightly=10))
 @pytest.mark.parametrize("bug", [None, "moved-keys-kept"])
 def test_the_observer_does_not_change_a_run(tmp_path, monkeypatch, seed, bug):
