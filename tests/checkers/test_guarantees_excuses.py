@@ -2,6 +2,8 @@
 
 import pytest
 
+from harness.checkers.verdict import Verdict
+from harness.history.deployment import DeploymentComparison
 from harness.history.events import Crashed, FaultBegan, InvariantBroken
 from harness.history.faults import FaultFacts
 from harness.history.record import Promise
@@ -10,6 +12,7 @@ from tests.support.replicated_runs import (
     change,
     compare_replicas,
     decided,
+    judge_with,
     read,
     replicated_run,
     report_roles,
@@ -203,6 +206,7 @@ def test_the_damage_spreads_once_the_victim_serves_as_a_primary(at, fields, expe
         ("spec", {"fault_commands": {"mine": "begin=a;heal=b;probe=c"}}),
         ("asked", {"facts": {"mine": FaultFacts()}}),
         (None, {"found": None}),
+        (None, {"deployment": DeploymentComparison(before=None, after=None, changes=[])}),
     ],
 )
 def test_the_excuse_stays_unless_the_victim_is_known_to_be_passive(part, fields):
@@ -258,3 +262,30 @@ def test_a_violation_that_no_data_shows_may_depend_on_any_node():
     fail_sync(run)
     run.event(2000, InvariantBroken(process="n1", what="a gap"))
     assert decided(run.judge()) == EXCUSED
+
+
+class FailsAfterFault:
+    """A user's check that fails on the complete history, and shows its first `count` operations."""
+
+    def __init__(self, count, valid_before_the_end):
+        self._count, self._valid_before_the_end = count, valid_before_the_end
+
+    def check(self, recorded):
+        if not recorded.faults:
+            return Verdict(valid=True, why="")
+        valid = False if recorded.final_index else self._valid_before_the_end
+        shown = [{"index": p.invoke.index, "did": "added"} for p in recorded.pairs[: self._count]]
+        return Verdict(valid=valid, why="", evidence={"witnesses": [{"operations": shown}]})
+
+
+@pytest.mark.parametrize(
+    ("count", "valid_before_the_end", "expected"),
+    [(1, False, (INVALID, "mine")), (0, False, EXCUSED), (1, "unknown", EXCUSED)],
+)
+def test_a_counterexample_needs_operations_and_a_failed_check(
+    count, valid_before_the_end, expected
+):
+    run = replicated_run(primaries=[(0, "n1"), (30_000, "n3")], guarantees=NO_GUARANTEE)
+    fail_sync(run)
+    checker = FailsAfterFault(count, valid_before_the_end)
+    assert decided(judge_with(run, {"mine": checker})) == expected

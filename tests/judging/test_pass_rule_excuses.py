@@ -197,6 +197,14 @@ def test_each_option_requests_its_check(spec, check):
     assert list(set_run(**spec).judge().requirements.requested) == [check]
 
 
+@pytest.mark.parametrize(("promises", "is_required"), [([], False), (["replica-prefixes"], True)])
+def test_a_promise_of_the_target_requires_its_check(promises, is_required):
+    run = judged_runs.HandMadeRun(workload="replica-reads")
+    change(run, "asked", promises=promises)
+    run.finish()
+    assert ("replica-prefixes" in run.judge().requirements.guaranteed) == is_required
+
+
 def test_a_requested_check_that_did_not_run_is_unknown():
     run = set_run(max_degraded_s=100, fault_commands=REQUEST)
     assert decided(run.judge()) == (UNKNOWN, "redundancy")

@@ -52,3 +52,11 @@ def test_a_check_that_did_not_pass_keeps_its_result():
     assert results.claims["fails-over"].reasons == (Reason.INCOMPLETE_RUN,)
     failed = {"fails-over": Verdict(valid=False, why="no replica was promoted")}
     assert discount_repaired_failover(failed, findings_with([Effect.NO_FAILOVER])) == failed
+
+
+@pytest.mark.parametrize(("faults", "is_checked"), [(["mine"], False), (["mine", "kill"], True)])
+def test_failovers_that_a_provider_performs_on_request_are_not_checked(faults, is_checked):
+    run = replicated_run(fault_commands={"mine": "request=a"})
+    change(run, faults=faults)
+    change(run, "asked", fails_over=True)
+    assert ("fails-over" in run.judge().claims) == is_checked

@@ -3,12 +3,18 @@
 import pytest
 
 from harness.history.events import Crashed
+from harness.history.record import DiscoveredServers
+from harness.topology import Shard
 from tests.support.judged_runs import INVALID
 from tests.support.replicated_runs import change, decided, read, replicated_run
 
 FSYNC = {"remedies": ["sync"], "suggested_options": {"sync": {"appendfsync": "always"}}}
 VOLATILE = {"volatile": "without persistence"}
 TO_N2 = ((0, "n1"), (15_000, "n2"))
+BACK_TO_N1 = (*TO_N2, (18_000, "n1"))
+SHARDS = DiscoveredServers(
+    shards=[Shard(nodes=["n1", "n2"], primary="n1"), Shard(name="s2", nodes=["n3"], primary="n3")]
+)
 CUT = {"n1": ["n2"], "n2": ["n1"]}
 
 
@@ -53,6 +59,9 @@ def partition(began, healed):
         ([kill("n3")], {"primaries": TO_N2}, False),
         ([partition(8000, 16_000), kill("n2")], {"primaries": TO_N2}, False),
         ([partition(8000, 10_500), kill("n2")], {"primaries": TO_N2}, False),
+        ([partition(8000, 16_000), kill("n1")], {"primaries": BACK_TO_N1}, False),
+        ([kill("n1")], {"primaries": BACK_TO_N1}, True),
+        ([kill("n3")], {"record": {**VOLATILE, "found": SHARDS}}, False),
         ([partition(8000, 9500), kill("n2")], {"primaries": TO_N2}, True),
         ([partition(9500, 16_000), kill("n2")], {"primaries": TO_N2}, True),
     ],

@@ -3,8 +3,13 @@
 import pytest
 from msgspec.structs import replace
 
+from harness.checkers.health.crashes import Crashes
 from harness.history.events import Alarm, Crashed, FaultBegan, InvariantBroken, ProcessEnded
+from harness.history.operations import History
+from harness.history.reasons import Reason
 from harness.history.record import Promise
+from harness.history.recorded import Recorded
+from harness.inputs.description import Description
 from tests.support.history_builders import MS
 from tests.support.judged_runs import INVALID, UNKNOWN, VALID
 from tests.support.replicated_runs import change, decided, read, replicated_run
@@ -181,6 +186,18 @@ def test_an_excused_crash_does_not_hide_another():
 def test_an_orderly_exit_on_a_failing_disk(guarantee, gave_up, expected):
     run = run_with("full-disk", guarantee, effect={"node": "n1", "gave_up": gave_up}, **DISK)
     assert decided(run.judge()) == expected
+
+
+def test_a_database_of_a_test_file_may_exit_on_a_failing_disk():
+    run = run_with("full-disk", None, effect={"node": "n1", "gave_up": True}, **DISK)
+    change(run, "spec", database=Description(file="test.toml", name="store"))
+    assert decided(run.judge()) == (VALID,)
+
+
+def test_a_run_that_ended_early_may_have_missed_a_crash():
+    verdict = Crashes().check(Recorded(History(), replicated_run().record))
+    assert (verdict.valid, verdict.judged) == ("unknown", True)
+    assert verdict.reasons == (Reason.INCOMPLETE_RUN,)
 
 
 def test_an_exit_without_a_crash_is_unknown():
