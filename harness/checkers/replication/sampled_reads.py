@@ -22,6 +22,7 @@ from harness.checkers.replication.replica_reads import (
     Staleness,
 )
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
+from harness.history.columns import OPEN
 from harness.history.exemptions import ANOMALY, Excuse, exempt
 from harness.history.keyed_values import key_of
 from harness.history.operations import Op, OpType, Pair
@@ -135,7 +136,7 @@ def _writes_shown_by(read: SampledRead, recorded: Recorded) -> list[_Write]:
 
 
 class SampledValues:
-    """Checks that each sampled read returned nil, or a value that a client had sent.
+    """Checks that each sampled read returned nil, or a value that a client had already sent.
 
     If a write took effect although it failed, the primary's reply was wrong, and not the replica's.
     The checks of the primary and of the log report that.
@@ -145,11 +146,13 @@ class SampledValues:
         reads = sampled_reads(recorded)
         with_values = [read for read in reads if read.value is not None]
         failed = recorded.table.where(lambda p: p.invoke.f != "read" and p.type == "fail")
-        refused = {(key_of(p.invoke), _written_value(p)) for p in failed}
+        # By key and value: when the first failed write was invoked.
+        refused = {(key_of(p.invoke), _written_value(p)): p.invoke.time for p in reversed(failed)}
         wrong = [
             read
             for read in with_values
-            if not _writes_shown_by(read, recorded) and (read.key, read.value) not in refused
+            if not _writes_shown_by(read, recorded)
+            and refused.get((read.key, read.value), OPEN) > read.replied
         ]
         wrong += [read for read in reads if completion_of(read).is_wrong_reply]
         findings = Findings(recorded)
