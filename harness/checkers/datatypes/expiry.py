@@ -83,8 +83,12 @@ class ClockErrors:
 
     def bound_between(self, begin: int, end: int) -> int:
         """Return the error bound in ns for clock readings between two times of the history."""
-        is_postponed = self._postponed_since is not None and self._postponed_since <= end
-        return self.early_bound_between(begin, end) + is_postponed * UNBOUNDED_ERROR_NS
+        return self.early_bound_between(begin, end) + self.postponement_by(end)
+
+    def postponement_by(self, time: int) -> int:
+        """Return by how much the slot migrations until a time may postpone an expiry, in ns."""
+        is_postponed = self._postponed_since is not None and self._postponed_since <= time
+        return UNBOUNDED_ERROR_NS if is_postponed else 0
 
     def early_bound_between(self, begin: int, end: int) -> int:
         """Like `bound_between`, but only for the errors that can make a key expire early."""
@@ -213,8 +217,11 @@ def deadline_of(
     done = written.done if written.type == "ok" else None
     if done is None and shown is not None:
         done = shown.done
-    latest = None if done is None else done.time + ttl + clocks.bound_between(begin, until)
-    return Deadline(earliest, latest)
+    if done is None:
+        return Deadline(earliest, None)
+    latest = done.time + ttl + clocks.early_bound_between(begin, until)
+    # MIGRATE does not move a key that has already expired.
+    return Deadline(earliest, latest + clocks.postponement_by(min(latest, until)))
 
 
 # Returns the TTLs that an operation sets, as (value of the `expire` operation, TTL in ms).
