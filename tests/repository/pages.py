@@ -23,7 +23,8 @@ Above any other block:
 
 In a `console` block, the first line is a command after `$ `, and the other lines are its output.
 
-CI runs the README and every guide, and `make nightly` adds the other pages and full-length runs.
+CI runs the README and every guide, but the `LONG_GUIDES` of `test_commands.py` only up to their
+first run. `make nightly` adds the rest of these guides, the other pages and full-length runs.
 A run lasts one second unless its block has `time limit` or `shortened`, so a block that states a
 verdict or output needs one of them. The result must then be the same every time, even on a busy
 machine: the run is simulated, or its options force the faults that cause the result. Otherwise

@@ -20,7 +20,7 @@ import subprocess
 import sys
 import tomllib
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import click
@@ -43,12 +43,19 @@ from tests.repository.pages import (
     prose,
 )
 from tests.support.daemon import Daemon
+from tests.support.exploration import soak
 from tests.support.external_servers import addresses, cluster, send_command, sentinels
 from tests.support.live_redis import redis_server
 
 EXIT_CODES = {"valid": 0, "invalid": 1, "unknown": 2}
 WITH_VERDICT = ("run", "check", "down", "matrix --target", "matrix test.toml --variant")
 TIME_LIMIT_S = "1"
+# These guides wait for several real failovers or deployments. CI runs each guide up to its first
+# run or hunt, and `make nightly` runs all of it.
+LONG_GUIDES = {
+    f"docs/guides/{name}.md"
+    for name in ("hunting", "my-application", "my-database", "my-server", "red-to-green", "tour")
+}
 # Files and programs that the pages assume the reader has: one folder per page, plus `bin`.
 READER_FILES = Path(__file__).with_name("reader_files")
 # Only commands that stay on this machine may run. Add a program after checking its defaults.
@@ -347,31 +354,49 @@ def blocks_with_expected_results(page: str) -> set[str]:
     return found
 
 
+def blocks_in_ci(page: str) -> list[Block]:
+    """Return the blocks of a guide that CI runs, including the sample output of the last run."""
+    found: list[Block] = []
+    has_run = False
+    for block in blocks(page):
+        if block.is_shell:
+            if has_run and page in LONG_GUIDES:
+                break
+            commands = filter(block.is_run, block.commands())
+            has_run = any(each.startswith(("harness run", "harness hunt")) for each in commands)
+        found.append(block)
+    return found
+
+
 def page_test_cases() -> Iterator[object]:
     """Yield a test case per page, plus a nightly full-length case if it has shortened runs."""
     for page in PAGES:
         shell = [b for b in shell_blocks(page) if any(map(b.is_run, b.commands()))]
+        if page in LONG_GUIDES:
+            yield pytest.param(page, blocks_in_ci, set(), id=f"{page} to its first run")
         if shell:
-            marks = [] if page in GUIDES else [pytest.mark.soak]
-            yield pytest.param(page, set(), id=page, marks=marks)
+            marks = [] if page in GUIDES and page not in LONG_GUIDES else [pytest.mark.soak]
+            yield pytest.param(page, blocks, set(), id=page, marks=marks)
         in_full = {
             block.where
             for block in shell
             if block.values("shortened") or block.values("time limit") not in ([], ["full"])
         }
         if in_full:
-            yield pytest.param(page, in_full, id=f"{page} in full", marks=pytest.mark.soak)
+            yield soak(page, blocks, in_full, id=f"{page} in full")
 
 
 @pytest.mark.real
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(("page", "in_full"), [*page_test_cases()])
-def test_a_page_runs(page: str, in_full: set[str], nothing_left: Path) -> None:
+@pytest.mark.parametrize(("page", "select_blocks", "in_full"), [*page_test_cases()])
+def test_a_page_runs(
+    page: str, select_blocks: Callable[[str], list[Block]], in_full: set[str], nothing_left: Path
+) -> None:
     with contextlib.ExitStack() as stack:
         reader = PageRunner(nothing_left, stack)
         save_files(page, reader.folder)
         check_results = False
-        for block in blocks(page):
+        for block in select_blocks(page):
             if block.is_shell:
                 check_results = run_shell_block(reader, block, in_full=block.where in in_full)
             if block.language == "console":
@@ -446,6 +471,7 @@ def test_ci_runs_the_main_command_of_a_guide(page: str) -> None:
     assert not [block.where for block, _ in calls if block.values("time limit") == ["night"]]
     block, command = calls[0]
     assert block.is_run(command) or block.values("tested by"), f"{block.where} must run"
+    assert block in blocks_in_ci(page)
     for test in block.values("tested by"):
         file, function = test.split("::")
         source = (ROOT / file).read_text()
@@ -462,10 +488,13 @@ def test_a_comparison_that_runs_on_one_page_is_the_same_on_the_other(guide: str)
 
 
 def skipped_commands() -> Iterator[object]:
+    """Yield the calls of `harness` that never run, or that only `make nightly` runs in a guide."""
     for page in PAGES:
+        in_ci = blocks_in_ci(page)
         for block in shell_blocks(page):
             for number, command in enumerate(block.commands(), 1):
-                if not block.is_run(command) and (arguments := harness_arguments(command)):
+                is_skipped = not block.is_run(command) or block not in in_ci
+                if is_skipped and (arguments := harness_arguments(command)):
                     yield pytest.param(page, arguments, id=f"{block.where}#{number}")
         for command in dict.fromkeys(re.findall(r"`(harness\s[a-z][^`]*)`", prose(page))):
             # The modules that the pages ask the reader to write are in tests/extensions.
