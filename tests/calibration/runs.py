@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import io
 import json
-import os
 import shlex
-import subprocess
 import sys
 from collections.abc import Mapping, Sequence
+from contextlib import redirect_stderr, redirect_stdout
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import pytest
+
+from harness.cli import run_command
+from harness.running.execution import driving
 from tests.calibration.systems import Change, System, store
 from tests.environments import whole_plan
 
@@ -59,10 +63,11 @@ class Outcome(NamedTuple):
 
 
 def run(folder: Path, scenario: Scenario, *defects: Change) -> Outcome:
-    """Run a scenario with the command line, and keep all files in `folder`."""
+    """Run a scenario with the command line, and keep all files in `folder`.
+
+    The command runs in this process, because starting an interpreter costs as much as a short run.
+    """
     changes = scenario.setup, *defects
-    # On a busy machine, a defect needs its whole plan, and a twin needs enough operations.
-    command = [whole_plan.__file__, "run"] if defects else ["-m", "harness", "run", "--overtime=30"]
     options = ["--workload", scenario.workload, "--time-limit", str(scenario.seconds)]
     options += ["--seed", "1", "--results", str(folder)]
     if scenario.plan:
@@ -70,19 +75,23 @@ def run(folder: Path, scenario: Scenario, *defects: Change) -> Outcome:
         (folder / "plan.json").write_text(json.dumps(plan))
         options += ["--plan", str(folder / "plan.json")]
     options += [option for change in changes for option in shlex.split(change.options)]
-    with scenario.system(folder, changes) as system:
-        return _execute([sys.executable, *command, *system, *options], folder)
+    with scenario.system(folder, changes) as system, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(sys, "path", [*sys.path])  # the command adds the working directory
+        # On a busy machine, a defect needs its whole plan, and a twin needs enough operations.
+        if not defects:
+            return _execute(["-m", "harness"], ["run", "--overtime=30", *system, *options], folder)
+        patch.setattr(driving, "_drive_until_recovered", whole_plan.drive_whole_plan)
+        return _execute([whole_plan.__file__], ["run", *system, *options], folder)
 
 
-def _execute(argv: Sequence[str], folder: Path) -> Outcome:
-    path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"  # for `python3`
-    done = subprocess.run(
-        argv, env={**os.environ, "PATH": path}, capture_output=True, text=True, check=False
-    )
-    output = f"{shlex.join(argv)}\n{done.stdout}{done.stderr}"
+def _execute(program: Sequence[str], arguments: list[str], folder: Path) -> Outcome:
+    """Run `arguments`. `program` makes Python repeat the run, and only appears in the output."""
+    with redirect_stdout(io.StringIO()) as printed, redirect_stderr(printed):
+        code = run_command(arguments)
+    output = f"{shlex.join([sys.executable, *program, *arguments])}\n{printed.getvalue()}"
     (folder / "output.txt").write_text(output)
-    assert done.returncode in VERDICT_BY_EXIT_CODE, output
+    assert code in VERDICT_BY_EXIT_CODE, output
     claims = json.loads((folder / "latest" / "results.json").read_text())["claims"]
     checks = {name: VERDICT_BY_JSON[claim["valid"]] for name, claim in claims.items()}
     reasons = {name: claim["why"] for name, claim in claims.items()}
-    return Outcome(VERDICT_BY_EXIT_CODE[done.returncode], checks, reasons, output)
+    return Outcome(VERDICT_BY_EXIT_CODE[code], checks, reasons, output)

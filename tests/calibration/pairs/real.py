@@ -174,6 +174,7 @@ def provider_never_replaces_a_node(variant):
             concurrency=2,
             rate=50,
             time_limit_s=3,
+            rest_s=2,
             overtime_s=LONG_S,
             max_degraded_s=2 if variant.broken else LONG_S,
         )
