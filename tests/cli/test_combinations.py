@@ -160,7 +160,7 @@ def test_a_refusal_says_what_to_do_instead(command: str, option: str, harness: H
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("option", options_with_outcome("run", WORKS))
+@pytest.mark.parametrize("option", working_options("run", "--target", "--nodes", "--application"))
 def test_run_uses_the_system_and_check_and_shrink_handle_the_result(
     option: str, system: System, harness: Harness
 ) -> None:
@@ -230,7 +230,7 @@ def test_hunt_uses_the_selected_system(option: str, system: System, harness: Har
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("option", working_options("hunt", "--command", "--driver"))
+@pytest.mark.parametrize("option", working_options("hunt", "--command"))
 def test_a_hunt_generates_runs_that_suit_the_system(
     option: str, system: System, harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -255,7 +255,7 @@ def test_a_hunt_generates_runs_that_suit_the_system(
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("option", working_options("matrix", "--command", "--driver"))
+@pytest.mark.parametrize("option", working_options("matrix", "--driver"))
 def test_matrix_uses_the_selected_system(option: str, system: System, harness: Harness) -> None:
     code, output = harness("matrix", *system.arguments, *system.workload, *system.limits)
     assert (code, output.split()[0]) == (0, "valid"), output
@@ -263,7 +263,7 @@ def test_matrix_uses_the_selected_system(option: str, system: System, harness: H
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("option", working_options("up", "--nodes", "--command"))
+@pytest.mark.parametrize("option", working_options("up", "--command"))
 def test_up_uses_the_selected_system(option: str, system: System, harness: Harness) -> None:
     # `up` needs its own process, because it exits and leaves the database running.
     up = [sys.executable, "-m", "harness", "up", *system.arguments, "--json"]

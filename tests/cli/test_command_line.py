@@ -382,9 +382,9 @@ def test_the_environment_variable_takes_precedence_over_path(
     ("phase", "number"),
     [
         ("start", signal.SIGINT),
-        ("run", signal.SIGHUP),
+        soak("run", signal.SIGHUP),
         ("nemesis", signal.SIGTERM),
-        ("end", signal.SIGINT),
+        soak("end", signal.SIGINT),
         soak("start", signal.SIGTERM),
         soak("run", signal.SIGINT),
         soak("nemesis", signal.SIGINT),

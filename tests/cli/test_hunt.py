@@ -19,6 +19,7 @@ from harness.formats.folders import find_history_files
 from harness.hunting import hunt_config_of
 from harness.results import Run
 from harness.spec import Spec
+from tests.support.exploration import soak
 
 BUG = "reply-before-commit"
 HUNT = [
@@ -240,10 +241,10 @@ COMMAND = "--command 'BINARY --bind {host} --port {port}'"
     ("options", "environment"),
     [
         ("--target redis", "local"),
-        ("--target redis --binary BINARY", "local"),
-        ("--target valkey --binary BINARY", "local"),
-        ("--target sentinel", "local"),
-        ("--target cluster --binary BINARY", "local"),
+        soak("--target redis --binary BINARY", "local"),
+        soak("--target valkey --binary BINARY", "local"),
+        soak("--target sentinel", "local"),
+        soak("--target cluster --binary BINARY", "local"),
         (COMMAND, "local"),
         (f"{COMMAND} --env local", "local"),
         ("--target memorydb --application true", "local"),

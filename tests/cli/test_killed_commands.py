@@ -260,6 +260,8 @@ SCENARIOS: dict[str, list[Callable[[Workspace], None]]] = {
     "bench": [kill_bench],
     "up": [kill_up_during_startup, kill_client_of_up],
 }
+# These scenarios need a finished run first, or repeat a command in another environment.
+NIGHTLY = kill_shrink, kill_replay, kill_simulated_hunt
 
 
 def test_every_command_has_a_scenario_or_a_reason() -> None:
@@ -267,7 +269,10 @@ def test_every_command_has_a_scenario_or_a_reason() -> None:
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("scenario", [each for some in SCENARIOS.values() for each in some])
+@pytest.mark.parametrize(
+    "scenario",
+    [soak(each) if each in NIGHTLY else each for some in SCENARIOS.values() for each in some],
+)
 def test_killed_command_leaves_no_process(
     workspace: Workspace, scenario: Callable[[Workspace], None]
 ) -> None:

@@ -13,8 +13,10 @@ import click
 import pytest
 import redis
 
+from harness.cli import run_command
 from harness.cli.arguments import Argument
 from harness.cli.resumed_secrets import export_secrets
+from harness.verdicts import USAGE
 from tests.support import live_redis
 from tests.support.exploration import soak, soak_except
 
@@ -156,7 +158,7 @@ def test_servers_that_the_harness_starts(folders, command):
         soak("url", "hunt"),
         soak("command", "run"),
         soak("command", "matrix"),
-        ("command", "hunt"),
+        soak("command", "hunt"),
     ],
 )
 def test_existing_servers(folders, command, source):
@@ -185,27 +187,36 @@ def test_a_server_that_quotes_its_refused_setting(tmp_path):
 
 @pytest.mark.real
 @pytest.mark.usefixtures("redis_server")
-@pytest.mark.parametrize("command", ["matrix", "hunt"])
-def test_resuming_takes_the_secrets_again(tmp_path, command):
+@pytest.mark.parametrize("command", [soak("matrix"), "hunt"])
+def test_resuming_takes_the_secrets_again(tmp_path, command, monkeypatch, capsys):
     secrets = ["--option", f"user=alice on >{CANARY}Rule", "--password", f"{CANARY}Login"]
     test = ["--target", "redis", "--nodes", "1", "--workload", "set", "--nemesis", "none"]
-    harness(tmp_path, command, *test, "--time-limit", "1", "--runs", "1", *secrets)
+    limits = ["--time-limit", "1", "--rate", "100", "--runs", "1", "--jobs", "1", "--seed", "1"]
+    harness(tmp_path, command, *test, *limits, *secrets)
+    monkeypatch.chdir(tmp_path)
 
-    def resume(*options, **variables):
+    def resuming(*options):
+        """Leave one run to do, and return the arguments that resume the command."""
         runs = []
         if command == "hunt":
             runs = ["--runs", len(next(tmp_path.rglob("runs.jsonl")).read_text().splitlines()) + 1]
         else:
             for results in list(tmp_path.rglob("results.json")):
                 results.unlink()
-        return harness(tmp_path, command, *runs, *options, "--resume", **variables)
+        return [command, *map(str, runs), *options, "--resume"]
 
-    assert "set HARNESS_PASSWORD" in resume().stderr
-    assert "set HARNESS_SECRET_USER" in resume(*secrets[2:]).stderr
-    assert "--resume reuses" in resume(*secrets, "--option", "hz=20").stderr
-    assert resume(*secrets).returncode == 0
+    def refusal(*options):
+        assert run_command(resuming(*options)) == USAGE
+        out, err = capsys.readouterr()
+        assert CANARY not in out + err
+        return err
+
+    assert "set HARNESS_PASSWORD" in refusal()
+    assert "set HARNESS_SECRET_USER" in refusal(*secrets[2:])
+    assert "--resume reuses" in refusal(*secrets, "--option", "hz=20")
+    assert harness(tmp_path, *resuming(*secrets)).returncode == 0
     variables = {"HARNESS_PASSWORD": f"{CANARY}Login", "HARNESS_SECRET_USER": f"{CANARY}Rule"}
-    assert resume(**variables).returncode == 0
+    assert harness(tmp_path, *resuming(), **variables).returncode == 0
     assert files_with_a_secret(tmp_path) == []
 
 

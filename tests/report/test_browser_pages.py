@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.browsing import NARROW, WIDE, Page
-from tests.support.exploration import soak
+from tests.support.exploration import soak_except
 
 pytestmark = pytest.mark.real
 
@@ -21,7 +21,8 @@ PAGES = {
     "hunt": "hunt/index.html",
 }
 SERVED = ("runs", "compare")
-OTHER_REPORTS = ("valid", "check")  # they share their templates with the two reports that CI opens
+# The other reports share their templates with "report", and all pages share their styles.
+IN_CI = ("report", "matrix", "hunt", "runs")
 WIDTHS = (NARROW, 800, WIDE, 2500)
 MIN_FONT_SIZE_PX = 11.0
 FIND_SMALL_TEXT_JS = """
@@ -53,9 +54,7 @@ return {controls: shown("button, input, select").length, tables: shown("table").
 """
 
 
-@pytest.fixture(
-    scope="module", params=[soak(n) if n in OTHER_REPORTS else n for n in (*PAGES, *SERVED)]
-)
+@pytest.fixture(scope="module", params=soak_except([*PAGES, *SERVED], *IN_CI))
 def shown(request: pytest.FixtureRequest, page: Page, results: Path, served: str) -> str:
     """Open each kind of page in turn, and return the name of that kind."""
     name: str = request.param

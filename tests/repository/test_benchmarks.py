@@ -53,9 +53,8 @@ QUICK_ARGUMENTS = {
     "throughput.py": ["--rounds", "1", "--seconds", "0.5"],
     "unordered.py": ["--seeds", "1", "--only", "Viper, Cheng RM"],
 }
-# `make test-all` runs one benchmark of a checker, and one of real servers.
-# `make nightly` runs the others.
-SAMPLE = ("isolation.py", "recovery.py")
+# `make test-all` runs one benchmark, and `make nightly` runs the others.
+SAMPLE = ("isolation.py",)
 REQUIRED_PROGRAMS = {
     "bars.py": "redis-benchmark",
     "memorydb.py": "redis-benchmark",

@@ -76,11 +76,12 @@ def test_a_replica_can_replace_a_dead_link_before_the_deadline_for_recovery(
 @pytest.mark.real
 @pytest.mark.parametrize("target", TARGETS)
 def test_every_scenario_can_be_planned(target: str, tmp_path: Path) -> None:
+    binary = str(binary_named(VALKEY))
     for scenario in hunt_config_of(target, server="Valkey 9.1.0").simulated.trials:
         spec = Spec(
             target=target,
             environment="simulated",
-            binary=str(binary_named(VALKEY)),
+            binary=binary,
             workload=scenario.workloads[0],
             concurrency=6,
             nodes=scenario.nodes,
