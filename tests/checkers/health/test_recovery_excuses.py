@@ -10,7 +10,7 @@ from harness.history.operations import CRASHED, LOGIN_REFUSED
 from harness.history.reasons import Reason
 from tests.support.health_runs import HealthRun, blind, stalled, table
 from tests.support.history_builders import MS
-from tests.support.judged_runs import HEALED_MS, INVALID, UNKNOWN, VALID
+from tests.support.judged_runs import HEALED_MS, INVALID, UNKNOWN, VALID, HandMadeRun
 
 LIMIT = {"max_recovery_s": 10}
 
@@ -162,6 +162,18 @@ STILL_FAILING = table(
 @pytest.mark.parametrize(("options", "code"), **STILL_FAILING)
 def test_writes_that_still_fail_before_the_clients_stop(options, code):
     failing_writes(**options).assert_result("recovers", code)
+
+
+@pytest.mark.parametrize(("found", "code"), [(1, VALID), (3, INVALID)])
+def test_only_a_compare_and_set_that_matched_ends_the_failures(found, code):
+    run = HandMadeRun(workload="register", concurrency=10, **LIMIT)
+    run.operation(100, "write", [0, found])
+    run.fault("kill", 10_000, 20_000, node="n3")
+    run.operation(20_001, "cas", [0, [1, 2]], [0, [1, 2, found]])
+    for at in (30_001, 31_000, 32_000, 33_000):
+        run.operation(at, "write", [0, 4], type="fail", error="no primary", process=100)
+    run.finish()
+    assert run.judge().exit_codes()["recovers"] == code
 
 
 @pytest.mark.parametrize(

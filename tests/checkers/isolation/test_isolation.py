@@ -62,7 +62,6 @@ SERIAL = {"serializable", "repeatable-read", "strong-session-serializable", "str
 SNAPSHOTS = {name for name in LEVELS if name.endswith("snapshot-isolation")}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("sessions", "levels", "name"),
     [
