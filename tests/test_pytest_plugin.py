@@ -14,17 +14,20 @@ from tests.support.exploration import soak
 
 SAMPLE = Path(__file__).with_name("extensions") / "sample_tests.py"
 
+# These unrelated plugins are slow to import.
+PYTEST = [sys.executable, "-m", "pytest", "-p", "no:valkey", "-p", "no:anyio"]
+
 pytestmark = pytest.mark.real
 
 
-@pytest.mark.parametrize("options", [soak([]), ["-n", "2"]], ids=["alone", "xdist"])
+@pytest.mark.parametrize("options", [[], soak(["-n", "2"])], ids=["alone", "xdist"])
 def test_plugin_reports_verdicts_and_usage_errors_in_a_sample_project(
     tmp_path: Path, options: list[str]
 ) -> None:
     shutil.copy(SAMPLE, tmp_path / "test_database.py")
     (tmp_path / "pytest.ini").write_text("[pytest]\naddopts = --strict-markers\n")
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", *options],
+        [*PYTEST, *options],
         cwd=tmp_path,
         capture_output=True,
         text=True,
@@ -45,7 +48,7 @@ def test_plugin_reports_verdicts_and_usage_errors_in_a_sample_project(
 
 def run_pytest(folder: Path, *options: str) -> str:
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", *options],
+        [*PYTEST, *options],
         cwd=folder,
         capture_output=True,
         text=True,

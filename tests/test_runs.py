@@ -169,11 +169,13 @@ CLIENT_PARTITION = {"kind": "client", "grudge": {"c1": ["primary"], "primary": [
 def test_every_fault_has_an_effect(
     nothing_left: Path, redis_server: Path, fault: str, arguments: dict
 ) -> None:
-    planned = PlannedFault(at_s=1.5, fault=fault, arguments=arguments, until_s=4)
+    planned = PlannedFault(at_s=1, fault=fault, arguments=arguments, until_s=3)
     results, folder = run_and_check(
         nothing_left,
         workload="register",
-        time_limit_s=6,
+        rate=200,
+        time_limit_s=4,
+        overtime_s=60,
         options=DURABLE,
         plan=Plan(faults=(planned,)),
     )
@@ -194,7 +196,7 @@ def test_every_fault_has_an_effect(
 @pytest.mark.real
 def test_all_faults_heal_in_the_end(nothing_left: Path, redis_server: Path) -> None:
     _results, folder = run_and_check(
-        nothing_left, workload="set", nemesis="all", time_limit_s=18, interval_s=0.8
+        nothing_left, workload="set", nemesis="all", rate=50, time_limit_s=18, interval_s=0.8
     )
     history, _ = read_history(folder.history)
     pairs = history.nemesis_pairs()

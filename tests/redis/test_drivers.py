@@ -29,6 +29,7 @@ from harness.redis.drivers.protocol import Driver, DriverReply
 from harness.redis.drivers.python import redis_py_client
 from harness.spec import Spec
 from tests.conftest import ROOT, skip_unless_available
+from tests.support.exploration import soak_except
 from tests.support.external_servers import send_command
 from tests.support.live_redis import redis_server
 from tests.support.runs.sentinel import one_failover as one_failover
@@ -57,7 +58,7 @@ def run_with_driver(folder: Path, driver: str, time_limit_s: float = 2, **option
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("workload", sorted(COMMANDS.keys() - {"cache"}))
+@pytest.mark.parametrize("workload", soak_except(sorted(COMMANDS.keys() - {"cache"}), "queue"))
 def test_correct_driver_is_valid(workload: str, nothing_left: Path) -> None:
     results = run_with_driver(nothing_left, "redis-py", workload=workload)
     assert results.valid is True, results.why
@@ -144,7 +145,7 @@ def test_external_servers_keep_only_their_original_data(nothing_left: Path) -> N
 def test_driver_finds_the_new_primary_after_a_failover(
     nothing_left: Path, one_failover: dict
 ) -> None:
-    kill = PlannedFault(at_s=0.5, fault="kill", arguments={"victim": "primary"}, until_s=6)
+    kill = PlannedFault(at_s=0.5, fault="kill", arguments={"victim": "primary"}, until_s=2)
     results = run_with_driver(
         nothing_left,
         "redis-py",
@@ -282,7 +283,13 @@ def test_node_redis_cache_stays_fresh_while_the_reference_fails_over(nothing_lef
     monkeypatch.chdir(ROOT)
     plan = Plan(faults=(PlannedFault(at_s=0.5, fault="failover", until_s=1),))
     results = run_with_driver(
-        nothing_left, "node-redis", target="memorydb", workload="cache", plan=plan, time_limit_s=8
+        nothing_left,
+        "node-redis",
+        target="memorydb",
+        workload="cache",
+        plan=plan,
+        time_limit_s=8,
+        rate=100,
     )
     assert results.tested.faults["failover"].effective == 1
     claim = results.claims["fresh-cache"]

@@ -18,6 +18,7 @@ from harness.running.execution.endpoint import leads_to, update_endpoint
 from harness.spec import Spec
 from harness.testing.database import Database
 from tests.support.conditions import wait_until
+from tests.support.exploration import soak
 
 APPLICATION: dict[str, Any] = {"workload": "application", "application": "true"}
 ONE_SHARD: dict[str, Any] = {"target": "cluster", "nodes": 3, "options": {"shards": "1"}}
@@ -82,7 +83,7 @@ def test_memorydb_endpoint_follows_one_shard_without_resets(
     ("fields", "arguments", "error"),
     [
         ({"target": "redis"}, {}, redis.ReadOnlyError),
-        ({"target": "memorydb"}, {}, redis.exceptions.MovedError),
+        soak({"target": "memorydb"}, {}, redis.exceptions.MovedError),
         pytest.param(
             {"target": "redis"}, {"planned": False}, redis.ReadOnlyError, marks=pytest.mark.soak
         ),

@@ -13,6 +13,7 @@ import redis
 from harness.spec import Spec
 from harness.testing.database import Database
 from tests.support.conditions import wait_until
+from tests.support.exploration import soak
 
 pytestmark = pytest.mark.real
 
@@ -75,7 +76,7 @@ def test_the_memory_limit_is_reached_at_once(database: Database) -> None:
         send(database, "n1", "SET", "large", "x" * 200_000)
 
 
-@pytest.mark.parametrize("death", ["kill", "shutdown"])
+@pytest.mark.parametrize("death", [soak("kill"), "shutdown"])
 def test_a_dead_server_refuses_connections_and_loses_its_faults(
     database: Database, death: str
 ) -> None:

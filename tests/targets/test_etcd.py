@@ -137,10 +137,10 @@ class TestCluster:
         ("workload", "fault"),
         [
             ("list-append", ("membership", PRIMARY)),
-            ("lock", ISOLATE_LEADER),
-            ("log", ("compact", PRIMARY)),
+            soak("lock", ISOLATE_LEADER),
+            soak("log", ("compact", PRIMARY)),
             soak("set", ("power-all", {})),
-            ("rw-register", ("failover", {})),
+            soak("rw-register", ("failover", {})),
             soak("register", ISOLATE_LEADER),
             soak("register", ("compact", PRIMARY)),
             soak("set", ("failing-sync", PRIMARY)),

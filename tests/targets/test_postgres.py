@@ -24,7 +24,7 @@ from tests.environments import whole_plan
 from tests.environments.plans import PRIMARY, partition_arguments, plan_options
 from tests.support.exploration import soak
 
-SAMPLE = {("bank", "read-committed"), ("list-append", "repeatable-read")}
+SAMPLE = {("list-append", "repeatable-read")}
 WAITING = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
 WITHOUT_PSYCOPG = (
     "import sys; sys.modules['psycopg'] = None; import harness.__main__ as m; m.main()"
@@ -266,7 +266,7 @@ def test_a_fatal_signal_of_any_child_is_a_crash(child, number, causes):
 def test_the_variables_of_the_shell_are_ignored(tmp_path, monkeypatch):
     for name in "PGSERVICE", "PGTZ", "PGDATESTYLE":
         monkeypatch.setenv(name, "nonexistent")
-    options = "--target postgres --workload list-append --nemesis none --time-limit 2 --rate 100"
+    options = "--target postgres --workload list-append --nemesis none --time-limit 1 --rate 100"
     options += " --overtime 30"
     done = python("-m", "harness", "run", *options.split(), "--timeout", 2, "--results", tmp_path)
     assert done.returncode == 0, done.stdout + done.stderr

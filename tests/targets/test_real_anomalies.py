@@ -18,7 +18,7 @@ from targets.memorydb_py.target import MemoryDB
 from targets.replicated.redis_model.target import RedisModel
 from targets.replicated.vanilla import Redis
 from tests.support.anomaly_scenarios import ANOMALY_SCENARIOS, AnomalyScenario, run_anomaly_scenario
-from tests.support.exploration import soak_except
+from tests.support.exploration import soak, soak_except
 from tests.targets.memorydb_py.anomaly_scenarios import (
     RECIPES,
     Recipe,
@@ -38,6 +38,9 @@ NEED_REAL_PROCESSES = (
 )
 
 
+@pytest.mark.parametrize(
+    "any_server", ["redis-7.0", soak("valkey-9.1"), soak("redis-6.2")], indirect=True
+)
 @pytest.mark.parametrize("story", ANOMALY_SCENARIOS, ids=lambda s: s.__name__)
 def test_anomaly_is_reproduced_on_a_real_server(
     nothing_left: Path, any_server: Path, story: AnomalyScenario

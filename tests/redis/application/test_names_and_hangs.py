@@ -63,7 +63,7 @@ def test_a_cached_address_fails_the_application(tmp_path, defect):
 @pytest.mark.real
 @pytest.mark.parametrize(
     ("defect", "planned"),
-    [("no-timeout", False), ("none", True), soak("no-timeout", True), soak("none", False)],
+    [("no-timeout", False), soak("none", True), soak("no-timeout", True), soak("none", False)],
 )
 def test_a_missing_connect_timeout_fails_the_application(tmp_path, defect, planned):
     grudge = {"n1": ["c1", "n2", "n3"], "c1": ["n1"], "n2": ["n1"], "n3": ["n1"]}

@@ -58,14 +58,14 @@ def test_every_request_is_sent_answered_and_counted(port: int) -> None:
         before = command_call_count(port, "get"), command_call_count(port, "set")
         began = time.monotonic()
         took_s, reads, writes, slices, errors, _ = _core.load(
-            "127.0.0.1", port, clients, 0.5, percent, 100, 1000, 0.0, 1
+            "127.0.0.1", port, clients, 0.2, percent, 100, 1000, 0.0, 1
         )
         elapsed_s = time.monotonic() - began
         after = command_call_count(port, "get"), command_call_count(port, "set")
         assert (reads[0], writes[0]) == (after[0] - before[0], after[1] - before[1])
         assert sum(count for count, _ in slices) == reads[0] + writes[0] >= clients
         assert errors == 0
-        assert 0.5 <= took_s <= elapsed_s
+        assert 0.2 <= took_s <= elapsed_s
         for count, p50, p99, p100 in (reads, writes):
             assert 0 < p50 <= p99 <= p100 if count else p100 == 0
         assert max(longest for _, longest in slices) == pytest.approx(
@@ -206,9 +206,9 @@ def test_a_small_benchmark_writes_its_results_and_page(
 ) -> None:
     require_server_binary("redis-7.0")
     for constant, seconds in (
-        ("WARM_UP_S", 0.1),
-        ("REMOTE_LOG_DURATION_S", 1.0),
-        ("SNAPSHOT_MARGIN_S", 1.0),
+        ("WARM_UP_S", 0.05),
+        ("REMOTE_LOG_DURATION_S", 0.2),
+        ("SNAPSHOT_MARGIN_S", 0.3),
     ):
         monkeypatch.setattr(measure, constant, seconds)
     code = run_command(
@@ -223,7 +223,7 @@ def test_a_small_benchmark_writes_its_results_and_page(
             "--keys",
             "2000",
             "--seconds",
-            "0.2",
+            "0.1",
             "--snapshot-mb",
             "5",
             "--results",

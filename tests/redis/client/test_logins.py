@@ -22,6 +22,7 @@ from tests.conftest import require_server_binary as binary
 from tests.conftest import skip_unless_available
 from tests.support.conditions import PROGRESS
 from tests.support.daemon import redis_process
+from tests.support.exploration import soak
 
 pytestmark = pytest.mark.real
 PASSWORD = "pä ss,日本@/"
@@ -198,7 +199,7 @@ def test_fault_commands_receive_the_socket_path_of_the_primary(
     assert primary_file.read_text() == f"{server.path}\n"
 
 
-@pytest.mark.parametrize("target", ["redis", "sentinel"])
+@pytest.mark.parametrize("target", ["redis", soak("sentinel")])
 def test_a_tls_mismatch_is_reported_with_its_cause(
     server: Server, target: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:

@@ -225,7 +225,7 @@ def test_a_writable_replica_must_expire_its_keys(tmp_path, redis_server, monkeyp
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("is_changed", [False, True])
+@pytest.mark.parametrize("is_changed", [soak(False), True])
 def test_a_second_binary_is_compared(tmp_path, redis_server, monkeypatch, is_changed) -> None:
     plant(monkeypatch, action("SET h:k v"))
     differences = {

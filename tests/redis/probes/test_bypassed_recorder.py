@@ -37,7 +37,7 @@ direct.execute_command(*{command!r}.split())
         soak("redis", ("MONITOR",), "GET other", None),
         ("redis", ("MONITOR",), "SET other 1", "set"),
         soak("memorydb", (), "GET other", None),
-        ("memorydb", (), "SET other 1", "set"),
+        soak("memorydb", (), "SET other 1", "set"),
         pytest.param("memorydb", (), "INCR other", "incr", marks=pytest.mark.soak),
         pytest.param("memorydb", (), "DEL {a}1 {a}2", "del", marks=pytest.mark.soak),
     ],

@@ -30,6 +30,7 @@ from harness.results import plan_run
 from harness.spec import Spec
 from tests.support.conditions import wait_until
 from tests.support.daemon import redis_process
+from tests.support.exploration import soak
 from tests.support.live_redis import redis_server
 
 pytestmark = pytest.mark.real
@@ -190,6 +191,9 @@ def foreign_client(
             thread.join()
 
 
+@pytest.mark.parametrize(
+    "any_server", ["valkey-9.1", soak("redis-7.0"), soak("redis-6.2")], indirect=True
+)
 def test_foreign_write_is_reported_and_is_not_data_loss(tmp_path: Path, port: int) -> None:
     with foreign_client(tmp_path, port, "delete('order')"):
         results, seen = run_application(tmp_path, port, WAITING_APPLICATION)
@@ -233,6 +237,9 @@ def test_foreign_activity_is_unknown_without_permission_to_query_it(
     assert ("covers only the recorded commands" in str(results.warnings)) == bool(why)
 
 
+@pytest.mark.parametrize(
+    "any_server", ["redis-7.0", soak("valkey-9.1"), soak("redis-6.2")], indirect=True
+)
 def test_data_loss_is_reported_if_foreign_clients_only_read(
     tmp_path: Path, any_server: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

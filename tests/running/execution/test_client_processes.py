@@ -49,6 +49,8 @@ def test_the_reference_is_valid_through_a_failover(tmp_path: Path, workload: str
         plan,
         "--time-limit",
         "5",
+        "--rate",
+        "200",
         *THREE_PROCESS_FLAGS,
     )
     assert result.code == 0, result.out + result.err
@@ -77,6 +79,8 @@ def test_lost_writes_are_found(tmp_path: Path, target: str, faults, seconds: str
         "set",
         "--time-limit",
         seconds,
+        "--rate",
+        "200",
         "--plan",
         plan_file(tmp_path, *faults),
         *THREE_PROCESS_FLAGS,

@@ -25,7 +25,7 @@ UNITS = {"redis-model": "bytes", "memorydb": "entries", "redis": "bytes"}
     [
         ("redis-model", "simulated"),
         ("memorydb", "simulated"),
-        pytest.param("memorydb", "local", marks=pytest.mark.real),
+        pytest.param("memorydb", "local", marks=[pytest.mark.real, pytest.mark.soak]),
         pytest.param("redis", "local", marks=pytest.mark.real),
     ],
 )

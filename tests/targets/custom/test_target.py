@@ -12,6 +12,7 @@ import pytest
 from harness import CommandResult, EnvironmentFailed
 from tests.conftest import ROOT
 from tests.support.environments.custom_targets import database_of
+from tests.support.exploration import soak
 
 CLUSTER = """
 start = "true {id} {peers}"
@@ -130,7 +131,7 @@ def harness(folder, command, *arguments):
 @pytest.mark.parametrize(
     ("command", "line", "code", "text"),
     [
-        ("matrix", "", 0, "db-counter-none"),
+        soak("matrix", "", 0, "db-counter-none"),
         ("hunt --runs 1 --nemesis none", "", 0, "1 valid"),
         ("run --nodes 2", MISTAKEN_MEMBER, 253, "member on n2 returned 'PONG', without `{node}`"),
         ("run", 'crash-patterns = ["Ready to accept"]', 1, "Ready to accept connections"),

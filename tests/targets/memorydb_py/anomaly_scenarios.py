@@ -7,6 +7,7 @@ every acknowledged write is present, and no value that was read is lost.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -84,14 +85,16 @@ class ScenarioDriver:
             grudge |= {other: frozenset({node}) for other in others}
         await self.env.network.apply(grudge)
 
-    async def write_for(self, seconds: float, client: str = "c1", but: str | None = None) -> int:
+    async def write_for(
+        self, seconds: float, client: str = "c1", but: str | None = None, enough: float = math.inf
+    ) -> int:
         """Write increasing numbers to the current primary, one at a time, for `seconds`.
 
-        Return the number of acknowledged writes.
+        Return the number of acknowledged writes, and stop early when that number is `enough`.
         """
         count, deadline = 0, self.env.now() + int(seconds * 1e9)
         connection = None
-        while self.env.now() < deadline:
+        while self.env.now() < deadline and count < enough:
             try:
                 if connection is None:
                     connection = await self.open(await self.primary(but), client)
@@ -300,10 +303,8 @@ async def a_resumed_primary_executes_no_queued_request(shard: ScenarioDriver) ->
         for i, c in enumerate(clients)
     ]
     await asyncio.sleep(0.1)
-    # Wait for the new primary first, because on a busy machine the takeover could use up the time
-    # for writes.
     await shard.primary(primary)
-    assert await shard.write_for(2.5, "c2", but=primary) > 50
+    assert await shard.write_for(30, "c2", but=primary, enough=60) == 60
     await shard.env.resume(primary)
     for task in pending:
         reply = await task

@@ -12,7 +12,9 @@ import pytest
 from harness.errors import UsageError
 from harness.results.listing import entries
 from targets.replicated.command import CommandTemplate
-from tests.environments.conftest import harness
+from tests.environments.conftest import Refused, harness
+from tests.environments.conftest import refused as refused
+from tests.support.exploration import soak
 
 NODE = {"host": "::1", "port": "7000", "dir": "/data", "node": "n2"}
 PRIMARY = {"primary": "::1:6000", "primary_host": "::1", "primary_port": "6000"}
@@ -71,9 +73,9 @@ def test_paths_are_relative_to_the_working_directory(
     ],
 )
 def test_invalid_command_template_is_refused(text: str, expected_error: str) -> None:
-    with pytest.raises(UsageError) as refused:
+    with pytest.raises(UsageError) as error:
         CommandTemplate(text)
-    assert expected_error in str(refused.value)
+    assert expected_error in str(error.value)
 
 
 # A wrapper around redis-server that acts as a custom database. It has its own options, and exits on
@@ -104,7 +106,7 @@ def mydb(tmp_path: Path, redis_server: Path) -> Path:
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("follows", ["[--copy-of {primary}]", ""])
+@pytest.mark.parametrize("follows", ["[--copy-of {primary}]", soak("")])
 def test_custom_database_is_killed_and_fails_over(mydb: Path, follows: str) -> None:
     command = f"./mydb --at {{host}}:{{port}} {follows}"
     result = harness(
@@ -173,7 +175,7 @@ def test_matrix_runs_a_custom_database(mydb: Path) -> None:
 
 @pytest.mark.real
 def test_command_without_persistence_is_reported(tmp_path: Path, redis_server: Path) -> None:
-    command = f"{redis_server} --port {{port}} --save ''"
+    command = f"{redis_server} --port {{port}} --save '' --repl-diskless-sync-delay 0"
     result = harness(tmp_path, "--command", command, "--nemesis", "kill", "--time-limit", "1s")
     assert "  warning   n1, n2, n3 run without persistence" in result.out, result.err
 
@@ -186,7 +188,7 @@ def test_last_output_of_an_exited_server_is_reported(mydb: Path) -> None:
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("follows", ["", "[--replicaof {primary_host} {primary_port}]"])
+@pytest.mark.parametrize("follows", [soak(""), "[--replicaof {primary_host} {primary_port}]"])
 def test_run_fails_fast_if_the_server_requires_a_password(
     follows: str, tmp_path: Path, redis_server: Path
 ) -> None:
@@ -207,8 +209,8 @@ def test_run_fails_fast_if_the_server_requires_a_password(
     ],
 )
 def test_options_incompatible_with_command_are_refused(
-    options: tuple[str, ...], expected_error: str, mydb: Path
+    options: tuple[str, ...], expected_error: str, mydb: Path, refused: Refused
 ) -> None:
-    result = harness(mydb.parent, "--command", "./mydb --at {host}:{port}", *options)
-    assert (result.code, len(result.err.splitlines())) == (254, 1), result.err
-    assert expected_error in result.err
+    code, line = refused("--command", "./mydb --at {host}:{port}", *options)
+    assert code == 254, line
+    assert expected_error in line

@@ -50,6 +50,14 @@ def ports(tmp_path: Path, redis_server: Path, request) -> Iterator[list[int]]:
         yield ports
 
 
+@pytest.fixture
+def interruptible() -> Iterator[None]:
+    """Let SIGINT interrupt the test, even in a shell's background job, which ignores it."""
+    inherited = signal.signal(signal.SIGINT, signal.default_int_handler)
+    yield
+    signal.signal(signal.SIGINT, inherited)
+
+
 def links(ports: list[int]) -> list[list | None]:
     roles = (send_command(port, "ROLE") for port in ports)
     return [role[1:3] if role[0] == "slave" else None for role in roles]
@@ -119,6 +127,7 @@ def test_a_reversed_chain_is_restored(ports, tmp_path) -> None:
     assert links(ports) == before
 
 
+@pytest.mark.usefixtures("interruptible")
 @pytest.mark.parametrize("error", [EnvironmentFailed, KeyboardInterrupt])
 def test_a_failover_in_flight_is_undone_when_the_run_aborts(ports, tmp_path, error) -> None:
     async def abort(run) -> None:
@@ -145,11 +154,8 @@ def test_key_deletion_follows_a_failover_in_flight(ports, tmp_path) -> None:
     assert not send_command(ports[0], "EXISTS", "own")
 
 
-def test_a_second_interrupt_does_not_abandon_the_hand_back(ports, tmp_path, monkeypatch, request):
-    # A shell's background jobs ignore SIGINT.
-    inherited = signal.signal(signal.SIGINT, signal.default_int_handler)
-    request.addfinalizer(lambda: signal.signal(signal.SIGINT, inherited))
-
+@pytest.mark.usefixtures("interruptible")
+def test_a_second_interrupt_does_not_abandon_the_hand_back(ports, tmp_path, monkeypatch):
     async def interrupt(_) -> None:
         asyncio.get_running_loop().call_soon(signal.raise_signal, signal.SIGINT)
         await asyncio.sleep(60)

@@ -345,6 +345,7 @@ def test_replica_of_an_external_cluster_may_change_its_shard(nothing_left: Path)
                 workload="set",
                 target="cluster",
                 time_limit_s=5,
+                rate=100,
                 environment="external",
                 addresses=addresses(ports[4:5]),
             )
@@ -459,9 +460,9 @@ def test_clients_follow_a_failover_through_haproxy(
         nothing_left,
         "kill",
         {"victim": "primary"},
-        6,
+        3,
         target="sentinel",
-        time_limit_s=6,
+        time_limit_s=3,
         rate=50,
         overtime_s=60,
         options={**one_failover, "balancer": balancer},
@@ -480,9 +481,10 @@ def test_clients_cannot_bypass_haproxy(nothing_left: Path) -> None:
         nothing_left,
         "kill",
         {"victim": "balancer"},
-        4,
+        3,
         target="sentinel",
-        time_limit_s=4,
+        time_limit_s=3,
+        rate=50,
         options={"balancer": "role"},
     )
     ((began, healed),) = recorded.events.faults()

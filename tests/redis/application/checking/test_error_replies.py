@@ -204,9 +204,8 @@ for number in range(50):
 )
 def test_the_terminal_and_the_report_name_the_errors(tmp_path, capsys, prefix, valid, error):
     program = shlex.join([sys.executable, "-c", PROGRAM, prefix])
-    run_command(
-        ["run", "--target", "memorydb", "--results", str(tmp_path), "--application", program]
-    )
+    options = "--target", "memorydb", "--nodes", "1"
+    run_command(["run", *options, "--results", str(tmp_path), "--application", program])
     folder = Run(tmp_path / "latest")
     results = pipeline.load_checked_run(folder).results
     assert results.valid == valid, results.why

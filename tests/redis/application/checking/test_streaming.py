@@ -29,7 +29,7 @@ from targets.engine.state import State
 from targets.engine.version import REFERENCE
 from tests.redis.application.recording.recording_builder import Tape
 from tests.support.application.recordings import check_recording
-from tests.support.exploration import seeds
+from tests.support.exploration import seeds, soak
 
 COMMANDS = [
     "SET s{k} {v}",
@@ -205,7 +205,7 @@ r.eval("redis.call('SET', 'at', redis.call('TIME')[2])", 0)
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("target", ["redis", "memorydb"])
+@pytest.mark.parametrize("target", ["redis", soak("memorydb")])
 def test_writes_to_a_real_server_are_verified_while_streaming(tmp_path, monkeypatch, target):
     """The application ends with a Lua script, whose commands MONITOR must show.
 

@@ -58,7 +58,9 @@ def test_a_seed_determines_the_program(described) -> None:
 
 
 # Without a fault no write can be lost, so the verdict does not depend on the timing.
-@pytest.mark.parametrize(("target", "seed"), [("redis", 8), ("memorydb", 16), soak("valkey", 19)])
+@pytest.mark.parametrize(
+    ("target", "seed"), [("redis", 8), soak("memorydb", 16), soak("valkey", 19)]
+)
 def test_a_program_on_a_correct_server_is_valid(target: str, seed: int, tmp_path: Path) -> None:
     results = check_program(target, None, seed, tmp_path / "run")
     assert results.valid is True, results.why

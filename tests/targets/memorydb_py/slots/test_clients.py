@@ -76,7 +76,7 @@ def test_redis_py_works_during_slot_migration(nothing_left: Path, moves: int) ->
 
 @pytest.mark.real
 @pytest.mark.parametrize(
-    ("library", "moves"), [("ioredis", 4), ("redis", 4), soak("ioredis", 60), soak("redis", 60)]
+    ("library", "moves"), [("ioredis", 4), soak("redis", 4), soak("ioredis", 60), soak("redis", 60)]
 )
 def test_nodejs_clients_work_during_slot_migration(
     nothing_left: Path, library: str, moves: int
