@@ -102,7 +102,7 @@ def judge(
     # the later steps decide whether a result counts.
     checked = _run_checkers(checkers, recorded, say, errors)
     observed, unobserved = apply_blind_spots(with_clock_exemptions(checked), checkers.all, recorded)
-    observed = excuse_long_computations(observed, recorded)
+    observed = excuse_long_computations(observed, checkers.all, recorded)
     observed = discount_repaired_failover(observed, record.target.findings)
     claims = _apply_excuses_and_requests(observed, checkers, requirements, recorded, record)
     decision = _decide(claims, checkers, recorded, record)

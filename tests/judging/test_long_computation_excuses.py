@@ -3,22 +3,27 @@
 import pytest
 
 from harness.checkers.verdict import Verdict
-from harness.history.events import Alarm, Crashed
+from harness.history.elections import FailoverAwaited, FailoverTiming
+from harness.history.events import Alarm, Crashed, Settled
 from harness.history.observations import LongComputation
 from harness.history.operations import wrong_reply
 from harness.history.reasons import Reason
 from harness.history.results import StrictResult
+from tests.support.health_runs import END_MS, HealthRun, primaries, stalled
 from tests.support.history_builders import MS
 from tests.support.judged_runs import ELEMENTS, INVALID, UNKNOWN, VALID
 from tests.support.replicated_runs import decided, judge_with, replicated_run, returning
 
 
+def computation(at):
+    return LongComputation(process="n1", since=at * MS, until=(at + 900) * MS)
+
+
 def run_with(computations, failovers=(), final=ELEMENTS):
     """Return a run with computations and failovers that begin at these times, in ms."""
-    primaries = [(0, "n1"), *zip(failovers, ["n2", "n1"], strict=False)]
-    run = replicated_run(final, primaries)
+    run = replicated_run(final, [(0, "n1"), *zip(failovers, ["n2", "n1"], strict=False)])
     for at in computations:
-        run.event(61_900, LongComputation(process="n1", since=at * MS, until=(at + 900) * MS))
+        run.event(61_900, computation(at))
     return run
 
 
@@ -37,6 +42,53 @@ def test_a_lost_element_is_excused_only_by_a_later_failover(computations, failov
     results = run_with(computations, failovers, ELEMENTS[1:]).judge()
     assert decided(results) == (code, "linearizable", "set")
     assert results.claims["set"].reasons == ((Reason.MODELLED_TIME,) if code == UNKNOWN else ())
+
+
+@pytest.mark.parametrize(("replied", "code"), [(4999, INVALID), (5000, UNKNOWN)])
+def test_a_violation_that_was_complete_before_the_first_computation_stands(replied, code):
+    run = run_with([9000, 5000], [6000])
+    run.operation(4000, "read", [0, None], [0, ELEMENTS[1:]], until=replied)
+    assert decided(run.judge()) == (code, "linearizable", "set")
+
+
+def outage():
+    run = HealthRun(max_unavailable_s=1)
+    run.write(2000, 3500)
+    return run.finish()
+
+
+def hang():
+    run = HealthRun(events=[stalled()])
+    for at in range(3000, 8000, 1000):
+        run.read(at, at + 1000, "timeout")
+    return run.finish()
+
+
+def missing_failover():
+    timing = FailoverTiming(expected_ms=100, retry_ms=100)
+    wait = FailoverAwaited(primary="n1", since=10_000 * MS, until=20_000 * MS, timing=timing)
+    faults = [("kill", 10_000, 20_000, {"node": "n1"})]
+    return HealthRun(asked={"fails_over": True}, faults=faults, events=[wait, primaries()]).finish()
+
+
+def late_recovery():
+    return HealthRun(max_recovery_s=1).finish(Settled(ms=2000, waited_ms=2000))
+
+
+@pytest.mark.parametrize(
+    ("build", "check", "ended"),
+    [
+        (outage, "availability", 3500),
+        (hang, "responsive", 8000),
+        (missing_failover, "fails-over", 20_000),
+        (late_recovery, "recovers", 62_000),
+    ],
+)
+@pytest.mark.parametrize(("delay", "code"), [(0, UNKNOWN), (1, INVALID)])
+def test_a_computation_does_not_excuse_an_earlier_deadline(build, check, ended, delay, code):
+    run = build()
+    run.event(END_MS - 1, computation(ended + delay))
+    run.assert_result(check, code)
 
 
 def test_a_run_without_a_violation_passes_with_a_warning():

@@ -8,7 +8,7 @@ linearizability checker handle locks and keys with a TTL.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Hashable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import wraps
 from typing import Any, Final, TypeVar
@@ -224,6 +224,25 @@ def deadline_of(
     return Deadline(earliest, latest + clocks.postponement_by(min(latest, until)))
 
 
+def _observed_deadline(
+    written: Pair, ttl_ms: int, clocks: ClockErrors, shown: Pair | None, lookups: Sequence[Pair]
+) -> Deadline:
+    """Like `deadline_of`, but ignore the clock faults after a reply that had to show the expiry.
+
+    Until a server looks a key up, a clock that is set back can revive the key. `lookups` are the
+    successful operations that do so, in order of invocation.
+    """
+    deadline = deadline_of(written, ttl_ms, clocks, shown, until=written.invoke.time)
+    while deadline.latest is not None:
+        at = bisect_right(lookups, deadline.latest, key=lambda p: p.invoke.time)
+        if at == len(lookups):
+            break
+        deadline = deadline_of(written, ttl_ms, clocks, shown, until=lookups[at].outcome.time)
+        if deadline.latest is not None and deadline.latest < lookups[at].invoke.time:
+            return deadline
+    return deadline_of(written, ttl_ms, clocks, shown)
+
+
 # Returns the TTLs that an operation sets, as (value of the `expire` operation, TTL in ms).
 TtlsOf = Callable[[Pair], Iterable[tuple[Any, int]]]
 # Returns the first operation to complete that observed an indeterminate operation's effect.
@@ -245,6 +264,7 @@ def check_expiring(
     optional: bool = False,
     shown_by: ObservedBy = _never_observed,
     budget: Budget | None = None,
+    lookups: Container[str] = (),
 ) -> Verdict:
     """Check that each key's operations are linearizable together with their expiries.
 
@@ -257,17 +277,24 @@ def check_expiring(
         optional: Whether an expiry may be left out, because the model itself removes overdue keys.
         shown_by: Returns the first operation to complete that observed an indeterminate write.
         budget: The limits of the search, or None for the default.
+        lookups: The kinds of operation whose reply shows whether the key has expired.
     """
     indexer = _ExpiryIndexer(recorded)
     clocks = ClockErrors(recorded)
     with_expiries: list[Pair] = []
     shown: dict[int, Pair] = {}
-    for p in recorded.primary_pairs if pairs is None else pairs:
+    pairs = recorded.primary_pairs if pairs is None else pairs
+    lookups_of: dict[Hashable, list[Pair]] = {}
+    for p in pairs:
+        if p.invoke.f in lookups and p.type == "ok":
+            lookups_of.setdefault(key_of(p.invoke), []).append(p)
+    for p in pairs:
         scaled = indexer.scaled(p, rename)
         shown[scaled.invoke.index] = p
         with_expiries.append(scaled)
         for value, ttl_ms in () if p.type == "fail" else ttls_of(p):
-            deadline = deadline_of(p, ttl_ms, clocks, shown_by(p))
+            own_lookups = lookups_of.get(key_of(p.invoke), ())
+            deadline = _observed_deadline(p, ttl_ms, clocks, shown_by(p), own_lookups)
             if optional:
                 deadline = Deadline(deadline.earliest, None)
             expiry, for_witness = indexer.expiry(p, value, deadline)

@@ -254,7 +254,9 @@ class LinearizableLeases:
                 if token is not None or p.type == "info":
                     yield [owner, token], self._lease_ms
 
-        verdict = check_expiring(recorded, self._model, lease_ttls, optional=self._may_end_late)
+        verdict = check_expiring(
+            recorded, self._model, lease_ttls, optional=self._may_end_late, lookups={"acquire"}
+        )
         if not self._may_end_late or verdict.valid is not True:
             return verdict
         # Without an upper bound, a database that ignores TTLs is linearizable too.

@@ -4,6 +4,9 @@ A run's total of evictions does not show which keys a cache could drop, and it i
 keys other programs changed by bypassing the recording proxy. So in a run with either, a violation
 of a guarantee about data becomes unknown. Evictions excuse nothing here in the run of an
 application, whose checks account for them key by key.
+
+The totals are read at the end of a run, and a restart resets them. They therefore show neither when
+keys were evicted, nor that the other nodes evicted none.
 """
 
 from __future__ import annotations
@@ -22,6 +25,18 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 
 MAX_LISTED_NAMES = 3  # commands or connections in a message; the evidence has more
+# The types of violation in which a value appeared from nowhere. An eviction only removes values.
+UNWRITTEN_VALUE_TYPES = frozenset(
+    {
+        "element-never-added",
+        "element-never-pushed",
+        "failed-add-visible",
+        "failed-push-visible",
+        "key-never-set",
+        "replica-failed-append-visible",
+        "replica-value-never-appended",
+    }
+)
 
 
 class UnrecordedTraffic:
@@ -60,21 +75,26 @@ def excuse_interference(
         for event in recorded.events.of(Evicted)
         if not any(recorded.events.of(TrafficSeen))
     )
-    unrecorded = (
-        describe_unrecorded_writes(event.what)
-        for event in recorded.events.of(UnrecordedTrafficSeen)
-    )
-    reason = evictions or next(filter(None, unrecorded), "")
-    excuse = f"{reason}, which may explain this anomaly, so it does not count as a violation"
-    code = Reason.EVICTION if evictions else Reason.UNRECORDED_WRITES
-    return {
-        name: _excused(verdict, excuse, code) if reason and name in data_checks else verdict
-        for name, verdict in claims.items()
-    }
+    traffic = recorded.events.of(UnrecordedTrafficSeen)
+    unrecorded = next(filter(None, (describe_unrecorded_writes(e.what) for e in traffic)), "")
+    excused = dict(claims)
+    for name in claims.keys() & data_checks:
+        if evictions and not _shows_only_unwritten_values(claims[name]):
+            excused[name] = _excused(claims[name], evictions, Reason.EVICTION)
+        elif unrecorded:
+            excused[name] = _excused(claims[name], unrecorded, Reason.UNRECORDED_WRITES)
+    return excused
 
 
-def _excused(verdict: Verdict, excuse: str, code: Reason) -> Verdict:
+def _shows_only_unwritten_values(verdict: Verdict) -> bool:
+    """Return whether no eviction explains any violation of a check, whichever its reason cites."""
+    counts = verdict.evidence.get("violations_by_id") if verdict.valid is False else None
+    return isinstance(counts, dict) and bool(counts) and counts.keys() <= UNWRITTEN_VALUE_TYPES
+
+
+def _excused(verdict: Verdict, cause: str, code: Reason) -> Verdict:
     """Return a verdict with its failures made unknown, including that of its strict result."""
+    excuse = f"{cause}, which may explain this anomaly, so it does not count as a violation"
     # The interference may explain any violation, so none remains proven.
     unproven = sum(each.count for each in verdict.exemptions if each.lacks_only_guarantee)
     unproven += violation_count(verdict) if verdict.valid is False else 0

@@ -13,6 +13,7 @@ from harness.account.loss_windows import LossWindows, Window
 from harness.account.lost_writes import GrowOnlyWorkload, Insertions
 from harness.account.primaries import Primaries
 from harness.checkers.durability.ledger import Ledger, Write
+from harness.checkers.durability.observed_writes import observed_lost_writes
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.operations import Pair
@@ -66,8 +67,27 @@ class LossInSeconds:
         return None if found is None else found.lost
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        judged = self._max_loss_s is not None
         found = Insertions.of(recorded, self._workload)
+        verdict = self._check_insertions(recorded, found)
+        if found is None or not verdict.judged or verdict.valid is not True:
+            return verdict
+        # The check `set` leaves these losses to this check too. They prove no window, because the
+        # time of an unacknowledged write is not known.
+        observed = list(observed_lost_writes(recorded, self._workload))
+        if not observed:
+            return verdict
+        lost = sorted([*found.lost, *observed], key=lambda pair: pair.outcome.time)
+        if self._check_insertions(recorded, found._replace(lost=lost)).valid is True:
+            return verdict
+        count = format_count(
+            len(observed), "unacknowledged write was", "unacknowledged writes were"
+        )
+        why = f"{count} read and then lost, in a window that may exceed --max-loss; {verdict.why}"
+        reasons = (Reason.INSUFFICIENT_EVIDENCE,)
+        return msgspec.structs.replace(verdict, valid=UNKNOWN, why=why, reasons=reasons)
+
+    def _check_insertions(self, recorded: Recorded, found: Insertions | None) -> Verdict:
+        judged = self._max_loss_s is not None
         if found is None:
             return Verdict(
                 valid=UNKNOWN,

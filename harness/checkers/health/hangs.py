@@ -19,6 +19,7 @@ from harness.history.events import ProcessEnded
 from harness.history.observations import StallsSeen
 from harness.history.operations import DRIVER_TIMED_OUT, Op
 from harness.history.recorded import Recorded
+from harness.history.table import OperationTable
 
 MIN_HANG_NS: Final = 5 * 10**9
 # A node may have served during a longer gap between two requests.
@@ -29,6 +30,8 @@ MIN_TIMEOUTS: Final = 3
 MIN_TIMEOUT_S: Final = 1
 MIN_WAIT_NS: Final = MIN_TIMEOUT_S * 750_000_000  # a driver gets only four fifths of the timeout
 TIMEOUT: Final = re.compile(r"timed?.?out|deadline", re.IGNORECASE)
+# Elsewhere, a supervisor may restart a server before the harness has noticed its exit.
+UNSUPERVISED_ENVIRONMENTS: Final = frozenset({"local", "netns", "simulated"})
 
 
 class Silence(NamedTuple):
@@ -72,18 +75,22 @@ class Responsive:
         return bool(recorded.events.of(StallsSeen)) and record.environment.environment != "external"
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        exited = {event.what.process for event in recorded.events.of(ProcessEnded)}
+        all_exits = [event.what for event in recorded.events.of(ProcessEnded)]
         stalls, verdicts = Stalls(recorded), []
         deadline = Deadline.at_least(MIN_HANG_NS / 1e9, max_recovery_of(recorded))
         requests = _unanswered_requests(recorded) if _may_have_hung(recorded) else ()
         for each in (*requests, *_unanswered_role_queries(recorded)):
             until = min(each.until, _fault_free_until(recorded, each.alive_at))
             is_hang = until - each.since >= MIN_HANG_NS and each.timeouts >= MIN_TIMEOUTS
-            if is_hang and each.node not in exited:
+            exits = [ended.at for ended in all_exits if ended.process == each.node]
+            if is_hang and not any(_was_down(each, at, recorded) for at in exits):
                 has_ended = _has_ended(each, deadline, recorded)
                 outcome = deadline.outcome(until - each.since, has_ended=has_ended)
                 if outcome is not True:
                     verdict = _verdict_on(each._replace(until=until), deadline, outcome)
+                    if any(_may_have_been_exiting(each, at, recorded) for at in exits if at):
+                        why = f"{verdict.why}; its unexpected exit may explain this"
+                        verdict = replace(verdict, valid=UNKNOWN, why=why)
                     verdicts.append(stalls.excuse(verdict, each.since, until))
         why = f"no node was silent for {deadline.seconds:g} s while no fault was active"
         passed = Verdict(valid=True, why=why)
@@ -93,10 +100,41 @@ class Responsive:
 def _has_ended(hang: Silence, deadline: Deadline, recorded: Recorded) -> bool:
     """Return whether a node served again in time, before a fault such as a restart could help."""
     limit = min(hang.since + deadline.ns, _fault_free_until(recorded, hang.alive_at))
+    return _served_again_by(limit, hang, recorded)
+
+
+def _served_again_by(limit: int, hang: Silence, recorded: Recorded) -> bool:
     if hang.role_at is not None:
         return hang.role_at <= limit
-    served = (p.outcome for p in recorded.table.succeeded().between("ended", hang.until, limit))
-    return any(done.node == hang.node and not _is_empty_poll(done) for done in served)
+    return _has_served(hang.node, recorded.table.between("ended", hang.until, limit))
+
+
+def _has_served(node: str, operations: OperationTable) -> bool:
+    served = (p.outcome for p in operations.succeeded())
+    return any(done.node == node and not _is_empty_poll(done) for done in served)
+
+
+def _was_down(hang: Silence, exited_at: int | None, recorded: Recorded) -> bool:
+    """Return whether a node exited before its silence became a hang, and had not served since.
+
+    Earlier releases did not record the time of an exit.
+    """
+    if exited_at is None:
+        return True
+    meanwhile = recorded.table.between("began", exited_at).between("ended", high=hang.since)
+    return exited_at < hang.since + MIN_HANG_NS and not _has_served(hang.node, meanwhile)
+
+
+def _may_have_been_exiting(hang: Silence, exited_at: int, recorded: Recorded) -> bool:
+    """Return whether an exit that was noticed later may have begun during a silence.
+
+    A process may take long to exit, for example while it dumps core.
+    """
+    if exited_at < hang.since:
+        return False
+    environment = recorded.record and recorded.record.environment.environment
+    is_timely = environment in UNSUPERVISED_ENVIRONMENTS
+    return not (is_timely and _served_again_by(exited_at, hang, recorded))
 
 
 def _verdict_on(hang: Silence, deadline: Deadline, outcome: Valid) -> Verdict:

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from harness.account.faults import Faults
-from harness.account.intervals import merged
+from harness.account.intervals import clipped, merged
 from harness.account.primaries import Primaries
 from harness.account.service import POLL_DELAY_NS, new_primary_at, without_primary
 from harness.account.write_outages import WriteOutages
@@ -31,9 +31,15 @@ EXAMPLE_LIMIT = "--max-degraded 20m"
 
 
 class _Gap(NamedTuple):
-    """A time without service or without a replica, in ns. `at_most` is None if it had not ended."""
+    """A time without service or without a replica, in ns.
+
+    Attributes:
+        since, until: When the gap was observed. `at_least` lies within this interval.
+        at_most: None if the gap had not ended.
+    """
 
     since: int
+    until: int
     at_least: int
     at_most: int | None
 
@@ -66,10 +72,26 @@ def with_service_time(
     again = "again " if gaps else ""
     why = f"in the requested failover, {subject} {again}{_duration(gaps)}"
     evidence = verdict.evidence | _evidence("serves_again", gaps)
-    # Another fault may block the clients for as long as it is active.
-    own = [gap for gap in gaps if not others.possibly_active(gap.since, gap.since + gap.at_least)]
     verdict = replace(verdict, why=why, evidence=evidence)
+    own = [_without_faults(gap, others) for gap in gaps]
+    if own != gaps:
+        why += ", including time under another fault"
     return _apply_limit(verdict, own, deadline.ns, deadline.explain(why), recorded)
+
+
+def _without_faults(gap: _Gap, others: Faults) -> _Gap:
+    """Return the bounds of the part of a gap that the other faults do not explain.
+
+    A fault may block the clients for as long as it is active. It may also prolong the rest of the
+    gap, so only the time before it proves that the failover was slow.
+    """
+    periods = clipped(others.possible_periods(), gap.since, gap.until)
+    if not periods:
+        return gap
+    at_least = max(0, gap.at_least - (gap.until - periods[0][0]))
+    active_ns = sum(end - start for start, end in periods)
+    at_most = None if gap.at_most is None else gap.at_most - active_ns
+    return gap._replace(at_least=at_least, at_most=at_most)
 
 
 def _completed_requests(recorded: Recorded) -> Faults:
@@ -79,11 +101,11 @@ def _completed_requests(recorded: Recorded) -> Faults:
 def _service_gaps(recorded: Recorded, outages_of: OutagesOf | None) -> Iterator[_Gap]:
     if outages_of is not None:
         for _, outage in outages_of(recorded).of_database():
-            yield _Gap(outage.since, outage.proven, outage.possible)
+            yield _Gap(outage.since, outage.until, outage.proven, outage.possible)
         return
     for since, until in merged(without_primary(Primaries.of(recorded), {})):
         length = min(until, recorded.ended_at) - since
-        yield _Gap(since, max(0, length - POLL_DELAY_NS), length + POLL_DELAY_NS)
+        yield _Gap(since, since + length, max(0, length - POLL_DELAY_NS), length + POLL_DELAY_NS)
 
 
 class Redundancy:
@@ -106,7 +128,12 @@ class Redundancy:
             why = "redundancy could not be measured, because INFO is missing or lists no replica"
             return replace(unknown, why=why)
         gaps = [
-            _Gap(each.since, each.until - each.since, each.restored and each.restored - each.intact)
+            _Gap(
+                each.since,
+                each.until,
+                each.until - each.since,
+                each.restored and each.restored - each.intact,
+            )
             for each in seen.periods
         ]
         evidence = {"replicas": seen.replicas, "missing": seen.missing}
@@ -144,7 +171,7 @@ def _apply_limit(
         why += ", so the limit may have been exceeded"
         return replace(passed, valid=UNKNOWN, why=why, reasons=(Reason.INSUFFICIENT_EVIDENCE,))
     failed, stalls, verdicts = replace(passed, valid=False, why=why), Stalls(recorded), []
-    for since, length, at_most in too_long:
+    for since, _, length, at_most in too_long:
         # The run abandons a wait just after the limit, so a brief stall must not excuse that.
         late_ns = max(length - limit_ns, length * MAX_STALLED_SHARE if at_most is None else 0)
         verdicts.append(stalls.excuse(failed, since, since + length, late_ns))

@@ -31,6 +31,7 @@ class Stalls:
     def __init__(self, recorded: Recorded) -> None:
         self._stalls = [each for e in recorded.events.of(StallsSeen) for each in e.what.stalls]
         self._gaps = [e.what for e in recorded.events.of(BlindSpot) if e.what.observation == ACCESS]
+        self._gaps.sort(key=lambda gap: gap.since or 0)
         self._clients_until = recorded.clients_stopped_at
 
     def within(self, since: int, until: int) -> int:
@@ -65,9 +66,11 @@ class Stalls:
         if late_ns and all(gap.where == LOGIN for gap in self._gaps):
             # Tokens are renewed when clients reconnect, so most outages end with a short refusal.
             is_exact, margin_ns = True, late_ns
+        counted_until = since  # the gaps of several routes may overlap
         for gap in self._gaps if verdict.valid is False else ():
             start, end = max(since, gap.since or since), min(until, gap.until or until)
-            margin_ns -= max(0, end - start)
+            margin_ns -= max(0, end - max(start, counted_until))
+            counted_until = max(counted_until, end)
             if start <= end and (margin_ns <= 0 or (end == until and not is_exact)):
                 why = f"{gap.what}, which may explain this: {verdict.why}"
                 return replace(verdict, valid=UNKNOWN, why=why, reasons=(Reason.BLIND_SPOT,))
@@ -81,16 +84,23 @@ class Stalls:
         return self._describe(0, until)
 
     def blind_spots(self) -> list[BlindSpot]:
-        """Return the longest stall while the clients ran, which could hide the longest outage."""
+        """Return the stalls while the clients ran, the longest first.
+
+        Even a short stall may hide the beginning or the end of an outage.
+        """
         stalls = [each for each in self._stalls if 0 <= each.since < self._clients_until]
-        if not stalls:
-            return []
-        longest = max(stalls, key=lambda each: each.until - each.since)
-        what = (
-            "the machine was overloaded: the harness observed nothing from "
-            f"{longest.since / 1e9:.2f} s to {longest.until / 1e9:.2f} s"
-        )
-        return [BlindSpot(observation=TIMING, what=what, since=longest.since, until=longest.until)]
+        return [
+            BlindSpot(
+                observation=TIMING,
+                what=(
+                    "the machine was overloaded: the harness observed nothing from "
+                    f"{each.since / 1e9:.2f} s to {each.until / 1e9:.2f} s"
+                ),
+                since=each.since,
+                until=each.until,
+            )
+            for each in sorted(stalls, key=lambda each: each.since - each.until)
+        ]
 
     def _describe(self, since: int, until: int) -> str:
         return (

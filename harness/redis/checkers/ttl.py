@@ -323,7 +323,12 @@ class LinearizableExpiry:
             return first.get(key_of(p.invoke))
 
         return check_expiring(
-            recorded, Expiring(), time_to_live, _as_register_op, shown_by=shown_by
+            recorded,
+            Expiring(),
+            time_to_live,
+            _as_register_op,
+            shown_by=shown_by,
+            lookups={"read", "touch", "left"},
         )
 
 

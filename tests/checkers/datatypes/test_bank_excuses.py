@@ -73,6 +73,19 @@ def test_only_concurrent_transfers_may_be_listed_in_any_order(until, expected):
     assert_check(judge(steps), "transfers", expected)
 
 
+@table(
+    "amount, seen, expected",
+    {
+        "the current balances": (8, [7, 13], VALID),
+        "stale balances": (11, [10, 10], INVALID),
+        "a balance that is too low": (7, [6, 13], INVALID),
+    },
+)
+def test_a_refusal_must_rest_on_the_current_balances(amount, seen, expected):
+    steps = [transfer(10, 2, amount, seen, refused=True), balances(LAST, 3, [1])]
+    assert_check(judge(steps), "linearizable", expected)
+
+
 def test_without_a_final_read_any_indeterminate_transfer_may_have_taken_effect():
     steps = [balances(5, 3, [1]), transfer(10, 2, 1, type="info"), transfer(20, 3, 1, [5, 15])]
     assert_check(judge(steps), "linearizable", VALID, alone=False)

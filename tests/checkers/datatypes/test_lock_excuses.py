@@ -13,6 +13,7 @@ from tests.support.short_runs import (
     event,
     fault,
     final,
+    read,
     replied_by,
     table,
 )
@@ -187,6 +188,55 @@ def refused(at):
         "held longer than that explains": (
             [refused(1201), second(2000), jump(1155, 1300, -20)],
             INVALID,
+        ),
+        "held late, and the reply may follow a jump": (
+            [acquire(1190, 3, None, until=1195), second(2000), jump(1195, 1300, -20)],
+            VALID,
+        ),
+        "held late, and the reply precedes a jump": (
+            [acquire(1190, 3, None, until=1194), second(2000), jump(1195, 1300, -20)],
+            INVALID,
+        ),
+        "held late before a jump that was never healed": (
+            [refused(1161), second(2000), jump(9000, None, 1)],
+            INVALID,
+        ),
+        "held longer than one jump explains, before a second": (
+            [
+                refused(1170),
+                refused(1201),
+                second(2000),
+                jump(1155, 1160, -20),
+                jump(9000, None, 1),
+            ],
+            INVALID,
+        ),
+        "held as long as two jumps explain": (
+            [
+                refused(1170),
+                refused(1240),
+                second(2000),
+                jump(1155, 1160, -20),
+                jump(1180, 1190, -20),
+            ],
+            VALID,
+        ),
+        "revived by a jump, because only the token was read meanwhile": (
+            [read(1170, 1), jump(1180, 1300, -20), refused(1200), second(2000)],
+            VALID,
+        ),
+        "revived by a jump, because an acquire failed meanwhile": (
+            [
+                acquire(1170, 4, None, type="fail"),
+                jump(1180, 1300, -20),
+                refused(1200),
+                second(2000),
+            ],
+            VALID,
+        ),
+        "revived by a jump, because only another lock was acquired meanwhile": (
+            [acquire(1170, 4, 1, key=1), jump(1180, 1300, -20), refused(1200), second(2000)],
+            VALID,
         ),
         "held by an indeterminate grant": (
             [acquire(2000, 2, None, type="info"), refused(9000)],

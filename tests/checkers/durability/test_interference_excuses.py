@@ -48,6 +48,23 @@ def test_a_lost_element(events, reason):
     assert [(each.reason, each.outcome, each.count) for each in check.exemptions] == expected
 
 
+@pytest.mark.parametrize(
+    ("events", "final", "code"),
+    [
+        ([EVICTED], [*ELEMENTS, 99], INVALID),
+        ([EVICTED], [*ELEMENTS, 98], INVALID),
+        ([EVICTED], [*ELEMENTS[1:], 99], UNKNOWN),  # the headline would cite the lost element
+        ([WRITTEN], [*ELEMENTS, 99], UNKNOWN),
+        ([EVICTED, WRITTEN], [*ELEMENTS, 99], UNKNOWN),
+    ],
+)
+def test_an_eviction_does_not_explain_an_element_that_nobody_added(events, final, code):
+    run = run_with(events, final)
+    run.operation(100, "add", [0, 98], type="fail")
+    results = run.judge()
+    assert results.exit_code == results.exit_codes()["set"] == code
+
+
 @pytest.mark.parametrize("event", [EVICTED, WRITTEN])
 def test_a_run_without_a_violation_passes(event):
     results = run_with([event]).judge()

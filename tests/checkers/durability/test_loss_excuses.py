@@ -172,3 +172,40 @@ def test_a_limit_excuses_only_the_lost_elements_in_a_read(seen, expected):
     assert_check(results, "set", expected)
     if expected == VALID:
         assert exemptions_of(results, "set") == [("other-check", "violated", 1)]
+
+
+def unacknowledged(sent, node="n1"):
+    return replied_by(node, call(sent, "add", 7, type="info"))
+
+
+SEEN = read(1200, [7, 10])
+
+
+@table(
+    "steps, spec, expected",
+    {
+        "sent at the limit": ([unacknowledged(1000), SEEN], {}, VALID),
+        "sent earlier": ([unacknowledged(999), SEEN], {}, UNKNOWN),
+        "only the read names the node": ([unacknowledged(1000, None), SEEN], {}, VALID),
+        "never read": ([unacknowledged(999), read(1200, [10])], {}, VALID),
+        "retained": ([unacknowledged(999), SEEN, final([7, 10, 2000], after=0)], {}, VALID),
+        "a limit of zero": ([unacknowledged(1000), SEEN], {"max_loss_s": 0}, UNKNOWN),
+        "unconfirmed": ([unacknowledged(999), SEEN], {"write_concern": "wait=1"}, VALID),
+        "unconfirmed on a fenced target": (
+            [unacknowledged(999), SEEN],
+            {"write_concern": "wait=1", "promises": ["fenced"]},
+            UNKNOWN,
+        ),
+    },
+)
+def test_an_unacknowledged_element_that_was_read_must_fit_into_the_window(steps, spec, expected):
+    results = judge([kept(10), kept(2000, "n2")], [FAILOVER, *steps], **{"max_loss_s": 1} | spec)
+    assert_check(results, "loss", expected)
+
+
+@pytest.mark.parametrize(("acknowledged", "expected"), [(1000, UNKNOWN), (999, INVALID)])
+def test_only_acknowledged_writes_prove_that_a_window_is_too_long(acknowledged, expected):
+    writes = [kept(10), lost(acknowledged), kept(2000, "n2")]
+    results = judge(writes, [FAILOVER, unacknowledged(500), SEEN], max_loss_s=1)
+    assert_check(results, "loss", expected)
+    assert results.claims["loss"].evidence["lost"] == 1

@@ -7,6 +7,7 @@ from harness.history.events import ProcessEnded
 from harness.history.operations import DRIVER_TIMED_OUT
 from harness.history.record import EnvironmentInfo
 from tests.support.health_runs import HealthRun, blind, roles, stalled, table
+from tests.support.history_builders import MS
 from tests.support.judged_runs import INVALID, UNKNOWN, VALID
 
 
@@ -110,9 +111,43 @@ def test_unanswered_role_queries(role, back_at, options, code):
     run.assert_result("responsive", code)
 
 
-@pytest.mark.parametrize(("exited", "code"), [("n1", VALID), ("n2", INVALID)])
-def test_a_node_that_exited_did_not_hang(exited, code):
-    run = hang(events=[stalled(), ProcessEnded(process=exited, what="was killed", code=-9)])
+def exit_at(at, node="n1"):
+    return ProcessEnded(process=node, what="was killed", code=-9, at=at and at * MS)
+
+
+RECOVERS = {"replies": [(9000, "n1", None)]}
+EXITS = table(
+    of_another_node=([exit_at(4000, "n2")], {}, "local", INVALID),
+    at_an_unknown_time=([exit_at(None)], RECOVERS, "local", VALID),
+    before_the_last_reply=([exit_at(2000)], {}, "local", INVALID),
+    after_the_last_request_that_succeeded=([exit_at(2001)], RECOVERS, "local", VALID),
+    within_5_s=([exit_at(7999)], RECOVERS, "local", VALID),
+    after_5_s=([exit_at(8000)], {}, "local", UNKNOWN),
+    before_the_next_reply=([exit_at(9000)], RECOVERS, "local", UNKNOWN),
+    after_the_next_reply=([exit_at(9001)], RECOVERS, "local", INVALID),
+    after_a_reply_of_another_node=(
+        [exit_at(9001)],
+        {"replies": [(9000, "n2", None)]},
+        "local",
+        UNKNOWN,
+    ),
+    perhaps_noticed_only_after_a_restart=([exit_at(9001)], RECOVERS, "kubernetes", UNKNOWN),
+    during_the_silence_and_later=([exit_at(9001), exit_at(4000)], RECOVERS, "local", VALID),
+)
+
+
+@pytest.mark.parametrize(("exits", "options", "environment", "code"), **EXITS)
+def test_an_exit_excuses_only_a_silence_that_it_may_explain(exits, options, environment, code):
+    run = hang(events=[stalled(), *exits], **options)
+    run.record = replace(run.record, environment=EnvironmentInfo(environment=environment))
+    run.assert_result("responsive", code, coverage=UNKNOWN, crashes=UNKNOWN)
+
+
+@pytest.mark.parametrize(("exited", "code"), [(1000, VALID), (8999, UNKNOWN), (9000, INVALID)])
+def test_a_replica_that_reported_its_role_again_had_not_exited(exited, code):
+    changes = roles((0, "n2", "replica"), (3000, "n2", None), (9000, "n2", "replica"))
+    run = hang(timeouts=(), events=[stalled(), changes, exit_at(exited, "n2")])
+    run.record = replace(run.record, environment=EnvironmentInfo(environment="local"))
     run.assert_result("responsive", code, coverage=UNKNOWN, crashes=UNKNOWN)
 
 

@@ -172,6 +172,7 @@ def test_only_a_compare_and_set_that_matched_ends_the_failures(found, code):
     run.operation(20_001, "cas", [0, [1, 2]], [0, [1, 2, found]])
     for at in (30_001, 31_000, 32_000, 33_000):
         run.operation(at, "write", [0, 4], type="fail", error="no primary", process=100)
+    examine(run)
     run.finish()
     assert run.judge().exit_codes()["recovers"] == code
 

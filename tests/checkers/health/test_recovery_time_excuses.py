@@ -27,6 +27,21 @@ SERVICE = table(
     during_another_fault=([LONG], {"faults": [("slow", 11_000, 16_000)]}, VALID),
     after_another_fault=([LONG], {"faults": [("slow", 11_000, 11_999)]}, INVALID),
     before_another_fault=([LONG], {"faults": [("slow", 15_001, 16_000)]}, INVALID),
+    another_fault_covers_the_excess=([LONG], {"faults": [("slow", 13_000, 14_000)]}, VALID),
+    another_fault_covers_less=([LONG], {"faults": [("slow", 13_000, 13_999)]}, UNKNOWN),
+    another_fault_mostly_before=([LONG], {"faults": [("slow", 10_500, 12_001)]}, UNKNOWN),
+    other_faults_are_added=(
+        [LONG],
+        {"faults": [("slow", 12_000, 12_500), ("slow", 14_000, 14_500)]},
+        VALID,
+    ),
+    overlapping_faults_count_once=(
+        [LONG],
+        {"faults": [("slow", 13_000, 13_999), ("lossy", 13_000, 13_999)]},
+        UNKNOWN,
+    ),
+    another_fault_begins_at_the_limit=([LONG], {"faults": [("slow", 14_000, 14_500)]}, UNKNOWN),
+    another_fault_begins_after_it=([LONG], {"faults": [("slow", 14_001, 16_000)]}, INVALID),
     stalled_for_the_excess=([LONG], {"events": [stalled((13_000, 14_000))]}, UNKNOWN),
     stalled_for_less=([LONG], {"events": [stalled((13_000, 13_999))]}, INVALID),
     a_stall_excuses_only_its_own_gap=(

@@ -70,6 +70,14 @@ def test_a_key_expires_within_its_interval(reads, options, violation):
     assert violation_ids(results.claims["ttl"]) == ({violation} if violation else set())
 
 
+@table(("jump", "expected"), {"during the read": (121, VALID), "after it": (121.001, INVALID)})
+def test_a_clock_fault_excuses_no_earlier_reply(jump, expected):
+    run = run_of((120, PRESENT))
+    run.fault("clock-jump", jump, 200, effect={"ahead_ms": -20}, node="n1", clock_ms=1)
+    codes = run.judge().exit_codes()
+    assert (codes["ttl"], codes["linearizable"]) == (expected, expected)
+
+
 @table(("keys", "expected"), {"five keys": (5, VALID), "four keys": (4, UNKNOWN)})
 def test_enough_keys_must_be_seen_to_expire(keys, expected):
     assert_exit_code(run_of((20, PRESENT), keys=keys).judge(), "ttl", expected)
