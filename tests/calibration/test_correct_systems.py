@@ -19,7 +19,7 @@ from tests.support.runs.correct_systems import MAX_UNKNOWN_SHARE, describe, run_
 @pytest.mark.system
 @pytest.mark.timeout(1800)
 def test_correct_systems_are_never_invalid_and_rarely_unknown() -> None:
-    outcomes = [run_seed(seed) for seed in seeds(6, nightly=300)]
+    outcomes = [run_seed(seed) for seed in seeds(3, nightly=300)]
     assert not [describe(each) for each in outcomes if each.verdict is False]
     unknown = [describe(each) for each in outcomes if each.verdict == UNKNOWN]
     # Rounded up, because the share of a small sample is less than one run.

@@ -15,6 +15,7 @@ from harness.report import overview
 from harness.results.listing import Entry, entries
 
 SIMULATED = ("--", "--env", "simulated", "--time-limit", "4", "--rate", "100")
+ONE_SECOND = ("--", "--env", "simulated", "--time-limit", "1", "--rate", "200")
 TWO_TARGETS = ("--target", "memorydb", "--target", "redis-model", "--workload", "set")
 FAULTS = ("--nemesis", "partition,failover")
 
@@ -97,11 +98,10 @@ def test_compare_ranks_a_missing_verdict_as_a_regression(
 
     The second case is what a killed run leaves.
     """
-    short = ("--", "--env", "simulated", "--time-limit", "1")
-    assert run_command(["matrix", "--target", "memorydb", *short]) == 0
+    assert run_command(["matrix", "--target", "memorydb", *ONE_SECOND]) == 0
     both = ["--target", "memorydb", "--target", "mars", "--json"]
     capsys.readouterr()
-    assert run_command(["matrix", *both, *short]) == 254
+    assert run_command(["matrix", *both, *ONE_SECOND]) == 254
     lines = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
     assert sorted(line["verdict"] for line in lines) == ["error", "valid"]
     good, bad = sorted((folder / "results" / "matrix").iterdir())
@@ -194,7 +194,7 @@ def test_an_interrupted_matrix_resumes_with_its_unfinished_runs(
 ) -> None:
     """One run has a verdict, one was killed, one has not begun; JUnit has all of them."""
     arguments = ["--target", "memorydb", "--seeds", "3", "--jobs", "1"]
-    assert run_command(["matrix", *arguments, "--", "--env", "simulated", "--time-limit", "1"]) == 0
+    assert run_command(["matrix", *arguments, *ONE_SECOND]) == 0
     (matrix_folder,) = (folder / "results" / "matrix").iterdir()
     runs = sorted((matrix_folder / "memorydb-register-none").glob("2*"))
     stored = json.loads((matrix_folder / "matrix.json").read_text())

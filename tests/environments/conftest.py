@@ -25,7 +25,10 @@ from tests.support.environments.replicated_redis import servers as servers
 from tests.support.environments.ssh_services import services as services
 from tests.support.kubernetes.cluster import Cluster, Namespace, kubernetes_cluster
 
-NO_STARTUP_WAIT = "-P", str(Path(__file__).with_name("no_startup_wait.py"))
+SHORT_WAITS = "-P", str(Path(__file__).with_name("short_waits.py"))
+# For containers whose servers are known to be ready. The harness would wait 25 s for a server in
+# every new container, including an application's.
+NO_STARTUP_WAIT = *SHORT_WAITS, "harness.environments.members.STARTUP_TIMEOUT_S=0"
 WHOLE_PLAN = str(Path(__file__).with_name("whole_plan.py"))
 
 

@@ -45,10 +45,7 @@ from tests.support.manual_examples import documented_commands
 
 ROOT = Path(__file__).resolve().parents[2]
 SHORT_RUN = ("--workload", "set", "--rate", "200", "--seed", "1")
-# The kill outlasts a split vote, after which the Sentinels pause for 12 s.
-KILL_PRIMARY_PLAN = [
-    {"at_s": 1, "fault": "kill", "arguments": {"victim": "primary"}, "until_s": 19}
-]
+KILL_PRIMARY_PLAN = [{"at_s": 1, "fault": "kill", "arguments": {"victim": "primary"}, "until_s": 9}]
 UNMOUNTED_ROOT_DIRS = ("proc", "sys", "dev", "run", "tmp", "var", "lost+found")
 
 
@@ -92,7 +89,7 @@ def test_the_sentinels_replace_a_killed_primary_and_demote_it(
         "--compose-project",
         "watched",
         "--time-limit",
-        "20",
+        "10",
         "--plan",
         "plan.json",
         *OVERTIME,

@@ -107,8 +107,7 @@ def test_a_service_follows_the_sentinels(engine: Engine, tmp_path: Path) -> None
     discover = "set -- $($CLI -h sentinel-1 -p 26379 sentinel get-master-addr-by-name shop)"
     script = f"while :; do {discover}; $CLI -h $1 -p $2 -r 10 -i 0.05 incr orders; done"
     start_service(engine, script, "watched")
-    # The partition outlasts a split vote, after which the Sentinels pause for 12 s.
-    result = run(engine, tmp_path, 20, {"fault": "partition-primary", "until_s": 18}, "watched")
+    result = run(engine, tmp_path, 10, {"fault": "partition-primary", "until_s": 9}, "watched")
     assert result.results["claims"]["kept-writes"]["valid"] is False
 
 

@@ -16,6 +16,7 @@ from harness.spec import Place, Spec
 from tests.environments.conftest import harness
 from tests.support.environments.replicated_redis import Servers
 from tests.support.environments.replicated_redis import servers as servers
+from tests.support.exploration import soak
 
 
 def destination_of(servers: Servers) -> str:
@@ -28,15 +29,16 @@ def destination_of(servers: Servers) -> str:
     [
         "run --json --nemesis copy",
         "matrix --json --runs 2 --jobs 1 --nemesis copy --",
-        "hunt --runs 1 --workload register --nemesis copy",
+        soak("hunt --runs 1 --workload register --nemesis copy"),
     ],
 )
 def test_it_is_printed_once_before_the_first_fault(
     command: str, servers: Servers, tmp_path: Path
 ) -> None:
     log, copy = tmp_path / "stderr", tmp_path / "stderr-at-first-fault"
-    fault = f"begin={shlex.join(['cp', '-n', str(log), str(copy)])} || true;heal=true;probe=true"
-    options = f"{command} --nodes {servers.nodes} --time-limit 2 --interval 0.2 --rate 100"
+    begin = f"{shlex.join(['cp', '-n', str(log), str(copy)])} || true; touch on"
+    fault = f"begin={begin};heal=rm on;probe=test -e on"
+    options = f"{command} --nodes {servers.nodes} --time-limit 1 --interval 0.2 --rate 100"
     argv = [sys.executable, "-m", "harness", *options.split(), "--fault-command", "copy", fault]
     with log.open("w") as stderr:
         done = subprocess.run(

@@ -15,9 +15,10 @@ import pytest
 
 from harness.environments.dependencies import PACKAGES, package_files, server_files
 from harness.environments.docker import image
+from harness.environments.docker.containers import addresses_of
 from harness.history.reasons import Reason
 from harness.redis.binaries import find_server
-from tests.environments.conftest import NO_STARTUP_WAIT, Refused, RunResult, harness
+from tests.environments.conftest import NO_STARTUP_WAIT, WHOLE_PLAN, Refused, RunResult, harness
 from tests.environments.plans import (
     OVERTIME,
     lossy_failover,
@@ -34,10 +35,17 @@ DOCKER = ("--env", "docker")
 
 
 def run_in_docker(
-    engine: Engine, folder: Path, *options: str, env: dict[str, str] | None = None
+    engine: Engine, folder: Path, *options: str, env: dict[str, str] | None = None, **arguments
 ) -> RunResult:
     whole = {**engine.env, **(env or {})}
-    return harness(folder, *DOCKER, *options, prefix=engine.prefix, env=whole)
+    return harness(folder, *DOCKER, *options, prefix=engine.prefix, env=whole, **arguments)
+
+
+def responds(engine: Engine, container: str) -> bool:
+    """Return whether a server in the container replies to PING, even with an error."""
+    (host,) = addresses_of(engine.client().containers.get(container))
+    argv = [*engine.prefix, "redis-cli", "-h", host, "-p", "6379", "PING"]
+    return bool(subprocess.run(argv, capture_output=True, check=False).stdout)
 
 
 @pytest.fixture
@@ -113,12 +121,14 @@ def test_a_compose_project_is_tested_without_changing_it(engine: Engine, tmp_pat
         labels=labels,
         remove=True,
     )
+    engine.until_replicated("shop-redis-1", replicas=2)
     before = snapshot(client=client)
     doctor, plain, faults, failover = documented_commands("Your docker-compose.yml as it is")
     assert doctor == ["harness", "doctor"]
     result = harness(tmp_path, command="doctor", prefix=engine.prefix, env=engine.env)
     assert "yes  --env docker" in result.out
-    run = partial(harness, tmp_path, prefix=engine.prefix, env=engine.env)
+    program = *NO_STARTUP_WAIT, WHOLE_PLAN
+    run = partial(harness, tmp_path, prefix=engine.prefix, env=engine.env, program=program)
     assert faults == [*plain, "--nemesis", "partition-one-way,kill"]
     assert failover == [*plain, "--workload", "wait", "--nemesis", "partition,failover"]
     result = run(*plain[2:], *sequential_fault_options(tmp_path, "partition-one-way", "kill"))
@@ -225,6 +235,7 @@ def test_the_log_of_memorydb_in_existing_containers_is_audited(
     engine.compose(
         image.build_if_missing(client, package_files(), changes), "memorydb", memorydb_commands(3)
     )
+    wait_until(lambda: all(responds(engine, f"memorydb-n{i}-1") for i in (1, 2, 3)), 0.3)
     # A soak run adds a second run, whose transaction log starts with the entries of the first.
     for fault in ("partition-az", "pause")[: amount(1, 2)]:
         result = run_in_docker(
@@ -237,6 +248,7 @@ def test_the_log_of_memorydb_in_existing_containers_is_audited(
             *sequential_fault_options(tmp_path, fault),
             *OVERTIME,
             env=SECRETS,
+            program=(*NO_STARTUP_WAIT, WHOLE_PLAN),
         )
         assert result.code == 0, result.out + result.err
         assert result.effects(fault) >= 1

@@ -21,7 +21,7 @@ from harness.errors import EnvironmentFailed, UsageError
 from harness.inputs.deployment_options import Place
 from tests.support.conditions import wait_until
 from tests.support.environments.unstarted import make
-from tests.support.exploration import seeds
+from tests.support.exploration import amount, seeds
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the tests inspect /proc")
 
@@ -127,7 +127,7 @@ class Scenario:
 
     async def check_pauses(self) -> None:
         """Pause a node at each stage of a program's start."""
-        for delay_ms in range(0, 150, 10):
+        for delay_ms in range(0, 150, amount(30, nightly=10)):
             task = asyncio.create_task(self.execute("n1", "echo done"))
             await asyncio.sleep(delay_ms / 1000)
             await self.env.pause("n1")
@@ -142,7 +142,7 @@ class Scenario:
             await self.check_connections(node, "n1")
             await self.check_results(node)
             await self.check_cleanup(node)
-        for seed in seeds(2):
+        for seed in seeds(1, nightly=10):
             await self.check_arguments(seed)
         if self.env.name == "docker":  # elsewhere, a pause does not affect the program
             await self.check_pauses()

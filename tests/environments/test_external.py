@@ -27,9 +27,8 @@ from tests.support.exploration import soak
 @pytest.mark.parametrize(
     "fault",
     [
-        "client-pause",
         "config-set",
-        *map(soak, ["reset", "server-failover", "partition-client", "debug-sleep"]),
+        *map(soak, ["client-pause", "reset", "server-failover", "partition-client", "debug-sleep"]),
     ],
 )
 def test_fault_has_an_effect_and_is_undone(fault: str, servers: Servers, tmp_path: Path) -> None:

@@ -46,7 +46,6 @@ COMBINED_FAULTS = {"ambush": "ambush,failover"}
 MACHINE_FAULTS = ("slow-disk", "clock-jump", "slow", "garble", "half-open", "full-disk", "power")
 ATTACHED = ("docker-attached", "ssh-service", "external")
 SECONDS_PER_FAULT = 2.0
-SEEDED = ("--rate", "100", "--seed", "1")
 
 
 def targets_of(deployment: Deployment) -> dict[str, Sequence[str]]:
@@ -86,6 +85,10 @@ def faults_without_effect(
     deployment: Deployment, faults: dict[str, str], folder: Path
 ) -> list[str]:
     """Return the faults that had no effect, neither in a run with others nor in a run alone."""
+    # Simulated faults last exactly as planned, so they need less time and traffic to be noticed.
+    is_simulated = deployment.name == "simulated"
+    load = "--rate", "30" if is_simulated else "100", "--seed", "1"
+    alone = ("--time-limit", "10", "--interval", "1") if is_simulated else ("--time-limit", "20")
     extra_options = (
         EXTRA_OPTIONS
         if deployment.name in ("simulated", "local", "netns", "docker")
@@ -112,7 +115,7 @@ def faults_without_effect(
         ]
         if plan:
             (folder / "plan.json").write_text(json.dumps(plan))
-            limit = ("--time-limit", str(SECONDS_PER_FAULT * len(plan) + 2), *SEEDED)
+            limit = ("--time-limit", str(SECONDS_PER_FAULT * len(plan) + 2), *load)
             for name in effective_faults(
                 deployment, folder, *options, "--plan", "plan.json", *limit
             ):
@@ -125,7 +128,7 @@ def faults_without_effect(
             "--nemesis",
             COMBINED_FAULTS.get(name, name),
         )
-        if name in effective_faults(deployment, folder, *options, "--time-limit", "20", *SEEDED):
+        if name in effective_faults(deployment, folder, *options, *alone, *load):
             del remaining[name]
     return list(remaining)
 
@@ -137,7 +140,7 @@ def faults_without_effect(
         case("local", "slow-disk,clock-jump,slow,half-open,full-disk,power"),
         case("local", "rewrite,resync,throttle,clock-freeze,stalled-disk,unreadable-disk"),
         case("netns", "pause,lossy,half-open,garble"),
-        case("docker", "slow-disk,power"),
+        case("docker", "slow-disk,power", soak=True),
         case("docker-attached", "slow-disk,garble,full-disk", soak=True),
         case("ssh", "clock-jump,half-open,full-disk", soak=True),
     ],
@@ -155,7 +158,7 @@ def test_disks_clocks_and_packets_have_an_effect(
 @pytest.mark.parametrize(
     "environment",
     [
-        case(name, soak=name not in ("simulated", "external"))
+        case(name, soak=name != "simulated")
         for name in ("simulated", "local", "netns", "docker", "ssh", *ATTACHED)
     ],
 )

@@ -90,7 +90,7 @@ def repairs(
 
 
 @pytest.mark.parametrize(
-    "environment", [case("local", soak=True), case("netns", soak=True), case("docker"), case("ssh")]
+    "environment", [case(name, soak=name != "ssh") for name in ("local", "netns", "docker", "ssh")]
 )
 def test_redis_in_each_environment(deployment: Deployment, tmp_path: Path) -> None:
     options = "--target=redis", "--workload=set", *deployment.options, *DURABLE
@@ -100,7 +100,7 @@ def test_redis_in_each_environment(deployment: Deployment, tmp_path: Path) -> No
 
 @pytest.mark.real
 @pytest.mark.parametrize(
-    ("target", "replicas"), [("redis", 2), soak("sentinel", 2), ("cluster", 1)]
+    ("target", "replicas"), [("redis", 2), soak("sentinel", 2), soak("cluster", 1)]
 )
 def test_a_wiped_redis_primary_rejoins(tmp_path: Path, target: str, replicas: int) -> None:
     options = f"--target={target}", "--workload=set", f"--write-concern=wait={replicas}", *DURABLE

@@ -199,7 +199,7 @@ def take_observations(servers, info):
 def test_the_server_and_the_identity_are_those_of_kubectl(tmp_path_factory, monkeypatch):
     skip_unless_available(kubectl := shutil.which("kubectl"), "no kubectl: see tests/README.md")
     keys = [KeyPair(tmp_path_factory.mktemp("keys")) for _ in range(2)]
-    all_seeds, same, stricter = seeds(60, nightly=1200), 0, []
+    all_seeds, same, stricter = seeds(3 * len(PRODUCTS), nightly=1200), 0, []
     with MockApi(*keys) as first, MockApi(*keys) as second, MockApi() as plain:
         servers = first, second, plain
         for seed in all_seeds:

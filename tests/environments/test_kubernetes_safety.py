@@ -11,11 +11,10 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from harness.environments.kubernetes.network import LEASE_S
+from harness.environments.kubernetes.network import LEASE_S, TABLE
 from harness.environments.kubernetes.permissions import PERMISSIONS
-from harness.environments.kubernetes.tracker import MAX_INTERRUPTION_S
 from harness.history.reasons import Reason
-from tests.environments.conftest import harness
+from tests.environments.conftest import SHORT_WAITS, harness
 from tests.environments.plans import OVERTIME, sequential_fault_options
 from tests.support.exploration import soak
 from tests.support.kubernetes.cluster import HERE, IMAGE
@@ -91,8 +90,8 @@ def started(*argv, **arguments):
             process.kill()
 
 
-def running(folder, prefix, *options):
-    command = sys.executable, "-m", "harness", "run", "--results", folder
+def running(folder, prefix, *options, program=("-m", "harness")):
+    command = sys.executable, *program, "run", "--results", folder
     return started(*prefix, *command, *LOAD, *options, stdin=subprocess.DEVNULL)
 
 
@@ -139,6 +138,14 @@ def replication_of(namespace):
     return words.count(b"master"), words.count(b"connected")
 
 
+def nft_in_each_pod(namespace, *command):
+    """Yield the output of nft from the only ephemeral container of each database pod."""
+    for pod in items(namespace, "pods", "--selector=app=redis"):
+        (container,) = pod["spec"]["ephemeralContainers"]
+        where = pod["metadata"]["name"], "--container", container["name"]
+        yield namespace.kubectl("exec", *where, "--", "nft", *command)
+
+
 def untouchable(namespace):
     controllers = items(namespace, "statefulsets,deployments")
     return items(namespace, "pods", "--selector=app!=redis"), [each["spec"] for each in controllers]
@@ -167,9 +174,11 @@ def test_the_cluster_recovers_from_a_harness_that_is_killed_in_a_fault(replicate
             tmp_path, prefix, *replicated.options(), "--image", IMAGE, "--nemesis", fault, *timing
         ) as run:
             if fault.startswith("partition"):
+                until(lambda: run.poll() or history(tmp_path).count('"start-partition') >= 2)
+                time.sleep(LEASE_S + 1)
+                for lease in nft_in_each_pod(replicated, "list", "set", "inet", TABLE, "lease"):
+                    assert "expires" in lease, "the lease is renewed"
                 until(lambda: run.poll() or replication_of(replicated)[0] == 2)
-                time.sleep(LEASE_S + 10)  # Sentinels would demote a primary that they can reach
-                assert replication_of(replicated)[0] == 2, "the lease is renewed"
             else:
                 until(
                     lambda: (
@@ -194,15 +203,12 @@ def test_runs_share_one_ephemeral_container_and_remove_their_rules(replicated, t
     for _ in range(2):
         result = harness(tmp_path, *options, prefix=replicated.cluster.prefix)
         assert result.effects("partition-primary"), result.out + result.err
-    for pod in items(replicated, "pods", "--selector=app=redis"):
-        (container,) = pod["spec"]["ephemeralContainers"]
-        where = pod["metadata"]["name"], "--container", container["name"]
-        assert replicated.kubectl("exec", *where, "--", "nft", "list", "ruleset") == ""
+    assert list(nft_in_each_pod(replicated, "list", "ruleset")) == [""] * 3
 
 
 def test_a_replacement_with_another_name_is_checked_and_logged(single, tmp_path):
     (old,) = single.pod_uids()
-    options = "--nemesis", "rolling-restart", "--time-limit", "9", "--rest", "2"
+    options = "--nemesis", "rolling-restart", "--time-limit", "6", "--rest", "2"
     result = harness(
         tmp_path, *single.options(), *SECRET, *LOAD, *options, prefix=single.cluster.laptop_prefix
     )
@@ -286,12 +292,17 @@ def test_losing_the_api_server_is_unknown_or_an_error(single, tmp_path, returns)
         cluster["server"] = f"https://127.0.0.1:{int(relay.stdout.readline())}"
         cluster["tls-server-name"] = server.hostname
         prefix = laptop_with(single, tmp_path, config)
-        options = "--time-limit", "22" if returns else "6", "--max-recovery", "5s"
-        with running(tmp_path, prefix, *single.options(), *SECRET, *options) as run:
+        limit_s = 2  # a longer interruption is an outage
+        program = (
+            *SHORT_WAITS,
+            f"harness.environments.kubernetes.tracker.MAX_INTERRUPTION_S={limit_s}",
+        )
+        options = *SECRET, "--time-limit", "9" if returns else "6", "--max-recovery", "5s"
+        with running(tmp_path, prefix, *single.options(), *options, program=program) as run:
             until(lambda: '"ok"' in history(tmp_path))
             relay.send_signal(signal.SIGUSR1)
             if returns:
-                time.sleep(MAX_INTERRUPTION_S + 1)
+                time.sleep(limit_s + 1)
                 relay.send_signal(signal.SIGUSR1)
             else:
                 assert "cannot reach the Kubernetes API" in error_of(single, tmp_path, prefix)

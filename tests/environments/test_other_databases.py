@@ -31,7 +31,7 @@ def programs() -> None:
 
 
 @pytest.mark.parametrize(
-    "environment", [case("netns", soak=True), case("docker"), case("ssh", soak=True)]
+    "environment", [case("netns"), case("docker", soak=True), case("ssh", soak=True)]
 )
 def test_up_serves_writes_during_faults(deployment: Deployment, tmp_path: Path) -> None:
     """Write through `harness up` after a fault, while a program polls for the leader."""

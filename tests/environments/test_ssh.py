@@ -75,7 +75,7 @@ def test_an_unexpected_server_exit_is_detected(ssh: SshHosts, tmp_path: Path) ->
 
 
 @pytest.mark.usefixtures("services")
-def test_a_run_that_is_refused_starts_no_service(ssh: SshHosts, tmp_path: Path) -> None:
+def test_a_run_that_is_refused_starts_no_service(ssh: SshHosts, refused: Refused) -> None:
     options = (*SSH, *ssh.options, "--service")
     stopped = str(ssh.folder / ssh.names[0] / "service" / "redis")
     subprocess.run(["sv", "-w", "5", "force-stop", stopped], check=True, capture_output=True)
@@ -84,9 +84,9 @@ def test_a_run_that_is_refused_starts_no_service(ssh: SshHosts, tmp_path: Path) 
         ("redis", 254, "the service is not running on"),
         ("nothing-like-it", 253, "have no service named nothing-like-it"),
     ):
-        result = harness(tmp_path, *options, name)
-        assert (result.code, len(result.error_lines())) == (code, 1), result.err
-        assert message in result.err
+        found, line = refused(*options, name)
+        assert found == code, line
+        assert message in line
         wait_until_restored(ssh, before, 30)
 
 
@@ -114,7 +114,9 @@ def test_doctor_reports_on_each_host(ssh: SshHosts) -> None:
     assert all(f"host root@{a} " in line for a, line in zip(ssh.addresses, lines, strict=True))
 
 
-def test_wrong_host_keys_and_identities_are_rejected(ssh: SshHosts, tmp_path: Path) -> None:
+def test_wrong_host_keys_and_identities_are_rejected(
+    ssh: SshHosts, tmp_path: Path, refused: Refused
+) -> None:
     unknown, another = tmp_path / "unknown", tmp_path / "another"
     unknown.write_text("")
     subprocess.run(
@@ -126,14 +128,14 @@ def test_wrong_host_keys_and_identities_are_rejected(ssh: SshHosts, tmp_path: Pa
         (unknown, "host key is unknown"),
         (another, "host key does not match the key in"),
     ):
-        result = harness(tmp_path, *SSH, *ssh.options[:-1], str(file))
-        assert (result.code, len(result.error_lines())) == (254, 1), result.err
-        assert message in result.err
-    result = harness(
-        tmp_path, *SSH, *ssh.options[:2], "--identity", str(tmp_path / "key"), *ssh.options[4:]
+        code, line = refused(*SSH, *ssh.options[:-1], str(file))
+        assert code == 254, line
+        assert message in line
+    code, line = refused(
+        *SSH, *ssh.options[:2], "--identity", str(tmp_path / "key"), *ssh.options[4:]
     )
-    assert result.code == 254
-    assert "SSH authentication failed" in result.err
+    assert code == 254, line
+    assert "SSH authentication failed" in line
 
 
 @pytest.mark.system

@@ -35,6 +35,7 @@ class Row:
 
 
 UPLOAD = ("--upload", "--port", "7000")
+LOG_FAULTS = "partition-az,partition-log,kill"
 IN_CI = [
     Row("simulated", "redis-model", "pause"),
     Row("local", "sentinel", "reset"),
@@ -42,23 +43,25 @@ IN_CI = [
     Row("local", "postgres", "pause", "list-append", ("--nodes", "1")),
     Row("local", "custom-redis", "pause"),
     Row("external", "redis", "partition-client"),
+    Row("local", "custom", "membership"),
+    Row("netns", "redis", "partition-one-way,kill", options=DURABLE),
     # On an SSH host, these partitions must distinguish a node from a replica of the log.
-    *(
-        Row(environment, "memorydb", "partition-az,partition-log,kill", "register")
-        for environment in ("netns", "docker", "ssh")
-    ),
+    Row("ssh", "memorydb", LOG_FAULTS, "register"),
     # etcd is a Go program, so its disk faults need the seccomp supervisor.
     Row("docker", "etcd", "slow-disk,pause,power"),
-    Row("ssh", "custom", "membership,power", options=UPLOAD),
     Row("ssh", "valkey", "debug-sleep,pause,slow-disk,slow,power", options=(*UPLOAD, *DURABLE)),
     Row("docker-attached", "redis", "clock-jump,slow,power"),
     Row("ssh-service", "redis", "partition-one-way,pause,kill"),
     Row("kubernetes", "redis", "partition-one-way,evict"),
 ]
 NIGHTLY = [
-    Row(environment, target, "partition,kill,pause,membership,slow-disk,power", "register")
-    for environment in ("local", "netns", "docker", "ssh")
-    for target in ("etcd", "custom")
+    *(Row(environment, "memorydb", LOG_FAULTS, "register") for environment in ("netns", "docker")),
+    Row("ssh", "custom", "membership,power", options=UPLOAD),
+    *(
+        Row(environment, target, "partition,kill,pause,membership,slow-disk,power", "register")
+        for environment in ("local", "netns", "docker", "ssh")
+        for target in ("etcd", "custom")
+    ),
 ]
 
 

@@ -42,7 +42,10 @@ def runner(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.mark.parametrize(
     ("sources", "sanitizers", "more", "cases"),
     [
-        ("test_core.cpp test_logs.cpp", "address,undefined", (), "*"),
+        # The sanitizers more than double the time to compile the checkers' templates. CI keeps the
+        # standard library's own bounds checks.
+        ("test_core.cpp test_logs.cpp", "", ("-D_GLIBCXX_ASSERTIONS",), "*"),
+        soak("test_core.cpp test_logs.cpp", "address,undefined", (), "*"),
         soak("test_core.cpp", "thread", (), "*several threads*"),
         soak("test_choices.cpp", "address,undefined", (), "*"),
         # HARNESS_POLL selects the poll(2) fallback, as on systems without epoll.
@@ -60,10 +63,9 @@ def test_native_unit_tests_pass_with_sanitizers(
     program, unit = tmp_path / "core", tmp_path / "unit.cpp"
     # In one translation unit, the files share the cost of their headers and templates.
     unit.write_text("".join(f'#include "{ROOT}/tests/native/{name}"\n' for name in sources.split()))
+    instrumentation = ["-g1", f"-fsanitize={sanitizers}", "-fno-sanitize-recover=all"]
     run_compiler(
-        "-g1",
-        f"-fsanitize={sanitizers}",
-        "-fno-sanitize-recover=all",
+        *(instrumentation if sanitizers else []),
         "-I",
         ROOT / "harness/native",
         *more,

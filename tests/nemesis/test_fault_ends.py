@@ -93,7 +93,8 @@ class Misspelled(Undeclared):
 
 @pytest.mark.system
 def test_a_run_warns_about_a_misspelled_tag(tmp_path: Path) -> None:
-    options = f"--target memorydb --nemesis {__name__}:Misspelled --time-limit 3 --seed 5"
+    options = "--target memorydb --env simulated --time-limit 3 --rate 100 --seed 5"
+    options += f" --nemesis {__name__}:Misspelled"
     done = subprocess.run(
         [sys.executable, "-m", "harness", "run", *options.split()],
         cwd=tmp_path,

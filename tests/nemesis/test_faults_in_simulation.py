@@ -18,7 +18,7 @@ from harness.simulation.disk import SimulatedDisk
 from harness.spec import Spec
 from targets.memorydb_py.log import store
 from targets.memorydb_py.log.storage import segments
-from tests.support.exploration import seeds
+from tests.support.exploration import seeds, soak_except
 from tests.support.scripted_runs import fault, operation, simulate
 from tests.support.verdicts import violation_ids
 
@@ -130,7 +130,9 @@ SHARD_CHANGES = {
 
 @pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
-@pytest.mark.parametrize("name", SHARD_CHANGES)
+@pytest.mark.parametrize(
+    "name", soak_except(SHARD_CHANGES, "move-slots", "move-and-kill", "membership")
+)
 def test_resharding_under_load_is_valid(tmp_path: Path, name: str, seed: int) -> None:
     faults = SHARD_CHANGES[name]
     options = {"snapshots": "60", "shards": "2", **SHORT_LEASE}

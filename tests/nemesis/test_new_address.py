@@ -24,6 +24,7 @@ from harness.spec import Spec
 from harness.testing.database import Database
 from harness.topology import Shard, Topology
 from tests.support.conditions import wait_until
+from tests.support.exploration import soak
 
 DURABLE = {"appendonly": "yes", "appendfsync": "always"}
 
@@ -115,7 +116,9 @@ def test_the_endpoint_and_the_replicas_find_the_primary(tmp_path: Path) -> None:
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("fields", [{"target": "cluster", "nodes": 3}, {"target": "memorydb"}])
+@pytest.mark.parametrize(
+    "fields", [{"target": "cluster", "nodes": 3}, soak({"target": "memorydb"})]
+)
 def test_every_node_names_the_new_address(fields: dict[str, Any], tmp_path: Path) -> None:
     with Database(Spec(**fields), tmp_path) as database:
         url = database.url
@@ -134,7 +137,7 @@ def test_every_node_names_the_new_address(fields: dict[str, Any], tmp_path: Path
 
 @pytest.mark.real
 def test_sentinels_can_promote_nodes_that_have_moved(tmp_path: Path) -> None:
-    with Database(Spec(target="sentinel"), tmp_path) as database:
+    with Database(Spec(target="sentinel", nodes=2), tmp_path) as database:
         sentinels = Sentinel([database.address(f"sentinel{i}") for i in (1, 2, 3)])
         for _ in database.nodes:  # in the end, only a node that has moved can be the primary
             _, address = move_primary(database)

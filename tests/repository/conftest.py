@@ -3,14 +3,24 @@
 from __future__ import annotations
 
 import os
+import shlex
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from harness.native import _core
 from tests.conftest import ROOT
 from tests.support.exploration import EXPLORING
+
+# A launcher for the C++ compiler and linker. Preprocessing proves that the sdist has every source
+# and header. The link step copies the core that the installation compiled from the same files.
+REUSE_CORE = """#!/bin/sh
+case " $* " in *" -c "*) exec "$@" -E ;; esac
+while [ "$1" != -o ]; do shift; done
+exec cp {core} "$2"
+"""
 
 
 def run_python(*arguments: str | Path) -> None:
@@ -31,11 +41,20 @@ def virtual_environment(folder: Path, package: str | Path) -> Path:
 
 @pytest.fixture(scope="session")
 def built(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder with an sdist, and the wheel that is built from it."""
+    """A folder with an sdist, and the wheel that is built from it.
+
+    Only the nightly run spends the time to compile the C++ core again, and to optimize the C code.
+    """
     folder = tmp_path_factory.mktemp("dist")
-    # All other tests use the optimized C++ extension. Only the nightly run spends the time to
-    # compile it with optimization again.
-    settings = [] if EXPLORING else ["--config-setting=cmake.define.CMAKE_CXX_FLAGS_RELEASE=-O0"]
+    launcher = tmp_path_factory.mktemp("launcher") / "reuse-core"
+    launcher.write_text(REUSE_CORE.format(core=shlex.quote(_core.__file__)))
+    launcher.chmod(0o755)
+    shortcuts = (
+        f"CMAKE_CXX_COMPILER_LAUNCHER={launcher}",
+        f"CMAKE_CXX_LINKER_LAUNCHER={launcher}",
+        "CMAKE_C_FLAGS_RELEASE=-O0",
+    )
+    settings = [] if EXPLORING else [f"--config-setting=cmake.define.{each}" for each in shortcuts]
     run_python("-m", "build", *settings, "--outdir", folder, ROOT)
     return folder
 

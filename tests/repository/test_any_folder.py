@@ -77,12 +77,12 @@ def run_program(programs: Path, folder: Path, *arguments: str, **env: str) -> tu
     return done.returncode, done.stdout + done.stderr
 
 
-SHORT = ("--env", "simulated", "--time-limit", "1", "--seed", "1")
+SHORT = ("--env", "simulated", "--time-limit", "1", "--rate", "200", "--seed", "1")
 COMMANDS: Sequence[Sequence[str]] = (
     ("harness", "run", *SHORT, "--target", "memorydb"),
     ("harness", "run", "--target", "memorydb", "--time-limit", "2"),
     ("harness", "run", *SHORT, "--target", "mydb:Mine"),
-    ("harness", "matrix", "--target", "redis-model", "--target", "mydb:Mine", "--", *SHORT[:4]),
+    ("harness", "matrix", "--target", "redis-model", "--target", "mydb:Mine", "--", *SHORT[:-2]),
     ("python", "-m", "harness", "run", *SHORT, "--target", "mydb:Mine"),
 )
 

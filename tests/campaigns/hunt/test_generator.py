@@ -20,7 +20,7 @@ from harness.nemesis import catalogue
 from harness.registry import names
 from harness.running.building.assembly import assemble
 from harness.spec import APPLICATION, Spec
-from tests.support.exploration import amount
+from tests.support.exploration import amount, soak
 
 SAMPLE_SIZE = 400
 # Enough run specs to include the predefined fault scenarios that a hunt tries before random ones.
@@ -57,7 +57,7 @@ def possible_faults(target: str) -> set[str]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("target", ["memorydb", "redis-model"])
+@pytest.mark.parametrize("target", ["memorydb", soak("redis-model")])
 def test_generated_specs_are_valid_and_cover_all_workloads_and_faults(
     target: str, tmp_path: Path
 ) -> None:

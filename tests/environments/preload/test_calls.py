@@ -39,7 +39,10 @@ from tests.support.exploration import seeds
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the library is for Linux")
 
 
-@pytest.fixture(scope="module", params=["cc", pytest.param("musl-gcc", marks=pytest.mark.build)])
+@pytest.fixture(
+    scope="module",
+    params=["cc", pytest.param("musl-gcc", marks=[pytest.mark.build, pytest.mark.soak])],
+)
 def program(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> str:
     skip_unless_available(shutil.which(request.param) is not None, f"{request.param} is missing")
     path, source = tmp_path_factory.mktemp("calls") / "calls", Path(__file__).with_name("calls.c")

@@ -12,10 +12,13 @@ from harness.redis.binaries import find_server
 from tests.support.conditions import wait_until
 from tests.support.dockerd import Engine
 
-MONITOR_COMMANDS = """SENTINEL MONITOR shop {host} 6379 2
-SENTINEL SET shop down-after-milliseconds 1000
+MONITOR_COMMANDS = """SENTINEL MONITOR shop {host} 6379 {quorum}
+SENTINEL SET shop down-after-milliseconds {down_after_ms}
 SENTINEL SET shop failover-timeout 6000
 """
+# One Sentinel asks for votes long before the others would. Simultaneous candidates could split the
+# vote, after which the Sentinels pause for 12 s.
+CANDIDATE, VOTER = {"quorum": 1, "down_after_ms": 1000}, {"quorum": 2, "down_after_ms": 5000}
 DURABLE = ("--option", "appendonly=yes", "--option", "appendfsync=always")
 
 
@@ -93,8 +96,8 @@ def start_sentinel_project(engine: Engine, folder: Path) -> None:
         send_commands(replica, f"REPLICAOF {addresses['redis']} 6379\n")
     # A Sentinel that misses a replica does not poll again for 10 s.
     send_commands("redis", "SET ready 1\nWAIT 2 10000\n")
-    for service in sentinels:
-        send_commands(service, MONITOR_COMMANDS.format(host=addresses["redis"]), 26379)
+    for service, settings in zip(sentinels, (CANDIDATE, VOTER, VOTER), strict=True):
+        send_commands(service, MONITOR_COMMANDS.format(host=addresses["redis"], **settings), 26379)
     # A failover needs Sentinels that know each other.
     wait_until(
         lambda: all("slaves=2,sentinels=3" in send_commands(s, "INFO\n", 26379) for s in sentinels),

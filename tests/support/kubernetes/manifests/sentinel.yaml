@@ -79,6 +79,11 @@ data:
     while [ "$(current_primary)" = $me ]; do sentinel ${others%%[[:space:]]*} failover shop; sleep 2; done
   setup.sh: |
     . /scripts/common.sh
+    # A Sentinel that has missed a replica would not poll again for 10 s, unless it is reset.
+    until redis redis-0 info replication | grep -c state=online | grep -x 2; do sleep 0.5; done
+    for pod in $others; do
+      sentinel $pod master shop | xargs | grep 'num-slaves 2' || sentinel $pod reset shop
+    done
     for pod in $others; do
       until sentinel $pod master shop | xargs | grep 'num-slaves 2 num-other-sentinels 2'; do sleep 0.5; done
     done
