@@ -95,6 +95,7 @@ def _deadline_missed_by(name: str, failed: Verdict, recorded: Recorded) -> float
     if name == "availability" and "longest_outage_at_s" in evidence:
         return float(evidence["longest_outage_at_s"] + evidence["longest_outage_s"]) * 1e9
     if name == "recovers":
-        waits = (*recorded.events.of(Settled), *recorded.events.of(ServiceExamined))
-        return max((event.time for event in waits), default=math.inf)
+        ends = [event.time for event in recorded.events.of(Settled)]
+        ends += [event.time for event in recorded.events.of(ServiceExamined)]
+        return max(ends, default=math.inf)
     return math.inf
