@@ -157,6 +157,25 @@ def write_test(workload: object) -> Callable[[Op], bool | None] | None:
     return test
 
 
+def may_have_written(done: Op, wrote: Callable[[Op], bool | None] | None) -> bool:
+    """Return False for a successful write that had no effect, given the workload's `wrote`."""
+    if wrote is not None:
+        return wrote(done) is not False
+    match done.value:
+        case [_, [expected, _, found]] if done.f.startswith("cas"):
+            return bool(expected == found)
+    return True
+
+
+def change_test(workload: object) -> Callable[[Op], bool]:
+    """Return a test for whether a successful operation that is not a read may have changed data.
+
+    A read-only transaction passes `write_test`, because a server treats it like a write.
+    """
+    wrote, only_reads = write_test(workload), getattr(workload, "only_reads", lambda op: False)
+    return lambda op: may_have_written(op, wrote) and not only_reads(op)
+
+
 def intended_wait_ns(op: Op, waits_s: Mapping[str, float]) -> int:
     return round(1e9 * waits_s.get(op.how or "", waits_s.get(op.f, 0)))
 

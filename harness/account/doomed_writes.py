@@ -1,21 +1,35 @@
-"""Which acknowledged writes a failover discarded, whatever the workload.
+"""Which acknowledged writes a failover or a restart discarded, whatever the workload.
 
 A write is doomed if a primary accepted it when it could no longer reach its successor: during a
-partition between the two that lasted until the promotion, or after the promotion. Times are in ns.
+partition between the two that lasted until the promotion, or after the promotion. It is also doomed
+if that primary saves nothing, restarted, and remained the primary. Times are in ns.
 """
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from collections.abc import Iterator
+from typing import Final, NamedTuple
 
 from harness.account.faults import Faults
-from harness.account.intervals import merged
+from harness.account.intervals import Window, merged
 from harness.account.primaries import POLL_SKEW_NS, Failover, Primaries
 from harness.account.promotions import Promotions
-from harness.account.stops import stops_of
+from harness.account.stops import Stop, stops_of
 from harness.history.columns import OPEN
 from harness.history.events import LagSeen
+from harness.history.faults import Tag
 from harness.history.recorded import Recorded
+
+# Any other fault may make a server save a snapshot, or move its data to another shard.
+_SAVE_NOTHING: Final[tuple[Tag, ...]] = (
+    "down",
+    "restarts",
+    "paused",
+    "network-partition",
+    "stops-or-blocks",
+    "cuts-power",
+    "clock",
+)
 
 
 class DoomedPeriod(NamedTuple):
@@ -52,8 +66,10 @@ class DoomedWrites:
             if since is None or not any(lag for at, lag in lags if since <= at <= promotion.since):
                 since, self.is_complete = promotion.since, False
             self.periods.append(DoomedPeriod(failover.old, since, until))
-        if _has_restarted_primary(recorded):
+        for restart in _restarts_of_primaries(recorded):
             self.is_complete = False
+            if _has_erased_term(recorded, restart):
+                self.periods.append(DoomedPeriod(restart.node, restart.term[0], restart.stop.since))
 
     @classmethod
     def of(cls, recorded: Recorded) -> DoomedWrites:
@@ -130,12 +146,38 @@ def _partitioned_since(recorded: Recorded, failover: Failover, promoted_at: int)
     return next((since for since, until in partitions if since <= promoted_at <= until), None)
 
 
-def _has_restarted_primary(recorded: Recorded) -> bool:
-    """Return whether a node stopped during a term as primary, after which it may lack writes."""
+class _Restart(NamedTuple):
+    """A stop of a node during its term as primary, after which it may lack writes."""
+
+    node: str
+    term: Window
+    successor: str | None
+    stop: Stop
+
+
+def _restarts_of_primaries(recorded: Recorded) -> Iterator[_Restart]:
     for terms in Primaries.of(recorded).terms.values():
-        ends = [*(since for since, _ in terms), OPEN][1:]
-        for (since, node), until in zip(terms, ends, strict=True):
-            stops = stops_of(recorded, node)
-            if any(since <= each.since < until and not each.is_pause for each in stops):
-                return True
-    return False
+        bounds: list[tuple[int, str | None]] = [*terms, (OPEN, None)]
+        for (since, node), (until, successor) in zip(terms, bounds[1:], strict=True):
+            for stop in stops_of(recorded, node):
+                if since <= stop.since < until and not stop.is_pause:
+                    yield _Restart(node, (since, until), successor, stop)
+
+
+def _has_erased_term(recorded: Recorded, restart: _Restart) -> bool:
+    """Return whether no node has retained the writes that a primary accepted before its restart."""
+    record, (node, (_, term_end), successor, stop) = recorded.record, restart
+    if record is None or not record.target.saves_nothing:
+        return False
+    earlier = Faults.of(recorded).where(lambda each: each.began <= stop.since)
+    if not all(each.facts.moves_primary or each.facts.has(*_SAVE_NOTHING) for each in earlier):
+        return False
+    served = recorded.primary_table.between("began", stop.since).between("ended", high=term_end)
+    returned = served.succeeded().where(lambda p: p.outcome.node == node)
+    if not returned:
+        return False
+    # A successor retains the writes, unless it has copied the restarted node.
+    returned_at = returned[0].outcome.time
+    return successor is None or any(
+        returned_at < at < term_end and lag == 0 for at, lag in _lags_of(recorded, successor)
+    )

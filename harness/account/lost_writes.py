@@ -41,10 +41,15 @@ def known_lost_writes(recorded: Recorded, workload: object) -> Sequence[Pair] | 
 
 
 class Insertions(NamedTuple):
-    """The acknowledged insertions into keys that have a final read, by time of acknowledgement."""
+    """The acknowledged insertions, by time of acknowledgement.
+
+    Attributes:
+        unread: The insertions into keys without a final read, which may be retained or lost.
+    """
 
     retained: list[Pair]
     lost: list[Pair]
+    unread: list[Pair]
 
     @classmethod
     def of(cls, recorded: Recorded, workload: GrowOnlyWorkload) -> Insertions | None:
@@ -74,8 +79,14 @@ class _FinalComparison:
         if not keys:
             return None
         shown = {effect for read in reads for effect in workload.shown(read)}
-        found = Insertions([], [])
+        found = Insertions([], [], [])
         for pair in sorted(succeeded, key=lambda p: p.outcome.time):
-            if (effects := workload.effects(pair.outcome)) and effects[0][1] in keys:
+            if not (effects := workload.effects(pair.outcome)):
+                continue
+            # A binding may store one of a workload's keys in several keys of the database.
+            own_keys = workload.keys_of(pair.outcome)
+            if effects[0][1] in keys or (own_keys and keys.issuperset(own_keys)):
                 (found.retained if effects[0] in shown else found.lost).append(pair)
+            else:
+                found.unread.append(pair)
         return found

@@ -6,7 +6,7 @@ Only the attempts inside gaps between successes are decoded. Times are in ns.
 
 from __future__ import annotations
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
@@ -17,7 +17,7 @@ from harness.account.intervals import Window, clipped, long_gaps, merged, uncove
 from harness.account.service import POLL_DELAY_NS, ServiceState
 from harness.history.columns import OPEN
 
-MIN_OUTAGE_NS: Final = 500_000_000  # shorter outages do not reduce the share of available time
+MIN_OUTAGE_NS: Final = 500_000_000  # a shorter wait for a reply may be ordinary latency
 RESOLUTION_NS: Final = 100_000_000  # shorter gaps are searched only if no longer gap has an outage
 # With exponential backoff and jitter, a pause is at most this multiple of the pause before it.
 MAX_BACKOFF_RATIO: Final = 2.5
@@ -45,6 +45,7 @@ class Outage(NamedTuple):
             exceeds every lower limit.
         possible: `at_most`, without the time in which the database is known to have worked. The
             outage is within every limit of this length or more.
+        is_wait: No attempt failed; the clients only waited for slow successes.
     """
 
     since: int
@@ -54,6 +55,7 @@ class Outage(NamedTuple):
     at_most: int | None
     proven: int
     possible: int | None
+    is_wait: bool = False
 
     @property
     def window(self) -> Window:
@@ -62,6 +64,18 @@ class Outage(NamedTuple):
     @property
     def observed(self) -> int:
         return self.until - self.since
+
+
+class Downtime(NamedTuple):
+    """The periods in which no attempt succeeded, in time order.
+
+    Attributes:
+        failing: The periods with a failed attempt, however short.
+        waiting: The periods in which the clients only waited for slow successes.
+    """
+
+    failing: list[Window]
+    waiting: list[Window]
 
 
 class _Gap(NamedTuple):
@@ -116,22 +130,38 @@ class OutageFinder:
             min_ns = max(1, min_ns // 4)
         return found
 
-    def windows(self, attempts: Attempts) -> list[Window]:
-        """Return the outages that reduce the share of available time.
+    def downtime(self, attempts: Attempts) -> Downtime:
+        """Return the periods behind a share of available time.
 
         Blocked clients send no new attempts. So an outage begins at the last success if an older
         attempt hung from then until the first failure.
         """
-        windows: list[Window] = []
-        times = attempts.successes.ended
-        for since, until in (each.window for each in self._in_gaps(attempts, MIN_OUTAGE_NS)):
+        found = Downtime(list(self._brief_outages(attempts)), [])
+        times, resumed = attempts.successes.ended, 0
+        for outage in self._in_gaps(attempts, RESOLUTION_NS):
+            since, until = outage.window
             last = times[at - 1] if (at := bisect_right(times, since)) else since
-            resumed = windows[-1][1] if windows else 0
             in_flight = attempts.failed_between(resumed, last, ended_after=last)
             start = last if any(ended >= since for _, ended in in_flight) else since
-            if until - start >= MIN_OUTAGE_NS:
-                windows.append((start, until))
-        return windows
+            (found.waiting if outage.is_wait else found.failing).append((start, until))
+            resumed = until
+        found.failing.sort()
+        return found
+
+    def _brief_outages(self, attempts: Attempts) -> Iterator[Window]:
+        """Yield the outages in the gaps that are shorter than `RESOLUTION_NS`.
+
+        A run with one failing client has thousands of these, and no poll resolves them. Each simply
+        lasts from its first failed attempt to the next success.
+        """
+        times, failures, at = attempts.successes.ended, attempts.failures.began, 0
+        while at < len(failures) and (since := failures[at]) < self.end:
+            following = bisect_right(times, since)
+            if following == len(times) or (until := times[following]) > self.end:
+                return  # `_in_gaps` examines the last gap, whatever its length
+            if until - (times[following - 1] if following else self.begin) < RESOLUTION_NS:
+                yield since, until
+            at = bisect_left(failures, until, at + 1)
 
     def _in_gaps(self, attempts: Attempts, min_ns: int) -> list[Outage]:
         times = attempts.successes.ended
@@ -270,6 +300,7 @@ class OutageFinder:
             at_most=None if closed is None else closed - served,
             proven=proven,
             possible=None if latest is None else max(proven, latest - earliest),
+            is_wait=len(slow) == len(misses),
         )
 
     @property

@@ -9,7 +9,7 @@ from dataclasses import replace
 from harness.account.attempts import Attempt, Attempts, intended_wait_ns
 from harness.account.doomed_writes import DoomedPeriod
 from harness.account.intervals import Window, long_gaps, uncovered_share
-from harness.account.outages import MIN_OUTAGE_NS, RESOLUTION_NS, OutageFinder
+from harness.account.outages import MIN_OUTAGE_NS, RESOLUTION_NS, Downtime, OutageFinder
 from harness.account.service import ServiceState
 from harness.account.shards import Shards
 from harness.account.write_outages import WriteOutages, program_finder
@@ -17,7 +17,12 @@ from harness.history.columns import OPEN
 from harness.history.events import Settled
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
-from harness.history.routine_failures import CONFLICTS_IN_OUTAGE, is_conflict, is_routine_failure
+from harness.history.routine_failures import (
+    CONFLICTS_IN_OUTAGE,
+    is_conflict,
+    is_declined,
+    is_routine_failure,
+)
 from harness.history.table import OperationTable, aspect_of
 
 # Some reads are sent as a write command that changes nothing. These errors spare all other reads.
@@ -29,6 +34,8 @@ class PrimaryOperations:
 
     Attributes:
         with_final: All such operations. The other tables exclude the final operations.
+        refused_as_writes: The number of reads that `reads` omits, because they were sent as write
+            commands and refused for that reason.
     """
 
     def __init__(
@@ -52,9 +59,11 @@ class PrimaryOperations:
         self.with_final, final = table, recorded.final_index
         self.all = table if final is None else table.between("call", high=final)
         by_is_read = self.all.groups(lambda p: p.invoke.f in reads)
-        self.reads = by_is_read.get(True, table[:0]).where(
+        all_reads = by_is_read.get(True, table[:0])
+        self.reads = all_reads.where(
             lambda p: not (p.done and (p.done.error or "").startswith(_WRITE_REFUSALS))
         )
+        self.refused_as_writes = len(all_reads) - len(self.reads)
         self.writes = by_is_read.get(False, table[:0])
         settled = (e.ended for e in recorded.events.of(Settled) if e.error is None)
         self._finder = OutageFinder(
@@ -69,9 +78,11 @@ class PrimaryOperations:
     def attempts(self, table: OperationTable) -> Attempts:
         return Attempts.of_table(self._without_conflicts(table), self._recorded, self._waits_s)
 
-    def _without_conflicts(self, table: OperationTable) -> OperationTable:
-        """Omit conflicts, unless they persist or hang while nothing succeeds."""
-        by_is_conflict = table.groups(lambda p: is_conflict(p.done or p.invoke))
+    def _without_conflicts(
+        self, table: OperationTable, is_harmless: Callable[[Op], bool] = is_conflict
+    ) -> OperationTable:
+        """Omit conflicts or other harmless failures, unless they persist or hang in a long gap."""
+        by_is_conflict = table.groups(lambda p: is_harmless(p.done or p.invoke))
         if True not in by_is_conflict:
             return table
         conflicts, others = by_is_conflict[True], by_is_conflict.get(False, table[:0])
@@ -129,46 +140,54 @@ class PrimaryOperations:
         rows = memoryview(b"".join([*parts, ok.rows[start:]])).cast("q")
         return OperationTable(writes.source, rows)
 
-    def discarded(self, periods: Sequence[DoomedPeriod], lost: Sequence[Pair] | None) -> set[int]:
-        """Return the invocation indices of the successes that do not show available writes.
+    def discarded(self, periods: Sequence[DoomedPeriod]) -> set[int]:
+        """Return the invocation indices of the successes in the periods whose writes are lost.
 
-        These are the `lost` writes, and the successes between them in each period. Otherwise an
-        operation that changed nothing, such as a read-only transaction, would hide the period.
-
-        Args:
-            lost: None if the workload cannot list its lost writes.
+        These include the operations that changed nothing, which would otherwise hide the period.
         """
-        listed = {pair.invoke.index for pair in lost or ()}
-        calls, wrote = set(listed), self._wrote or (lambda op: None)
+        calls, wrote = set[int](), self._wrote or (lambda op: None)
         by_node = self.writes.succeeded().groups(lambda p: p.outcome.node) if periods else {}
         for node, since, until in periods:
             own = by_node.get(node, self.writes[:0])
             inside = own.between("began", since).between("ended", high=until)
-            if lost is None:
-                if any(wrote(pair.outcome) is not False for pair in inside):
-                    calls.update(inside.column("call"))
-            elif known := listed.intersection(inside.column("call")):
-                first, last = min(known), max(known)
-                calls.update(call for call in inside.column("call") if first <= call <= last)
+            if any(wrote(pair.outcome) is not False for pair in inside):
+                calls.update(inside.column("call"))
         return calls
 
-    def retained_writes(self, lost: Container[int]) -> Attempts:
-        """Return the attempts to write, with those whose invocation index is `lost` as failures."""
-        on_primary = self._recorded.on_primary
-        by_success = self._without_conflicts(self._without_no_ops(self.writes)).groups(
-            lambda p: p.type == "ok" and on_primary(p)
-        )
-        return Attempts.of(
-            Attempt(began, ended, ok and call not in lost)
-            for ok, rows in by_success.items()
-            for call, began, ended in zip(
-                rows.column("call"), rows.column("began"), rows.column("ended"), strict=True
-            )
-        )
+    def downtime(self, table: OperationTable, shard: str = "") -> Downtime:
+        """Return when some operations were not served.
 
-    def windows(self, attempts: Attempts) -> list[Window]:
-        """Return the outages that reduce the share of available time."""
-        return self._finder.windows(attempts)
+        With a `shard`, the clients may have had nothing to send to it for a while.
+        """
+        table = self._without_conflicts(table, is_declined)
+        finder = self._finder
+        if shard:
+            finder = replace(finder, clients="shard", state=ServiceState.of(self._recorded, shard))
+        return finder.downtime(Attempts.of_table(table, self._recorded, self._waits_s))
+
+    def write_downtime(self, writes: OperationTable, shard: str = "") -> Downtime:
+        return self.downtime(self._without_no_ops(writes), shard)
+
+    def retained_downtime(self, lost: Container[int], changed: Callable[[Op], bool]) -> Downtime:
+        """Return the downtime of writes, if those whose invocation index is `lost` had failed.
+
+        Args:
+            changed: Returns whether a success changed data. A read-only transaction between two
+                lost writes must not end their outage. Only the successors of those are decoded.
+        """
+        on_primary = self._recorded.on_primary
+        writes = self._without_conflicts(self._without_no_ops(self.writes), is_declined)
+        by_success = writes.groups(lambda p: p.type == "ok" and on_primary(p))
+        failed, ok = by_success.get(False, writes[:0]), by_success.get(True, writes[:0])
+        times = zip(failed.column("began"), failed.column("ended"), strict=True)
+        attempts = [Attempt(began, ended, False) for began, ended in times]
+        ok, is_after_loss = ok.sorted_by("ended"), False
+        rows = zip(ok.column("call"), ok.column("began"), ok.column("ended"), strict=True)
+        for at, (call, began, ended) in enumerate(rows):
+            if call in lost or not is_after_loss or changed(ok[at].outcome):
+                is_after_loss = call in lost
+                attempts.append(Attempt(began, ended, not is_after_loss))
+        return self._finder.downtime(Attempts.of(attempts))
 
     def share_outside(self, windows: Sequence[Window]) -> float:
         """Return the share of the planned duration that no window covers."""

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterable, Iterator
 from itertools import pairwise
 from typing import Final, NamedTuple
 
@@ -37,6 +38,15 @@ class PrimaryOutage(NamedTuple):
 def primary_outages(recorded: Recorded) -> list[PrimaryOutage]:
     """Return the outages of all primaries, in time order."""
     return recorded.derived(_derive)
+
+
+def monitors_reason(waits: Iterable[FailoverAwaited], since: int, until: int) -> str | None:
+    """Return the reason that the monitors reported for the longest part of an interval, if any."""
+    durations = Counter[str]()
+    for each in waits:
+        if each.status.reason and each.since <= until and since <= each.until:
+            durations[each.status.reason] += min(until, each.until) - max(since, each.since)
+    return max(reversed(durations), key=durations.__getitem__, default=None)
 
 
 def _derive(recorded: Recorded) -> list[PrimaryOutage]:

@@ -12,9 +12,10 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Final, Protocol, runtime_checkable
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Final, NamedTuple, Protocol, runtime_checkable
 
+from harness.account.attempts import change_test
 from harness.account.faults import Faults
 from harness.account.lost_writes import known_lost_writes
 from harness.account.primaries import Failover, Primaries
@@ -68,7 +69,7 @@ def scope_of(recorded: Recorded, workload: KeyedWorkload, nodes: Sequence[str]) 
         Counter(omitted_operations(recorded)) - Counter(read=_omitted_own_reads(recorded))
     )
     effects = _FaultEffects(recorded, nodes)
-    terms = Primaries.of(recorded).terms
+    terms, failovers = Primaries.of(recorded).terms, _failover_risks(recorded, workload)
     return Scope(
         operations=dict(sorted(operations.items())),
         effects=(
@@ -77,7 +78,9 @@ def scope_of(recorded: Recorded, workload: KeyedWorkload, nodes: Sequence[str]) 
         nodes=_node_coverage(recorded, nodes, answered),
         links=effects.links(),
         faults=effects.by_fault(),
-        failovers=_failover_records(recorded, workload),
+        failovers=None if failovers is None else [each.record for each in failovers],
+        writes_at_risk=len({call for each in failovers or () for call in each.calls}),
+        unsuccessful=len(recorded.table) - len(succeeded),
         leaderless=bool(terms) and not any(terms.values()),
         unverified_failovers=sum(f.effect.get("confirmed_by") == "probe" for f in recorded.faults),
     )
@@ -283,7 +286,14 @@ def unaffected_clocks(recorded: Recorded) -> Iterator[str]:
 # --- failovers
 
 
-def _failover_records(recorded: Recorded, workload: KeyedWorkload) -> list[FailoverRecord] | None:
+class _FailoverRisk(NamedTuple):
+    """A failover, and the invocation indices of the writes that it put at risk."""
+
+    record: FailoverRecord
+    calls: set[int]
+
+
+def _failover_risks(recorded: Recorded, workload: KeyedWorkload) -> list[_FailoverRisk] | None:
     """Return the failovers by time; None if the history does not record the primaries."""
     found = failover_risks(recorded, workload.reads)
     if not found:
@@ -301,18 +311,21 @@ def _failover_records(recorded: Recorded, workload: KeyedWorkload) -> list[Failo
         time = reads.latest("began", -1)
         last_read |= {key: max(time, last_read.get(key, -1)) for key in keys}
 
-    def at_risk(window: RiskWindow) -> int:
-        """Count the writes at risk in a failover whose loss a later read would have shown."""
-        acknowledged = writes.acknowledged_by(window.node, window.start, window.end)
-        return sum(
-            len(group)
-            for keys, group in acknowledged.groups(keys_of, by_keys).items()
-            if any(last_read.get(key, -1) > window.visible_at for key in keys)
-        )
+    changed = change_test(workload)
 
-    def at_least(failover: Failover, windows: Sequence[RiskWindow]) -> int:
+    def at_risk(windows: Iterable[RiskWindow]) -> set[int]:
+        """Return the writes at risk in a failover whose loss a later read would have shown."""
+        calls: set[int] = set()
+        for window in windows:
+            acknowledged = writes.acknowledged_by(window.node, window.start, window.end)
+            for keys, group in acknowledged.groups(keys_of, by_keys).items():
+                if any(last_read.get(key, -1) > window.visible_at for key in keys):
+                    calls.update(pair.invoke.index for pair in group if changed(pair.outcome))
+        return calls
+
+    def at_least(failover: Failover, windows: Sequence[RiskWindow]) -> set[int]:
         if failover.old != failover.new:
-            return sum(map(at_risk, windows))
+            return at_risk(windows)
         # Behind one name, the latest writes may be the successor's, and only a loss shows the lag.
         end = failover.time - PROMOTION_DETECTION_DELAY_NS
         times = (each.time for each, _ in found if each.shard == failover.shard)
@@ -320,16 +333,19 @@ def _failover_records(recorded: Recorded, workload: KeyedWorkload) -> list[Failo
         names = {r.node for r in Primaries.of(recorded).routes if r.shard == failover.shard}
         lost = (p for p in known_lost_writes(recorded, workload) or () if p.outcome.node in names)
         return max(
-            sum(at_risk(window._replace(end=end)) for window in windows),
-            sum(began <= pair.outcome.time < failover.time for pair in lost),
+            at_risk(window._replace(end=end) for window in windows),
+            {pair.invoke.index for pair in lost if began <= pair.outcome.time < failover.time},
+            key=len,
         )
 
-    return [
-        FailoverRecord(
-            shard=f.shard, old=f.old, new=f.new, at_s=f.time / 1e9, at_risk=at_least(f, windows)
+    risks = []
+    for f, windows in found:
+        calls = at_least(f, windows)
+        record = FailoverRecord(
+            shard=f.shard, old=f.old, new=f.new, at_s=f.time / 1e9, at_risk=len(calls)
         )
-        for f, windows in found
-    ]
+        risks.append(_FailoverRisk(record, calls))
+    return risks
 
 
 def _observations(succeeded: OperationTable, workload: KeyedWorkload) -> OperationTable:

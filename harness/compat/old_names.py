@@ -670,6 +670,7 @@ NAMES: Final = {
     "harness.checkers.claims.replicas:FAILED": "harness.checkers.replication.replica_reads:FAILED_APPEND_VISIBLE",
     "harness.checkers.claims.replicas:NEVER": "harness.checkers.replication.replica_reads:NEVER_APPENDED",
     "harness.checkers.claims.replicas:NO_PREFIX": "harness.checkers.replication.replica_reads:REPLICA_WENT_BACK",
+    "harness.checkers.claims.replicas:Staleness": "harness.checkers.replication.staleness:Staleness",
     "harness.checkers.claims.replicas:TWICE": "harness.checkers.replication.replica_reads:DUPLICATED_APPEND",
     "harness.checkers.claims.replicas:ValuesOfNodes": "harness.checkers.replication.replica_reads:NodeReadValues",
     "harness.checkers.claims.replicas:Violation": "harness.checkers.replication.replica_reads:PrefixViolation",

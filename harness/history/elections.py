@@ -7,7 +7,9 @@ from typing import ClassVar, Literal
 import msgspec
 
 # Why no failover was required. With `unconfirmed`, not even the primary's failure was certain.
-Excuse = Literal["no-replica", "no-candidate", "no-majority", "unconfirmed"]
+Excuse = Literal[
+    "no-replica", "no-candidate", "no-majority", "cooldown", "no-process", "unconfirmed"
+]
 
 
 class FailoverTiming(msgspec.Struct, frozen=True, kw_only=True):

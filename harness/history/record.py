@@ -164,6 +164,15 @@ class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
         """The values that are in force on all nodes, by name."""
         return {each.name: each.value for each in self.settings if not each.nodes}
 
+    @property
+    def saves_nothing(self) -> bool:
+        """Whether the settings show that no primary writes its data to disk by itself."""
+        found = {(each.name, each.value) for each in self.settings}
+        saves = [value for name, value in found if name == "save"]
+        has_log = any(name == "appendonly" and value != "no" for name, value in found)
+        saves_for_replicas = ("repl-diskless-sync", "no") in found
+        return bool(saves) and not (any(saves) or has_log or saves_for_replicas)
+
 
 class SimulatedBinaries(msgspec.Struct, frozen=True, kw_only=True):
     """The real servers that a simulation ran, and the network that it modelled for them.

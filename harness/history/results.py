@@ -57,6 +57,7 @@ class Verdict(msgspec.Struct, kw_only=True):
             example, an application's replies may be linearizable only apart from its lost writes.
         exemptions: The evidence that the check set aside, each with its `reason`, `outcome`,
             `count` and `unit`; empty in earlier releases.
+        brief: A short statement of a passed check's result; empty if `why` must serve.
     """
 
     valid: Valid
@@ -69,6 +70,7 @@ class Verdict(msgspec.Struct, kw_only=True):
     basis: Basis | None = None
     strict: StrictResult | None = None
     exemptions: tuple[Exemption, ...] = ()
+    brief: str = ""
 
     @property
     def has_unguaranteed_violation(self) -> bool:
@@ -161,6 +163,9 @@ class Scope(msgspec.Struct, kw_only=True, omit_defaults=True):
         links: The number of links that blocked traffic, by kind: `nodes`, `clients` or `bus`.
         leaderless: No node was seen as a primary, so an empty `failovers` is not a finding.
         unverified_failovers: The number of requested failovers that only a probe confirmed.
+        writes_at_risk: The number of writes that any failover put at risk. One write may be at
+            risk in several failovers. 0 in earlier releases.
+        unsuccessful: The number of operations that failed or whose outcome is unknown.
     """
 
     operations: dict[str, int]
@@ -171,6 +176,8 @@ class Scope(msgspec.Struct, kw_only=True, omit_defaults=True):
     failovers: list[FailoverRecord] | None = None
     leaderless: bool = False
     unverified_failovers: int = 0
+    writes_at_risk: int = 0
+    unsuccessful: int = 0
 
 
 class ViolationRecord(msgspec.Struct, frozen=True, kw_only=True):

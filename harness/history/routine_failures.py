@@ -16,6 +16,7 @@ NOT_SENT: Final = "not sent"  # begins the error of an operation that the worklo
 EXEC_ABORT: Final = "EXECABORT"
 # The errors of PostgreSQL, and the documented error for users' clients.
 _OTHER_CONFLICTS: Final = ("could not serialize access", "deadlock detected", "conflict")
+_REDIRECTIONS: Final = ("MOVED ", "ASK ", "REDIRECT ")
 # A conflict needs a winner, so this many conflicts without a successful write are an outage.
 CONFLICTS_IN_OUTAGE: Final = 10
 
@@ -24,6 +25,15 @@ def is_conflict(op: Op) -> bool:
     """Return whether an operation was aborted in favour of another operation."""
     error = op.error or ""
     return op.type == "fail" and error.startswith((WATCH_ABORT, LOST_RACE, *_OTHER_CONFLICTS))
+
+
+def is_declined(op: Op) -> bool:
+    """Return whether a working server may have declined an operation.
+
+    That is a conflict, a redirection, or a failure without an error, such as a lock that was held.
+    """
+    is_answer = not op.error or op.error.startswith(_REDIRECTIONS)
+    return is_conflict(op) or (op.type == "fail" and is_answer)
 
 
 def is_routine_failure(op: Op) -> bool:

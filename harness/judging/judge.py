@@ -28,6 +28,7 @@ from harness.inputs.user_errors import describe_exception, exit_code_of, locate_
 from harness.judging.application_result import with_application_result
 from harness.judging.basis import with_basis
 from harness.judging.blind_spots import apply_blind_spots
+from harness.judging.briefs import with_briefs
 from harness.judging.caveats import related_guarantees, run_caveats, scope_caveats
 from harness.judging.clock_exemptions import with_clock_exemptions
 from harness.judging.expected_loss import expected_loss_warnings
@@ -133,6 +134,7 @@ def judge(
     results = with_principal_results(results, workload, own, recorded)
     if record.environment.simulated:
         results = mark_modelled_figures(results)
+    results.claims = with_briefs(results.claims, checkers.all)
     results.guarantees = related_guarantees(_guarantees(record), results, recorded)
     results.warnings += expected_loss_warnings(results, record, fenced=recorded.fenced)
     # The application's result is separate, and its sentence joins the finished headline.

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import math
-import textwrap
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Final
 
@@ -16,14 +15,15 @@ from msgspec.structs import replace
 
 from harness.checkers.consistency.checker import implied_models
 from harness.checkers.health.available_time import describe_shares, with_settled_shares
+from harness.checkers.health.longest_outage import longest_outage_results
 from harness.checkers.health.performance import latency_quantiles
 from harness.checkers.health.recovery_times import recovery_results
-from harness.checkers.replication.replica_reads import backwards_clause
 from harness.checkers.replication.sessions import AGGREGATE_SOURCES, LINEARIZABLE
+from harness.checkers.replication.staleness import backwards_clause, describe_missed_writes
 from harness.history.exemptions import exemption_clauses
 from harness.history.recorded import Recorded
 from harness.history.results import PrincipalResult, Results, Verdict
-from harness.history.sentences import format_ms
+from harness.history.sentences import format_count, format_ms
 from harness.history.simulation_wording import MODELLED_MARK
 from harness.verdicts import UNKNOWN, Valid, worst
 from harness.violations.titles import title
@@ -31,7 +31,6 @@ from harness.workloads.base import Workload
 from harness.workloads.register import READS_AND_WRITES
 
 DEFAULT_COUNT: Final = 3
-MAX_TEXT_CHARS: Final = 120
 LOSS_WINDOW: Final = "Loss window"
 READ_LATENCY: Final = "Read latency"
 WRITE_LATENCY: Final = "Write latency"
@@ -61,7 +60,11 @@ def with_principal_results(
     checks = results.gated_claims
     return replace(
         results,
-        principal=[*summarize(labels, checks), *recovery_results(checks)],
+        principal=[
+            *summarize(labels, checks),
+            *recovery_results(checks),
+            *longest_outage_results(checks),
+        ],
         measurements=[
             *summarize(others, checks),
             *_latencies(recorded, workload.reads),
@@ -94,7 +97,8 @@ def under_gate(results: Results, gate: Sequence[str]) -> Results:
     times = list(recovery_results(results.gated_claims))
     for each in times:
         labels.pop(each.checks[0], None)
-    return replace(results, principal=[*summarize(labels, results.gated_claims), *times])
+    outage = longest_outage_results(results.claims)
+    return replace(results, principal=[*summarize(labels, results.gated_claims), *times, *outage])
 
 
 def summarize(labels: Mapping[str, str], checks: Mapping[str, Verdict]) -> list[PrincipalResult]:
@@ -149,7 +153,7 @@ def _describe_result(name: str, check: Verdict, topic: str) -> str:
             return _PHRASES[name](check)
     if check.judged:
         return topic + ("no violations" if check.valid else "violated")
-    return textwrap.shorten(check.why, MAX_TEXT_CHARS, placeholder="…")
+    return check.why
 
 
 def _model(model: str, check: Verdict) -> str:
@@ -163,16 +167,17 @@ def _claimed_model(check: Verdict) -> str:
 
 
 def _staleness(check: Verdict) -> str:
-    # Earlier releases counted every stale read as lag.
-    nodes = [{"lagging": n["stale"], "lag_ms": n["ms"], **n} for n in check.evidence.values()]
-    stale, reads = (sum(node[count] for node in nodes) for count in ("lagging", "reads"))
+    # Earlier releases did not count the reads that missed only lost writes.
+    nodes = [{"missed": n["stale"], "missed_ms": n["ms"], **n} for n in check.evidence.values()]
+    stale, reads = (sum(node[count] for node in nodes) for count in ("missed", "reads"))
     percent = 100 * stale / reads
     share = "under 1" if percent < 1 else "over 99" if 99 < percent < 100 else f"{percent:.0f}"
-    longest = format_ms(max(node["lag_ms"]["max"] for node in nodes), math.floor)
-    lag = f"{share}% stale, the worst by at least {longest}"
-    if backwards := backwards_clause(check.evidence):
-        return f"{backwards}; {lag if stale else 'no other read was stale'}"
-    return lag if stale else f"none of {reads:,} stale"
+    longest = format_ms(max(node["missed_ms"]["max"] for node in nodes), math.floor)
+    text = (
+        f"{share}% stale, the worst by at least {longest}" if stale else f"none of {reads:,} stale"
+    )
+    clauses = [text, backwards_clause(check.evidence), *describe_missed_writes(check.evidence)]
+    return "; ".join(filter(None, clauses))
 
 
 def _convergence(check: Verdict) -> str:
@@ -181,12 +186,16 @@ def _convergence(check: Verdict) -> str:
     # The nodes may have agreed before they were read, so the time is an upper bound.
     moment = "healing" if check.evidence.get("after_faults", True) else "the workload's end"
     within = format_ms(1000 * check.evidence["within_s"], math.ceil)
-    return f"converged within {within} of {moment}"
+    keys = format_count(check.evidence["keys"], "key")  # only the newest keys are compared
+    return f"{keys} converged within {within} of {moment}"
 
 
 def _loss(check: Verdict) -> str:
     lost, total = check.evidence["lost"], check.evidence["acknowledged"]
-    return f"{f'{lost:,}' if lost else 'none'} of {total:,} acknowledged"
+    text = f"{f'{lost:,}' if lost else 'none'} of {total:,} acknowledged"
+    if unread := check.evidence.get("without_final_read"):
+        text += f"; {unread:,} more had no final read"
+    return text
 
 
 def loss_window(check: Verdict) -> PrincipalResult | None:
@@ -245,11 +254,17 @@ _PHRASES: Final[Mapping[str, Callable[[Verdict], str]]] = {
 
 
 def _latencies(recorded: Recorded, reads: Collection[str]) -> Iterator[PrincipalResult]:
-    """Yield the latency of the primary's successful reads, and of its other operations."""
-    by_is_read = recorded.primary_table.succeeded().groups(lambda p: p.invoke.f in reads)
+    """Yield the latency of the primary's successful reads, and of its other operations.
+
+    Each row counts the operations that it omits, because a timeout is the worst latency.
+    """
+    by_is_read = recorded.primary_table.groups(lambda p: p.invoke.f in reads)
     for label, is_read in ((READ_LATENCY, True), (WRITE_LATENCY, False)):
-        if is_read in by_is_read:
-            yield _latency_row(label, latency_quantiles(by_is_read[is_read]))
+        if is_read in by_is_read and (succeeded := by_is_read[is_read].succeeded()):
+            row = _latency_row(label, latency_quantiles(succeeded))
+            if omitted := len(by_is_read[is_read]) - len(succeeded):
+                row = replace(row, text=f"{row.text}; without {omitted:,} that did not succeed")
+            yield row
 
 
 def _read_latencies_by_contention(checks: Mapping[str, Verdict]) -> Iterator[PrincipalResult]:

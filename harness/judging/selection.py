@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from harness.account.attempts import ReportsAttempts, write_test
+from harness.account.attempts import ReportsAttempts, change_test, write_test
 from harness.account.lost_writes import known_lost_writes
 from harness.checkers.coverage import Coverage
 from harness.checkers.datatypes.expiry import WithoutClockTolerance, has_clock_faults
@@ -94,6 +94,7 @@ def _generic_checkers(
         attempts=workload.write_attempts if isinstance(workload, ReportsAttempts) else None,
         lost_writes=lambda run: known_lost_writes(run, workload),
         wrote=write_test(workload),
+        changed=change_test(workload),
         waits_s=getattr(workload, "waits_s", None),
     )
     outages_of = None if spec.is_recorded else availability.write_outages

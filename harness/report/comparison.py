@@ -8,6 +8,7 @@ from pathlib import Path
 from statistics import mode
 from typing import Final, NamedTuple
 
+from harness.checkers.health.longest_outage import LONGEST_OUTAGE
 from harness.errors import HarnessError
 from harness.history.fault_table import facts_of
 from harness.history.reasons import Reason
@@ -82,7 +83,10 @@ class Column(NamedTuple):
 
     def text(self, label: str) -> str:
         if (found := self.results.get(label)) is None:
-            return "-" if label == LOSS_WINDOW and "loss" in self.checks else NOT_MEASURED
+            check = {LOSS_WINDOW: "loss", LONGEST_OUTAGE: "availability"}.get(label)
+            return "-" if check in self.checks else NOT_MEASURED
+        if label == LONGEST_OUTAGE:  # the run's report has the explanation
+            return found.brief
         counts_writes = not {"loss", "availability"}.isdisjoint(found.checks)
         if self.has_write_concern and counts_writes:
             return found.text + CONFIRMED_MARK

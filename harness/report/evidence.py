@@ -50,18 +50,22 @@ LABELS: Final = {
     "index": "history index",
     "indices": "history indices",
     "kept_write_available": "fraction of time available for retained writes",
+    "locked_out_s": "time with a refused login (s)",
+    "longest_outage_details": "longest write outage",
     "looks": "polls",
     "lost_unheard": "lost writes whose acknowledgement never arrived",
     "lost_sample": "sample of lost values",
     "ops_per_s": "operations per second",
     "read_after_deadline": "reads after expiry",
     "read_available": "fraction of time available for reads",
+    "read_available_without_waits": "fraction of time available for reads, without long waits",
     "read_before_deadline": "reads before expiry",
     "unjudged": "keys with unchecked writes, by reason",
     "what": "description",
     "why": "reason",
     "window_count": "outages of reads and writes",
     "write_available": "fraction of time available for writes",
+    "write_available_without_waits": "fraction of time available for writes, without long waits",
 }
 
 

@@ -22,6 +22,8 @@ def lines(tested: Scope, results: Results | None = None) -> list[str]:
     """
     operations = _count_by_kind(tested)
     succeeded = f"successful operations: {operations}" if operations else "no operation succeeded"
+    if operations and tested.unsuccessful:
+        succeeded += f"; {tested.unsuccessful:,} more did not succeed"
     return _lines(succeeded, tested, results, [*_describe_failovers(tested, results)])
 
 
@@ -105,7 +107,9 @@ def _describe_failovers(tested: Scope, results: Results | None) -> Iterator[str]
             "the count is unverified, because the servers report no identity"
         )
     elif tested.failovers:
-        count, at_risk = len(tested.failovers), sum(f.at_risk for f in tested.failovers)
+        # Earlier releases stored only each failover's count, and those counts may overlap.
+        count = len(tested.failovers)
+        at_risk = tested.writes_at_risk or max(f.at_risk for f in tested.failovers)
         if not at_risk and results is not None and results.valid is False:
             # A custom workload can lose writes that the count misses.
             yield f"{format_count(count, 'failover')} occurred"

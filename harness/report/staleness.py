@@ -7,8 +7,8 @@ from typing import Final
 
 import msgspec
 
-from harness.checkers.replication.replica_reads import measure_staleness
 from harness.checkers.replication.sampled_reads import measure_sampled_staleness, sampled_reads
+from harness.checkers.replication.staleness import measure_staleness
 from harness.history.record import Results
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_ms
@@ -38,12 +38,11 @@ def staleness_plot(results: Results, recorded: Recorded) -> StalenessPlot | None
         return None
     measure = measure_sampled_staleness if sampled_reads(recorded) else measure_staleness
     reads, _ = measure(recorded)
-    reads = [read for read in reads if not read.backwards]
-    top_ms = max((read.ms for read in reads), default=0.0)
+    top_ms = max((read.missed_ms for read in reads), default=0.0)
     peaks: dict[str, dict[int, float]] = {}
     for read in reads:
         bucket = read.time * BUCKETS // (recorded.ended_at + 1)
         of_node = peaks.setdefault(read.node, {})
-        of_node[bucket] = max(of_node.get(bucket, 0.0), 100 * read.ms / (top_ms or 1))
+        of_node[bucket] = max(of_node.get(bucket, 0.0), 100 * read.missed_ms / (top_ms or 1))
     replicas = {node: sorted(peaks[node].items()) for node in sorted(peaks)}
     return StalenessPlot(top=format_ms(top_ms, math.floor), buckets=BUCKETS, replicas=replicas)

@@ -27,6 +27,7 @@ class CheckDefinition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
         id: The stable name that files, options and baselines use.
         title: The property that the check tests, or the quantity that it measures.
         topic: A neutral title for a check without a verdict, if `title` would read as a finding.
+        passed: What a pass means, if `title` names a quantity and no figure is stated instead.
         question: The question that the check answers.
         applies: The runs that have the check, in words.
         when: Selects a check that no workload lists: the run must have one of these events or
@@ -51,6 +52,7 @@ class CheckDefinition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
     id: str
     title: str
     topic: str = ""
+    passed: str = ""
     question: str
     applies: str
     when: tuple[str, ...] = ()
@@ -70,6 +72,15 @@ class CheckDefinition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
     def can_fail(self) -> bool:
         """False if the check only reports a figure, so that no option can make it decide."""
         return self.basis is not None
+
+    @property
+    def statement(self) -> str:
+        """A clause that states a pass; empty if only a figure can describe the result."""
+        if not self.topic:
+            return self.passed
+        first, rest = self.title[0], self.title[1:]
+        is_name = rest.partition(" ")[0] != rest.partition(" ")[0].lower()  # such as Pub/Sub
+        return self.title if is_name else first.lower() + rest
 
     def facts(self) -> dict[str, str]:
         """Return the definition by label, as `harness list checks ID` and the manual show it."""

@@ -19,9 +19,9 @@ from harness.checkers.replication.replica_reads import (
     GrowingPrefixes,
     LostReads,
     NodeReadValues,
-    Staleness,
 )
 from harness.checkers.replication.sessions import ModelsByNode
+from harness.checkers.replication.staleness import Staleness
 from harness.checkers.verdict import Checker
 from harness.generators import NANOS, PENDING, Context, Generator, Later, Step, invocation, phases
 from harness.history.keyed_values import elements_of, key_of

@@ -197,6 +197,13 @@ class TransactionWorkload(Workload):
         group, steps = op.value
         return [self._effect(group, k, v) for kind, k, v in steps if kind != "r"]
 
+    def only_reads(self, op: Op) -> bool:
+        """Return whether a transaction has only read steps."""
+        match op.value:
+            case [_, [*steps]]:
+                return all(isinstance(step, list) and step[:1] == ["r"] for step in steps)
+        return False
+
     def shown(self, op: Op) -> list[Effect]:
         """Return the writes whose values a transaction read."""
         group, steps = op.value

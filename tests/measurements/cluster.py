@@ -21,6 +21,7 @@ class Request:
         lost_in: The incident that loses this acknowledged write.
         backwards: Whether this read lacks a write that `node` has returned before.
         missed: The kept writes that this read lacks; None unless a replica served it.
+        missed_lost: The lost writes that such a read lacks.
     """
 
     kind: str
@@ -35,6 +36,7 @@ class Request:
     lost_in: Incident | None = None
     backwards: bool = False
     missed: list["Request"] | None = None
+    missed_lost: tuple["Request", ...] = ()
 
     @property
     def span(self):
@@ -113,6 +115,7 @@ class Cluster:
         else:
             replicated = now - self.scenario.lag[node]
             visible = [w for w in writes if w.is_kept and w.ended <= replicated]
+            request.missed_lost = tuple(w for w in writes if not w.is_kept)
             request.missed = [w for w in writes if w.is_kept and w.ended > replicated]
         if request.kind == "node-read":
             returned = self._returned.get((node, request.key), set())

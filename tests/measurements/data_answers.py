@@ -83,6 +83,7 @@ def staleness(cluster, run):
     evidence = run.results.claims["staleness"].evidence
     reads = [each for each in cluster.requests if each.missed is not None]
     reads = [each for each in reads if each.kind == "node-read"]
+    evidence = {node: counts for node, counts in evidence.items() if counts["reads"]}
     assert evidence.keys() == {each.node for each in reads}
     ages_ms = []
     for node, reported in evidence.items():
@@ -95,7 +96,9 @@ def staleness(cluster, run):
         assert reported["lag_ms"]["max"] == pytest.approx(max(ages), abs=0.002)
         assert reported["lagging"] == sum(map(bool, ages))
         assert reported["backwards"] == sum(each.backwards for each in own)
-        ages_ms += ages
+        ages = [max([0, *(r.began - w.ended for w in (*r.missed, *r.missed_lost))]) for r in own]
+        assert reported["missed"] == sum(map(bool, ages))
+        ages_ms += [1000 * age for age in ages]
     if (percent := 100 * sum(map(bool, ages_ms)) / len(ages_ms)) >= 1:
         pattern = rf"\b{percent:.0f}% stale, .* at least {{}}"
         _assert_states(text_of(run, "Replica reads"), pattern, max(ages_ms))

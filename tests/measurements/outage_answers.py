@@ -13,7 +13,7 @@ from tests.measurements.data_answers import ROUNDING_S
 from tests.measurements.runs import availability_under, text_of
 from tests.measurements.scenarios import Span
 
-MIN_OUTAGE_S = 0.5  # by the manual, shorter outages are neither listed nor part of a percentage
+MIN_OUTAGE_S = 0.5  # by the manual, a shorter wait for a reply is ordinary latency
 
 
 def _noticed(cluster):
@@ -118,14 +118,12 @@ def _unavailable_s(scenario, outages, requests, succeeded):
         r.client_span for r in requests if not succeeded(r) or r.span.length > scenario.service
     ]
     gaps = [Span(a, min(b, scenario.duration)) for a, b in pairwise([0, *times, math.inf])]
-    gaps = [
-        each for each in gaps if each.length >= MIN_OUTAGE_S and any(map(each.overlaps, missed))
-    ]
+    gaps = [each for each in gaps if any(map(each.overlaps, missed))]
     least = 0
     for outage in (Span(each.since, min(each.until, scenario.duration)) for each in outages):
         tried = [r.began for r in requests if outage.has(r.began) and not succeeded(r)]
         failing = Span(min(tried, default=0), max(tried, default=0))
-        if failing.length >= MIN_OUTAGE_S and not any(map(failing.overlaps, scenario.idle)):
+        if not any(map(failing.overlaps, scenario.idle)):
             least += failing.length
     return least, sum(each.length for each in gaps)
 

@@ -131,6 +131,18 @@ def scenario_of(seed):
     )
 
 
+def brief_scenario_of(seed):
+    """Return a scenario in which fast, steady clients meet outages of 50 to 500 ms."""
+    rng, incidents = random.Random(f"brief outages {seed}"), []
+    for start, length in enumerate([0.05, rng.uniform(0.05, 0.2), rng.uniform(0.2, 0.5)]):
+        kind, fault = rng.choice([("refusal", "partition"), ("crash", "kill")])
+        active = Span(1.5 * start + 1, 1.5 * start + 1 + length)
+        since, until = active
+        incidents.append(Incident(kind, fault, NODES[0], NODES[0], active, since, since, until))
+    steady = {"pacing": "steady", "idle": [], "writers": 2, "interval": 0.01, "service": 0.002}
+    return replace(scenario_of(seed), workload="set", duration=5, incidents=incidents, **steady)
+
+
 def _incident(rng, kind, node, start):
     is_replaced = kind.endswith("failover") or kind == "split-brain"
     successor = rng.choice([n for n in NODES if n != node]) if is_replaced else node

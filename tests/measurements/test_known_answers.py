@@ -6,8 +6,10 @@ To examine a mismatch, pass its seed to `scenario_of` or `compare_with_known_ans
 import pytest
 
 from tests.measurements.answers import compare_with_known_answers
-from tests.measurements.scenarios import LOSSY, PACINGS, SHAPES
-from tests.support.exploration import soak
+from tests.measurements.cluster import ERROR_PAUSE_S
+from tests.measurements.runs import run_scenario
+from tests.measurements.scenarios import LOSSY, PACINGS, SHAPES, brief_scenario_of
+from tests.support.exploration import seeds, soak
 
 SCENARIOS = range(200)
 BATCH_SIZE = 50
@@ -56,3 +58,16 @@ def test_principal_numbers_match_the_known_answers(first, tmp_path):
     for clients in ("built-in", "application", "driver"):
         required |= {(clients, each) for each in OUTAGE_SITUATIONS}
     assert required - tested.keys() == set()
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("seed", seeds(2, nightly=30))
+def test_outages_of_50_to_500_ms_reduce_the_shares(seed, tmp_path):
+    scenario = brief_scenario_of(seed)
+    evidence = run_scenario(scenario, tmp_path)[1].results.claims["availability"].evidence
+    for name, faults in ("write_available", ("kill", "partition")), ("read_available", ("kill",)):
+        lengths = [each.outage.length for each in scenario.incidents if each.fault in faults]
+        # A client notices the start within one interval, and the end after its pause.
+        early, late = scenario.interval, ERROR_PAUSE_S + scenario.interval + scenario.service
+        reported_s = (1 - evidence[name]) * scenario.duration
+        assert sum(n - early for n in lengths) <= reported_s <= sum(n + late for n in lengths), name

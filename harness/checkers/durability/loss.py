@@ -96,9 +96,11 @@ class LossInSeconds:
                 reasons=(Reason.NO_FINAL_READS,),
             )
         lost, total = found.lost, len(found.lost) + len(found.retained)
+        counts = {"lost": len(lost), "acknowledged": total}
+        if found.unread:
+            counts["without_final_read"] = len(found.unread)
         if not lost:
             why = f"none of {format_count(total, 'acknowledged write')} is lost"
-            counts = {"lost": 0, "acknowledged": total}
             return Verdict(valid=bool(total) or UNKNOWN, judged=judged, why=why, evidence=counts)
         findings = Findings(recorded)
         terms = _PrimaryTerms(recorded, found)
@@ -134,8 +136,7 @@ class LossInSeconds:
                     "window is unknown and cannot be compared with --max-loss"
                 )
         evidence = {
-            "lost": len(lost),
-            "acknowledged": total,
+            **counts,
             "losses": msgspec.to_builtins(losses),
             **({} if is_complete else {"window_may_be_longer": True}),
             **findings.evidence(),

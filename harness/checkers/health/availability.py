@@ -15,6 +15,7 @@ from harness.account.primary_operations import PrimaryOperations
 from harness.account.write_outages import AttemptsOf, WriteOutages
 from harness.checkers.health.available_time import measure_available_time
 from harness.checkers.health.hidden_outages import could_hide_outage
+from harness.checkers.health.longest_outage import explain_longest
 from harness.checkers.health.outage_figures import describe_longest, listed_outages, longest_bounds
 from harness.checkers.health.outage_limit import NO_OUTAGE, check_limit
 from harness.checkers.verdict import Verdict
@@ -38,6 +39,7 @@ class Availability:
             then not steady, and the limit also applies to each caller and connection.
         lost_writes: Returns the acknowledged writes that were lost, or None if they are not known.
         wrote: Returns whether a successful operation changed anything; None if that is not known.
+        changed: Like `wrote`, but also False for a read-only transaction; see `change_test`.
         waits_s: How long operations may wait on purpose, by their variant (`how`) or kind.
     """
 
@@ -53,6 +55,7 @@ class Availability:
         lost_writes: Callable[[Recorded], Sequence[Pair] | None] = lambda recorded: None,
         wrote: Callable[[Op], bool | None] | None = None,
         waits_s: Mapping[str, float] | None = None,
+        changed: Callable[[Op], bool] = lambda op: True,
     ) -> None:
         self._max_outage_s = max_outage_s
         self._reads = reads
@@ -62,6 +65,7 @@ class Availability:
         self._primary_part = primary_part
         self._lost_writes = lost_writes
         self._wrote = wrote
+        self._changed = changed
         self._waits_s = waits_s or {}
         self._limit_ns = math.inf if max_outage_s is None else max_outage_s * 1e9
 
@@ -89,9 +93,12 @@ class Availability:
         }
         if valid is False or any(e.observed >= MIN_OUTAGE_NS for _, e in writes.of_database()):
             evidence["longest_outage"] = describe_longest(writes, self._limit_ns)  # for summaries
+        evidence |= explain_longest(writes, recorded, self._reads, operations)
         if operations is not None:
             lost = self._lost_writes(recorded)
-            measured = measure_available_time(recorded, operations, writes, lost)
+            measured = measure_available_time(recorded, operations, lost, self._changed)
+            if locked_out:
+                evidence["locked_out_s"] = round(sum(b - a for a, b in locked_out) / 1e9, 3)
             evidence = {**measured.evidence, **evidence}
             clauses.insert(1 if verdict.judged else 0, measured.why)
             valid = valid if verdict.judged else measured.valid

@@ -2,25 +2,24 @@
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_right
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from msgspec.structs import replace
 
-from harness.account.attempts import Attempts
 from harness.account.doomed_writes import DoomedWrites
 from harness.account.faults import Faults
-from harness.account.outages import MIN_OUTAGE_NS, Outage
+from harness.account.outages import MIN_OUTAGE_NS, Downtime
 from harness.account.primary_operations import PrimaryOperations
-from harness.account.write_outages import WriteOutages
 from harness.checkers.health.driver_errors import count_driver_errors
 from harness.checkers.health.outage_figures import MAX_STORED_OUTAGES
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history import remedies
-from harness.history.operations import Pair
+from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_share
+from harness.history.sentences import format_count, format_share
 from harness.spec import Spec
 
 # A run that was available for a smaller share of its time gets a warning.
@@ -34,26 +33,29 @@ _EXCLUDE_LOSS: Final = ("linearizable", "acknowledged")
 def measure_available_time(
     recorded: Recorded,
     operations: PrimaryOperations,
-    writes: WriteOutages,
     lost: Sequence[Pair] | None,
+    changed: Callable[[Op], bool],
 ) -> Verdict:
     """Return the measurement for built-in clients.
 
-    `lost` is None if the workload cannot list its lost writes. The account's doomed writes are
-    deducted either way.
+    Args:
+        lost: None if the workload cannot list its lost writes. The account's doomed writes are
+            then deducted instead.
+        changed: Returns whether a successful write may have changed data.
     """
     attempts = operations.attempts(operations.with_final)
     if not attempts.successes.ended:
         why = "no operation on the primary succeeded, so availability could not be measured"
         return Verdict(valid=UNKNOWN, judged=False, why=why)
-    windows = operations.windows(attempts)
+    downtime = operations.downtime(operations.with_final)
+    windows = sorted((a, b) for spans in downtime for a, b in spans if b - a >= MIN_OUTAGE_NS)
     recoveries = _recoveries(recorded, attempts.successes.ended)
     evidence = {
         "windows": [{"from": a, "to": b} for a, b in windows[:MAX_STORED_OUTAGES]],
         "window_count": len(windows),
         "recoveries": recoveries[:MAX_STORED_RECOVERIES],
-        "available": round(operations.share_outside(windows), 4),
-        **_shares(recorded, operations, writes, lost),
+        "available": _rounded(operations.share_outside(downtime.failing)),
+        **_shares(recorded, operations, lost, changed),
     }
     why = f"available {describe_shares(evidence)}"
     if windows and count_driver_errors(recorded).may_explain_outages:
@@ -66,35 +68,55 @@ def measure_available_time(
     return Verdict(valid=True, judged=False, why=why, evidence=evidence)
 
 
+def _rounded(share: float) -> float:
+    """Round down, so that even the shortest outage leaves less than 100%."""
+    return math.floor(round(share * 1e4, 8)) / 1e4
+
+
 def _shares(
     recorded: Recorded,
     operations: PrimaryOperations,
-    writes: WriteOutages,
     lost: Sequence[Pair] | None,
+    changed: Callable[[Op], bool],
 ) -> dict[str, Any]:
-    def share(attempts: Attempts) -> float:
-        return round(operations.share_outside(operations.windows(attempts)), 4)
-
-    def write_share(outages: Iterable[Outage]) -> float:
-        windows = [each.window for each in outages if each.observed >= MIN_OUTAGE_NS]
-        return round(operations.share_outside(windows), 4)
-
     shares: dict[str, Any] = {}
+
+    def share(downtime: Downtime) -> float:
+        return _rounded(operations.share_outside(downtime.failing))
+
+    def add_share_without_waits(field: str, downtime: Downtime) -> None:
+        if downtime.waiting:
+            shares[field] = _rounded(operations.share_outside(downtime.failing + downtime.waiting))
+
     if operations.reads:
-        shares["read_available"] = share(operations.attempts(operations.reads))
+        downtime = operations.downtime(operations.reads)
+        shares["read_available"] = share(downtime)
+        add_share_without_waits("read_available_without_waits", downtime)
+    if operations.refused_as_writes:
+        shares["reads_refused_as_writes"] = operations.refused_as_writes
     if operations.writes:
-        shares["write_available"] = written = write_share(writes.overall)
-        doomed = DoomedWrites.of(recorded)
-        calls = operations.discarded(doomed.periods, lost)
-        if lost is None and not doomed.is_complete:
-            shares[_UNCERTAIN] = True
+        downtime = operations.write_downtime(operations.writes)
+        shares["write_available"] = share(downtime)
+        if lost is None:
+            doomed = DoomedWrites.of(recorded)
+            calls = operations.discarded(doomed.periods)
+            if not doomed.is_complete:
+                shares[_UNCERTAIN] = True
+        else:
+            calls = {pair.invoke.index for pair in lost}
+        if calls:
+            failing = operations.retained_downtime(calls, changed).failing
+            downtime = downtime._replace(failing=downtime.failing + failing)
         if calls or lost is not None:
-            retained = share(operations.retained_writes(calls)) if calls else written
-            shares["kept_write_available"] = min(written, retained)
+            shares["kept_write_available"] = share(downtime)
+        add_share_without_waits("write_available_without_waits", downtime)
     shards = operations.by_shard(operations.all)
-    if named := {name: share(operations.attempts(own)) for name, own in shards.items() if name}:
+    if named := {
+        name: share(operations.downtime(own, name)) for name, own in shards.items() if name
+    }:
         shares["by_shard"] = named
-    if named := {shard: write_share(found) for shard, found in writes.by_shard.items() if shard}:
+    shards = operations.by_shard(operations.writes)
+    if named := {n: share(operations.write_downtime(own, n)) for n, own in shards.items() if n}:
         shares["write_available_by_shard"] = named
     return shares
 
@@ -130,23 +152,39 @@ def with_settled_shares(checks: Mapping[str, Verdict]) -> Mapping[str, Verdict]:
 
 
 def describe_shares(evidence: Mapping[str, Any], separator: str = ", ") -> str:
-    """Return a phrase such as `100% for reads, 20% for writes`."""
-    parts, notes = [], []
+    """Return a phrase such as `100% for reads, 20% for writes`, with what each share leaves out."""
+    parts = []
     if "read_available" in evidence:
-        parts.append(f"{format_share(evidence['read_available'])} for reads")
+        notes = [*_wait_notes(evidence, "read", evidence["read_available"])]
+        if refused := evidence.get("reads_refused_as_writes"):
+            notes.append(f"apart from {format_count(refused, 'read')} refused as writes")
+        parts.append(_with_notes(f"{format_share(evidence['read_available'])} for reads", notes))
     if (written := evidence.get("write_available")) is not None:
-        retained = evidence.get("kept_write_available", written)
+        retained, notes = evidence.get("kept_write_available", written), []
         if _UNCERTAIN in evidence:
             notes.append("may include lost writes")
         if format_share(retained) != format_share(written):
             which = "all" if _UNCERTAIN in evidence else "lost"
             notes.append(f"{format_share(written)} with {which} writes")
+        notes += _wait_notes(evidence, "write", retained)
         shards = evidence.get("write_available_by_shard", {})
         if shards and shards[worst := min(shards, key=shards.get)] < retained:
             notes.append(f"{format_share(shards[worst])} in {worst}")
-        note = f" ({', '.join(notes)})" if notes else ""
-        parts.append(f"{format_share(retained)} for writes{note}")
-    return separator.join(parts) or f"{format_share(evidence['available'])} of the time"
+        parts.append(_with_notes(f"{format_share(retained)} for writes", notes))
+    parts = parts or [f"{format_share(evidence['available'])} of the time"]
+    if seconds := evidence.get("locked_out_s"):
+        parts.append(f"not observed for {seconds:.1f} s, in which the login was refused")
+    return separator.join(parts)
+
+
+def _wait_notes(evidence: Mapping[str, Any], kind: str, share: float) -> Iterator[str]:
+    without = evidence.get(f"{kind}_available_without_waits", share)
+    if format_share(without) != format_share(share):
+        yield f"{format_share(without)} without long waits"
+
+
+def _with_notes(text: str, notes: Sequence[str]) -> str:
+    return f"{text} ({', '.join(notes)})" if notes else text
 
 
 def low_availability_warning(

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from harness.account.faults import Faults
 from harness.account.primaries import Failover, Primaries
-from harness.account.primary_outages import PrimaryOutage, primary_outages
+from harness.account.primary_outages import PrimaryOutage, monitors_reason, primary_outages
 from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS
 from harness.checkers.deadlines import Deadline, max_recovery_of
 from harness.checkers.health.stalls import Stalls
@@ -27,12 +27,13 @@ OVERDUE_FACTOR: Final = 3  # times the expected failover time
 RETRIES: Final = 2
 # A process that has just restarted may need seconds before it votes, whatever the timeouts are.
 MIN_LIMIT_MS: Final = 10_000
-MIN_REPORT_NS: Final = 500_000_000
 MAX_DESCRIBED: Final = 3  # outages in a message; the evidence has all
 _EXCUSES: Final = {
     "no-replica": "no replica was running",
     "no-candidate": "no running replica was in sync or stood for election",
     "no-majority": "no connected majority of the monitors reached a replica",
+    "cooldown": "too many monitors had recently been paused, after which they may stay passive",
+    "no-process": "a process that a failover may need was stopped or unreachable",
     "unconfirmed": "the monitors did not report that a failover was due",
 }
 
@@ -115,10 +116,7 @@ def _describe(outage: PrimaryOutage) -> str:
 
 
 def _server_reason(outage: PrimaryOutage) -> str | None:
-    """Return the servers' last reason. A brief report may already show the healing."""
-    reports = [each for each in outage.waits if each.status.reason]
-    reports.sort(key=lambda each: (each.until - each.since >= MIN_REPORT_NS, each.until))
-    return reports[-1].status.reason if reports else None
+    return monitors_reason(outage.waits, outage.since, outage.until)
 
 
 def _excuse(outage: PrimaryOutage, failovers: Sequence[Failover], recorded: Recorded) -> str | None:

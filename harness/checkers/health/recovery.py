@@ -8,6 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from harness.account.attempts import may_have_written
 from harness.account.faults import Faults
 from harness.checkers.coverage import most_common_failure
 from harness.checkers.deadlines import Deadline
@@ -181,16 +182,6 @@ def _stalls_explain_delay(event: Event[Settled], limit_ms: float) -> bool:
     if event.error is None and seen.ms is not None:
         return seen.stalled_ms >= seen.ms - limit_ms
     return seen.stalled_ms > limit_ms * MAX_STALLED_SHARE
-
-
-def may_have_written(done: Op, wrote: Callable[[Op], bool | None] | None) -> bool:
-    """Return False for a successful write that had no effect, given the workload's `wrote`."""
-    if wrote is not None:
-        return wrote(done) is not False
-    match done.value:
-        case [_, [expected, _, found]] if done.f.startswith("cas"):
-            return bool(expected == found)
-    return True
 
 
 def last_fault_end(recorded: Recorded) -> int | None:

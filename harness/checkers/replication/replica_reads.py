@@ -1,4 +1,4 @@
-"""Checks reads of append-only lists at replicas: prefixes, staleness, loss and convergence.
+"""Checks reads of append-only lists at replicas: prefixes, loss and convergence.
 
 The reads of one replica, across all clients, should return prefixes of one order, and the prefixes
 should grow in real time. The primary's history defines that order. Where a replica disagrees with
@@ -9,14 +9,14 @@ Lists make this simple: a read shows all earlier versions, so two reads can be c
 knowing when a node received each write. A register shows only one value, so a stale value would
 look the same as a value that was restored.
 
-`Staleness` and `LostReads` are measurements, because asynchronous replication bounds neither.
+`LostReads` is a measurement, because asynchronous replication may lose what was read.
 `Converged` uses only reads after healing, because replicas may lag for as long as a fault lasts.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import Any, NamedTuple
 
@@ -24,7 +24,6 @@ from harness.account.faults import Faults
 from harness.account.read_roles import node_reads_with_roles
 from harness.checkers.deadlines import Deadline, max_recovery_of
 from harness.checkers.findings import Findings
-from harness.checkers.health.performance import quantiles
 from harness.checkers.health.recovery_times import absent_nodes
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import Settled
@@ -32,7 +31,7 @@ from harness.history.keyed_values import key_of, number_of
 from harness.history.operations import CONNECTION_PREFIX, Pair
 from harness.history.reasons import Reason
 from harness.history.recorded import Read, Recorded
-from harness.history.sentences import format_count, format_ms, join_with_and
+from harness.history.sentences import format_count
 from harness.violations import TYPES, ViolationType
 
 NOT_CONVERGED = TYPES["replicas-not-converged"]
@@ -488,147 +487,3 @@ def final_elements(recorded: Recorded) -> dict[Hashable, set[Any]] | None:
         if r.call >= start:
             values_by_key.setdefault(r.key, set()).update(r.value)
     return values_by_key
-
-
-class ReadStaleness(NamedTuple):
-    """How far a replica's read, invoked at `time`, lagged behind; see `Staleness`.
-
-    Attributes:
-        backwards: The read went backwards. `ms` and `versions` then do not measure lag.
-        faults: The kinds of fault that overlap the step backwards.
-    """
-
-    node: str
-    time: int
-    ms: float
-    versions: int
-    backwards: bool = False
-    faults: Sequence[str] = ()
-
-
-def measure_staleness(recorded: Recorded) -> tuple[list[ReadStaleness], int]:
-    """Return the staleness of each replica read, and the number of lost appends it ignores."""
-    acknowledged: dict[Hashable, list[tuple[int, Any]]] = {}
-    last_states = _last_states(recorded)
-    lost = 0
-    for p in recorded.pairs:
-        if p.invoke.f == "append" and p.type == "ok":
-            assert p.done is not None
-            key, (value, _) = p.done.value
-            read_at, values = last_states.get(key, (-1, set()))
-            if p.done.index < read_at and value not in values:
-                lost += 1
-                continue
-            acknowledged.setdefault(key, []).append((p.done.time, value))
-    backwards = dict(_backward_reads(recorded, last_states))
-    reads = []
-    for r in node_reads_with_roles(recorded):
-        if r.role == "primary":
-            continue
-        seen = set(r.value)
-        missed = [t for t, v in acknowledged.get(r.key, ()) if t < r.called and v not in seen]
-        ms = (r.called - min(missed, default=r.called)) // 1000 / 1000
-        faults = backwards.get(r.call, ())
-        reads.append(ReadStaleness(r.node, r.called, ms, len(missed), r.call in backwards, faults))
-    return reads, lost
-
-
-LastStates = dict[Hashable, tuple[int, set[Any]]]
-
-
-def _last_states(recorded: Recorded) -> LastStates:
-    """Return the index and the values of each key's last read that shows which writes were kept.
-
-    Earlier final reads may come from a node that had not yet discarded its lost writes.
-    """
-    start = math.inf if recorded.final_index is None else recorded.final_index
-    reads = [r for r in recorded.primary_reads if r.call < start]
-    everything = node_reads_with_roles(recorded) + recorded.primary_reads
-    reads += [r for r in everything if r.call >= start]
-    last = {r.key: r for r in reads if r.role != "replica"}
-    return {key: (r.call, set(r.value)) for key, r in last.items()}
-
-
-def _backward_reads(recorded: Recorded, last: LastStates) -> Iterator[tuple[int, list[str]]]:
-    """Yield (index, overlapping faults) for each read that lacks a value its node had returned.
-
-    A discarded lost write counts once, because its absence would otherwise hide all later lag.
-    """
-    groups: dict[tuple[str, str | None, Hashable], list[Read]] = {}
-    for r in recorded.node_reads:
-        groups.setdefault((r.node, r.server, r.key), []).append(r)
-    faults = Faults.of(recorded).effective()
-    for (_, _, key), by_return in groups.items():
-        returned, intact_at = 0, 0
-        shown: set[Any] = set()
-        overlapping: list[str] | None = None  # the faults of the current step backwards
-        for r in sorted(by_return, key=lambda r: r.call):
-            while by_return[returned].ret < r.call:
-                earlier = by_return[returned]
-                shown.update(earlier.value)
-                if len(shown) <= len(earlier.value):
-                    intact_at = earlier.called
-                returned += 1
-            if not (lacking := shown.difference(r.value)):
-                overlapping = None
-                continue
-            if overlapping is None:
-                overlapping = sorted(faults.possibly_active(intact_at, r.time).names())
-            yield r.call, overlapping
-            if key in last:
-                shown -= lacking - last[key][1]
-
-
-def backwards_clause(evidence: Mapping[str, Any]) -> str:
-    """Describe the backward reads in the evidence of `Staleness`; "" if there are none."""
-    count = sum(node.get("backwards", 0) for node in evidence.values())
-    faults = {name for node in evidence.values() for name in node.get("backwards_faults", ())}
-    overlap = f", overlapping {join_with_and(sorted(faults))}" if faults else ""
-    return f"{format_count(count, 'read')} went backwards{overlap}" if count else ""
-
-
-class Staleness:
-    """Measures how far replica reads lag behind acknowledged appends, in ms and in versions.
-
-    The staleness of a read runs from the acknowledgement of the first append that the read misses
-    to the read's invocation, which is a lower bound. Appends that are absent at the end are lost
-    rather than late, and are ignored. A read that lacks a value that its node had already returned
-    went backwards. Lag cannot explain that, so messages and the fields on lag omit such reads.
-    """
-
-    _measure = staticmethod(measure_staleness)
-
-    def check(self, recorded: Recorded, /) -> Verdict:
-        reads, lost = self._measure(recorded)
-        if not reads:
-            return Verdict(
-                valid=UNKNOWN,
-                why="no read was served by a replica, so staleness could not be measured",
-                judged=False,
-            )
-        evidence: dict[str, Any] = {}
-        for node in sorted({read.node for read in reads}):
-            own = [read for read in reads if read.node == node]
-            forwards = [read for read in own if not read.backwards]
-            evidence[node] = {
-                "reads": len(own),
-                "stale": sum(read.versions > 0 for read in own),
-                "ms": quantiles([read.ms for read in own]),
-                "versions": quantiles([read.versions for read in own]),
-                "lagging": sum(read.versions > 0 for read in forwards),
-                "lag_ms": quantiles([read.ms for read in forwards] or [0.0]),
-                "backwards": len(own) - len(forwards),
-                "backwards_faults": sorted({name for read in own for name in read.faults}),
-            }
-        lagging = [read for read in reads if read.versions and not read.backwards]
-        why = f"{len(lagging):,} of {len(reads):,} replica reads were stale"
-        if lagging:
-            worst = max(lagging, key=lambda read: (read.ms, read.versions))
-            why += f", the worst by at least {format_ms(worst.ms, math.floor)} and "
-            why += f"{format_count(worst.versions, 'write')} (on {worst.node})"
-        if clause := backwards_clause(evidence):
-            why += f"; {clause}"
-        if lost:
-            why += f"; {format_count(lost, 'lost write is', 'lost writes are')} not counted as "
-            why += "staleness"
-        return Verdict(valid=True, judged=False, evidence=evidence, why=why)

@@ -12,15 +12,15 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from harness.account.doomed_writes import DoomedWrites
 from harness.account.faults import Faults
 from harness.checkers.finding_table import Row
 from harness.checkers.findings import Findings, violation_count
 from harness.checkers.replication.replica_reads import (
     Converged,
     FinalReads,
-    ReadStaleness,
-    Staleness,
 )
+from harness.checkers.replication.staleness import MissedWrite, ReadStaleness, Staleness
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
 from harness.history.columns import OPEN
 from harness.history.exemptions import ANOMALY, Excuse, exempt
@@ -219,7 +219,7 @@ class SampledConvergence(Converged):
 def measure_sampled_staleness(recorded: Recorded) -> tuple[list[ReadStaleness], int]:
     """Return what `measure_staleness` returns for lists. Registers give no count of lost writes."""
     reads = [read for read in sampled_reads(recorded) if read.error is None]
-    retained = _retained_writes(reads, recorded)
+    acknowledged = _acknowledged_writes(reads, recorded)
     faults = Faults.of(recorded).effective()
     first_seen: dict[tuple[int, int | None], int] = {}
     # By node and key: when the write of the newest value was invoked, and the last read of it.
@@ -233,12 +233,11 @@ def measure_sampled_staleness(recorded: Recorded) -> tuple[list[ReadStaleness], 
         # The value had been written by this time. Nil precedes every write.
         written_by = max((w.acknowledged or seen_at for w in shown), default=-1)
         missed = [
-            w.acknowledged
-            for w in retained[read.key]
-            if w.acknowledged is not None and written_by < w.invoked and w.acknowledged < read.sent
+            fate
+            for write, fate in acknowledged[read.key]
+            if written_by < write.invoked and fate.acknowledged < read.sent
         ]
-        ms = (read.sent - min(missed, default=read.sent)) // 1000 / 1000
-        staleness = ReadStaleness(read.node, read.sent, ms, len(missed))
+        staleness = ReadStaleness.of(read.node, read.sent, missed)
         newest_invoked, earlier = newest.get((read.node, read.key), (-1, read))
         if written_by < newest_invoked:
             overlapping = sorted(faults.possibly_active(earlier.sent, read.replied).names())
@@ -253,6 +252,45 @@ class SampledStaleness(Staleness):
     """Measures how far the sampled reads lag behind acknowledged writes."""
 
     _measure = staticmethod(measure_sampled_staleness)
+
+    @staticmethod
+    def _failed_reads(recorded: Recorded) -> list[str]:
+        return [read.node for read in sampled_reads(recorded) if read.error and not read.final]
+
+
+def _acknowledged_writes(
+    reads: Sequence[SampledRead], recorded: Recorded
+) -> dict[Hashable, list[tuple[_Write, MissedWrite]]]:
+    """Return the acknowledged writes by key, each with its fate.
+
+    A write is lost if it was doomed, or if the final read of its key returns an older value.
+    """
+    retained, doomed = _retained_writes(reads, recorded), DoomedWrites.of(recorded).periods
+    final_values = _final_values(recorded)
+    found: dict[Hashable, list[tuple[_Write, MissedWrite]]] = {}
+    for key, writes in recorded.derived(_writes_by_key).items():
+        final_written_by = OPEN
+        if key in final_values:
+            shown = [w.acknowledged or OPEN for w in writes if w.value == final_values[key]]
+            final_written_by = -1 if final_values[key] is None else max(shown, default=OPEN)
+        lagging, found[key] = set(retained[key]), []
+        for write in writes:
+            if (time := write.acknowledged) is not None:
+                is_lost = final_written_by < write.invoked or any(
+                    each.node == write.node and each.since <= write.invoked and time <= each.until
+                    for each in doomed
+                )
+                found[key].append(
+                    (write, MissedWrite(key, write.value, time, write in lagging, is_lost))
+                )
+    return found
+
+
+def _final_values(recorded: Recorded) -> dict[Hashable, int | None]:
+    if (start := recorded.final_index) is None:
+        return {}
+    final = recorded.primary_table.between("call", start).succeeded()
+    return {key_of(p.invoke): p.value[1] for p in final if p.invoke.f == "read"}
 
 
 def _retained_writes(

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shlex
-import textwrap
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
@@ -34,7 +33,7 @@ from harness.judging.application_result import (
 from harness.judging.basis import shown_basis
 from harness.judging.headline import accepted_losses
 from harness.manual import with_installed_pages
-from harness.printing import COLOUR, Styled, command_line, display_path, echo, escape_unprintable
+from harness.printing import COLOUR, Styled, command_line, display_path, echo
 from harness.report.pass_rule import describe_requirements
 from harness.report.run_summary import Summary, summarize
 from harness.report.scope import lines as scope_lines
@@ -313,8 +312,7 @@ def check_counts(checks: Mapping[str, Verdict]) -> str:
 def print_checks(checks: Mapping[str, Verdict], first: str = "") -> None:
     """Print a line for each check, failures first, for piped output.
 
-    A passed check's line is shortened, unless the check set evidence aside, or `--verbose` asks for
-    the details and the titles.
+    A passed check gets its brief statement, unless `--verbose` asks for the details and the titles.
     """
     rank, print_line = {"failed": 0, "unknown": 1}, _line_printer(checks)
     for name, check in sorted(
@@ -325,9 +323,8 @@ def print_checks(checks: Mapping[str, Verdict], first: str = "") -> None:
         reason = (_difference_counts(check) or _reason(check)) + _basis_note(check)
         if screen.is_verbose():
             reason += f" [{_check_title(name, check)}]"
-        elif check.valid is True and not possible_of(check) and not check.exemptions:
-            width = max(screen.PIPED_WIDTH - len(start), screen.MIN_TEXT_WIDTH)
-            reason = textwrap.shorten(escape_unprintable(reason), width, placeholder=" …")
+        elif check.valid is True and check.brief and not possible_of(check):
+            reason = check.brief
         print_line(start + reason)
         screen.show(difference_lines(check))
 

@@ -9,8 +9,9 @@ from typing import Any
 import redis.exceptions as rx
 
 from harness.checkers.linearizability import Linearizable
-from harness.checkers.replication.replica_reads import Converged, GrowingPrefixes, Staleness
+from harness.checkers.replication.replica_reads import Converged, GrowingPrefixes
 from harness.checkers.replication.sessions import ModelsByNode
+from harness.checkers.replication.staleness import Staleness
 from harness.checkers.verdict import Checker
 from harness.db import Failover
 from harness.environments.protocol import CanKill, CanPartition

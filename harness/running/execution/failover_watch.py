@@ -26,10 +26,15 @@ POLL_S: Final = 0.2
 
 @dataclass(frozen=True)
 class Connectivity:
-    """The processes that are out of service, and the directed links that are blocked."""
+    """The processes that are out of service, and the directed links that are blocked.
+
+    Attributes:
+        passive: The monitors that are in `out` only because they were paused a short time ago.
+    """
 
     out: Set[str]
     blocked: Set[tuple[str, str]]
+    passive: Set[str] = frozenset()
 
     def connects(self, processes: Collection[str]) -> bool:
         return self.out.isdisjoint(processes) and self.blocked.isdisjoint(
@@ -84,7 +89,17 @@ def _excuse(shard: Shard, term: _Term, policy: FailoverPolicy, state: Connectivi
     running = set(shard.nodes) - {term.primary} - state.out
     if not running:
         return "no-replica"
-    return "no-candidate" if running.isdisjoint(_candidates(shard, term, policy)) else "no-majority"
+    candidates = running.intersection(_candidates(shard, term, policy))
+    if not candidates:
+        return "no-candidate"
+
+    def has_voters(links: Connectivity) -> bool:
+        return any(links.voters(term.primary, each, policy.monitors) for each in candidates)
+
+    if has_voters(state):
+        return "no-process"
+    with_passive = Connectivity(state.out - state.passive, state.blocked)
+    return "cooldown" if has_voters(with_passive) else "no-majority"
 
 
 class FailoverWatch:
@@ -196,7 +211,8 @@ class FailoverWatch:
             (a.removesuffix(BUS_LINK_SUFFIX), b.removesuffix(BUS_LINK_SUFFIX))
             for a, b in blocked_links(system.grudge() if system.cuts_nodes else {})
         }
-        return Connectivity(system.down | system.paused | system.wiped | passive, blocked)
+        stopped = system.down | system.paused | system.wiped
+        return Connectivity(stopped | passive, blocked, passive - stopped)
 
     async def _voters(
         self, shard: Shard, term: _Term, policy: FailoverPolicy, state: Connectivity

@@ -2,7 +2,7 @@
 
 import pytest
 
-from harness.checkers.health.recovery import may_have_written
+from harness.account.attempts import may_have_written
 from harness.history import Op
 from harness.history.events import Settled, SlotsSeen
 from harness.history.observations import ServiceExamined

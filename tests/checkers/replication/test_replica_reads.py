@@ -13,9 +13,9 @@ from harness.checkers.replication.replica_reads import (
     GrowingPrefixes,
     LostReads,
     NodeReadValues,
-    Staleness,
 )
 from harness.checkers.replication.replies import AnsweredByReplica
+from harness.checkers.replication.staleness import Staleness
 from harness.history import NEMESIS, History, Op
 from harness.history.events import FaultBegan, FaultEnded, FinalBegan, Healed, Settled
 from harness.history.recorded import Recorded

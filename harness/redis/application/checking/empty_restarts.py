@@ -39,11 +39,9 @@ def with_empty_restarts(
 def _persists_nothing(recorded: Recorded) -> bool:
     if (record := recorded.record) is None:
         return False
-    saves = [each.value for each in record.target.settings if each.name == "save"]
-    if not saves:
+    if all(each.name != "save" for each in record.target.settings):
         return record.volatile is not None
-    has_aof = any(s.name == "appendonly" and s.value != "no" for s in record.target.settings)
-    return not (any(saves) or has_aof)
+    return record.target.saves_nothing
 
 
 def _has_data(model: ServerModel, writes: Sequence[AppOperation], time: int) -> bool | None:

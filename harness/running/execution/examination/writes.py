@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from harness.account.attempts import write_test
-from harness.checkers.health.recovery import last_fault_end, may_have_written
+from harness.account.attempts import may_have_written, write_test
+from harness.checkers.health.recovery import last_fault_end
 from harness.environments.protocol import runs_models
 from harness.history.keyed_values import key_of
 from harness.history.operations import Op

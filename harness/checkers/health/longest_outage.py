@@ -1,0 +1,93 @@
+"""Explains a run's longest write outage with what the clients and the monitors observed.
+
+A cause that nobody observed is left out, because a plausible default would read as a finding.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Container, Mapping
+from typing import Any, Final
+
+from harness.account.outages import MIN_OUTAGE_NS, RESOLUTION_NS, Outage
+from harness.account.primaries import Primaries
+from harness.account.primary_operations import PrimaryOperations
+from harness.account.primary_outages import monitors_reason
+from harness.account.write_outages import WriteOutages
+from harness.checkers.coverage import error_pattern
+from harness.history.elections import FailoverAwaited
+from harness.history.recorded import Recorded
+from harness.history.results import PrincipalResult, Verdict
+from harness.history.routine_failures import is_routine_failure
+from harness.history.table import OperationTable
+
+LONGEST_OUTAGE: Final = "Longest outage"
+FIELD: Final = "longest_outage_details"
+
+
+def explain_longest(
+    writes: WriteOutages,
+    recorded: Recorded,
+    reads: Container[str],
+    operations: PrimaryOperations | None,
+) -> dict[str, Any]:
+    """Return the evidence on the longest write outage; nothing if the run had no outage.
+
+    Args:
+        operations: None for an application or a library.
+    """
+    found = [each for each in writes.of_database() if _is_worth_explaining(each[1])]
+    if not found:
+        return {}
+    shard, outage = max(found, key=lambda each: max(each[1].observed, each[1].proven))
+    if operations is None:
+        attempts = recorded.table.where(
+            lambda p: p.invoke.f not in reads and not is_routine_failure(p.done or p.invoke)
+        )
+    else:
+        by_shard = operations.by_shard(operations.writes) if shard else {}
+        attempts = by_shard.get(shard, operations.writes)
+    terms = Primaries.of(recorded).terms
+    nodes = {node for name, own in terms.items() if shard in ("", name) for _, node in own}
+    waits = [e.what for e in recorded.events.of(FailoverAwaited) if e.what.primary in nodes]
+    details = {
+        "at_s": round(outage.since / 1e9, 3),
+        "seconds": round(outage.observed / 1e9, 3),
+        "is_open": outage.at_most is None,
+        "is_wait": outage.is_wait,
+        "shard": shard if len(writes.by_shard) > 1 else None,
+        "error": _commonest_error(attempts, outage),
+        "monitors_reason": monitors_reason(waits, *outage.window),
+    }
+    return {FIELD: details}
+
+
+def _is_worth_explaining(outage: Outage) -> bool:
+    """A slow success is no outage, unless it is slow enough to appear beside the shares."""
+    return outage.observed >= (MIN_OUTAGE_NS if outage.is_wait else RESOLUTION_NS)
+
+
+def _commonest_error(attempts: OperationTable, outage: Outage) -> str | None:
+    during = attempts.between("ended", outage.since).between("began", high=outage.until)
+    errors = Counter(during.errors(bool))
+    patterns = Counter[str]()
+    for error, count in errors.items():
+        patterns[error_pattern(error)] += count
+    # The commonest pattern wins, and the commonest of its errors represents it.
+    return max(errors, key=lambda e: (patterns[error_pattern(e)], errors[e]), default=None)
+
+
+def longest_outage_results(checks: Mapping[str, Verdict]) -> list[PrincipalResult]:
+    """Return the principal result on the longest outage, if the run had an outage."""
+    details = checks["availability"].evidence.get(FIELD) if "availability" in checks else None
+    if details is None:
+        return []
+    length = f"{'at least ' if details['is_open'] else ''}{details['seconds']:.1f} s"
+    where = f" in {details['shard']}" if details["shard"] else ""
+    clauses = [f"writes{where} {'waited' if details['is_wait'] else 'failed'} for {length}"]
+    if error := details["error"]:
+        # The first sentence of a server's message names the error, and the rest is advice.
+        clauses[0] += f', mostly with "{error.partition(". ")[0]}"'
+    if reason := details["monitors_reason"]:
+        clauses.append(reason)
+    return [PrincipalResult(label=LONGEST_OUTAGE, text="; ".join(clauses), brief=length)]

@@ -1,0 +1,128 @@
+"""Gives each passed check a short, complete statement for its line in a log.
+
+A statement is selected and never cut. `Verdict.why` keeps the details.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterator, Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from harness.checkers.health.available_time import may_include_lost_writes
+from harness.checkers.health.outage_figures import format_bounds
+from harness.checkers.verdict import Checker, Verdict
+from harness.history.sentences import format_count, format_share, join_with_and
+from harness.violations.checks import CheckDefinition, definition_of
+
+# A log's line has 100 columns, of which the status and the punctuation take 14.
+MAX_ID_AND_BRIEF_CHARS: Final = 86
+Checks = Mapping[str, Verdict]
+
+
+def with_briefs(checks: Checks, checkers: Mapping[str, Checker]) -> dict[str, Verdict]:
+    """Add `brief` to the built-in checks that passed. A user's check has only its own words."""
+    found = dict(checks)
+    for name, check in checks.items():
+        definition = definition_of(checkers.get(name), name)
+        if check.valid is True and definition is not None:
+            options = [*_options(check, definition, checks)]
+            fitting = (text for text in options if len(name + text) <= MAX_ID_AND_BRIEF_CHARS)
+            found[name] = replace(check, brief=next(fitting, min(options, key=len)))
+    return found
+
+
+def _options(check: Verdict, definition: CheckDefinition, checks: Checks) -> Iterator[str]:
+    """Yield the possible statements, the most informative first."""
+    excused = [each.amount for each in check.exemptions if each.is_violation]
+    unchecked = [each.amount for each in check.exemptions if each.outcome == "unchecked"]
+    reservations = f", except for {join_with_and(excused)}" if excused else ""
+    reservations += f"; {join_with_and(unchecked)} not checked" if unchecked else ""
+    if definition.id in _FIGURES:
+        with contextlib.suppress(LookupError):  # the run could not measure the figure
+            yield _FIGURES[definition.id](check, checks) + reservations
+    if definition.statement:
+        yield definition.statement + reservations
+    else:
+        yield check.why
+    if reservations:
+        yield f"passed{reservations}"
+        yield f"passed, with {format_count(len(excused + unchecked), 'exemption')}"
+
+
+def _availability(check: Verdict, checks: Checks) -> str:
+    evidence = check.evidence
+    if check.judged:
+        return "no write outage exceeded --max-unavailable"
+    if "available" not in evidence:
+        return _longest_outage(check, checks)
+    parts = []
+    if "read_available" in evidence:
+        parts.append(f"{format_share(evidence['read_available'])} for reads")
+    if "write_available" in evidence:
+        share = evidence.get("kept_write_available", evidence["write_available"])
+        bound = "at most " if may_include_lost_writes(checks) else ""
+        parts.append(f"{bound}{format_share(share)} for writes")
+    return ", ".join(parts) or f"{format_share(evidence['available'])} of the time"
+
+
+def _longest_outage(check: Verdict, checks: Checks) -> str:
+    at_least_s, at_most_s = (check.evidence[f"longest_outage_at_{e}_s"] for e in ("least", "most"))
+    if at_most_s == 0:
+        return "no write outage was observed"
+    return f"the longest write outage lasted {format_bounds(at_least_s, at_most_s)}"
+
+
+def _interruptions(check: Verdict, checks: Checks) -> str:
+    waits = [each["waited_s"] for each in check.evidence["interruptions"]]
+    return f"a connection could not write for up to {max(waits):.1f} s" if waits else check.why
+
+
+def _other_clients(check: Verdict, checks: Checks) -> str:
+    has_readers = check.evidence.get("readers")
+    return "other programs bypassed the proxy, but only to read" if has_readers else check.why
+
+
+def _sessions(check: Verdict, checks: Checks) -> str:
+    ladder = check.evidence["ladder"]
+    if broken := {model for source in ladder for model in source["broke"]}:
+        return f"some reads violate {format_count(len(broken), 'model')} (not required in this run)"
+    return (
+        "some models are undecided"
+        if any(each["unknown"] for each in ladder)
+        else "every model holds"
+    )
+
+
+def _staleness(check: Verdict, checks: Checks) -> str:
+    missed, reads, refused = (
+        sum(node[name] for node in check.evidence.values())
+        for name in ("missed", "reads", "refused")
+    )
+    text = f"{missed:,} of {format_count(reads, 'replica read')} missed a write"
+    return f"{text}; {refused:,} more failed" if refused else text
+
+
+def _loss(check: Verdict, checks: Checks) -> str:
+    lost, total = check.evidence["lost"], check.evidence["acknowledged"]
+    text = f"{lost:,} of {format_count(total, 'acknowledged write')} lost"
+    return f"{text}, within --max-loss" if lost else text
+
+
+def _performance(check: Verdict, checks: Checks) -> str:
+    return "the p99 latency is within --max-p99" if check.judged else check.why
+
+
+_FIGURES: Final[Mapping[str, Callable[[Verdict, Checks], str]]] = {
+    "availability": _availability,
+    "staleness": _staleness,
+    "time-to-recover": _longest_outage,
+    "interrupted": _interruptions,
+    "others": _other_clients,
+    "sessions": _sessions,
+    "loss": _loss,
+    "performance": _performance,
+    "isolation": lambda check, _: f"satisfies {', '.join(check.evidence['holds']) or 'no level'}",
+}
