@@ -144,7 +144,8 @@ class OutageFinder:
             in_flight = attempts.failed_between(resumed, last, ended_after=last)
             start = last if any(ended >= since for _, ended in in_flight) else since
             (found.waiting if outage.is_wait else found.failing).append((start, until))
-            resumed = until
+            if until - start >= MIN_OUTAGE_NS:  # an attempt from then hangs because of that outage
+                resumed = until
         found.failing.sort()
         return found
 

@@ -26,6 +26,7 @@ class Kind(StrEnum):
     NEEDS_REPLICAS = "needs-replicas"
     ASSUMPTION = "assumption"
     UNFILTERED_INCLUDE = "unfiltered-include"
+    KNOWN_BUG = "known-bug"
 
 
 EVICTIONS: Final = (Kind.EVICTS_ANY_KEY, Kind.EVICTS_EXPIRING_KEYS)

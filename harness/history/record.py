@@ -74,11 +74,14 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         faults: The faults, in order of time.
         no_room: Requested kinds of fault that did not fit into the time limit.
         operations: The client operations until the time limit; None if the workload generates them.
+        written_victims: For a plan that a user wrote, the victim that each fault names, or "" if it
+            names none. None for a plan that the harness generated.
     """
 
     faults: tuple[PlannedFault, ...] = ()
     no_room: tuple[str, ...] = ()
     operations: tuple[PlannedOperation, ...] | None = None
+    written_victims: tuple[str, ...] | None = None
 
     @property
     def kinds(self) -> list[str]:
@@ -303,6 +306,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
         deployment: Existing servers before and after a run with faults; otherwise None.
         requirements: What the run must satisfy; None in earlier releases, where `spec` implies it.
         password_variables: The environment variables that must supply the run's login to repeat it.
+        written_victims: See `Plan`. None in earlier releases.
         applied: The options besides `spec` that decided the exit code.
     """
 
@@ -333,6 +337,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     deployment: DeploymentComparison | None = None
     requirements: Requirements | None = None
     password_variables: list[str] = []
+    written_victims: list[str] | None = None
     applied: AppliedRule = AppliedRule()
 
     def without_secrets(self) -> RunRecord:

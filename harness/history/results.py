@@ -18,6 +18,7 @@ EVIDENCE_CHECKS: Final = ("coverage", "judged-keys", "error-replies")
 EXPECTED_INVALID: Final = "expected-invalid"  # see `Results.deciding_checks`
 # Begins each finding without proof in results.json. Outputs that show it as a status remove it.
 POSSIBLE_LABEL: Final = "possible: "
+NOT_TESTED: Final = "not tested"
 
 
 class StrictResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -57,6 +58,9 @@ class Verdict(msgspec.Struct, kw_only=True):
             example, an application's replies may be linearizable only apart from its lost writes.
         exemptions: The evidence that the check set aside, each with its `reason`, `outcome`,
             `count` and `unit`; empty in earlier releases.
+        occasion: The kind of event that the check is about, such as `automatic failover`; empty if
+            it is about none.
+        occasions: How many of those events the run saw; None if they were not counted.
         brief: A short statement of a passed check's result; empty if `why` must serve.
     """
 
@@ -70,7 +74,19 @@ class Verdict(msgspec.Struct, kw_only=True):
     basis: Basis | None = None
     strict: StrictResult | None = None
     exemptions: tuple[Exemption, ...] = ()
+    occasion: str = ""
+    occasions: int | None = None
     brief: str = ""
+
+    @property
+    def is_untested(self) -> bool:
+        """Whether the check found nothing only because its occasion never arose."""
+        return self.valid is True and self.occasions == 0
+
+    @property
+    def untested_clause(self) -> str:
+        """The words in which every output says that the occasion never arose."""
+        return f"{NOT_TESTED}: the run saw no {self.occasion}"
 
     @property
     def has_unguaranteed_violation(self) -> bool:
@@ -330,6 +346,11 @@ class Results(msgspec.Struct, kw_only=True):
     def gated_claims(self) -> dict[str, Verdict]:
         """All checks, with those that --gate names as required."""
         return {n: c.as_required() if n in self.gate else c for n, c in self.claims.items()}
+
+    @property
+    def untested_checks(self) -> list[str]:
+        """The ids of the checks whose occasion never arose."""
+        return [name for name, check in self.claims.items() if check.is_untested]
 
     def with_gate(self, checks: Sequence[str]) -> Results:
         """Return a copy in which only these checks decide the exit code, if there are any."""

@@ -40,6 +40,10 @@ def _options(check: Verdict, definition: CheckDefinition, checks: Checks) -> Ite
     unchecked = [each.amount for each in check.exemptions if each.outcome == "unchecked"]
     reservations = f", except for {join_with_and(excused)}" if excused else ""
     reservations += f"; {join_with_and(unchecked)} not checked" if unchecked else ""
+    if check.is_untested:
+        yield check.untested_clause + reservations
+        yield check.untested_clause
+        return
     if definition.id in _FIGURES:
         with contextlib.suppress(LookupError):  # the run could not measure the figure
             yield _FIGURES[definition.id](check, checks) + reservations

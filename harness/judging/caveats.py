@@ -16,6 +16,7 @@ from harness.checkers.health.recovery_times import absent_nodes
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.scope import barely_tested, omitted_operations, unaffected_clocks
 from harness.checkers.verdict import Verdict
+from harness.checkers.written_steps import idle_steps
 from harness.history import remedies
 from harness.history.events import ReplicasCompared, Settled
 from harness.history.faults import REPLIED
@@ -178,6 +179,7 @@ def run_caveats(recorded: Recorded, record: RunRecord, bug_hits: int | None) -> 
                 f"the {each.fault} fault at {each.began / 1e9:.1f} s had no effect: "
                 f"{describe_fault_effect({REPLIED: replied})}"
             )
+    yield from idle_steps(recorded, record)
     yield from missed_overlaps(recorded, record)
     for name, facts in record.asked.facts.items() if record.asked else ():
         if facts.tag_error:

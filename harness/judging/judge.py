@@ -34,6 +34,7 @@ from harness.judging.clock_exemptions import with_clock_exemptions
 from harness.judging.expected_loss import expected_loss_warnings
 from harness.judging.headline import with_headlines
 from harness.judging.long_computations import describe_long_computations, excuse_long_computations
+from harness.judging.occasions import with_occasions
 from harness.judging.principal import mark_modelled_figures, with_principal_results
 from harness.judging.repairs import discount_repaired_failover
 from harness.judging.requirements import apply_requests, resolve_requirements
@@ -101,7 +102,7 @@ def judge(
 
     # Decide. Blind spots come first, because they limit what a check has shown at all, whereas
     # the later steps decide whether a result counts.
-    checked = _run_checkers(checkers, recorded, say, errors)
+    checked = with_occasions(_run_checkers(checkers, recorded, say, errors), checkers.all, recorded)
     observed, unobserved = apply_blind_spots(with_clock_exemptions(checked), checkers.all, recorded)
     observed = excuse_long_computations(observed, checkers.all, recorded)
     observed = discount_repaired_failover(observed, record.target.findings)

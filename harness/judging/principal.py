@@ -150,7 +150,10 @@ def _describe_result(name: str, check: Verdict, topic: str) -> str:
     if name in _PHRASES:
         # A user's check may have the id of a built-in check, but other evidence.
         with contextlib.suppress(LookupError, TypeError, ValueError, ZeroDivisionError):
-            return _PHRASES[name](check)
+            phrase = _PHRASES[name](check)
+            return f"{phrase}; {check.untested_clause}" if check.is_untested else phrase
+    if check.is_untested:
+        return topic + check.untested_clause
     if check.judged:
         return topic + ("no violations" if check.valid else "violated")
     return check.why

@@ -30,6 +30,7 @@ from harness.checkers.scope import (
     untested,
 )
 from harness.checkers.verdict import Checker
+from harness.checkers.written_steps import misdirected_steps
 from harness.history.events import ReplicasCompared
 from harness.history.record import ResolvedSpec, RunRecord, Scope
 from harness.history.recorded import Recorded
@@ -125,7 +126,11 @@ def _generic_checkers(
             min_ok=spec.require_ok,
             min_faults=spec.require_faults,
             tested=scope,
-            untested=[*untested(scope, record, has_loss=has_loss), *empty_shards.untested()],
+            untested=[
+                *untested(scope, record, has_loss=has_loss),
+                *empty_shards.untested(),
+                *misdirected_steps(recorded, record),
+            ],
         ),
         "availability": availability,
         "performance": Performance(spec.max_p99_s, workload.reads, workload.keys_of),

@@ -37,7 +37,8 @@ class PromoteReplica(Definition):
 
     Faults do not affect the operator's control path, and clients use the new primary at once. A
     replica that active faults separate from the primary is preferred. Nodes that can reach the new
-    primary, including the old one, are made its replicas at once, the others on healing.
+    primary, including the old one, are made its replicas at once, the others on healing. With
+    Sentinels, the fault sends SENTINEL FAILOVER, and they choose the replica.
     """
 
     name = "failover"
@@ -49,7 +50,7 @@ class PromoteReplica(Definition):
         min_nodes(2),
     )
     parameters = {"to": NEW_PRIMARY}
-    records = ("old", "new", "old_offset", "new_offset", "separated", "repointed")
+    records = ("old", "new", "old_offset", "new_offset", "separated", "repointed", "asked_for")
     measures = ("new", "repointed")
     effective_if = "the replica became the primary"
 
@@ -107,7 +108,8 @@ class PromoteReplica(Definition):
                 True, {"new": promotion["new"], "repointed": await target.repoint(running)}
             )
 
-        return Injection({**promotion, "separated": new in separated, "repointed": repointed}, heal)
+        did = {**promotion, "separated": new in separated, "repointed": repointed}
+        return Injection(did if did["new"] == new else {**did, "asked_for": new}, heal)
 
     async def _promote(self, target: Any, node: str) -> dict[str, Any]:
         promoted: dict[str, Any] = await target.promote(node)

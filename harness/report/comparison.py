@@ -13,7 +13,7 @@ from harness.errors import HarnessError
 from harness.history.fault_table import facts_of
 from harness.history.reasons import Reason
 from harness.history.record import Results, RunRecord
-from harness.history.results import PrincipalResult, Verdict
+from harness.history.results import PrincipalResult, Scope, Verdict
 from harness.history.sentences import join_with_and
 from harness.history.simulation_wording import describe_assumed_times
 from harness.judging.principal import LOSS_WINDOW, loss_window
@@ -42,6 +42,7 @@ class Column(NamedTuple):
         results: The results of `run`, by label.
         anchors: For each failed result, by label, the id of its evidence in the report of `run`.
         checks: The checks of `run`, by id.
+        tested: What `run` exercised.
     """
 
     name: str
@@ -51,6 +52,7 @@ class Column(NamedTuple):
     anchors: Mapping[str, str] = {}
     checks: Mapping[str, Verdict] = {}
     record: RunRecord | None = None
+    tested: Scope | None = None
 
     @property
     def has_write_concern(self) -> bool:
@@ -65,7 +67,26 @@ class Column(NamedTuple):
     @property
     def is_lossless(self) -> bool:
         check = self.checks.get("loss")
-        return check is not None and check.valid is True and not self.lost_writes
+        has_no_loss = check is not None and check.valid is True and not self.lost_writes
+        return has_no_loss and not self.missing_hazard
+
+    @property
+    def missing_hazard(self) -> str:
+        """Why a run without a loss shows nothing about its scenario; "" if it does.
+
+        A fault that takes a primary away from its replicas loses writes only through a failover.
+        """
+        check, record, tested = self.checks.get("loss"), self.record, self.tested
+        if check is None or check.valid is not True or self.lost_writes or not record or not tested:
+            return ""
+        if not any(each.effective for each in tested.faults.values()):
+            return "no fault had an effect" if record.faults else "no fault was injected"
+        facts = [facts_of(kind, record) for kind in record.faults]
+        needs_failover = record.spec.node_count > 1 and any(
+            each.has("network-partition", "down", "paused") and not each.has("cuts-power")
+            for each in facts
+        )
+        return "no failover occurred" if needs_failover and tested.failovers == [] else ""
 
     @property
     def was_evicted(self) -> bool:
@@ -205,14 +226,31 @@ def _read_column(name: str, run: Entry, folder: Path) -> Column:
         return Column(name, run)
     rows = {each.label: each for each in _rows(results)}
     anchors = {label: at for label, row in rows.items() if (at := _anchor(row, results))}
-    return Column(name, run, results=rows, anchors=anchors, checks=results.claims, record=record)
+    return Column(
+        name,
+        run,
+        results=rows,
+        anchors=anchors,
+        checks=results.claims,
+        record=record,
+        tested=results.tested,
+    )
 
 
 def _severity(column: Column) -> tuple[int, ...]:
-    """Rank the seeds of a test. Even a valid run can fail checks that it did not require."""
+    """Rank the seeds of a test. Even a valid run can fail checks that it did not require.
+
+    A seed that met the scenario's hazard says more than a seed that did not.
+    """
     shown = [column.checks[id].valid for id in ("loss", "linearizable") if id in column.checks]
     ranks = -VERDICTS.index(tone_of(column.run)), -VERDICTS.index(column.run.verdict)
-    return *ranks, column.run.lost or 0, shown.count(False), shown.count(UNKNOWN)
+    return (
+        *ranks,
+        column.run.lost or 0,
+        shown.count(False),
+        shown.count(UNKNOWN),
+        not column.missing_hazard,
+    )
 
 
 def _unequal_schedules(runs: Sequence[Column]) -> Iterator[str]:

@@ -70,6 +70,7 @@ class ClaimRow(msgspec.Struct, kw_only=True):
         possible: The findings without proof, other than the one in `why`.
         guide: The section of the manual on the findings.
         basis: What the findings rest on.
+        is_untested: The check's occasion never arose.
     """
 
     name: str
@@ -82,6 +83,7 @@ class ClaimRow(msgspec.Struct, kw_only=True):
     possible: list[str] = []
     guide: str = ""
     basis: str = ""
+    is_untested: bool = False
 
 
 class Document(msgspec.Struct, kw_only=True):
@@ -360,6 +362,7 @@ def _claim_row(name: str, claim: Verdict, *, has_application: bool = False) -> C
         possible=possible,
         guide=guide_of(claim),
         basis=shown_basis(claim),
+        is_untested=claim.is_untested,
     )
 
 

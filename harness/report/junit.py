@@ -59,7 +59,8 @@ def write_junit(path: Path, suites: Sequence[Suite]) -> None:
 
     An invalid check is a failure with its counterexample as text, an unknown check is an error, and
     an allowed failure is skipped. With `--expect invalid`, the overall verdict replaces the
-    database's checks. A check that neither passes nor decides the exit code is skipped.
+    database's checks. A check is also skipped if it was not tested, or if it neither passes nor
+    decides the exit code.
     """
     root = ET.Element("testsuites")
     names: dict[str, int] = {}
@@ -134,15 +135,15 @@ def _summary_lines(summary: Summary) -> list[str]:
 
 
 def _problem_tag(verdict: Verdict, code: int) -> str | None:
-    """Return the name of the XML element for a check that did not pass; None if it passed."""
+    """Return the name of the XML element for a check; None if it was tested and passed."""
     if verdict.valid is True:
-        return None
+        return "skipped" if verdict.is_untested else None
     return {PASSED: "skipped", FAILED: "failure"}.get(code, "error")
 
 
 def _message(results: Results, claim: str, verdict: Verdict) -> str:
     message = verdict.headline or verdict.why
-    if claim in results.deciding_checks:
+    if claim in results.deciding_checks or verdict.is_untested:
         return message
     reason = "not named by --gate" if results.gate else "allowed without --application-must-pass"
     return f"{result_name(verdict.valid)} ({reason}): {message}"

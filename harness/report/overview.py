@@ -9,7 +9,7 @@ from statistics import median
 from typing import NamedTuple
 from urllib.parse import quote
 
-from harness.history.config_findings import Effect
+from harness.history.config_findings import Effect, Kind
 from harness.history.simulation_wording import describe_modelled_figures
 from harness.judging.application_result import format_result_counts
 from harness.report.comparison import Comparison, subject_names
@@ -248,11 +248,19 @@ def differences(old: Test, new: Test) -> tuple[list[str], bool]:
     # Most changes under the pass rule only repeat a change of the verdicts.
     if not changed or (worse_by_rule and not worse):
         changed += rule_changes
+    changed += [f"{check} is no longer tested" for check in _no_longer_tested(old, new)]
     for label, figure, form in FIGURES:
         one, other = getattr(old, figure), getattr(new, figure)
         if one is not None and other is not None and form.format(one) != form.format(other):
             changed.append(f"{label} {form.format(one)} -> {form.format(other)}")
     return changed, worse or worse_by_rule
+
+
+def _no_longer_tested(old: Test, new: Test) -> list[str]:
+    """Return the checks whose occasion arose in an old run, and is known to be missing now."""
+    before, now = ({name for run in t.runs for name in run.tested_checks} for t in (old, new))
+    untested = {name for run in new.runs for name in run.untested_checks}
+    return sorted((before & untested) - now)
 
 
 def new_test_problems(test: Test) -> list[str]:
@@ -372,7 +380,8 @@ def simulation_note(found: Sequence[Entry]) -> str:
 
 def configuration_notes(found: Sequence[Entry]) -> list[str]:
     """Return each finding about the runs' configurations once, the repairs first."""
-    findings = dict.fromkeys(finding for run in found for finding in run.findings)
+    # The conclusion names the known bugs once, although each variant may cite another origin.
+    findings = dict.fromkeys(f for run in found for f in run.findings if f.kind != Kind.KNOWN_BUG)
     repairs = [f"Repaired: {each}." for each in findings if each.effect != Effect.REMARK]
     return repairs + [f"{each}." for each in findings if each.effect == Effect.REMARK]
 

@@ -43,6 +43,8 @@ def describe_gate(results: Results, code: int) -> str:
     parts = [f"--gate {','.join(results.gate)} {result} (exit code {code})"]
     for name in results.gate:
         check, definition = results.claims.get(name), CHECKS.get(name)
+        if check is not None and check.as_required().is_untested:
+            parts.append(f"{name} was {check.untested_clause}")
         if check is None or definition is None or check.judged or check.valid is not True:
             continue
         # A gate that cannot fail would otherwise look like evidence.

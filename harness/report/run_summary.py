@@ -20,12 +20,14 @@ class Summary(Conclusion, frozen=True, kw_only=True):
         failovers: Whether failovers occurred, such as `no failover occurred`; empty if the database
             has no primary, or the history does not show it.
         untested: What the run did not test, the most important first.
+        untested_checks: The checks whose occasion never arose.
         next: The step that would test more, or that an unknown result needs.
     """
 
     principal: list[PrincipalResult]
     failovers: str
     untested: list[str]
+    untested_checks: list[str] = []
     next: Advice | None
 
 
@@ -39,6 +41,7 @@ def summarize(record: RunRecord, results: Results) -> Summary:
         principal=results.principal,
         failovers=_describe_failovers(results.tested, record),
         untested=results.untested,
+        untested_checks=results.untested_checks,
         next=next_step(record, results),
     )
 

@@ -78,6 +78,8 @@ def _reason_cell(summary: Summary, row: Row) -> str:
     lines += [_format_cell(finding, 2) for finding in row.findings]
     if summary.untested:
         lines.append(f"Limits: {_format_cell('; '.join(summary.untested))}")
+    if summary.untested_checks:
+        lines.append(f"Not tested: {_format_cell(', '.join(summary.untested_checks))}")
     if row.simulation:
         lines.append(f"Simulation: {_format_cell(row.simulation)}")
     if row.required:

@@ -10,6 +10,7 @@ from typing import Final
 
 from harness.history.config_findings import EVICTIONS, Effect, Kind
 from harness.history.record import SET_BY_HARNESS, RunRecord
+from harness.history.results import NOT_TESTED
 from harness.history.sentences import format_share, join_with_and
 from harness.report.comparison import Column, Comparison
 
@@ -31,6 +32,7 @@ def conclude_variants(compared: Sequence[Comparison]) -> list[str]:
     return [" ".join(_sentences(nodes, rows)) for nodes, rows in by_nodes.items()] + [
         *_unobserved_eviction(columns),
         *_unexercised_risks(columns),
+        *_known_bugs(columns),
     ]
 
 
@@ -59,7 +61,14 @@ def _sentences(nodes: int, scenarios: Rows) -> Iterator[str]:
         yield f"{where}, {subject} lost no acknowledged write in {_quoted(safe)}."
     if possible := [title for title in safe if _record(originals[title]).volatile is not None]:
         yield f"Its settings still allow a loss in {_quoted(possible)} if a disk or a replica lags."
-    if undecided := [title for title in originals if title not in (*losing, *safe)]:
+    untested = {
+        title: each.missing_hazard for title, each in originals.items() if each.missing_hazard
+    }
+    for reason in dict.fromkeys(untested.values()):
+        titles = _quoted([title for title, each in untested.items() if each == reason])
+        start = "It" if losing or safe else f"{where}, {subject}"
+        yield f"{start} was {NOT_TESTED} in {titles}, because {reason}."
+    if undecided := [title for title in originals if title not in (*losing, *safe, *untested)]:
         yield f"It is unknown whether {subject} loses writes in {_quoted(undecided)}."
     yield from _remedies(losing, scenarios)
 
@@ -87,8 +96,9 @@ def _remedies(losing: Sequence[str], scenarios: Rows) -> Iterator[str]:
     """Yield the smallest changes that together lost nothing in the `losing` scenarios."""
     by_variant: dict[str, dict[str, Column]] = {}
     for title, (_original, *others) in scenarios.items():
-        for each in others:
+        for each in (each for each in others if not each.missing_hazard):
             by_variant.setdefault(each.name, {})[title] = each
+    has_untested = any(each.missing_hazard for title in losing for each in scenarios[title])
     lossless = [rows for rows in by_variant.values() if all(c.is_lossless for c in rows.values())]
     remaining = list(losing)
 
@@ -107,10 +117,11 @@ def _remedies(losing: Sequence[str], scenarios: Rows) -> Iterator[str]:
         yield f'The smallest change that lost none{scope} is "{name}"{details}.'
         yield from _availability_cost(best, scenarios)
         remaining = [title for title in remaining if title not in titles]
-    if remaining and by_variant:
+    if remaining and (by_variant or has_untested):
         scope = "" if remaining == losing else f" in {_quoted(remaining)}"
         path = _record(scenarios[remaining[0]][0]).spec.config
-        yield f"No other variant of {path} avoided every loss{scope}."
+        which = "tested variant" if has_untested else "variant"
+        yield f"No other {which} of {path} avoided every loss{scope}."
 
 
 def _changes(original: RunRecord, changed: RunRecord) -> list[str]:
@@ -159,3 +170,10 @@ def _unexercised_risks(columns: Sequence[Column]) -> Iterable[str]:
         for each in settings
         if each.warning and each.origin != SET_BY_HARNESS
     )
+
+
+def _known_bugs(columns: Sequence[Column]) -> Iterable[str]:
+    """Return the bugs that the version has with any variant's settings. No row provokes them."""
+    findings = (each for column in columns for each in column.run.findings)
+    texts = dict.fromkeys(each.text for each in findings if each.kind == Kind.KNOWN_BUG)
+    return [f"Also note that {text}." for text in texts]

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from harness.checkers.health.available_time import may_include_lost_writes
 from harness.history.reasons import Reason
-from harness.history.sentences import format_share
+from harness.history.results import NOT_TESTED
+from harness.history.sentences import format_share, join_with_and
 from harness.judging.principal import LOSS_WINDOW, WRITE_LATENCY
 from harness.report.comparison import (
     CONFIRMED_MARK,
@@ -70,7 +71,11 @@ def variant_tables(compared: Sequence[Comparison]) -> VariantTables | None:
     tables = [
         (each.title, [_row(column, headings) for column in each.columns]) for each in compared
     ]
-    notes = [*_notes_on_figures(columns, headings), *_remarks(compared)]
+    notes = [
+        *_notes_on_hazards(compared),
+        *_notes_on_figures(columns, headings),
+        *_remarks(compared),
+    ]
     if any(column.record and column.record.environment.simulated for column in columns):
         headings = [MODELLED_LATENCY if each == LATENCY else each for each in headings]
     conclusion = conclude_variants([each for each in compared if each.tests_configuration])
@@ -96,6 +101,17 @@ def _row(column: Column, headings: Sequence[str]) -> VariantRow:
     if overrides_verdict(column.run) and tone_of(column.run) == "valid":  # an accepted failure
         cells = [c._replace(verdict="") if c.verdict == "invalid" else c for c in cells]
     return VariantRow(column.name, column.run, cells)
+
+
+def _notes_on_hazards(compared: Sequence[Comparison]) -> Iterator[str]:
+    """Yield the reason for each row that was not tested."""
+    for table in compared:
+        names: dict[str, list[str]] = {}
+        for column in table.columns:
+            if column.missing_hazard:
+                names.setdefault(column.missing_hazard, []).append(column.quoted_name)
+        for reason, variants in names.items():
+            yield f'Not tested in "{table.title}": {join_with_and(variants)}, because {reason}.'
 
 
 def _notes_on_figures(columns: Sequence[Column], headings: Sequence[str]) -> list[str]:
@@ -152,6 +168,8 @@ def _lost_writes(column: Column) -> Cell:
         return Cell(f"{lost:,} {how}{mark}", "invalid", column.anchor_of("loss"))
     if check is None:
         return Cell(NOT_MEASURED)
+    if column.missing_hazard:
+        return Cell(NOT_TESTED, UNKNOWN)
     return Cell(f"no loss found{mark}") if check.valid is True else Cell(UNKNOWN, UNKNOWN)
 
 

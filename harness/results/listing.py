@@ -58,6 +58,8 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
         variant: The label of the settings that distinguish this test from similar tests, if any.
         exit_code: The result under the pass rule; see `Results.exit_code`. None without results.
         failed_by_rule: The checks that fail the run under the pass rule.
+        untested_checks: The checks whose occasion never arose.
+        tested_checks: The checks whose occasion did. Earlier releases counted none.
         label, tone, outcome: See `Conclusion`. They are empty for a run without results.
         simulated_versions: The real servers that ran in the simulator, if any.
         findings: What the harness noticed, supplied or repaired in the configuration.
@@ -92,6 +94,8 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
     variant: str = ""
     exit_code: int | None = None
     failed_by_rule: list[str] = []
+    untested_checks: list[str] = []
+    tested_checks: list[str] = []
     label: str = ""
     tone: str = ""
     outcome: str = ""
@@ -310,6 +314,8 @@ def _with_pass_rule(summary: Entry, results: Results, applied: AppliedRule) -> E
         summary,
         exit_code=results.exit_code,
         failed_by_rule=failed,
+        untested_checks=results.untested_checks,
+        tested_checks=[name for name, check in results.claims.items() if check.occasions],
         label=conclusion.label,
         tone=conclusion.tone,
         outcome=conclusion.outcome,

@@ -32,6 +32,8 @@ class CheckDefinition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
         applies: The runs that have the check, in words.
         when: Selects a check that no workload lists: the run must have one of these events or
             features (see `judging.selection`). Empty for no condition.
+        occasion: The kind of event without which the check is not tested. Its checker counts these
+            events, or else `judging.occasions` does.
         role: By default, the check decides the verdict (`required`), decides nothing
             (`measurement`), or belongs to the application's result (`application`).
         promise: The target's promise that makes a measurement required.
@@ -56,6 +58,7 @@ class CheckDefinition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
     question: str
     applies: str
     when: tuple[str, ...] = ()
+    occasion: str = ""
     role: Role
     promise: str = ""
     limit: str = ""
@@ -96,6 +99,7 @@ class CheckDefinition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
             observes += ", if `--fail-on` or `--gate` names the check"
         return {
             "Applies": self.applies[0].lower() + self.applies[1:],
+            **({"Tested only by": f"each {self.occasion}"} if self.occasion else {}),
             "Role": role,
             "Basis": self.basis or "none, because the check never fails",
             "Must observe": observes,

@@ -45,6 +45,7 @@ from targets.replicated.binaries import NodeBinaries, needs_enable_debug_command
 from targets.replicated.command import CustomCommandTarget
 from targets.replicated.config import review
 from targets.replicated.config.base import hash_of_files
+from targets.replicated.config.bug_exposure import exposed_bugs
 from targets.replicated.config.sentinel import SentinelConfig
 from targets.replicated.config.server import REQUIRED_SETTINGS, ServerConfig
 from targets.replicated.config.syntax import quote_argument
@@ -489,6 +490,10 @@ class Vanilla(ObservedDatabase):
         settings, sentinels = self.settings_in_force(), self.sentinel_config
         configs = [self.config] if sentinels is None else [self.config, sentinels]
         findings = self._findings(self.config, sentinels, len(self.env.nodes), settings)
+        if self.config.path is not None:
+            rules = self.config.users["default"].arguments if "default" in self.config.users else ()
+            in_force = self.config.settings | {each.name: each for each in settings}
+            findings += exposed_bugs(self.version, in_force, is_default_user_off="off" in rules)
         return TargetInfo(
             target=self.name,
             version=self.version,

@@ -9,13 +9,16 @@ import pytest
 
 from harness.checkers.datatypes.counter import CounterAccounting
 from harness.checkers.durability.interference import excuse_interference
+from harness.checkers.durability.wait_durability import WaitDurability
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.cli.output.verdict import print_checks
 from harness.history.events import Evicted
 from harness.history.exemptions import LOST_WRITE, Excuse, exempt, exemption_clauses
 from harness.history.results import Results, StrictResult
+from harness.judging.briefs import _FIGURES, MAX_ID_AND_BRIEF_CHARS, with_briefs
 from harness.judging.headline import accepted_losses
 from harness.judging.principal import summarize, under_gate
+from harness.violations.checks import CHECKS
 from tests.support.histories.summaries import key_0_operation, primary_history
 from tests.support.history_builders import sequential_history
 from tests.support.scripted_runs import NODES, fault, operation, partition, simulate
@@ -125,11 +128,18 @@ def test_a_headline_mentions_excused_and_measured_losses() -> None:
     assert losses(waited=Verdict(valid=True, why="", exemptions=held)) == ""
 
 
-def test_a_piped_line_is_not_shortened_if_evidence_was_set_aside(capsys) -> None:
-    print_checks({"waited": EXCUSED_LOSS, "other": Verdict(valid=True, why=EXCUSED_LOSS.why)})
+def test_a_piped_line_is_selected_instead_of_cut(capsys) -> None:
+    checks = {"waited": EXCUSED_LOSS, "other": Verdict(valid=True, why=EXCUSED_LOSS.why)}
+    print_checks(with_briefs(checks, {"waited": WaitDurability([], []), "other": object()}))
     excused, other = capsys.readouterr().out.splitlines()
-    assert excused.endswith("that ends with the loss")
-    assert other.endswith("…")
+    assert excused.endswith(": writes confirmed by WAIT are retained, except for 2 lost writes")
+    assert other.endswith("that ends with the loss")  # a user's check has only its own words
+
+
+def test_every_statement_of_a_pass_fits_its_line() -> None:
+    for name, definition in CHECKS.items():
+        assert len(name + definition.statement) <= MAX_ID_AND_BRIEF_CHARS, name
+        assert definition.statement or name in (*_FIGURES, "application"), name
 
 
 def test_evictions_leave_an_excused_loss_unproven() -> None:

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from harness.history.config_findings import ConfigFinding, Effect, Kind
 from harness.history.reasons import Reason
 from harness.history.record import TargetInfo
-from harness.history.results import Verdict
+from harness.history.results import FaultCoverage, NodeCoverage, Scope, Verdict
 from harness.report.comparison import Column, Comparison
 from harness.report.variant_conclusion import conclude_variants
 from harness.results.listing import Entry
@@ -21,11 +21,15 @@ CHANGES = {
     "WAIT 2": {"write_concern": "wait=2"},
     "MemoryDB": {"target": "memorydb", "config": None},
 }
-EVICTED = "evicted"
+EVICTED, NO_FAILOVER = "evicted", "no failover"
 
 
 def row(name, lost, nodes, findings=(), available=0.9) -> Column:
-    """`lost` is a number, EVICTED, or None if the run cannot tell."""
+    """`lost` is a number, EVICTED, NO_FAILOVER, or None if the run cannot tell."""
+    tested = None
+    if lost == NO_FAILOVER:
+        faults = {"kill": FaultCoverage(injected=1, effective=1)}
+        lost, tested = 0, Scope(operations={}, nodes=NodeCoverage(), faults=faults, failovers=[])
     spec = Spec(**{"config": "r.conf", "nodes": nodes, **CHANGES[name]})
     loss = Verdict(valid="unknown" if lost is None else not lost, why="")
     if lost == EVICTED:
@@ -42,9 +46,13 @@ def row(name, lost, nodes, findings=(), available=0.9) -> Column:
         findings=list(findings),
     )
     record = SimpleNamespace(
-        spec=spec, volatile=None, target=TargetInfo(target="redis", version="")
+        spec=spec,
+        volatile=None,
+        target=TargetInfo(target="redis", version=""),
+        faults=["kill"],
+        asked=None,
     )
-    return Column(name, run, checks={"loss": loss}, record=record)
+    return Column(name, run, checks={"loss": loss}, record=record, tested=tested)
 
 
 def conclude(nodes=1, findings=(), **scenarios) -> str:
@@ -121,3 +129,14 @@ def test_a_loss_that_the_settings_allow_is_stated() -> None:
     original.record.volatile = "the servers run with appendfsync everysec"
     (text,) = conclude_variants([Comparison("crash", [original], [])])
     assert 'still allow a loss in "crash"' in text
+
+
+def test_a_row_without_its_failover_supports_no_conclusion() -> None:
+    text = conclude(3, isolation={"as it is": NO_FAILOVER})
+    assert text == 'On 3 nodes, r.conf was not tested in "isolation", because no failover occurred.'
+    text = conclude(3, isolation={"as it is": 5, "WAIT 2": NO_FAILOVER})
+    assert "No other tested variant of r.conf avoided every loss." in text
+
+
+def test_a_single_server_needs_no_failover() -> None:
+    assert "lost no acknowledged write" in conclude(1, crash={"as it is": NO_FAILOVER})

@@ -30,4 +30,4 @@ def stalls(*intervals):
 
 def record_with(spec):
     """Return a stand-in for a run's record, for checks that read only its options."""
-    return SimpleNamespace(spec=spec, asked=None, found=None)
+    return SimpleNamespace(spec=spec, faults=[], asked=None, found=None)

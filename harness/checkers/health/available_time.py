@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
@@ -69,8 +68,8 @@ def measure_available_time(
 
 
 def _rounded(share: float) -> float:
-    """Round down, so that even the shortest outage leaves less than 100%."""
-    return math.floor(round(share * 1e4, 8)) / 1e4
+    """Round a share, so that even the shortest outage leaves less than 100%."""
+    return share if share == 1 else min(round(share, 4), 0.9999)
 
 
 def _shares(
@@ -201,7 +200,13 @@ def low_availability_warning(
     """
     evidence = verdict.evidence
     if of_writes := "write_available" in evidence:
-        shares = {"": evidence["write_available"], **evidence.get("write_available_by_shard", {})}
+        # Clients that wait test as little as clients that fail.
+        waits = evidence.get("kept_write_available", evidence["write_available"])
+        waits -= evidence.get("write_available_without_waits", waits)
+        shares = {
+            "": evidence["write_available"] - waits,
+            **evidence.get("write_available_by_shard", {}),
+        }
     else:
         shares = {"": evidence.get("available", 1.0), **evidence.get("by_shard", {})}
     worst = min(shares, key=shares.__getitem__)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
@@ -21,6 +22,7 @@ from harness.history.faults import FaultFacts
 from harness.history.observations import ACCESS, BlindSpot
 from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
+from harness.history.results import NOT_TESTED, StrictResult
 from harness.history.sentences import format_count
 
 OVERDUE_FACTOR: Final = 3  # times the expected failover time
@@ -83,13 +85,37 @@ class FailsOver:
             }
             for each, excuse in outages
         ]
-        why = "; ".join([verdict.why, *clauses])
+        is_untested = verdict.valid is True and not failovers
         return replace(
             verdict,
-            why=why,
+            why="; ".join(filter(None, [verdict.why, *clauses])),
+            occasions=len(failovers),
+            strict=_result_of_gate(recorded, clauses) if is_untested else verdict.strict,
             evidence={**verdict.evidence, "outages": rows},
             exemptions=exempt(Excuse.NO_FAILOVER_REQUIRED, "unchecked", len(excused), "outage"),
         )
+
+
+def _result_of_gate(recorded: Recorded, outages: Sequence[str]) -> StrictResult | None:
+    """Return the result of `--gate fails-over` in a run that saw no automatic failover.
+
+    A run without any planned fault asked for no failover, so it still passes.
+    """
+    if recorded.record is None or not recorded.record.faults:
+        return None
+    timings = [event.what.timing for event in recorded.events.of(FailoverAwaited)]
+    hold_s = max((math.ceil(OVERDUE_FACTOR * t.expected_ms / 1000) for t in timings), default=0)
+    remedy = "--nemesis kill:victim=primary" + (f" --hold {hold_s}s" if hold_s else "")
+    why = (
+        f"{NOT_TESTED}: the run saw no automatic failover; to cause one, keep the primary down "
+        f"while a replica and most monitors run, as with {remedy}"
+    )
+    return StrictResult(
+        valid=UNKNOWN,
+        why="; ".join([why, *outages]),
+        reasons=(Reason.INSUFFICIENT_EVIDENCE,),
+        headline=f"The check fails-over was {why}",
+    )
 
 
 def _summary(
@@ -97,7 +123,7 @@ def _summary(
 ) -> str:
     """Begin the message of a check that passes. The excused outages follow."""
     if not failovers:
-        return "failover was not tested" + ("" if outages else ": no outage of a primary was seen")
+        return "" if outages else "no outage of a primary was seen"
     why = "the database replaced a primary automatically"
     if replaced := [outage for outage, excuse in outages if not excuse]:
         longest = max(replaced, key=lambda each: each.until - each.since)

@@ -66,4 +66,7 @@ class NoSplitBrain:
             "served no read "
             "once its successor was serving"
         )
-        return Verdict(valid=True, why=why, evidence={"takeovers": takeovers})
+        evidence = {"takeovers": takeovers}
+        return Verdict(
+            valid=True, why=why if takeovers else "", evidence=evidence, occasions=takeovers
+        )

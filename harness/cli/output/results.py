@@ -538,6 +538,8 @@ def _json_check(check: Verdict) -> dict[str, Any]:
     fields = {"verdict": VERDICT_NAMES[check.valid], "judged": check.judged, "why": check.why}
     if check.of_application:
         fields |= {"of_application": True, "guide": guide_of(check) or None}
+    if check.occasion:
+        fields |= {"occasion": check.occasion, "occasions": check.occasions}
     if check.basis:
         fields["basis"] = check.basis
     return fields

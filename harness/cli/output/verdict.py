@@ -15,7 +15,8 @@ from harness.cli.output.differences import difference_lines, differences_of
 from harness.cli.output.screen import Line, copyable_line, paragraph
 from harness.history.conclusion import Conclusion
 from harness.history.record import SET_BY_HARNESS, Results, RunRecord, Verdict
-from harness.history.sentences import format_count
+from harness.history.results import NOT_TESTED
+from harness.history.sentences import format_count, join_with_and
 from harness.history.simulation_wording import describe_servers
 from harness.history.wording import label_faults
 from harness.inputs.fault_parameters import format_nemesis
@@ -45,12 +46,15 @@ from harness.violations.titles import title
 
 # Lost writes are listed for each term (a period with one primary), for at most this many terms.
 MAX_TERMS: Final = 5
+MAX_UNTESTED: Final = 3  # limits the checks that the closing block names
 PROMPT_ROWS: Final = 1  # the shell's prompt follows the output
+UNTESTED: Final = "untested"  # fits the column of labels
 # The labels of checks on a terminal and their colours, the most important last.
 STATUSES: Final = {
     "passed": "green",
     "stopped": None,
     "measured": None,
+    UNTESTED: None,
     "possible": "yellow",
     "unknown": "yellow",
     "failed": "red",
@@ -234,6 +238,10 @@ def _labelled_paragraphs(label: str | Styled, texts: Iterable[str]) -> list[Line
 
 
 def _check_status(name: str, check: Verdict) -> str:
+    return UNTESTED if check.is_untested else _check_result(name, check)
+
+
+def _check_result(name: str, check: Verdict) -> str:
     if check.of_application:
         return check_result(name, check)
     return result_name(check.valid) if check.judged else "measured"
@@ -306,6 +314,8 @@ def check_counts(checks: Mapping[str, Verdict]) -> str:
     order = ("failed", "unknown", "possible", "passed", "stopped", "measured")
     hidden = not screen.is_verbose() and (counts["passed"] or counts["measured"])
     listed = ", ".join(f"{counts[status]} {status}" for status in order if counts[status])
+    if untested := [name for name, check in checks.items() if check.is_untested]:
+        listed += f"{'; ' if listed else ''}{NOT_TESTED}: {join_with_and(untested, MAX_UNTESTED)}"
     return f"Checks: {listed}{' (-v shows all)' if hidden else ''}"
 
 
@@ -318,7 +328,7 @@ def print_checks(checks: Mapping[str, Verdict], first: str = "") -> None:
     for name, check in sorted(
         _by_harm(checks), key=lambda each: (rank.get(_check_status(*each), 2), each[0] != first)
     ):
-        mark = VERDICT_NAMES[check.valid] if check.judged else _check_status(name, check)
+        mark = VERDICT_NAMES[check.valid] if check.judged else _check_result(name, check)
         start = f"  {mark:8}  {name}: "
         reason = (_difference_counts(check) or _reason(check)) + _basis_note(check)
         if screen.is_verbose():

@@ -80,7 +80,8 @@ class Redirections:
             f"clients were handled correctly in {format_count(changes, 'scenario')} with a change "
             f"of role or slot, and in {format_count(migrations, 'half-finished slot migration')}"
         )
-        return Verdict(valid=True, why=why + excuses.describe(), evidence=evidence)
+        why += excuses.describe()
+        return Verdict(valid=True, why=why, evidence=evidence, occasions=changes + migrations)
 
 
 def linger_violations(

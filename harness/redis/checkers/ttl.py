@@ -141,7 +141,7 @@ class ExpiryTimes:
             f"{expired:,} keys expired on time, and {format_count(present, 'read')} "
             "correctly found a key before its expiry"
         )
-        return Verdict(valid=True, why=why, evidence=evidence)
+        return Verdict(valid=True, why=why, evidence=evidence, occasions=expired)
 
     @staticmethod
     def _check_remaining_ttl(

@@ -110,6 +110,7 @@ declare namespace data {
    *     deployment: Existing servers before and after a run with faults; otherwise None.
    *     requirements: What the run must satisfy; None in earlier releases, where `spec` implies it.
    *     password_variables: The environment variables that must supply the run's login to repeat it.
+   *     written_victims: See `Plan`. None in earlier releases.
    *     applied: The options besides `spec` that decided the exit code.
    */
   interface RunRecord {
@@ -140,6 +141,7 @@ declare namespace data {
     deployment: DeploymentComparison | null;
     requirements: Requirements | null;
     password_variables: Array<string>;
+    written_victims: Array<string> | null;
     applied: AppliedRule;
   }
 
@@ -724,6 +726,7 @@ declare namespace data {
    *     failovers: Whether failovers occurred, such as `no failover occurred`; empty if the database
    *         has no primary, or the history does not show it.
    *     untested: What the run did not test, the most important first.
+   *     untested_checks: The checks whose occasion never arose.
    *     next: The step that would test more, or that an unknown result needs.
    */
   interface Summary {
@@ -739,6 +742,7 @@ declare namespace data {
     principal: Array<PrincipalResult>;
     failovers: string;
     untested: Array<string>;
+    untested_checks: Array<string>;
     next: Advice | null;
   }
 
@@ -820,6 +824,7 @@ declare namespace data {
    *     possible: The findings without proof, other than the one in `why`.
    *     guide: The section of the manual on the findings.
    *     basis: What the findings rest on.
+   *     is_untested: The check's occasion never arose.
    */
   interface ClaimRow {
     name: string;
@@ -832,6 +837,7 @@ declare namespace data {
     possible: Array<string>;
     guide: string;
     basis: string;
+    is_untested: boolean;
   }
 
   /**
@@ -1006,6 +1012,9 @@ declare namespace data {
    *     links: The number of links that blocked traffic, by kind: `nodes`, `clients` or `bus`.
    *     leaderless: No node was seen as a primary, so an empty `failovers` is not a finding.
    *     unverified_failovers: The number of requested failovers that only a probe confirmed.
+   *     writes_at_risk: The number of writes that any failover put at risk. One write may be at
+   *         risk in several failovers. 0 in earlier releases.
+   *     unsuccessful: The number of operations that failed or whose outcome is unknown.
    */
   interface Scope {
     operations: Record<string, number>;
@@ -1016,6 +1025,8 @@ declare namespace data {
     failovers: Array<FailoverRecord> | null;
     leaderless: boolean;
     unverified_failovers: number;
+    writes_at_risk: number;
+    unsuccessful: number;
   }
 
   /**

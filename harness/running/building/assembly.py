@@ -48,6 +48,7 @@ from harness.running.building.plan import (
     generate_plan,
     read_whole_plan,
 )
+from harness.running.building.written_plan import with_literal_victims
 from harness.running.execution.driver_worker import DriverProcess, DriverWorker
 from harness.running.execution.worker import Worker, WorkerOptions, routing_of
 from harness.running.resolution import rules
@@ -208,6 +209,8 @@ def build(
         full_plan = generate_plan(spec, system, list(resolved.faults.values()), workload.depends_on)
     else:
         full_plan = complete_plan(fixed_faults, spec, system, resolved.faults, where)
+    if plan is not None and plan.written_victims is not None:
+        full_plan = with_literal_victims(full_plan, plan.faults, system, where)
     if plan is not None and plan.operations is not None:
         check_operations(plan.operations, spec, where)
         full_plan = msgspec.structs.replace(full_plan, operations=plan.operations)

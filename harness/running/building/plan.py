@@ -48,6 +48,7 @@ from harness.running.building.timing import (
     jittered,
     takeover_race_ms,
 )
+from harness.running.building.written_plan import written_victim
 from harness.spec import ALL, Spec
 
 MAX_ATTEMPTS = 100  # limits the attempts to generate a plan with a fault that can affect the target
@@ -377,8 +378,12 @@ def read_whole_plan(path: Path) -> Plan:
         data = parse_nested(msgspec.json.decode, to_utf8(path.read_bytes()))
         faults = msgspec.convert(_extract_faults(path, data), tuple[PlannedFault, ...])
         found = data.get("operations") if isinstance(data, dict) else None
+        # The harness's own files have a format or an environment, and may rely on roles that wrap.
+        is_stored = isinstance(data, dict) and ("format" in data or "environment" in data)
         return Plan(
-            faults=faults, operations=msgspec.convert(found, tuple[PlannedOperation, ...] | None)
+            faults=faults,
+            operations=msgspec.convert(found, tuple[PlannedOperation, ...] | None),
+            written_victims=None if is_stored else tuple(map(written_victim, faults)),
         )
     except OSError as e:
         raise UsageError(f"--plan: cannot read {path}: {e.strerror}") from e

@@ -34,6 +34,7 @@ from harness.random_streams import stream
 from harness.running.context import RunContext
 from harness.running.execution import every_shard, read_first
 from harness.running.execution.client_processes import run_client_processes
+from harness.running.execution.failover_overtime import needs_failover
 from harness.running.execution.interpreter import Interpreter
 from harness.running.execution.overtime import Overtime, OvertimeClients
 from harness.running.execution.planned_operations import replay_operations
@@ -94,7 +95,7 @@ async def drive(run: RunContext) -> None:
         if (operations := run.parts.plan.operations) is not None:
             clients = TimeLimit(replay_operations(operations, run.workload), limit)
             run.faults_left = await _run_generators(run, clients, faults=faults)
-        elif run.spec.overtime_s:
+        elif run.spec.overtime_s or needs_failover(run):
             await _drive_with_overtime(run, faults)
         elif processes is None:
             planned = PlannedDuration(run.now() + limit)

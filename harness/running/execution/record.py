@@ -44,6 +44,7 @@ def build_run_record(run: RunContext, *, started: bool = False) -> RunRecord:
         faults=plan.kinds,
         plan=list(plan.faults),
         no_room=list(plan.no_room),
+        written_victims=None if plan.written_victims is None else list(plan.written_victims),
         operations=None if plan.operations is None else list(plan.operations),
         started=datetime.now(UTC).isoformat(timespec="seconds"),
         target=info if servers is None else servers.describe(info),

@@ -22,6 +22,7 @@ from targets.replicated.config.syntax import ConfigReader, Directive
 
 PRIMARY_NAME = "s1"  # the primary's name in the Sentinels, equal to the shard's name
 SERVER_DEFAULTS = {"down-after-milliseconds": 30_000, "failover-timeout": 180_000}
+MAX_IMPLIED_SENTINELS = 15  # a larger quorum is more likely a mistake
 _KEPT = (*SERVER_DEFAULTS, "parallel-syncs", "master-reboot-down-after-period")
 _REPLACED = {
     "announce-(ip|port|hostnames)|resolve-hostnames": ADDRESS,
@@ -52,6 +53,8 @@ class SentinelConfig(Config):
                 self._set(name, str(value), SET_BY_HARNESS)
         if path is not None:
             self._read(path)
+            if "sentinels" not in given and "quorum" not in given:
+                self._add_sentinels_for_quorum()
         for name, value in given.items():
             self._set(name, str(value), SET_BY_OPTION)
         self.options = {name: self.number(name, SERVER_DEFAULTS.get(name, 0)) for name in defaults}
@@ -65,6 +68,21 @@ class SentinelConfig(Config):
                 f"{where} quorum cannot exceed the number of Sentinels ({count}); set their "
                 "number with --option sentinels=N"
             )
+
+    def _add_sentinels_for_quorum(self) -> None:
+        """Start the number of Sentinels of which the file's quorum is a majority.
+
+        With fewer, the loss of the primary's host leaves no quorum, so no failover could be tested.
+        """
+        quorum = self.number("quorum", 0)
+        count = 2 * quorum - 1
+        if self.number("sentinels", 0) < count <= MAX_IMPLIED_SENTINELS:
+            self._set("sentinels", str(count), SET_BY_HARNESS)
+            text = (
+                f"the harness starts {count} Sentinels, of which the quorum {quorum} is a "
+                "majority; if you have another number, pass it with --option sentinels=N"
+            )
+            self._report(Kind.ASSUMPTION, self.settings["quorum"].origin, text)
 
     def _read(self, path: str) -> None:
         directives = list(ConfigReader(self.findings).read(path, "--sentinel-config"))

@@ -84,10 +84,15 @@ def test_conflicts_without_a_winner_are_an_outage(error, conflicts, winners, val
     assert Availability(1.0).check(overlapping(rows)).valid == valid
 
 
-@pytest.mark.parametrize(("hung_until", "share"), [(1900, 0.5), (1001, 1)])
+@pytest.mark.parametrize(("hung_until", "share"), [(1900, 0.45), (1001, 0.85)])
 def test_reads_are_not_available_while_clients_are_blocked_before_an_outage(hung_until, share):
     failed = [write(900, hung_until, "fail"), *failing(1800, 1900)]
-    rows = [read(0), read(999), *(each._replace(f="read") for each in failed), read(1999)]
+    rows = [
+        read(0),
+        read(999),
+        *(each._replace(f="read", error="timeout") for each in failed),
+        read(1999),
+    ]
     verdict = Availability(None, frozenset({"read"})).check(overlapping(rows))
     assert verdict.evidence["read_available"] == share
 
@@ -127,14 +132,17 @@ def test_failed_limit_reports_write_outages_although_reads_succeeded(limit_s: fl
     run = overlapping([*writes, *map(read, range(10, 1990, 50))])
     verdict = Availability(limit_s, frozenset({"read"})).check(run)
     assert verdict.valid is False
-    assert "allows; available 100% for reads, 40.2% for writes" in verdict.why
+    assert (
+        "allows; available 100% for reads, 100% for writes (40.2% without long waits)"
+        in verdict.why
+    )
     assert verdict.evidence["available"] < 0.5
 
 
 @pytest.mark.parametrize(
     ("ret", "why"),
     [
-        (400, "available 100% for reads, 100% for writes"),
+        (400, "available 100% for reads, 87.7% for writes"),
         (1300, "available 100% for reads, 51.2% for writes"),
     ],
 )
@@ -143,7 +151,8 @@ def test_successful_reads_do_not_hide_a_write_outage(ret: int, why: str) -> None
     run = overlapping([*writes, *map(read, range(10, 2500, 50))])
     verdict = Availability(reads=frozenset({"read"})).check(run)
     assert verdict.why.startswith(why)
-    assert (verdict.valid, verdict.evidence["available"]) == (True, 1)
+    assert verdict.valid is True
+    assert verdict.evidence["available"] > 0.99  # only until the next read succeeds
 
 
 def test_an_idle_application_has_no_outage() -> None:
@@ -311,7 +320,7 @@ def test_missing_primary_of_a_single_shard_causes_a_warning() -> None:
     verdict = Availability(keys_of=lambda op: [op.value[0]]).check(
         Recorded(History([*history, *more]))
     )
-    assert "100% for writes (10% in s2)" in verdict.why
+    assert "98.9% for writes (10% in s2)" in verdict.why
     assert "in s2 for only 10% of the time" in str(low_availability_warning(verdict))
 
 
@@ -397,3 +406,21 @@ def test_a_final_timeout_is_an_outage_unless_a_later_attempt_succeeded(
     rows = [Row("write", "ok", [0, at], [0, at], at, at + 1) for at in range(0, 1000, 100)]
     rows.append(Row("write", "info", [0, 1], None, sent_ms, 5000))
     assert Availability().check(overlapping(rows)).evidence["window_count"] == outages
+
+
+@pytest.mark.parametrize(
+    ("error", "share"),
+    [
+        ("CLUSTERDOWN The cluster is down", 0.995),
+        ("timeout", 0.995),
+        ("MOVED 1 n2:6379", 1),
+        ("ASK 1 n2:6379", 1),
+        ("WATCH abort", 1),
+        (None, 1),  # such as a lock that is held
+    ],
+)
+def test_only_a_failure_of_the_service_begins_a_brief_outage(error, share):
+    rows = [write(at - 1, at) for at in range(1, 2002, 20)]
+    rows.append(write(1011, 1012, "fail")._replace(error=error))
+    evidence = Availability().check(overlapping(rows)).evidence
+    assert evidence["write_available"] == pytest.approx(share, abs=0.0002)

@@ -250,7 +250,7 @@ def test_staleness_is_measured_from_the_first_missed_acknowledgement() -> None:
     assert "1 of 2 replica reads were stale" in verdict.why
 
 
-def test_a_read_that_lacks_only_lost_values_is_not_stale() -> None:
+def test_a_read_that_lacks_only_lost_values_is_stale_but_shows_no_lag() -> None:
     ms = 1_000_000
     built = history(
         append(1, 1, 0),
@@ -261,9 +261,8 @@ def test_a_read_that_lacks_only_lost_values_is_not_stale() -> None:
     )
     verdict = Staleness().check(built)
     assert verdict.evidence["n2"]["versions"]["max"] == 0
-    assert (
-        verdict.why == "0 of 1 replica reads were stale; 1 lost write is not counted as staleness"
-    )
+    assert verdict.why.startswith("1 of 1 replica reads were stale")
+    assert verdict.why.endswith("1 of 1 missed write was later lost")
 
 
 @pytest.mark.parametrize("final_at", [None, 60])
@@ -284,12 +283,15 @@ def test_reads_that_go_backwards_are_reported_apart_from_lag() -> None:
     ]
     verdict = Staleness().check(with_events(history(append(1, 1, 0, MS), *reads), *events))
     backwards = "2 reads went backwards, overlapping move-slots"
-    assert verdict.why.endswith(backwards)
+    assert backwards in verdict.why
     found = verdict.evidence["n2"]  # the released fields cover all reads
     assert (found["stale"], found["ms"]["max"]) == (3, 899)
     assert (found["lagging"], found["lag_ms"]["max"]) == (1, 2)
     (result,) = summarize({"staleness": ""}, {"staleness": verdict})
-    assert result.text == f"{backwards}; 25% stale, the worst by at least 2 ms"
+    assert (
+        result.text
+        == f"75% stale, the worst by at least 899 ms; {backwards}; no missed write was lost"
+    )
 
 
 def test_a_rollback_counts_once_and_hides_no_later_lag() -> None:

@@ -129,6 +129,10 @@ class ClientCheck(ABC):
     def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
         """Return the reason for a verdict without findings."""
 
+    def occasions(self, activity: ClientActivity, recovery: Recovery) -> int | None:
+        """Return how often the event occurred that the check's definition names."""
+        return sum(fault.since <= recovery.until for fault in recovery.faults)
+
     def unexamined(self, recovery: Recovery) -> str:
         """Return why the recording cannot show that the check passed; "" if it can."""
         return ""
@@ -150,6 +154,7 @@ class ClientCheck(ABC):
         found = sorted(self.symptoms(activity, recovery), key=lambda s: s.severity, reverse=True)
         proven = list(dict.fromkeys(each.sentence for each in found if each.proven))
         possible = list(dict.fromkeys(POSSIBLE_LABEL + s.sentence for s in found if not s.proven))
+        verdict.occasions = self.occasions(activity, recovery)
         verdict.valid, verdict.basis = not proven, found[0].basis if found else None
         verdict.evidence = {
             "guide": f"{GUIDE}#{self.section}",
@@ -163,7 +168,7 @@ class ClientCheck(ABC):
             if found[0].undecided:
                 verdict.valid, verdict.reasons = UNKNOWN, (Reason.INSUFFICIENT_EVIDENCE,)
                 verdict.why = f"{found[0].sentence}; run the application for longer"
-        else:
+        elif verdict.occasions != 0:  # otherwise, `judging.occasions` states that it was not tested
             verdict.why = self.without_symptoms(activity, recovery)
         if verdict.valid is True and (why := self.unexamined(recovery)):
             verdict.valid, verdict.why = UNKNOWN, why

@@ -87,9 +87,10 @@ class ConnectionLeak(_ContinuityCheck):
         index = bisect_left(samples, (time, 0))
         return samples[index - 1][1] if index else 0
 
+    def occasions(self, activity: ClientActivity, recovery: Recovery) -> int:
+        return len(_fault_starts(recovery)) // MIN_INCREASES
+
     def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
-        if len(_fault_starts(recovery)) < MIN_INCREASES:
-            return _TOO_FEW_FAULTS
         return "open connections did not accumulate with the faults"
 
     def measurements(self, activity: ClientActivity, recovery: Recovery) -> dict[str, Any]:

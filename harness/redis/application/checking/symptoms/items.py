@@ -80,6 +80,10 @@ class AccountCheck(LedgerCheck):
     def account(self, activity: ClientActivity, recovery: Recovery) -> ItemAccount:
         return ItemAccount(activity, recovery, self._analyzer)
 
+    def occasions(self, activity: ClientActivity, recovery: Recovery) -> int | None:
+        has_queues = activity.queues or (activity.items and activity.items.queues)
+        return super().occasions(activity, recovery) if has_queues else 0
+
     def gaps(self, activity: ClientActivity, recovery: Recovery) -> Iterator[EvidenceGap]:
         if why := self.account(activity, recovery).imbalance():
             yield EvidenceGap(why)

@@ -67,9 +67,10 @@ class StalePrimary(ClientCheck):
             return ""
         return f"writes to a replaced primary were not examined, because {cause}"
 
+    def occasions(self, activity: ClientActivity, recovery: Recovery) -> int:
+        return len(recovery.promotions)
+
     def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
-        if not recovery.promotions:
-            return "no primary was replaced"
         longest = max(_stale_writes(each, activity, recovery)[1] for each in recovery.promotions)
         if longest:
             return f"writes to an old primary ended within {secs(longest)} of each promotion"

@@ -68,8 +68,6 @@ class StalledConsumer(AccountCheck):
                 )
 
     def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
-        if not activity.queues:
-            return "the application consumed from no list, sorted set or stream"
         count = activity.items.queues if activity.items else len(activity.queues)
         return f"no consumer stalled after a fault ({format_count(count, 'queue')})"
 

@@ -61,6 +61,9 @@ class TimeToRecover(ClientCheck):
     def symptoms(self, activity: ClientActivity, recovery: Recovery) -> list[Symptom]:
         return []
 
+    def occasions(self, activity: ClientActivity, recovery: Recovery) -> None:
+        """A measurement needs no occasion."""
+
     def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
         return "the traffic shows no outage after a fault"
 

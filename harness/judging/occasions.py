@@ -1,0 +1,81 @@
+"""Counts the events that each check is about, so that a pass without one reads as not tested.
+
+A property that was never exercised is a gap in the test, and no evidence about the database. The
+check stays valid, because no option asked for the event. The exception is `--gate fails-over`,
+whose checker sets a strict result.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from harness.account.faults import Faults
+from harness.account.primaries import Primaries
+from harness.checkers.verdict import Checker, Verdict
+from harness.history.events import ProcessEnded
+from harness.history.recorded import Recorded
+from harness.violations.checks import definition_of
+
+
+def with_occasions(
+    checks: Mapping[str, Verdict], checkers: Mapping[str, Checker], recorded: Recorded
+) -> dict[str, Verdict]:
+    """Return the checks with their occasions. The reason of an untested check says so first."""
+    found = dict(checks)
+    for name, check in checks.items():
+        definition = definition_of(checkers[name], name)
+        if definition is None or not definition.occasion:
+            continue
+        count = check.occasions
+        if count is None and definition.occasion in _COUNTERS:
+            count = _COUNTERS[definition.occasion](recorded)
+        if count == 0 and _has_finding(check):
+            count = None  # the finding shows an event that the run did not record
+        check = replace(check, occasion=definition.occasion, occasions=count)
+        if check.is_untested:
+            check.why = "; ".join(filter(None, [check.untested_clause, check.why]))
+        found[name] = check
+    return found
+
+
+def _has_finding(check: Verdict) -> bool:
+    is_excused = any(each.is_violation for each in check.exemptions)
+    counts = ("lost", "tolerated", "lost_unconfirmed", "possible")
+    return is_excused or any(check.evidence.get(name) for name in counts)
+
+
+def _faults(recorded: Recorded) -> int:
+    return len(Faults.of(recorded).effective())
+
+
+def _failovers(recorded: Recorded) -> int | None:
+    """Return None if the history does not name the primaries."""
+    primaries = Primaries.of(recorded)
+    # Servers that report no identity may fail over unseen, which only a probe command confirms.
+    probed = Faults.of(recorded).where(lambda each: each.effect.get("confirmed_by") == "probe")
+    return max(len(primaries.failovers), len(probed)) if primaries.is_recorded else None
+
+
+def _failovers_and_restarts(recorded: Recorded) -> int | None:
+    """Count the events in which data can be lost. A migration or a user's command may be one."""
+    has_primaries = any(Primaries.of(recorded).terms.values())  # if so, a replica loses nothing
+    restarts = (
+        Faults.of(recorded)
+        .effective()
+        .where(lambda each: not each.facts.keeps_memory or each.facts.has("reshards"))
+        .where(lambda each: each.details.get("was_primary") is not False or not has_primaries)
+    )
+    others = len(restarts) + len(recorded.events.of(ProcessEnded))
+    if (failovers := _failovers(recorded)) is None:
+        return others or None
+    return others + failovers
+
+
+_COUNTERS: Final[Mapping[str, Callable[[Recorded], int | None]]] = {
+    "fault": _faults,
+    "failover": _failovers,
+    "failover or restart": _failovers_and_restarts,
+}

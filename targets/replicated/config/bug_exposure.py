@@ -1,0 +1,126 @@
+"""Names the bugs of the track record to which a server's version and settings expose it.
+
+Each needs a rare moment or a command that the run may never produce, so a valid run does not rule
+it out. docs/findings/track-record.md has the evidence for the ranges.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import Final, NamedTuple
+
+from harness.history.config_findings import ConfigFinding, Kind
+from harness.history.record import Setting
+from harness.redis.known_bugs import KnownBug
+from harness.redis.track_record import SYMPTOMS
+from harness.redis.version import Version
+
+_RECOGNIZED: Final = {bug.id: bug for bug in SYMPTOMS}
+Values = Mapping[str, str]
+
+
+class _Exposure(NamedTuple):
+    """A bug, and the settings that it needs.
+
+    Attributes:
+        setting: The setting whose origin a finding cites.
+        needs: The same condition as `applies`, in words.
+    """
+
+    bug: KnownBug
+    setting: str
+    needs: str
+    applies: Callable[[Values], bool]
+
+
+def _has_aof(values: Values) -> bool:
+    return values.get("appendonly") == "yes"
+
+
+_EXPOSURES: Final = (
+    _Exposure(
+        KnownBug(
+            id="io-threads-reply-before-fsync",
+            summary="writes are acknowledged before they are on disk, so a power failure can lose "
+            "them; set io-threads 1",
+            reference="docs/findings/redis-io-threads.md",
+            versions={"redis": "8.0..8.9"},
+        ),
+        "io-threads",
+        "io-threads above 1 and appendfsync always",
+        lambda v: (
+            _has_aof(v) and v.get("appendfsync") == "always" and v.get("io-threads", "1") != "1"
+        ),
+    ),
+    _Exposure(
+        KnownBug(
+            id="torn-transaction",
+            summary="after a power failure, half of a transaction can appear at the second restart",
+            reference="valkey 4342",
+            versions={"redis": "7.0..8.9", "valkey": "..9.1.2"},
+        ),
+        "appendonly",
+        "appendonly yes",
+        _has_aof,
+    ),
+    _Exposure(
+        KnownBug(
+            id="unsynced-directory",
+            summary="a power failure after a rewrite can lose acknowledged writes",
+            reference="redis 10737",
+            versions={"redis": "7.0..7.0.4"},
+        ),
+        "appendonly",
+        "appendonly yes",
+        _has_aof,
+    ),
+    _Exposure(
+        _RECOGNIZED["default-user-off"],
+        "appendonly",
+        "appendonly yes",
+        lambda v: _has_aof(v) and v.get("default-user") == "off",
+    ),
+    _Exposure(
+        _RECOGNIZED["vector-set-rewrite"],
+        "aof-use-rdb-preamble",
+        "aof-use-rdb-preamble no",
+        lambda v: _has_aof(v) and v.get("aof-use-rdb-preamble") == "no",
+    ),
+    _Exposure(
+        KnownBug(
+            id="scripts-ignore-min-replicas",
+            summary="scripts can write although too few replicas are connected",
+            reference="redis 9993",
+            versions={"redis": "..7.0"},
+        ),
+        "min-replicas-to-write",
+        "min-replicas-to-write",
+        lambda v: v.get("min-replicas-to-write", "0") != "0",
+    ),
+    _Exposure(
+        KnownBug(
+            id="dual-channel-field-ttl",
+            summary="a replica cannot synchronize while a hash field has a TTL",
+            reference="valkey 4103",
+            versions={"valkey": "9.1..9.1.2"},
+        ),
+        "dual-channel-replication-enabled",
+        "dual-channel-replication-enabled yes",
+        lambda v: v.get("dual-channel-replication-enabled") == "yes",
+    ),
+)
+
+
+def exposed_bugs(
+    version: str, settings: Mapping[str, Setting], *, is_default_user_off: bool
+) -> Iterator[ConfigFinding]:
+    """Yield a remark for each bug that a server has with these settings."""
+    values = {name: each.value.lower() for name, each in settings.items()}
+    values["default-user"] = "off" if is_default_user_off else "on"
+    for bug, setting, needs, applies in _EXPOSURES:
+        if bug.affects(Version.parse(version)) and applies(values):
+            yield ConfigFinding(
+                kind=Kind.KNOWN_BUG,
+                origin=settings[setting].origin,
+                text=f"{version} has a known bug with {needs} ({bug.reference}): {bug.summary}",
+            )
