@@ -24,6 +24,15 @@ ISOLATION_LEVELS: Final = (
     "strong-snapshot-isolation",
     "strict-serializable",
 )
+# These levels constrain neither the order in real time nor the order within a process.
+UNORDERED_LEVELS: Final = (
+    "read-uncommitted",
+    "read-committed",
+    "monotonic-atomic-view",
+    "snapshot-isolation",
+    "repeatable-read",
+    "serializable",
+)
 CONSISTENCY_MODELS: Final = (
     "sequential",
     "causal-convergence",

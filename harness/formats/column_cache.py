@@ -36,6 +36,7 @@ PARSER_SOURCES = (
     "models/signatures.py",
     "checkers/history_files/loading.py",
     "checkers/history_files/sufficient_data.py",
+    "checkers/history_files/tied_times.py",
 )
 _CRC = anycrc.Model("CRC64-XZ")
 _COLUMN_TYPE_CODES = {

@@ -84,6 +84,8 @@ def add_in_time_order(
         for number, op in enumerate(ops)
         for time, completes in ((op.start, False), (op.end, True))
     )
+    assembly.has_concurrent_ties = True
+    assembly.has_one_time = bool(events) and events[0].time == events[-1].time
     # A process may have only one operation in flight, so its overlapping operations get different
     # numbers (lanes), and each lane becomes a separate process. Maps process -> lane -> end time.
     busy_lanes: dict[int | str, dict[int, Time]] = {}

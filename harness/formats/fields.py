@@ -2,8 +2,8 @@
 
 A field has the role that the user assigned, or else the role that its name implies. Names are not
 enough: `type` may hold `invoke` or `read`, and `return` a time or a value. A role that follows from
-a name is therefore checked against the contents. `ignored_fields` examines the fields that are left
-over.
+a name is therefore checked against the contents of all records, since a file may begin with a long
+phase of writes alone. `ignored_fields` examines the fields that are left over.
 """
 
 from __future__ import annotations
@@ -11,7 +11,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 from functools import cached_property
-from itertools import islice
 from typing import Any, Final
 
 from harness.errors import HistoryError
@@ -23,8 +22,6 @@ from harness.formats.scalars import parse_timestamp
 from harness.history.operations import NEMESIS
 from harness.models.signatures import Signatures
 
-# The number of records whose contents are inspected to decide what each field means.
-SAMPLE_RECORDS: Final = 4000
 JEPSEN_FIELDS: Final = frozenset({"type", "process", "f", "value", "time", "error"})
 JEPSEN_EXCEPTION: Final = "exception"  # the stack trace of an operation whose client threw
 _ROLE_ALIASES: Final = {"operation": "f", "op": "f", "client": "process", "outcome": "status"}
@@ -44,6 +41,8 @@ class FieldMap:
         given: The roles that the user assigned.
         ignored_by_user: The fields that have the role `ignore`.
         signatures: The arguments and results of the operations, from the constructor's `models`.
+        depends_on_all_records: Whether a role was decided by comparing records, so that one record
+            of each shape does not establish it.
     """
 
     def __init__(
@@ -55,6 +54,7 @@ class FieldMap:
     ) -> None:
         self.source = source
         self._independent = independent
+        self.depends_on_all_records = False
         self.operations = {
             **source.operations,
             **{normalize_word(a): b for a, b in options.operations},
@@ -119,7 +119,7 @@ class FieldMap:
         if self._independent or not self.is_log:
             return self._independent
         records = self._sample_events("invoke") if self.has_events else self.source.records
-        values = (self.read_or_none(record, "value") for record in records[:SAMPLE_RECORDS])
+        values = (self.read_or_none(record, "value") for record in records)
         pairs = [type(value) is list and len(value) == 2 for value in values]
         return all(pairs) or (self._has_only_jepsen_fields and any(pairs))
 
@@ -196,6 +196,11 @@ class FieldMap:
         return units if shared is None else {r: units.get(r, shared) for r in field_names.TIMES}
 
     @cached_property
+    def has_expected_values(self) -> bool:
+        """Whether some record has a value in the field for what a `cas` expected."""
+        return any(True for _ in self.sample("expected"))
+
+    @cached_property
     def written_texts(self) -> set[str]:
         """The strings in the file's value field. A read may legitimately return any of them."""
         values = (self.read_or_none(record, "value") for record in self.source.records)
@@ -220,13 +225,12 @@ class FieldMap:
         lacks_times_and_steps = roles.keys().isdisjoint(("start", "end", "transaction", "steps"))
         # Jepsen's histories have Elle's defaults for a missing :f or :process.
         lenient = self.has_events and not self.source.is_table
-        transactions = "steps" in roles or any(map(is_transaction, self.sample("value")))
         for role, needed in (
             (
                 "type",
                 roles.get("f") == ("f",) and not self.source.is_table and lacks_times_and_steps,
             ),
-            ("f", not transactions and not (lenient and not self.unrecognized)),
+            ("f", not (lenient and not self.unrecognized) and not self._has_names_or_steps()),
             ("process", lacks_times_and_steps and not lenient),
             ("end", "start" in roles and "duration" not in roles),
             ("start", "end" in roles),
@@ -240,6 +244,10 @@ class FieldMap:
                 "separate rows for invocations and completions; use start and end columns instead "
                 f"of {roles['type'][0]}, or pass --field {roles['transaction'][0]}={IGNORE}"
             )
+
+    def _has_names_or_steps(self) -> bool:
+        has_field = "f" in self.roles or "steps" in self.roles
+        return has_field or any(map(is_transaction, self.sample("value")))
 
     # --- contents
 
@@ -273,12 +281,17 @@ class FieldMap:
             return self.outcomes[word]
         return "invoke" if word in field_names.INVOCATIONS else field_names.OUTCOMES.get(word, word)
 
+    def operation_name(self, record: Record) -> str:
+        """Return the name of a record's operation, after the user's --operation options."""
+        word = normalize_word(self.read_or_none(record, "f"))
+        return self.operations.get(word, word)
+
     def sample(self, role: str) -> Iterator[Any]:
-        """Yield the first records' values of the field with a role, such as `key`.
+        """Yield the records' values of the field with a role, such as `key`.
 
         Nil and malformed values are skipped.
         """
-        for record in islice(self.source.records, SAMPLE_RECORDS if role in self.roles else 0):
+        for record in self.source.records if role in self.roles else ():
             value = self.read_or_none(record, role)
             if value is not None:
                 yield value
@@ -466,9 +479,9 @@ class FieldMap:
 
     @cached_property
     def _sample_by_type(self) -> dict[str, list[Record]]:
-        """The first records, by the contents of the field that was taken for `type`."""
+        """The records, by the contents of the field that was taken for `type`."""
         by_type: dict[str, list[Record]] = {}
-        for record in islice(self.source.records, SAMPLE_RECORDS):
+        for record in self.source.records:
             by_type.setdefault(self.event_type(record), []).append(record)
         return by_type
 
@@ -485,31 +498,47 @@ class FieldMap:
 
         The result field then holds something else, such as a status.
         """
-        invoked_values: dict[str, Any] = {}
-        records = self.source.records[:SAMPLE_RECORDS]
+        are_data = self._completion_values_are_new if self.has_events else self._reads_are_written
+        has_candidates = False
+        for is_data in are_data():
+            if is_data:
+                return True
+            has_candidates = True
+        self.depends_on_all_records |= has_candidates
+        return False
+
+    def _has_value_and_result(self, record: Record) -> bool:
+        return all(self.read_or_none(record, role) is not None for role in ("result", "value"))
+
+    def _completion_values_are_new(self) -> Iterator[bool]:
+        """Yield whether each completion with a result has another value than its invocation."""
+        invocations: dict[str, Record] = {}
+        for record in self.source.records:
+            process = str(self.read_or_none(record, "process"))
+            if self.event_type(record) == "invoke":
+                invocations[process] = record
+                continue
+            invocation = invocations.pop(process, None)
+            name = self.operation_name(record if invocation is None else invocation)
+            if name in WRITE_OPERATIONS or not self._has_value_and_result(record):
+                continue
+            if invocation is None:
+                yield not self.source.is_partial  # its invocation may be among the omitted rows
+            else:
+                yield self.read_or_none(record, "value") != self.read_or_none(invocation, "value")
+
+    def _reads_are_written(self) -> Iterator[bool]:
+        """Yield whether the `value` of each read with a result is the value of some write."""
+        records = self.source.records
         written = {
             str(self.read_or_none(record, "value"))
             for record in records
-            if normalize_word(self.read_or_none(record, "f")) in WRITE_OPERATIONS
+            if self.operation_name(record) in WRITE_OPERATIONS
         }
         for record in records:
-            process, value = (
-                str(self.read_or_none(record, "process")),
-                self.read_or_none(record, "value"),
-            )
-            if self.has_events and self.event_type(record) == "invoke":
-                invoked_values[process] = value
-            elif value is None or self.read_or_none(record, "result") is None:
-                continue
-            elif self.has_events:
-                if value != invoked_values.get(process):
-                    return True
-            elif (
-                normalize_word(self.read_or_none(record, "f")) in field_names.READS
-                and str(value) in written
-            ):
-                return True
-        return False
+            is_read = self.operation_name(record) in field_names.READS
+            if is_read and self._has_value_and_result(record):
+                yield str(self.read_or_none(record, "value")) in written
 
     def _missing_role_error(self, role: str) -> HistoryError:
         what = "table has no column" if self.source.is_table else "file has no field"

@@ -70,6 +70,7 @@ class HistoryBuilder:
         self.omitted_warnings = 0  # further warnings, which the caller has only counted
         self._notes: list[str] = []
         self.nil_reads = 0
+        self.has_concurrent_ties = self.has_one_time = False  # see `Layout`
         self._unproven: str | None = None
         self._final_reads: dict[int, Op] = {}  # the invocations of final reads, by `id`
         # The line of each pending or indeterminate write that has no value, by position.
@@ -192,6 +193,8 @@ class HistoryBuilder:
             unproven=self._unproven,
             notes=[*dict.fromkeys(self._notes), *nil_reads_note(self._path, self.nil_reads)],
             final_reads=frozenset(op.index for op in self._final_reads.values()),
+            has_concurrent_ties=self.has_concurrent_ties,
+            has_one_time=self.has_one_time,
         )
         for line in list(self._writes_without_value.values())[:1]:
             layout.unproven = (

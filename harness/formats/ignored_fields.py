@@ -20,14 +20,14 @@ all rows are examined.
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterator, Sequence
-from itertools import groupby, islice, pairwise
+from itertools import groupby, pairwise
 from shlex import quote
 from typing import Any, Final, NamedTuple
 
 from harness.formats import field_names
 from harness.formats.completions import WRITE_OPERATIONS, is_transaction
 from harness.formats.field_names import normalize_word
-from harness.formats.fields import SAMPLE_RECORDS, FieldMap
+from harness.formats.fields import FieldMap
 from harness.formats.layout import AlternativeMapping, FieldOptions, Record
 from harness.formats.scalars import Time, parse_timestamp
 
@@ -115,21 +115,14 @@ def _ignored_field_message(fields: FieldMap, name: str, role: str) -> str:
 
 
 def _operations_to_examine(fields: FieldMap) -> list[_Operation]:
-    """Return the operations in which to examine the ignored fields.
+    """Return the operations in which to examine the ignored fields."""
 
-    If each row is an operation, all rows are used, since a single row may report a failure. Events
-    state their outcome in their type, so a sample of them is enough.
-    """
-
-    def f_of(record: Record) -> str:
-        word = normalize_word(fields.read_or_none(record, "f"))
-        return fields.operations.get(word, word)
-
+    f_of = fields.operation_name
     if not fields.has_events or not fields.timed:
         return [_Operation(f_of(record), record, record) for record in fields.source.records]
     found: list[_Operation] = []
     pending: dict[str, int] = {}
-    for record in islice(fields.source.records, SAMPLE_RECORDS):
+    for record in fields.source.records:
         process = str(fields.read_or_none(record, "process"))
         if fields.event_type(record) == "invoke":
             pending[process] = len(found)
@@ -137,6 +130,8 @@ def _operations_to_examine(fields: FieldMap) -> list[_Operation]:
         elif process in pending:
             at = pending.pop(process)
             found[at] = found[at]._replace(last=record)
+        else:  # the invocation is among the omitted rows of a large file
+            found.append(_Operation(f_of(record), dict(record), record))
     return found
 
 
@@ -333,7 +328,7 @@ class _IgnoredField:
     def fits_time(self, named: bool) -> bool:
         if "time" in self._roles or "start" in self._roles:
             return False
-        records = self._fields.source.records[:SAMPLE_RECORDS]
+        records = self._fields.source.records
         times = [parse_timestamp(self._value(record)) for record in records]
         known = [time for time in times if time is not None]
         # A time field matters only if it contradicts the order of the lines.

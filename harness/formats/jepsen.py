@@ -13,7 +13,7 @@ import re
 import reprlib
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from decimal import Decimal
-from itertools import chain, islice
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -30,7 +30,7 @@ from harness.formats import (
     porcupine_records,
     scalars,
 )
-from harness.formats.fields import JEPSEN_EXCEPTION, SAMPLE_RECORDS, is_nemesis
+from harness.formats.fields import JEPSEN_EXCEPTION, is_nemesis
 from harness.formats.layout import NO_OPTIONS, FieldOptions, Record, RecordSource
 from harness.formats.text import check_line_lengths, decode_file_content, normalize_newlines
 from harness.history.compressed import read_decompressed
@@ -99,7 +99,7 @@ def flatten_nested_fields(source: RecordSource, options: FieldOptions) -> None:
 def _has_nested_fields(source: RecordSource, name: Any) -> bool:
     if type(name) is not str or name.lower() not in field_names.REQUESTS | field_names.RESPONSES:
         return False
-    objects = (record.get(name) for record in islice(source.records, SAMPLE_RECORDS))
+    objects = (record.get(name) for record in source.records)
     inner = {key for each in objects if type(each) is dict for key in each}
     return any(field_names.recognize_role(f"{name}.{key}") for key in inner)
 

@@ -94,6 +94,9 @@ class Layout(msgspec.Struct, kw_only=True):
             is never valid.
         final_reads: The invocation indices of the operations that the file marks as final.
         implies_nil_reads: Whether reads of nil are checked even without --nil-is-a-value.
+        has_concurrent_ties: Whether operations that share a timestamp were made concurrent.
+        has_one_time: Whether, in addition, all timestamps are equal. The history then has
+            positions in place of its times.
     """
 
     keyed: bool = False
@@ -106,6 +109,8 @@ class Layout(msgspec.Struct, kw_only=True):
     unchecked: list[str] = []
     final_reads: frozenset[int] = frozenset()
     implies_nil_reads: bool = False
+    has_concurrent_ties: bool = False
+    has_one_time: bool = False
 
 
 class ParsedHistory(NamedTuple):
@@ -131,7 +136,7 @@ class RecordSource(msgspec.Struct):
         decimal_comma: Whether times may have a comma in place of the decimal point.
         operations: Operation names by numeric code, if the file's structure implies them.
         unchecked: Features that the file records but the records omit, such as etcd's leases.
-        is_partial: Whether the records are only those that `record_shapes` selected.
+        is_partial: Whether the records are only a selection from a large file.
     """
 
     path: Path

@@ -13,6 +13,7 @@ import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from functools import cached_property
+from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, overload
 
@@ -21,7 +22,7 @@ import msgspec
 from harness.errors import HistoryError
 from harness.formats import field_names
 from harness.formats.completions import WRITE_OPERATIONS
-from harness.formats.fields import JEPSEN_EXCEPTION, JEPSEN_FIELDS, SAMPLE_RECORDS, FieldMap
+from harness.formats.fields import JEPSEN_EXCEPTION, JEPSEN_FIELDS, FieldMap
 from harness.formats.history_builder import SORTED_BY_TIME_NOTE, nil_reads_note, parse_process
 from harness.formats.layout import FieldOptions, Layout, RecordSource
 from harness.formats.records import INTERPRETED_OPERATIONS, add_fields_to_layout
@@ -29,7 +30,7 @@ from harness.formats.text import check_line_lengths
 from harness.formats.transactions import parse_plume_transaction
 from harness.history import NEMESIS, Op
 from harness.history.columns import Columns, freeze
-from harness.history.compressed import read_decompressed, strip_compression_suffix
+from harness.history.compressed import WholeLines, read_decompressed, strip_compression_suffix
 from harness.history.operations import Pair
 from harness.history.strict_bool import with_strict_bools
 from harness.inputs.files import BYTE_ORDER_MARKS
@@ -39,6 +40,9 @@ if TYPE_CHECKING:
     from typing_extensions import Buffer
 
 _NUMBERS: Final = {"call": "q", "ret": "q"}  # Array type codes; all other columns use `i`.
+# A large history is sampled in this many runs of consecutive operations, from its start to its end.
+SAMPLE_WINDOWS: Final = 8
+WINDOW_OPERATIONS: Final = 250
 _FIELDS: Final = ("time", "type", "process", "f", "value", "error")
 _json_decoder = msgspec.json.Decoder()
 
@@ -55,6 +59,15 @@ class Dialect(NamedTuple):
     own: bool = False
     edn: bool = False
     sessions: bool = False
+
+
+def sample_windows(operations: int) -> list[range]:
+    """Return the positions of a sample of operations; a single range if that covers them all."""
+    if operations <= SAMPLE_WINDOWS * WINDOW_OPERATIONS:
+        return [range(operations)]
+    last = operations - WINDOW_OPERATIONS
+    starts = (last * i // (SAMPLE_WINDOWS - 1) for i in range(SAMPLE_WINDOWS))
+    return [range(start, start + WINDOW_OPERATIONS) for start in starts]
 
 
 def _is_plain_field(name: str) -> bool:
@@ -193,16 +206,16 @@ class LazyEventHistory(LazyHistory):
         if not self or (others and self._fields is None):
             return None
         events: dict[int, bytes] = {}
-        for at in range(min(len(self), SAMPLE_RECORDS // 2 if others else 1)):
+        windows = sample_windows(len(self) if others else 1)
+        for at in chain.from_iterable(windows):
             call, ret, invoked, ended = self.text.operation(at)
             events |= {call: invoked} if ended is None else {call: invoked, ret: ended}
         records = [_json_decoder.decode(events[at]) for at in sorted(events)]
         layout = Layout(notes=[f"{path}: {SORTED_BY_TIME_NOTE}"] if self.text.is_sorted else [])
         layout.notes += nil_reads_note(path, self.text.nil_reads)
-        add_fields_to_layout(
-            FieldMap(RecordSource(path, records, [], found, with_strict_bools), FieldOptions()),
-            layout,
-        )
+        source = RecordSource(path, records, [], found, with_strict_bools)
+        source.is_partial = len(windows) > 1
+        add_fields_to_layout(FieldMap(source, FieldOptions()), layout)
         return layout
 
     @cached_property
@@ -332,7 +345,11 @@ def map_or_read(path: Path) -> tuple[Any, bool]:
         try:
             with path.open("rb") as file:
                 if path.stat().st_size and not file.read(4).startswith(BYTE_ORDER_MARKS):
-                    return mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ), True
+                    data = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
+                    if isinstance(path, WholeLines):
+                        length = data.rfind(b"\n") + 1
+                        data = mmap.mmap(file.fileno(), length, access=mmap.ACCESS_READ)
+                    return data, True
         except OSError as e:
             if e.errno == errno.ENOMEM:
                 raise MemoryError from e

@@ -288,8 +288,12 @@ class Row:
         is_kept = self.fields.source.is_table or self.fields.is_kafka  # `assign` takes a list
         return str(key) if type(key) in (list, dict) and not is_kept else key
 
-    def argument(self) -> Any:
-        """Return the operation's argument, or the steps of a transaction."""
+    def argument(self, invocation: Row | None = None) -> Any:
+        """Return the operation's argument, or the steps of a transaction.
+
+        Args:
+            invocation: If this row is a completion, the row that supplies an omitted `expected`.
+        """
         steps = self.value("steps")
         if steps is not None:
             if type(steps) is not list:
@@ -298,13 +302,23 @@ class Row:
                 return steps
             return [self._parse_step(step) for step in steps]
         value = self.value("value")
-        if (
-            "expected" in self.fields.roles
-            and normalize_word(self.f) == "cas"
-            and type(value) is not list
-        ):
-            return [self.value("expected"), value]
-        return value
+        if "expected" not in self.fields.roles:
+            return value
+        repeats_value = invocation is not None and value == invocation.value("value")
+        if invocation and repeats_value and value is not None and self.value("expected") is None:
+            return invocation.argument()
+        if normalize_word(self.f) != "cas":
+            return value
+        if type(value) is list and not self._states_expected_value():
+            return value  # [old, new]
+        if self.fields.has_keys_in_values and _is_pair(value):
+            return [value[0], [self.value("expected"), value[1]]]
+        return [self.value("expected"), value]
+
+    def _states_expected_value(self) -> bool:
+        """Return whether the row has `expected`. It may be nil if other rows use the field."""
+        has_field = not self.record.keys().isdisjoint(self.fields.roles["expected"])
+        return has_field and self.fields.has_expected_values
 
     def values(self, f: str, process: int | str, invocation: Row | None = None) -> tuple[Any, Any]:
         """Return the values of the operation's invocation and completion, as models expect them.
@@ -314,7 +328,7 @@ class Row:
                 argument.
         """
         fields, signature = self.fields, signature_of(self.fields.signatures, f)
-        argument, result = self.argument(), self.value("result")
+        argument, result = self.argument(invocation), self.value("result")
         if fields.is_kafka and fields.has_kafka_steps and fields.has_events and result is None:
             return argument, argument  # Jepsen's events already have the steps that models expect
         parts = self._parts(signature, argument, result, invocation)

@@ -40,6 +40,7 @@ class LazyRecordHistory(LazyEventHistory):
     def __init__(self, translation: _core.Translation, layout: Layout) -> None:
         super().__init__(_core.Text(translation), own=False)
         self._translation, self._layout = translation, layout
+        layout.has_one_time = layout.has_concurrent_ties and not self.text.is_timed
 
     def layout(self, path: Path) -> Layout:
         return self._layout
@@ -189,6 +190,7 @@ def _arrange(translation: _core.Translation, builder: HistoryBuilder, rows: Sequ
         has_harmless_error = any(row.error != event_error(row) for row in rows)
         if order is EventOrder.INTERVALS and (fields.is_kafka or has_harmless_error):
             raise _core.Unusual("the templates apply only to events that keep their order")
+    builder.has_concurrent_ties = order is EventOrder.INTERVALS
     translation.arrange(order, not fields.has_events, builder.fraction_exponent)
     if fields.is_kafka and translation.has_lanes:
         raise _core.Unusual("`events` has further rules for overlapping consumers")

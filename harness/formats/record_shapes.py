@@ -23,7 +23,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from harness.formats import field_names, jepsen, kafka, log_records, tables
-from harness.formats.fields import SAMPLE_RECORDS, FieldMap
+from harness.formats.fields import FieldMap
 from harness.formats.layout import ReaderOptions, Record, RecordSource
 from harness.formats.lazy_history import map_or_read
 from harness.formats.scalars import DURATION_PLACES, parse_timestamp
@@ -31,6 +31,7 @@ from harness.formats.text import HEAD_BYTES, LIST_IN_OBJECT, check_line_lengths
 from harness.history import NEMESIS
 from harness.native import _core
 
+HEAD_RECORDS: Final = 4000  # the first records, from which the roles are guessed before grouping
 # A shape costs Python as much as ten rows, so files with many shapes are read row by row.
 MIN_SHAPE_LIMIT: Final = 200
 BYTES_PER_SHAPE: Final = 1000
@@ -212,11 +213,11 @@ class ShapedFile:
 
     def _read_head(self) -> tuple[Rows, FieldMap]:
         """Read the rows whose contents decide the roles. Some rows are not records."""
-        count = SAMPLE_RECORDS
+        count = HEAD_RECORDS
         while True:
             rows = self.records.head(count)
             source = self._parse(rows)
-            if len(rows) < count or len(source.records) >= SAMPLE_RECORDS:
+            if len(rows) < count or len(source.records) >= HEAD_RECORDS:
                 return rows, self._map_fields(source)
             count *= 2
 
@@ -241,16 +242,10 @@ class ShapedFile:
     def _uses(self) -> list[Use]:
         fields = self.fields
         uses = dict.fromkeys(fields.ignored, Use.METADATA)
-        if self._needs_all_rows:
-            uses |= dict.fromkeys(fields.unrecognized, Use.UNRECOGNIZED)
+        uses |= dict.fromkeys(fields.unrecognized, Use.UNRECOGNIZED)
         for role, names in fields.roles.items():
             uses |= dict.fromkeys(names, _USE_BY_ROLE.get(role, Use.WORD))
         return [uses.get(name, Use.WORD) for name in self.records.names]
-
-    @property
-    def _needs_all_rows(self) -> bool:
-        """Whether the ordinary reader examines ignored fields in more than the first rows."""
-        return not self.fields.has_events or self.fields.is_log
 
     def _classify(self, head: Rows) -> list[Shape]:
         rows = {*head}
@@ -259,11 +254,16 @@ class ShapedFile:
             shapes, counts, examples = self.records.classify(
                 uses, [*self._words], _LITERAL_STEMS, self._is_plain, self.max_shapes
             )
+            is_partial = sum(counts) > len(head)
             if not rows.issuperset(examples):
                 rows.update(examples)
-                self.fields = self._map_fields(self._parse(sorted(rows)))
+                source = self._parse(sorted(rows))
+                source.is_partial = is_partial
+                self.fields = self._map_fields(source)
             source, names = self.fields.source, self.records.names
-            source.is_partial = sum(counts) > len(head) and not self.fields.has_events
+            source.is_partial = is_partial
+            if is_partial and self.fields.depends_on_all_records:
+                break
             if not {*source.names} <= {*names}:
                 break  # Python has rewritten the records, as it does for etcd
             if self._uses() == uses + [Use.WORD] * (len(names) - len(uses)):

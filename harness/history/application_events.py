@@ -32,6 +32,8 @@ class Epoch(msgspec.Struct, kw_only=True, omit_defaults=True):
         fork: The last offset of the parent's history that this epoch contains.
         began_empty: Whether the node had no data before the epoch's first write.
         has_whole_aof: Whether the process loaded all writes of the previous epoch from its AOF.
+        snapshot: Which snapshot of the previous epoch the process loaded, counted from 1; 0 for the
+            snapshot with which that epoch began, and None if it was not measured.
         is_final: Whether the final read went to this epoch.
     """
 
@@ -45,6 +47,7 @@ class Epoch(msgspec.Struct, kw_only=True, omit_defaults=True):
     fork: int | None = None
     began_empty: bool = False
     has_whole_aof: bool = False
+    snapshot: int | None = None
     is_final: bool = False
     aliases: tuple[str, ...] = ()
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import gzip
 import io
 import zlib
-from pathlib import Path
+from pathlib import Path, PosixPath
 from typing import IO, Final, cast
 
 import zstandard
@@ -16,6 +16,13 @@ from harness.inputs.files import BYTE_ORDER_MARKS, to_utf8
 SUFFIXES: Final = (".gz", ".zst")
 _MAGIC_NUMBERS: Final = {b"\x1f\x8b\x08": ".gz", b"\x28\xb5\x2f": ".zst"}
 CORRUPTION_ERRORS: Final = (EOFError, zlib.error, zstandard.ZstdError, UnicodeError)
+
+
+class WholeLines(PosixPath):
+    """The path of a file that `read_decompressed` returns without its unterminated last line.
+
+    The choice travels with the path, so that every reader of every format sees the same lines.
+    """
 
 
 def open_decompressed(path: Path) -> IO[bytes]:
@@ -63,7 +70,8 @@ def read_decompressed(path: Path) -> bytes:
     """Return a file's content, decompressed if necessary. Raises `HistoryError`."""
     try:
         with open_decompressed(path) as file:
-            return file.read()
+            data = file.read()
+        return data[: data.rfind(b"\n") + 1] if isinstance(path, WholeLines) else data
     except OSError as e:
         raise HistoryError(f"cannot read {path}: {e.strerror or e}") from e
     except CORRUPTION_ERRORS as e:

@@ -398,6 +398,7 @@ class ReplicasCompared(msgspec.Struct, frozen=True, kw_only=True):
         late_ms: The largest such delay.
         excused: The number of differences that each known bug of the server's version explains.
         early: How often a replica was also compared while clients were running.
+        brief: The number of differences at equal offsets that were not seen to persist.
         leaderless: `primary` is only the node with which the others were compared.
         since: When the wait for the nodes to converge began, in ns, if only a deadline ended it.
     """
@@ -419,6 +420,7 @@ class ReplicasCompared(msgspec.Struct, frozen=True, kw_only=True):
     late_ms: int = 0
     excused: dict[str, int] = {}
     early: int = 0
+    brief: int = 0
     leaderless: bool = False
     since: int | None = None
 

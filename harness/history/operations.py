@@ -26,12 +26,15 @@ class Position(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True,
         before: The replication offset just before the write; None if it was not measured.
         after: The replication offset just after the write; None if it was not measured.
         executed: Without offsets, the time at which MONITOR showed the write, in ns.
+        snapshots: Without offsets or an AOF, how many snapshots the process had begun before the
+            write; None if that was not measured.
     """
 
     epoch: int
     before: int | None = None
     after: int | None = None
     executed: int | None = None
+    snapshots: int | None = None
 
 
 class Op(msgspec.Struct, omit_defaults=True, gc=False):

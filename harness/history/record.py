@@ -360,6 +360,17 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
             follow_ups={purpose: hider.fields(each) for purpose, each in self.follow_ups.items()},
         )
 
+    def for_publication(self) -> RunRecord:
+        """Return the record for the job's summary, JUnit and the report, which others read.
+
+        No rule recognizes every secret, so these omit the values of an application's variables.
+        """
+        variables = SecretHider().variables(self.spec.application_variables)
+        if variables == self.spec.application_variables:
+            return self
+        spec = msgspec.structs.replace(self.spec, application_variables=variables)
+        return msgspec.structs.replace(self, spec=spec, command=spec.command())
+
     @property
     def whole_plan(self) -> Plan:
         """The run's faults and operations as a `Plan` that another run can execute."""

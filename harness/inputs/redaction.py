@@ -30,8 +30,19 @@ DRAIN_TIMEOUT_S: Final = 1.0
 # Checks read server logs and drivers' replies. A shorter secret, such as `error` or `1`, can occur
 # there by accident, and replacing it could change a verdict.
 MIN_CHARS_IN_EVIDENCE: Final = 6
+_REDACTED: Final = b"(redacted)"
+_MARK: Final = re.escape(_REDACTED)
 _SHORT_WORD: Final = r"[a-z]{1,8}|\d{1,8}"
 _WORD_START: Final = rb"(?:(?<![A-Za-z0-9])|(?<=%..)|(?<=\\x..)|(?<=\\[nrt]))"  # or after an escape
+# Addresses, in which a short secret such as `1` or `redis` occurs only by accident. A login ends
+# with `@`, and is no part of them.
+_ADDRESS: Final = (
+    rb"[a-z][a-z+]{0,15}(?=://)"  # the scheme of a URL
+    rb"|(?:(?<=://)|(?<=@))(?:[\w.-]{1,253}+|\[[0-9a-f:]+\])(?::\d+)?+"  # its host and port
+    rb"(?![^\s/]{0,999}@)"
+    rb"|\b(?:\d{1,3}(?:\.\d{1,3}){3}|localhost)(?::\d+)?"  # 127.0.0.1:6379
+    rb"|(?<![\w.-])[a-z][\w.-]{0,252}+(?=:\d{2,5}(?![\w@]))"  # the host of redis:6379
+)
 
 _active: list[Redactor] = []
 
@@ -59,7 +70,13 @@ class Redactor:
     def __call__(self, text: bytes) -> bytes:
         # Compiling the pattern of a long token is slow, and most output contains no secret.
         likely = frozenset(each for each in self.secrets if _may_contain(text, each))
-        return _pattern(likely).sub(b"(redacted)", text) if likely else text
+        short = frozenset(filter(_is_short, likely))
+        if likely - short:
+            text = _pattern(likely - short).sub(_REDACTED, text)
+        if short:
+            pattern = re.compile(b"(%b|%b)|%b" % (_ADDRESS, _MARK, _pattern(short).pattern))
+            text = pattern.sub(lambda found: found[1] or _REDACTED, text)
+        return text
 
     def for_evidence(self) -> Redactor:
         """Return the redactor for text that a check reads; see `MIN_CHARS_IN_EVIDENCE`."""
@@ -144,6 +161,11 @@ def redact_logs(folder: Path) -> None:
             text = path.read_bytes()
             if (redacted := redactor(text)) != text:
                 path.write_bytes(redacted)
+
+
+def _is_short(secret: str) -> bool:
+    is_brief = len(secret) < MIN_CHARS_IN_EVIDENCE and secret.isalnum()
+    return is_brief or re.fullmatch(_SHORT_WORD, secret) is not None
 
 
 def _may_contain(text: bytes, secret: str) -> bool:

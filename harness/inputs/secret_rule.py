@@ -1,9 +1,10 @@
 """The one rule that decides which parts of the user's options are secrets.
 
 A setting is a secret if its name says so, as in `DB_PASSWORD` or `tls-key-file-pass`. A secret can
-also be part of a value: the password of a URL or of an ACL rule, the new name of a command, or an
-argument in a command line. The rule prefers false positives, which only cost a question when the
-run is repeated.
+also be part of a value: the password of a URL or of an ACL rule, the new name of a command, an
+argument in a command line, or a token in a known format. The rule prefers false positives, which
+only cost a question when the run is repeated. Randomness alone makes no secret, because options
+also hold UUIDs and commit hashes.
 
 `harness.inputs.stored_secrets` keeps these parts out of stored options, and
 `harness.inputs.redaction` keeps them out of the output of programs.
@@ -26,12 +27,37 @@ VARIABLE_PREFIX: Final = "HARNESS_SECRET_"
 _SECRET_NAME: Final = (
     r"(password|passwd|passphrase|(?<!by)(?<!com)(?<!must-)pass|(?<!^)(?<!^old)pwd|secrets?|token"
     r"|credentials?|(?<!o)auth|authorization|(api|access|private|signing|encryption)-?key"
+    r"|(?<![a-z])(pw|pat)"  # REDIS_PW, GITHUB_PAT
+    r"|(?<![a-z])(master|jwt|hmac|stripe|app|licen[cs]e|account|admin|deploy)-key"  # JWT_KEY
     r"|hash-seed)\d*(-|$)"
+)
+# Any other key may be a key of the database, as in `QUEUE_KEY=jobs:2`, so its value decides.
+_KEY_NAME: Final = r".-key\d*$"  # MAILGUN_KEY
+_RANDOM_WORD: Final = r"(?=.*[A-Za-z]\d+[A-Za-z])[A-Za-z0-9][\w+/=-]{9,}"  # Zq81xLm4Tk
+# These words select a method, as in `--auth basic`. REDISCLI_AUTH, however, holds a password.
+_METHOD_NAME: Final = r"(?<!cli-)(?<![a-z])(auth|authorization)$"
+_METHOD: Final = (
+    r"(?i)basic|bearer|digest|plain|token|password|anonymous|oauth2?|oidc|jwt|ldap|iam|m?tls|sasl"
+    r"|kerberos|ntlm|trust|md5|scram-sha-\d+|required|optional|enabled|disabled"
+)
+_TOKEN_FORMATS: Final = (
+    r"[sr]k_(?:live|test)_\w{10,}|whsec_[\w+/=]{16,}",  # Stripe: sk_live_…
+    r"gh[pousr]_\w{20,}|github_pat_\w{20,}",  # GitHub: ghp_…
+    r"gl(?:pat|rt|dt)-[\w.-]{20,}",  # GitLab: glpat-…
+    r"(?:AKIA|ASIA)[A-Z0-9]{16}\b",  # AWS: AKIA…
+    r"AIza[\w-]{30,}",  # Google: AIza…
+    r"xox[abeprs]-[\w-]{10,}|(?<=hooks\.slack\.com/services/)[\w/]{20,}",  # Slack: xoxb-…
+    r"sk-[\w-]{20,}|hf_[A-Za-z0-9]{30,}",  # providers of language models: sk-…
+    r"npm_[A-Za-z0-9]{30,}|pypi-[\w-]{50,}",  # package registries: npm_…
+    r"SG\.[\w-]{16,}\.[\w-]{16,}",  # SendGrid: SG.….…
+    r"hv[sb]\.[\w-]{20,}",  # Vault: hvs.…
+    r"eyJ[\w-]{8,}\.[\w-]{4,}\.[\w-]+",  # a JSON Web Token: eyJ….….…
+    r"-----BEGIN [A-Z ]*PRIVATE KEY-----[^-]+-----END [A-Z ]*PRIVATE KEY-----",  # a PEM file
 )
 # The name describes a secret instead of holding one, as in `password-file` or `TOKEN_TTL`.
 _DESCRIPTIVE_NAME: Final = (
     r"^no-|-(file|path|dir|command|sock|stdin|id|name|user|username|url|uri|host|port|ttl|timeout"
-    r"|expiry|length|count|limit|ms|s|seconds|clients"
+    r"|expiry|length|count|limit|ms|s|seconds|clients|rate|interval|lifetime|header|scheme"
     r"|method|mode|type|enabled|required|prefix|size|db)$"
 )
 _SWITCH: Final = r"(?i)|\d{1,3}|yes|no|true|false|on|off|none"
@@ -49,13 +75,26 @@ _NAME_BEFORE: Final = (
 )
 _KEYWORD_BEFORE: Final = (
     r"(?:\b(?:redis|valkey)-(?:cli|benchmark)\b[^;|&\n]*?\s-a"
-    r"|(?i:\b(?:requirepass|(?:master|primary)auth|bearer)))\s+"
+    r"|(?i:\b(?:requirepass|(?:master|primary)auth|bearer))"
+    r"|(?i:\bauthorization: *(?:basic|token|apikey))"  # -H 'Authorization: Basic SECRET'
+    r"|(?i:\b(?:x-[\w-]*(?:key|token|secret)|private-token):))\s+"  # -H 'X-Api-Key: SECRET'
+)
+_PROGRAM_OPTION_BEFORE: Final = (
+    r"(?:\bsshpass(?: +-[^p\s]\S*)* +-p *"  # sshpass -p SECRET
+    r"|\b(?:mysql\w*|mariadb)\b[^;|&\n]*? -p"  # mysql -u app -pSECRET
+    r"|\b(?:mongosh|docker login)\b[^;|&\n]*? -p +)"  # docker login -p SECRET
+)
+# For example `curl -u app:SECRET` or `etcdctl --user 'root:SECRET'`. `{}` has the shell operators.
+_USER_AND_PASSWORD: Final = (
+    r"""\b(?:curl|etcdctl)\b[^;|&\n]*? (?:-u *|--user[ =]+)(['"])?[^\s:'"]+:"""
+    r"""(?!\$[({{A-Z])(?P<word>(?(1)(?:(?!\1).)+|[^\s'"{}]+))"""
 )
 _PRINTING_BEFORE: Final = r"""\b(?:echo(?: +-n)?|printf(?: +['"]?%s(?:\\n)?['"]?)?) +"""
 # A whole argument in quotes. Within single quotes, a shell writes a single quote as `'"'"'`.
 _QUOTED_FLAG: Final = r"""(['"])(?P<name>--[\w-]+)=(?P<word>(?:'"'"'|(?!\1).)+)\1"""
 # To redis-cli, a login without a colon is a password.
 _URL_LOGIN: Final = r"(?:://[^\s:/@]*:|\b(?:redis|valkey)s?://(?![^@]*:))(?P<word>{}+)@"
+_URL_TOKEN: Final = r"""\bhttps?://(?P<word>[^\s:/@'"?#]+)@"""  # https://SECRET@host
 _PASSWORD_NAME: Final = r"(?i)(password|requirepass|(?<!must)-pass|(master|primary)auth)$"
 _PASSWORD_IN_TEXT: Final = (
     r"://[^/@\s]*:[^@\s{$][^@\s/]*@|[?&]password=[^{$]|^--(sentinel-)?password\b(?!-command)"
@@ -72,8 +111,18 @@ class Span(NamedTuple):
 
 def is_secret_name(name: str) -> bool:
     """Return whether the whole value of a setting, flag or variable with this name is a secret."""
-    words = re.sub(r"(?<=[a-z])(?=[A-Z])|[_.]", "-", name.lstrip("-")).lower()
+    words = _words_of(name)
     return bool(re.search(_SECRET_NAME, words)) and not re.search(_DESCRIPTIVE_NAME, words)
+
+
+def _words_of(name: str) -> str:
+    return re.sub(r"(?<=[a-z])(?=[A-Z])|[_.]", "-", name.lstrip("-")).lower()
+
+
+def _is_secret_value(name: str, value: str) -> bool:
+    if is_secret_name(name):
+        return not (re.search(_METHOD_NAME, _words_of(name)) and re.fullmatch(_METHOD, value))
+    return bool(re.search(_KEY_NAME, _words_of(name)) and re.fullmatch(_RANDOM_WORD, value))
 
 
 def is_acl_password(rule: str) -> bool:
@@ -94,7 +143,7 @@ def is_password(name: str, value: str) -> bool:
 
 def secrets_in_setting(name: str, value: str) -> list[Span]:
     """Return the secrets in the value of a setting, such as `--option NAME=VALUE`."""
-    if is_secret_name(name):
+    if _is_secret_value(name, value):
         return _without_references(value, [Span(0, len(value))])
     spans = [*_matched_words(_URL_LOGIN.format(r"\S"), value), *_command_spans(value, ";&")]
     if name.lower() == "user":
@@ -144,7 +193,11 @@ def secrets_in_environment(variables: Mapping[str, str]) -> list[str]:
 
 def _command_spans(command: str, operators: str) -> Iterator[Span]:
     yield from _matched_words(_URL_LOGIN.format(r"""[^\s'";]"""), command)
+    yield from _matched_words(_URL_TOKEN, command)
+    yield from _matched_words(rf"(?<![A-Za-z0-9])(?P<word>{'|'.join(_TOKEN_FORMATS)})", command)
+    yield from _matched_words(_USER_AND_PASSWORD.format(operators), command)
     yield from _matched_words(_QUOTED_FLAG, command)
+    yield from _literal_words(_PROGRAM_OPTION_BEFORE, command, operators)
     yield from _literal_words(_KEYWORD_BEFORE, command, operators)
     yield from _literal_words(_NAME_BEFORE, command, operators)
 
@@ -163,7 +216,7 @@ def _matched_words(pattern: str, text: str) -> Iterator[Span]:
     """Yield the group `word` of each match, without the quotes that enclose it."""
     for match in re.finditer(pattern, text):
         name = match.groupdict().get("name")
-        if name is None or is_secret_name(name):
+        if name is None or _is_secret_value(name, match["word"].strip("'\"")):
             start, end = match.span("word")
             is_quoted = re.fullmatch(r"""'[^']*'|"[^"]*\"""", match["word"])
             yield Span(start + 1, end - 1) if is_quoted else Span(start, end)

@@ -39,6 +39,9 @@ COMMAND_FIELDS: Final = {
 }
 FAULT_COMMAND: Final = "--fault-command"
 PLACEHOLDER: Final = rf"\$\{{({VARIABLE_PREFIX}\w+)\}}"
+# The parts of a template besides its placeholders: a URL's scheme, the name of a parameter,
+# punctuation, and words that are too short for a secret, such as the number of a database.
+_TEMPLATE_PART: Final = r"\$?\{[\w.]+\}|[a-z+]+(?=://)|\w+(?==)|\w{1,3}\b|[^\w{}]"
 
 
 class SecretHider:
@@ -59,6 +62,13 @@ class SecretHider:
 
     def settings(self, values: Mapping[str, str]) -> dict[str, str]:
         return {name: self.setting(name, value) for name, value in values.items()}
+
+    def variables(self, values: Mapping[str, str]) -> dict[str, str]:
+        """Return an application's variables, with a placeholder for each value but a template."""
+        return {
+            name: value if is_template(value) else f"${{{self._variable_for(name, value)}}}"
+            for name, value in values.items()
+        }
 
     def command(self, name: str, text: str) -> str:
         """Return a command line without its secrets. `name` is its option or its fault."""
@@ -119,6 +129,12 @@ class SecretHider:
         first = VARIABLE_PREFIX + re.sub(r"[^A-Z0-9]+", "_", name.upper()).strip("_")
         candidates = itertools.chain([first], (f"{first}_{n}" for n in itertools.count(2)))
         return next(each for each in candidates if self.secrets.setdefault(each, secret) == secret)
+
+
+def is_template(value: str) -> bool:
+    """Return whether a variable's value is empty or built from placeholders, like `{url}/1`."""
+    parts = re.findall(_TEMPLATE_PART, value)
+    return "".join(parts) == value and (not value or any(part[-1] == "}" for part in parts))
 
 
 def exported_secrets() -> dict[str, str]:

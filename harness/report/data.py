@@ -199,6 +199,7 @@ def document(
         keys_of: Returns the keys that an operation uses.
         folder: The run's folder. Without it, the report has no logs.
     """
+    record = record.for_publication()
     if results.headline is None:  # an earlier release of the harness stored no headline
         results = with_headlines(results, recorded)
     summary = summarize(record, results)

@@ -44,7 +44,8 @@ def test_each_variant_meets_each_fault_on_the_same_schedule(capsys):
     specs = [each for each in specs if each.get("nodes") != 1]
     cells = [(each["variant"], each["nemesis"]) for each in specs]
     assert sorted(cells) == sorted(itertools.product(VARIANTS, FAULTS))
-    assert {(each["hold_s"], each["rest_s"], each["seed"]) for each in specs} == {(18, 4, 1)}
+    schedules = {(e["nemesis"] == "power-all", e["hold_s"], e["rest_s"], e["seed"]) for e in specs}
+    assert schedules == {(False, 18, 4, 1), (True, 1, 7, 1)}
     assert {each["variant"] for each in specs if not each.get("config")} == {"MemoryDB"}
     synced = {e["variant"] for e in specs if e.get("options", {}).items() >= DURABLE.items()}
     assert synced == {FSYNC, "all remedies"}

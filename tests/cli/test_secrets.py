@@ -116,6 +116,18 @@ def assert_no_secret_is_stored(folder, command, options):
     assert files_with_a_secret(folder) == []
 
 
+@pytest.mark.real
+@pytest.mark.usefixtures("redis_server")
+def test_published_outputs_show_only_the_templates_among_variables(tmp_path):
+    options = ["--nodes", "1", "--application", "false", "--application-must-pass"]
+    options += [f"--application-variable={each}" for each in (f"ODD={CANARY}", "CACHE={url}/1")]
+    done = harness(tmp_path, *COMMANDS["run"], *options)
+    assert done.returncode == 1, done.stdout + done.stderr
+    for path in "junit.xml", "summary.md", "results/latest/report.html":
+        text = (tmp_path / path).read_text()
+        assert ("ODD=" in text, "CACHE={url}/1" in text, CANARY in text) == (True, True, False)
+
+
 @pytest.fixture
 def folders(tmp_path):
     for name in ("inputs", "outputs"):

@@ -14,6 +14,7 @@ import pytest
 from redis.crc import key_slot
 
 from harness.checkers import consistency, convergence, isolation, model_names
+from harness.checkers.isolation.levels import DATA
 from harness.topology import slot_of
 from targets.memorydb_py.deployment import SERVER_IMPORTS
 
@@ -114,5 +115,7 @@ def test_the_reference_computes_the_same_slots_as_redis_py() -> None:
 
 def test_the_model_names_match_the_checkers() -> None:
     assert tuple(isolation.LEVELS) == model_names.ISOLATION_LEVELS
+    ordered = {name for name, level in isolation.LEVELS.items() if level.kinds & ~DATA}
+    assert isolation.LEVELS.keys() - ordered == {*model_names.UNORDERED_LEVELS}
     assert tuple(consistency.MODELS) == model_names.CONSISTENCY_MODELS
     assert tuple(convergence.MODELS) == model_names.CONVERGENT_MODELS

@@ -235,7 +235,7 @@ def test_key_value_text_format_is_checked(
             "a.edn:1: expected an operation with :type invoke, ok, fail or info",
         ),
         ("a.edn", "\n[1 2", "a.edn:2: invalid EDN"),
-        ("a.json", '{"type":"invoke","process":0}\n{"type"', "a.json:2: invalid JSON"),
+        ("a.json", '{"type":"invoke","process":0}\n{"type"\n', "a.json:2: invalid JSON"),
         # Python 3.14 limits nesting only by the size of the stack.
         ("a.json", "[" * 500_000, "a.json: values are nested too deeply"),
         ("a.edn", "[" * 20_000, "a.edn:1: invalid EDN: values are nested more than 200 levels"),

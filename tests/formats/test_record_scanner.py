@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from harness.checkers.history_files import loading
 from harness.checkers.history_files.check import HistoryFileOptions, HistoryUnderCheck, check_file
 from harness.errors import UsageError
-from harness.formats import fields, ignored_fields, lazy_history, record_shapes
+from harness.formats import record_shapes
 from harness.formats.layout import FieldOptions
 from harness.history.columns import columns_of
 from tests.support.event_files import (
@@ -30,8 +30,7 @@ LOG = HistoryFileOptions(model="log")
 @pytest.fixture(autouse=True)
 def small_files_count_as_large(monkeypatch):
     monkeypatch.setattr(loading, "MIN_SCANNED_RECORD_BYTES", 0)
-    for module in (fields, ignored_fields, lazy_history, record_shapes):
-        monkeypatch.setattr(module, "SAMPLE_RECORDS", 10)
+    monkeypatch.setattr(record_shapes, "HEAD_RECORDS", 10)
 
 
 def is_scanned(path, how=REGISTER):

@@ -24,6 +24,10 @@ SETTINGS = [
     ("DATABASE_URL", "postgres://app:@@db/shop"),
     ("DSN", "host=db password=@ user=app"),
     ("loadmodule", "module.so --api-key @"),
+    ("STRIPE_KEY", "@"),
+    ("REDIS_PW", "@"),
+    ("JWT_KEY", "@"),
+    ("RAILS_MASTER_KEY", "@"),
 ]
 COMMANDS = [
     "redis-cli -h db -a @ client pause 100",
@@ -34,6 +38,14 @@ COMMANDS = [
     "redis-cli -u redis://@@db ping",
     "redis-cli config set requirepass @",
     "curl -H 'Authorization: Bearer @' db",
+    "curl -H 'Authorization: Basic @' db",
+    "curl -H 'X-Api-Key: @' db",
+    "curl -s -u app:@ db",
+    "curl --user 'app:@' db",
+    "etcdctl --user=root:@ get a",
+    "sshpass -p @ ssh db true",
+    "mysql -u app -p@ shop",
+    "docker login -u app -p @",
 ]
 
 
@@ -92,6 +104,11 @@ def test_other_names(name):
         "./app --password $(cat file) --token={password} --auth --verbose",
         "ls -a /tmp; curl http://db:8080/stop; ssh root@db true",
         "redis-cli -u redis://app:${REDIS_PASSWORD}@db",
+        'curl -u "app:$PASSWORD" db; curl -u app:${PASSWORD} db; sshpass -e ssh -p 2222 db',
+        "./app --auth basic --token-rate 5000 --queue-key jobs:high --cache-key user-profile-2",
+        "./app --id 3f2b8c1e-9d4a-4e7b-8a6c-2f1e0d9c8b7a",
+        "./app --commit 9fceb02d0ae598e95dc970b74767f19372d61af8",
+        "docker run --user app:staff -p 6379:6379 task-runner-for-the-nightly-jobs",
     ],
 )
 def test_a_reference_to_a_secret_stays(command):
@@ -206,3 +223,62 @@ def test_a_crash_is_found_in_the_original_log_and_redacted_before_it_is_shortene
     with redacting(Redactor("panicked", "ZqZqZqZqZqZq")):
         (crash,) = find_crashes("n1", log, code=None, exited=False, patterns=["panicked"])
     assert "Zq" not in crash.quote + crash.cause
+
+
+# The bodies are built here, so that no scanner takes this file for a leak.
+@pytest.mark.parametrize(
+    "template",
+    [
+        *("sk_live_@", "whsec_@", "ghp_@", "github_pat_@", "glpat-@", "AIza@", "xoxb-@", "sk-@"),
+        *("hf_@", "npm_@", "pypi-@@", "SG.@.@", "hvs.@", "eyJ@.@.@", "AKIA" + "ZQ7" * 5 + "A"),
+        "-----BEGIN PRIVATE KEY-----\n@\n-----END PRIVATE KEY-----",
+    ],
+)
+def test_a_token_of_a_known_format_is_hidden_under_any_name(template):
+    token, hider = template.replace("@", "Zq7" * 12), SecretHider()
+    assert hider.setting("ANY", f"a {token} b") == "a ${HARNESS_SECRET_ANY} b"
+    assert hider.command("run", f"./app '{token}'") == "./app '${HARNESS_SECRET_RUN}'"
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "is_secret"),
+    [
+        ("MAILGUN_KEY", "Zq81xLm4Tk", True),
+        ("QUEUE_KEY", "jobs:high", False),
+        ("REPOSITORY", "https://Zq81xLm4Tk@db/shop", True),
+        ("REPOSITORY", "https://db/shop@main", False),
+        ("AUTH", "basic", False),
+        ("AUTH", "Zq81xLm4Tk", True),
+        ("REDISCLI_AUTH", "basic", True),
+        ("masterauth", "basic", True),
+    ],
+)
+def test_the_value_decides_where_a_name_is_ambiguous(name, value, is_secret):
+    assert (SecretHider().setting(name, value) != value) is is_secret
+
+
+@pytest.mark.parametrize(
+    ("value", "is_shown"),
+    [
+        ("{url}", True),
+        ("redis://{host}:{port}/12?protocol=3", True),
+        ("${HARNESS_SECRET_MINE}", True),
+        ("", True),
+        ("on", False),
+        ("anything", False),
+        ("{url}?signature=anything", False),
+        ('{{"a": 1}}', False),
+    ],
+)
+def test_only_a_template_is_published(value, is_shown):
+    expected = value if is_shown else "${HARNESS_SECRET_A}"
+    assert SecretHider().variables({"A": value}) == {"A": expected}
+
+
+@pytest.mark.parametrize("password", ["1", "0", "127", "6379", "redis", "db", "n1", "d"])
+def test_a_short_password_leaves_addresses_whole(password):
+    addresses = "127.0.0.1:6379 localhost:6379 redis:7000 n1:7000 redis://db:6379/"
+    redactor = Redactor(password)
+    assert redactor.redact_text(addresses) == addresses
+    for form in ("redis://:{}@db:6379", "redis://{}@127.0.0.1", "x:{}@db", "pin:{} ", "-x {}"):
+        assert redactor.redact_text(form.format(password)) == form.format("(redacted)")

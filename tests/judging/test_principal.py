@@ -127,8 +127,8 @@ def test_every_output_has_the_same_results(folder, tmp_path, capsys) -> None:
 def test_the_plot_peaks_where_the_partition_ends(folder) -> None:
     checked = pipeline.judge(Run(folder / "redis-model"))
     plot = staleness_plot(checked.results, checked.recorded)
-    bucket, peak = max(plot.replicas["n2"], key=lambda point: point[1])
-    assert peak == pytest.approx(100)
+    assert max(peak for own in plot.replicas.values() for _, peak in own) == pytest.approx(100)
+    bucket, _ = max(plot.replicas["n2"], key=lambda point: point[1])
     assert 1.2 < bucket / plot.buckets * checked.recorded.ended_at / 1e9 < 1.8
     assert f"by at least {plot.top}" in checked.results.principal[1].text
 

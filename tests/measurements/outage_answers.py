@@ -145,7 +145,10 @@ def availability(cluster, run):
         assert least - rounding_s <= reported_s <= most + rounding_s, name
         if scenario.pacing == "steady":
             true_s = sum(min(each.until, scenario.duration) - each.since for each in spans)
-            assert abs(reported_s - true_s) <= len(spans) * _resolution_s(scenario), name
+            # While two primaries acknowledge, the stale one's clients see brief outages.
+            split_s = sum(max(0, each.stops - each.resumes) for each in incidents)
+            error_s, brief_s = len(spans) * _resolution_s(scenario), split_s * ("kept" in name)
+            assert true_s - error_s <= reported_s <= true_s + brief_s + error_s, name
         if least:
             yield name
     if evidence["kept_write_available"] < evidence["write_available"] < evidence["read_available"]:

@@ -29,6 +29,7 @@ HOMONYMS = [
     ("history/remedies.py", "partition", "the purpose of a follow-up run"),
     ("history/sentences.py", "command", "a field of an injection's details"),
     ("judging/long_computations.py", "damage", "the id of a check"),
+    ("judging/occasions.py", "failover", "the name of an occasion"),
     ("judging/selection.py", "damage", "the id of a check"),
 ]
 

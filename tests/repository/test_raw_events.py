@@ -14,6 +14,7 @@ EXCEPTIONS = {
     "harness/compat/report.py": "reproduces an earlier release's list of events",
     "harness/nemesis/nemesis.py": "executes the operations that become fault events",
     "harness/report/event_tables.py": "omits fault events from the table of other events",
+    "harness/running/execution/failover_overtime.py": "schedules faults until a failover occurs",
     "harness/running/execution/overtime.py": "counts effective faults while it schedules more",
     "harness/running/execution/progress.py": "follows a run before it has a complete history",
     "harness/running/execution/request_schedule.py": "stops scheduling after a failed request",

@@ -144,7 +144,7 @@ def test_attached_servers_are_not_sampled(owned: bool) -> None:
     assert (workload.replica_read() is not None) == owned
 
 
-def test_an_invented_value_is_shown_even_without_a_promise(
+def test_an_invented_value_is_invalid_even_without_a_promise(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     break_replica_reads(monkeypatch, lambda values: b"987654321")
@@ -153,10 +153,8 @@ def test_an_invented_value_is_shown_even_without_a_promise(
     promises = [each for each in record.asked.promises if not each.startswith("replica-")]
     run.write_record(replace(record, asked=replace(record.asked, promises=promises)))
     results = pipeline.judge(run).results
-    assert results.claims["node-values"].judged is False
-    (replica_reads,) = (each for each in results.principal if each.label == "Replica reads")
-    assert replica_reads.valid is False
-    assert "not guaranteed on replicas" in replica_reads.text
+    assert results.valid is results.claims["node-values"].valid is False
+    assert results.claims["converged"].judged is False
 
 
 def test_a_replica_is_not_blamed_for_the_primarys_wrong_error(tmp_path: Path) -> None:

@@ -9,21 +9,24 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
 
 from harness.checkers.budget import BudgetExceeded, Meter, enforce_limits
-from harness.checkers.history_files import initial_values
+from harness.checkers.history_files import initial_values, truncated_files
 from harness.checkers.history_files.likely_causes import likely_cause
 from harness.checkers.history_files.loading import HistoryFileOptions, HistoryUnderCheck
 from harness.checkers.history_files.named_models import (
     MODEL_ERRORS,
 )
 from harness.checkers.model_names import (
+    ALL_MODELS,
     CONVERGENT_MODELS,
     LOG_MODELS,
+    UNORDERED_LEVELS,
     WEAK_MODELS,
 )
 from harness.checkers.verdict import UNKNOWN, Verdict
@@ -81,8 +84,48 @@ def check_subject(
 ) -> FileCheckResult:
     """Apply `check` to a file. Raises `UsageError`.
 
-    The verdict becomes unknown if another plausible interpretation of the file would change it.
+    The verdict becomes unknown if another plausible interpretation of the file would change it, or
+    if a pass rests on timestamps that order too little.
     """
+    run = partial(_check_interpretations, check=check)
+    try:
+        lines = subject.incomplete_last_lines()
+    except HistoryError as e:
+        raise UsageError(str(e)) from e
+    except MemoryError:
+        lines = []  # reading the file fails in the same way, and that failure has a verdict
+    return _with_tied_times(truncated_files.check(subject, lines, run) if lines else run(subject))
+
+
+def _with_tied_times(result: FileCheckResult) -> FileCheckResult:
+    """Warn if equal timestamps weaken a pass, and withhold it if they hide most of the order."""
+    subject = result.subject
+    if subject is None or not _passed_a_model_with_order(subject.how.model, result.verdict):
+        return result
+    if (ties := subject.tied_times) is None:
+        return result
+    verdict = result.verdict
+    if ties.unordered_share is not None and verdict.valid is True:
+        why = (
+            f"not decided: no violation was found, but equal timestamps leave "
+            f"{ties.unordered_share:.0%} of the pairs of operations on a key unordered; record "
+            "times with a finer resolution"
+        )
+        verdict = Verdict(valid=UNKNOWN, why=why, reasons=(Reason.INSUFFICIENT_EVIDENCE,))
+    warnings = [*result.warnings, f"{subject.file}: {ties.warning}"]
+    return dataclasses.replace(result, verdict=verdict, warnings=warnings)
+
+
+def _passed_a_model_with_order(model: str, verdict: Verdict) -> bool:
+    """Return whether a model holds that depends on the order in real time or within a process."""
+    if model == ALL_MODELS and verdict.evidence.get("holds"):
+        return True
+    return verdict.valid is True and model not in UNORDERED_LEVELS
+
+
+def _check_interpretations(
+    subject: HistoryUnderCheck, check: Callable[[HistoryUnderCheck], Verdict]
+) -> FileCheckResult:
     try:
         checked = _check_once(subject, check)
     except UsageError as e:
@@ -92,6 +135,8 @@ def check_subject(
     if verdict.valid == UNKNOWN:
         verdict.why += mapping_hint(layout.unrecognized)
         return checked
+    if subject.is_variant:
+        return checked  # its operations are no longer those of the file
     relevant = [each for each in layout.alternatives if each.affects_valid or not verdict.valid]
     reason = layout.unproven if verdict.valid is False else None
     if verdict.valid and layout.unchecked:
@@ -104,7 +149,7 @@ def check_subject(
             tried >= MAX_ALTERNATIVES or _changes_verdict(subject, check, alternative, verdict)
         ):
             if alternative.is_provisional:
-                return check_subject(subject.without_shortcuts(), check)
+                return _check_interpretations(subject.without_shortcuts(), check)
             reason = alternative.reason
     if reason is None:
         return checked

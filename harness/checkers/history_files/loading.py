@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from harness import formats
-from harness.checkers.history_files import sufficient_data, synonyms
+from harness.checkers.history_files import sufficient_data, synonyms, tied_times
 from harness.checkers.history_files.named_models import declarations
 from harness.checkers.model_names import (
     CONSISTENCY_MODELS,
@@ -24,7 +24,7 @@ from harness.checkers.model_names import (
 )
 from harness.checkers.verdict import Verdict
 from harness.errors import UsageError
-from harness.formats import Format, export_marks, layout
+from harness.formats import Format, export_marks, last_lines, layout
 from harness.formats.completions import WRITE_OPERATIONS
 from harness.formats.layout import NO_OPTIONS, FieldOptions, Layout
 from harness.formats.lazy_history import LazyEventHistory, LazyHistory, scan
@@ -32,7 +32,7 @@ from harness.formats.missing_results import may_lack_results
 from harness.formats.native_jsonl import is_in_run
 from harness.formats.text import read_head
 from harness.history.columns import Columns, freeze
-from harness.history.compressed import read_decompressed
+from harness.history.compressed import WholeLines, read_decompressed
 from harness.history.operations import History, Op, Pair
 from harness.history.recorded import Recorded
 from harness.models.initial import PerKey
@@ -206,6 +206,18 @@ class HistoryUnderCheck:
         other.scanned = other._cached = other._parser.scanned_records = None
         return other
 
+    def incomplete_last_lines(self) -> list[last_lines.LastLine]:
+        """Return the files' last lines that are, or may be, incomplete. Raises `HistoryError`."""
+        if self.ours or not self.can_be_read_again:
+            return []  # the reader of a run's history drops such a line itself
+        found = map(last_lines.find_incomplete, self._files, self._formats)
+        return [line for line in found if line is not None]
+
+    def without_last_lines(self, files: Collection[Path]) -> HistoryUnderCheck:
+        """Return a new subject, which ignores the unterminated last line of each of `files`."""
+        first, *others = (WholeLines(file) if file in files else file for file in self._files)
+        return HistoryUnderCheck(first, dataclasses.replace(self.how, merge=others))
+
     @property
     def known_layout(self) -> Layout:
         """The structure of the file; empty until the file has been read, or found in the cache."""
@@ -327,6 +339,7 @@ class HistoryUnderCheck:
         return [
             self._formats[0].about,
             str(self.file),
+            isinstance(self.file, WholeLines),
             self.ours,
             how.independent,
             how.nil_is_a_value,
@@ -345,7 +358,7 @@ class HistoryUnderCheck:
             # its reads observed any.
             return False
         self.require_written_values()
-        return self.has_observation
+        return self.has_observation and self.tied_times is None
 
     @cached_property
     def _cached(self) -> Columns | None:
@@ -387,6 +400,13 @@ class HistoryUnderCheck:
         nil_counts = self.ours or self.how.nil_is_a_value
         keyed = self.ours or self._is_known_keyed
         return sufficient_data.has_observation(self.pairs, keyed=keyed, nil_counts=nil_counts)
+
+    @cached_property
+    def tied_times(self) -> tied_times.TiedTimes | None:
+        """The effect of equal timestamps, or None if they hide little of the order."""
+        if self._is_only_cached or not self.layout.has_concurrent_ties:
+            return None  # a history with such ties is never cached
+        return tied_times.measure(self.pairs, self.layout, keyed=self._is_known_keyed)
 
     @property
     def _is_known_keyed(self) -> bool:

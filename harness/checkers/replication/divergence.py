@@ -49,6 +49,7 @@ class _Totals(NamedTuple):
     replicas: list[str]
     rounds: int
     comparisons_during_run: int
+    brief_differences: int
     excused_by_bug: Counter[str]
 
     @classmethod
@@ -59,6 +60,7 @@ class _Totals(NamedTuple):
             replicas=sorted({name for shard in shards for name in shard.replicas}),
             rounds=max(shard.looks for shard in shards),
             comparisons_during_run=sum(shard.early for shard in shards),
+            brief_differences=sum(shard.brief for shard in shards),
             excused_by_bug=sum((Counter(shard.excused) for shard in shards), Counter[str]()),
         )
 
@@ -72,6 +74,8 @@ class _Totals(NamedTuple):
         }
         if self.comparisons_during_run:
             evidence["early"] = self.comparisons_during_run
+        if self.brief_differences:
+            evidence["brief_differences"] = self.brief_differences
         if self.excused_by_bug:
             evidence["known_bugs"] = dict(self.excused_by_bug)
         return evidence
@@ -143,6 +147,11 @@ def _matching_verdict(shards: Sequence[ReplicasCompared], totals: _Totals) -> Ve
         why += (
             f", and in {format_count(totals.comparisons_during_run, 'comparison')} during the run"
         )
+    if totals.brief_differences:
+        why += (
+            f"; {format_count(totals.brief_differences, 'difference')} at equal replication "
+            "offsets did not persist, as if replicas cached their reads"
+        )
     if excused:
         why += f"; known differences of this version are excused: {', '.join(sorted(excused))}"
     late = sum(shard.late for shard in shards)
@@ -156,7 +165,10 @@ def _matching_verdict(shards: Sequence[ReplicasCompared], totals: _Totals) -> Ve
         valid=True,
         evidence={**totals.evidence(), "late": late},
         why=why,
-        exemptions=exempt(Excuse.KNOWN_BUG, "violated", len(excused), "known bug"),
+        exemptions=(
+            *exempt(Excuse.KNOWN_BUG, "violated", len(excused), "known bug"),
+            *exempt(Excuse.REPLICA, "unchecked", totals.brief_differences, "brief difference"),
+        ),
     )
 
 

@@ -49,7 +49,8 @@ def sampled_read_checkers(recorded: Recorded, *, promised: bool) -> dict[str, Ch
         return {}
     nodes = sorted({read.node for read in sampled_reads(recorded) if read.final})
     return {
-        "node-values": _RequiredIfPromised(SampledValues(), promised=promised),
+        # No kind of replication, however weak, allows a value that nobody wrote.
+        "node-values": _RequiredIfPromised(SampledValues(), promised=True),
         "converged": _RequiredIfPromised(SampledConvergence(nodes), promised=promised),
         "staleness": SampledStaleness(),
     }

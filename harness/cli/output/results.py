@@ -226,12 +226,14 @@ class Outputs:
         summary = summarize(record, results)
         self.finished.append(outcome)
         self._checked_runs.append(_CheckedRun(results, folder, record, summary))
+        public = record.for_publication()
+        public_summary = summary if public is record else summarize(public, results)
         properties = {
             "seed": str(spec.seed),
             "verdict": summary.verdict,
             "report": report,
             "outcome": summary.outcome,
-            "again": record.command,
+            "again": public.command,
             "version": record.target.version,
             "faults": label_faults(spec.faults, results.tested),
             "required": describe_requirements(results),
@@ -249,16 +251,16 @@ class Outputs:
             seconds=run.seconds,
             forgiven=outcome.known,
             allow_unknown=self.gate.allow_unknown,
-            summary=summary,
+            summary=public_summary,
         )
         self._write_junit()
         is_clean = results.valid is True and (application is None or application.valid is True)
         row = Row(
             name=run.name,
             seed=spec.seed,
-            summary=summary,
+            summary=public_summary,
             report=report,
-            again="" if is_clean and outcome.code == PASSED else record.command,
+            again="" if is_clean and outcome.code == PASSED else public.command,
             application=application,
             notes=[*_weakened_fault_notes(spec.faults, results), *outcome.notes],
             simulation=results.simulation or "",

@@ -3,7 +3,8 @@
 A resynchronization or a later write hides a difference from the final comparison. But plain reads
 differ whenever a write is in flight, so they only select the suspect keys. A suspect key is then
 read in one pipeline that begins and ends with the node's replication ID and offset. Two nodes that
-stayed at the same position have applied the same writes, so a difference between them is a bug.
+stayed at the same position have applied the same writes. A replica may still serve reads from a
+cache, so a difference is a bug once it has persisted for as long as in the final comparison.
 """
 
 from __future__ import annotations
@@ -20,6 +21,8 @@ from msgspec.structs import replace
 from harness.history.events import Difference, ReplicasCompared
 from harness.redis.info import parse_info_fields
 from harness.redis.probes.replica_data import (
+    ROUND_INTERVAL_S,
+    STABLE_ROUNDS,
     ConnectionFactory,
     NodeReader,
     Scope,
@@ -37,6 +40,7 @@ MAX_FAULT_DELAY_S: Final = 0.1
 SAMPLE_SIZE: Final = 40  # this many of the newest keys, and as many older keys in rotation
 MAX_ATTEMPTS: Final = 6  # to read two nodes at the same position
 CONFIRMATIONS: Final = 2  # because a clock that jumps during one read can hide a key
+MIN_PERSISTENCE_NS: Final = (STABLE_ROUNDS - 1) * ROUND_INTERVAL_S * 1e9
 
 _POSITION: Final = ("INFO", "replication")
 
@@ -85,8 +89,36 @@ def _position(info: Any) -> str | None:
 
 @dataclass
 class _ShardResults:
+    """The comparisons of a shard. The mappings are by replica and key.
+
+    Attributes:
+        differences: The first sighting of each difference that has persisted.
+        pending: The distinct sightings of each key that has differed in every comparison since.
+        brief: The number of differences that disappeared.
+    """
+
     comparisons: int = 0
     differences: dict[tuple[str, str], Difference] = field(default_factory=dict)
+    pending: dict[tuple[str, str], list[Difference]] = field(default_factory=dict)
+    brief: int = 0
+
+    def add(self, sighting: Difference) -> None:
+        """Record a difference at equal positions. A cache would not repeat it much later."""
+        name = sighting.node, sighting.key
+        earlier = self.pending.setdefault(name, [])
+        same = next((e for e in earlier if replace(e, time=sighting.time) == sighting), None)
+        if same is None:
+            earlier.append(sighting)
+        elif (sighting.time or 0) - (same.time or 0) >= MIN_PERSISTENCE_NS:
+            self.differences[name] = self.pending.pop(name)[0]
+
+    def forget_others(self, replica: str, suspects: Sequence[StateDifference]) -> None:
+        """Forget the pending differences of a replica whose keys match the primary again."""
+        keys = {each.key for each in suspects}
+        for node, key in list(self.pending):
+            if node == replica and key not in keys:
+                del self.pending[node, key]
+                self.brief += 1
 
 
 class ReplicaMonitor:
@@ -146,11 +178,17 @@ class ReplicaMonitor:
         """Return a shard's final comparison, together with the earlier comparisons."""
         results = self._results.get(shard.name, _ShardResults())
         # The first sighting of a difference is the closest to the command that caused it.
-        later = [d for d in final.differences if (d.node, d.key) not in results.differences]
+        later = [
+            results.pending.get((each.node, each.key), [each])[0]
+            for each in final.differences
+            if (each.node, each.key) not in results.differences
+        ]
+        unconfirmed = results.pending.keys() - {(each.node, each.key) for each in later}
         found = [*results.differences.values(), *later]
         return replace(
             final,
             early=results.comparisons,
+            brief=results.brief + len(unconfirmed),
             differences=differences_to_report(found),
             count=max(final.count, len(found)),
         )
@@ -166,8 +204,10 @@ class ReplicaMonitor:
     async def _compare_shard(self, shard: Shard, sample: Sequence[str]) -> None:
         if shard.primary is None or len(shard.nodes) < 2:
             return
-        keys = [key for key in sample if shard.serves(slot_of(key))]
         results = self._results.setdefault(shard.name, _ShardResults())
+        # A function library is no key, and is always compared.
+        pending = (key for _, key in results.pending if key in self._keys)
+        keys = [key for key in dict.fromkeys((*sample, *pending)) if shard.serves(slot_of(key))]
         # New readers, because a node may have been restarted as another version.
         primary = NodeReader(shard.primary, self._open_to)
         replicas = [NodeReader(name, self._open_to) for name in shard.nodes if name != primary.name]
@@ -178,6 +218,7 @@ class ReplicaMonitor:
                     for replica in replicas:
                         with contextlib.suppress(CannotCompare):
                             suspects = self._unexcused(original, await self._read(replica, keys))
+                            results.forget_others(replica.name, suspects)
                             await self._confirm(primary, replica, suspects, results)
         finally:
             for node in (primary, *replicas):
@@ -202,10 +243,11 @@ class ReplicaMonitor:
         suspects: Sequence[StateDifference],
         results: _ShardResults,
     ) -> None:
-        """Record the suspected differences that persist at equal replication positions."""
+        """Record the suspected differences that remain at equal replication positions."""
         suspects = [s for s in suspects if (replica.name, s.key) not in results.differences]
         readers = Snapshots(primary), Snapshots(replica)
         sightings: Counter[tuple[str, str]] = Counter()
+        confirmed: set[str] = set()
         for _ in range(MAX_ATTEMPTS):
             if not suspects:
                 break
@@ -223,10 +265,11 @@ class ReplicaMonitor:
             suspects = self._unexcused(original, copy)
             for each in suspects if position and position == copy_position else ():
                 sightings[each.key, each.aspect] += 1
-                if sightings[each.key, each.aspect] == CONFIRMATIONS:
-                    event = replace(as_event(each, primary.name, replica.name), time=self._now())
-                    results.differences.setdefault((replica.name, each.key), event)
-            suspects = [s for s in suspects if (replica.name, s.key) not in results.differences]
+                if sightings[each.key, each.aspect] == CONFIRMATIONS and each.key not in confirmed:
+                    confirmed.add(each.key)
+                    event = as_event(each, primary.name, replica.name)
+                    results.add(replace(event, time=self._now()))
+            suspects = [each for each in suspects if each.key not in confirmed]
         results.comparisons += not suspects and bool(self._keys)
 
 

@@ -31,7 +31,7 @@ class BusyNode(FakeNode):
     def __init__(self, role: str, log: list[str], rng: random.Random, activity: float) -> None:
         super().__init__([role])
         self.log, self.rng, self.activity = log, rng, activity
-        self.offset, self.link = 0, "up"
+        self.offset, self.link, self.seconds = 0, "up", 0
 
     def _answer(self, command: Sequence[Any]) -> Any:
         while self.rng.random() < self.activity:
@@ -53,13 +53,17 @@ def busy_nodes(seed: int, activity: float) -> dict[str, Any]:
 
 
 def monitor_of(nodes: dict[str, Any]) -> ReplicaMonitor:
-    return ReplicaMonitor(lambda: Topology([SHARD]), KEYS, nodes.__getitem__, lambda: 7, Scope())
+    def now():
+        return nodes["n1"].seconds * 10**9
+
+    return ReplicaMonitor(lambda: Topology([SHARD]), KEYS, nodes.__getitem__, now, Scope())
 
 
 def monitored(nodes: dict[str, Any], comparisons: int) -> ReplicasCompared:
     monitor = monitor_of(nodes)
     for _ in range(comparisons):
         asyncio.run(monitor.compare())
+        nodes["n1"].seconds += 1
     return monitor.add_results(SHARD, ReplicasCompared())
 
 
@@ -77,7 +81,30 @@ def test_divergence_is_found_in_a_key_that_keeps_changing(seed: int) -> None:
     nodes = busy_nodes(seed, 0.03)
     nodes["n2"].do("HSET h f wrong")
     (found,) = monitored(nodes, 30).differences
-    assert (found.key, found.type, found.aspect, found.time) == ("h", "hash", "value", 7)
+    assert (found.key, found.type, found.aspect) == ("h", "hash", "value")
+
+
+@pytest.mark.parametrize(("comparisons", "counts"), [(2, (0, 1)), (3, (1, 0))])
+def test_a_difference_counts_once_it_has_persisted_for_two_seconds(comparisons, counts) -> None:
+    nodes = busy_nodes(0, 0.0)
+    nodes["n2"].do("SET s wrong")
+    found = monitored(nodes, comparisons)
+    assert (found.count, found.brief) == counts
+    assert [each.time for each in found.differences] == [0] * found.count
+
+
+def test_a_cache_that_lags_behind_a_changing_key_is_no_divergence() -> None:
+    nodes = busy_nodes(0, 0.0)
+    monitor = monitor_of(nodes)
+    for second in range(9):
+        nodes["n1"].seconds = second
+        nodes["n1"].do(f"SET s {second + 1}")
+        nodes["n2"].do(f"SET s {second}")
+        asyncio.run(monitor.compare())
+    found = monitor.add_results(SHARD, ReplicasCompared(held=1, replicas=["n2"]))
+    verdict = ReplicasMatchPrimary().check(with_events(Recorded(History()), (9, found)))
+    assert verdict.valid is True
+    assert "1 difference at equal replication offsets did not persist" in verdict.why
 
 
 @pytest.mark.parametrize(("name", "value"), [("history", "a0"), ("link", "down"), ("offset", 1)])
@@ -98,6 +125,8 @@ def test_difference_is_found_before_a_fault_erases_it(monkeypatch: pytest.Monkey
         async with monitor.running():
             await monitor.before_fault()
             nodes["n2"].do("EXPIRE s 99")
+            await monitor.before_fault()
+            nodes["n1"].seconds += 2
             await monitor.before_fault()
             nodes["n2"].do("PERSIST s")
 

@@ -45,6 +45,7 @@ class Primary:
     state: State = field(default_factory=State)
     aof_rewrites: int | None = None  # None without an AOF
     expired: int = 0  # deletions that the process has appended by itself
+    saves: int | None = None  # None if INFO does not count snapshots
 
     def __post_init__(self):
         inherited, self.log = self.log, []
@@ -75,6 +76,8 @@ class Primary:
             lines += ["aof_enabled:1", f"aof_rewrites:{self.aof_rewrites}", "aof_base_size:89"]
             lines += [f"aof_current_size:{89 + 2 * len(self.log) + 3 * self.expired}"]
             lines += ["aof_buffer_length:0", "aof_rewrite_in_progress:0"]
+        if self.saves is not None:
+            lines += ["aof_enabled:0", f"rdb_saves:{self.saves}", "rdb_bgsave_in_progress:0"]
         if full:
             lines += [f"expired_keys:{self.expired}", "evicted_keys:0"]
             lines += [f"run_id:{self.run_id}", "loading:0", "# Keyspace"]

@@ -33,6 +33,7 @@ class Assignment:
         unverified: The other writes that no reply confirms, although a later write that seemed
             equally safe is lost. The accounts of writes and items treat them as undetermined, but
             the search for lost writes treats them as retained.
+        untried: The writes whose cuts were not all tried, because the budget was exhausted.
     """
 
     def __init__(
@@ -49,6 +50,7 @@ class Assignment:
         self.abandoned: dict[AppOperation, Branch] = {}
         self.undetermined: set[AppOperation] = set()
         self.unverified: set[AppOperation] = set()
+        self.untried: set[AppOperation] = set()
         self._lineage, self.operations = lineage, operations
         self._is_accounted_for = is_accounted_for
         moved = _writes_before_migrations(lineage, operations)

@@ -232,6 +232,8 @@ class CutFinder:
             if is_outside:
                 cuts = self._consistent_cuts(group, _Cuts(0, len(writes)))
             if cuts is None:
+                if self._budget.left <= 0:
+                    self._assignment.untried.update(writes)
                 continue
             if not group.unexplained:
                 cuts = cuts._replace(latest=len(writes))

@@ -27,7 +27,7 @@ from harness.redis.application.checking.expectations import Expectation, expecta
 from harness.redis.application.checking.lineage import Branch, Lineage
 from harness.redis.application.checking.loss_policy import LossPolicy
 from harness.redis.application.checking.model import ServerModel
-from harness.redis.application.checking.operations import AppOperation, key_groups
+from harness.redis.application.checking.operations import AppOperation, as_unanswered, key_groups
 from harness.redis.application.checking.search import Search, bound_by_flushes
 from harness.redis.application.checking.write_account import WriteAccount
 from harness.redis.application.checking.write_fates import Replays, WriteFates
@@ -76,6 +76,7 @@ class Diagnosis:
         self.has_all_positions = lineage.is_measured
         self.observed: dict[AppOperation, list[list[AppOperation]]] = {}
         self.expected: dict[AppOperation, Expectation] = {}
+        self._untried: set[AppOperation] = set()  # of the current database; see `Assignment`
 
     def add(self, operations: list[AppOperation], unknown: Collection[bytes]) -> BranchReplay:
         """Add the violations in one database, and return the replay of its surviving branch.
@@ -89,6 +90,7 @@ class Diagnosis:
         replay_all = partial(self._replay_all, assignment, unknown)
         fates = WriteFates(self._model, lineage, self._search, assignment, unknown, replay_all)
         fates.enter_into(self._account)
+        self._untried = assignment.untried
         lost, guessed, disputed = fates.lost(), fates.guessed, set(fates.disputed)
         self.found.lost += lost
         self.found.measured |= any(map(fates.is_measured, lost))
@@ -247,7 +249,12 @@ class Diagnosis:
         doubtful = [op for op in found.wrong[wrong:] if op.keys & unsure]
         self.outcomes.unexplained += doubtful
         if is_strict and branch is lineage.surviving:
-            unsure = set()
+            unsure = {
+                key
+                for op in doubtful
+                if self._may_show_several_losses(op, searched, guessed, unknown)
+                for key in op.keys
+            }
         found.undecided += [op.keys for op in doubtful if op.keys & unsure]
         found.wrong[wrong:] = [op for op in found.wrong[wrong:] if not op.keys & unsure]
         blamed = found.lost[lost:]
@@ -255,6 +262,30 @@ class Diagnosis:
         self._account.enter("undetermined", (e.write for e in blamed if e.write.keys & unsure))
         self._account.enter("lost", (each.write for each in found.lost[lost:]))
         self._add_expected(operations, unknown, found.wrong[wrong:])
+
+    def _may_show_several_losses(
+        self,
+        reply: AppOperation,
+        operations: Sequence[AppOperation],
+        guessed: Collection[AppOperation],
+        unknown: Collection[bytes],
+    ) -> bool:
+        """Return whether losses that the search for cuts did not try could explain a reply.
+
+        That search resolves one fork at a time, within a budget. Where it is incomplete, a reply is
+        wrong only if it is also wrong for every choice among the undetermined writes.
+        """
+        group = next((each for each in key_groups(operations) if reply in each), [])
+        earlier = {op for op in group if op in guessed and op.epoch != reply.epoch}
+        if len({op.epoch for op in earlier}) < 2 and earlier.isdisjoint(self._untried):
+            return False
+        # An unanswered write may or may not have taken effect. Other reads may have seen either.
+        relaxed = [
+            as_unanswered(op) if op in earlier else op
+            for op in group
+            if op is reply or op.may_change_data
+        ]
+        return self._search.refutes(relaxed, [reply], unknown) is not True
 
     def _is_violation(self, write: AppOperation) -> bool:
         return self._policy.exemption(write) is None

@@ -6,8 +6,9 @@ primaries is the *surviving* branch, and the writes on all other branches are lo
     n1  SET a 1   SET b 1 | SET c 1   SET d 1      an abandoned branch
     n2                    | SET e 1   GET a        the surviving branch
 
-Replication offsets locate a fork exactly. Without them, as after a restart from an AOF, a write is
-*undetermined*: it is provisionally placed on its likeliest branch, and the model must decide.
+Replication offsets locate a fork exactly, and so does the count of snapshots on a server without
+replicas. Without either, as after a restart from an incomplete AOF, a write is *undetermined*: it
+is provisionally placed on its likeliest branch, and the model must decide.
 
 A recording without positions has one epoch for each observed term of a primary, and no known fork.
 """
@@ -72,6 +73,13 @@ class _Fork(NamedTuple):
     offset: float | None
 
 
+class _Offsets(NamedTuple):
+    """The offsets around a write; None if they are not known."""
+
+    before: int | None = None
+    after: int | None = None
+
+
 class _Segment(NamedTuple):
     """The writes of an epoch up to an offset, after those of the previous segment."""
 
@@ -114,6 +122,8 @@ class Lineage:
             numbers.sort(key=lambda number: self.epochs[number].since)
         self._by_node: dict[str, list[int]] = {}
         self._forks: dict[int, _Fork] = {}
+        # The epochs in which the count of snapshots takes the place of offsets.
+        self._counted: set[int] = set()
         for at, number in enumerate(numbers):
             for name in self.epochs[number].names:
                 self._by_node.setdefault(name, []).append(number)
@@ -148,6 +158,9 @@ class Lineage:
             # Redis chooses a new id when it creates or frees its backlog, and loses nothing.
             if self.epochs[own[-1]].process == epoch.process or epoch.has_whole_aof:
                 return _Fork(own[-1], WHOLE)
+            if epoch.snapshot is not None:
+                self._counted.add(own[-1])
+                return _Fork(own[-1], epoch.snapshot)
             if number in self._reloaded:
                 return _Fork(own[-1], self._reloaded[number])
             if epoch.began_empty:
@@ -177,6 +190,7 @@ class Lineage:
                 fork.offset is not None
                 and own.offset is not None
                 and fork.offset < own.offset < WHOLE
+                and self._counted.isdisjoint((fork.parent, own.parent))
             ):
                 fork = _Fork(own.parent, fork.offset)
             else:
@@ -241,6 +255,13 @@ class Lineage:
                 at = bisect_right(numbers, op.completion_time, key=lambda n: self.epochs[n].since)
                 op.epoch = numbers[max(at - 1, 0)]
 
+    def _offsets(self, write: AppOperation) -> _Offsets:
+        if (position := write.position) is None:
+            return _Offsets()
+        if write.epoch in self._counted and position.snapshots is not None:
+            return _Offsets(position.snapshots, position.snapshots + 1)
+        return _Offsets(position.before, position.after)
+
     def writes_in(self, epoch: int, operations: Iterable[AppOperation]) -> list[AppOperation]:
         """Return the writes that an epoch may contain, in order of execution."""
         ends = {number: WHOLE if end is None else end for number, end in self._path(epoch)}
@@ -248,7 +269,7 @@ class Lineage:
             op
             for op in operations
             if op.may_change_data and op.epoch in ends
-            if op.position is None or (op.position.after or 0) <= ends[op.epoch]
+            if (self._offsets(op).after or 0) <= ends[op.epoch]
         )
         return sorted(
             writes, key=lambda op: (self.epochs[op.epoch].since, op.rank or (OPEN,), op.ret)
@@ -268,8 +289,9 @@ class Lineage:
         epoch, segments = self.epochs[write.epoch], self._segments[write.epoch]
         successor, position = self._successors.get(write.epoch), write.position
         is_certain = epoch.since >= self._uncertain_until[epoch.shard]
-        before = -1 if position is None or position.before is None else position.before
-        after = WHOLE if position is None or position.after is None else position.after
+        offsets = self._offsets(write)
+        before = -1 if offsets.before is None else offsets.before
+        after = WHOLE if offsets.after is None else offsets.after
         earliest = next(each.branch for each in segments if before < each.until)
         latest = next(each.branch for each in segments if after <= each.until)
         if earliest is not self.surviving:
@@ -327,7 +349,7 @@ class Lineage:
         """
         if write.epoch not in branch.inherited:
             return self.shard_of(write) != self.shard_of(first) and write.call < first.call
-        after = None if write.position is None else write.position.after
+        after = self._offsets(write).after
         return after is None or after <= branch.inherited[write.epoch]
 
     def descends_from(self, op: AppOperation, other: AppOperation) -> bool:

@@ -1,7 +1,7 @@
 """Decides the fate of each acknowledged write, from the strongest evidence that exists for it.
 
-1. *Positions.* The offsets around a write, or the length of a reloaded AOF, show whether the final
-   primary's history contains the write (`lineage`).
+1. *Positions.* The offsets around a write, or the AOF or snapshot that a restart loaded, show
+   whether the final primary's history contains the write (`lineage`).
 2. *Observation.* Where no position does, the replies after a fork show how far the writes before it
    survived (`cuts`), or contradict the write itself.
 3. *The model.* It follows the effect of each write that is not known to be kept (`loss_effects`).

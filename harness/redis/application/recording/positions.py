@@ -25,6 +25,12 @@ from harness.history.operations import Position
 from harness.redis.application.recording.aof_lengths import AofLengths
 from harness.redis.application.recording.records import RecordedOperation
 from harness.redis.application.recording.reply_matching import Exchange
+from harness.redis.application.recording.snapshots import (
+    UNCOUNTED_COMMANDS,
+    Period,
+    Snapshots,
+    begun_snapshots,
+)
 from harness.redis.info import key_counts, number_in, parse_info_fields
 from harness.redis.resp import error_text
 
@@ -39,6 +45,7 @@ class Probe(NamedTuple):
     epoch: int
     offset: int | None
     time: int
+    snapshots: int | None = None
 
 
 class _Replication(NamedTuple):
@@ -89,6 +96,7 @@ class EpochLog:
         self.unmeasured: str | None = None
         self.has_log = False
         self.aof = AofLengths()
+        self.snapshots = Snapshots()
         self._shards = shards
         self._epochs: list[Epoch] = []
         self._numbers: dict[tuple[str, str, str], int] = {}
@@ -123,6 +131,7 @@ class EpochLog:
                 Epoch(node=node, shard=shard, process=process, history=history, since=time, until=0)
             )
         self.aof.observe(fields["run_id"], fields, time)
+        self.snapshots.observe(fields["run_id"], fields, time)
         epoch = self._epochs[number]
         if node != epoch.node and node not in epoch.aliases:
             epoch.aliases += (node,)
@@ -131,7 +140,7 @@ class EpochLog:
             epoch.parent, epoch.fork = found.parent, found.fork
         if not run_id and epoch.process and b"# Keyspace\r" in info and _is_unwritten(fields):
             self._empty_at[number] = min(time, self._empty_at.get(number, time))
-        return Probe(number, found.offset, time)
+        return Probe(number, found.offset, time, begun_snapshots(fields))
 
     def note_write(self, after: Probe, node: str) -> None:
         if after.time < self._written_after.get(after.epoch, math.inf):
@@ -166,6 +175,8 @@ class EpochLog:
             if old.process != new.process and not self._may_have_replicated(old, new):
                 on_disk = self.aof.loaded_between(new.node, old.since, new.since)
                 new.has_whole_aof = self.aof.has_reloaded(old.process, new.process, on_disk)
+                restart = Period(old.since, new.since)
+                new.snapshot = self.snapshots.loaded(old.process, new.process, new.node, restart)
         return [replace(e, since=since(e.since), until=since(e.until)) for e in self._epochs]
 
     def _may_have_replicated(self, old: Epoch, new: Epoch) -> bool:
@@ -201,6 +212,8 @@ class ConnectionProbes:
         if self._log.has_log and self._latest and exchange.reply and exchange.reply[0] not in b"-!":
             self._commands.setdefault(exchange.name, []).append(operations)
         for op in operations:
+            if exchange.name in UNCOUNTED_COMMANDS:
+                self._log.snapshots.note_uncounted(self._run_id, Period(op.called, op.returned))
             if op.f == "read":
                 # The checker infers the epoch of other reads from their node and time.
                 if self._latest and self._log.has_moved(self._node, self._latest, op.returned):
@@ -231,7 +244,8 @@ class ConnectionProbes:
             if probe is None or before is None or before.epoch != probe.epoch:
                 op.position = None  # the node's role changed, so the write may be in either epoch
             elif probe.offset is None:
-                op.position = Position(probe.epoch, executed=executed_ns)
+                snapshots = probe.snapshots if probe.snapshots == before.snapshots else None
+                op.position = Position(probe.epoch, executed=executed_ns, snapshots=snapshots)
             else:
                 op.position = Position(probe.epoch, before.offset, probe.offset)
         if probe is not None:

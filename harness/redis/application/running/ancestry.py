@@ -18,6 +18,7 @@ from harness.redis.application.recording.evictions import EvictionLog
 from harness.redis.application.recording.positions import EpochLog, Probe
 from harness.redis.application.running.aof_files import AofFiles
 from harness.redis.application.running.existing_servers import control_connection
+from harness.redis.application.running.snapshot_files import measure_snapshot
 from harness.redis.client import ConnectFailed, WrongReply
 from harness.redis.database import RedisProbes
 from harness.redis.info import parse_info_fields
@@ -58,14 +59,21 @@ class AncestrySampler:
             if isinstance(env, OwnsDataFiles):
                 self._aof_files = AofFiles(env, self.log.aof)
             if isinstance(env, RealTimeEnvironment) and self._aof_files is not None:
-                env.before_start = self._aof_files.before_start
+                env.before_start = self._measure_files
+            has_files = self.log.aof.is_enabled or self.log.snapshots.is_enabled
             return [
                 b"INFO",
                 b"replication",
-                *([b"persistence"] if self.log.aof.is_enabled else []),
+                *([b"persistence"] if has_files else []),
                 *([b"positions"] if self.log.has_log else []),
             ]
         return []
+
+    async def _measure_files(self, process: str) -> None:
+        env = self._run.env
+        if self._aof_files is not None and isinstance(env, OwnsDataFiles):
+            await self._aof_files.before_start(process)
+            await measure_snapshot(env, process, self.log.snapshots)
 
     async def stop(self) -> None:
         for task in self._tasks:

@@ -125,6 +125,6 @@ def _expand_placeholders(name: str, text: str, values: Mapping[str, str]) -> str
     except (KeyError, ValueError, IndexError, AttributeError) as e:
         available = ", ".join(f"{{{each}}}" for each in placeholders)
         raise UsageError(
-            f"--application-variable {name}={text}: invalid placeholder; available placeholders: "
+            f"--application-variable {name}: invalid placeholder; available placeholders: "
             f"{available}"
         ) from e

@@ -322,7 +322,7 @@ def test_losses_that_no_single_cut_explains_leave_durability_unknown(shard):
             shard.send(f"SADD z {member}")
         shard.replace_primary(lost=1, restart=True)
     assert shard.check()["kept-writes"].valid == UNKNOWN
-    assert shard.verdict is False
+    assert shard.verdict == UNKNOWN
 
 
 @pytest.mark.parametrize("restart", [False, True])

@@ -1,0 +1,150 @@
+"""Recognizes the half line that a killed recorder leaves at the end of a file.
+
+A missing newline alone proves nothing, because many editors and programs omit the last one. JSON
+and EDN show a truncation by their brackets. A row of a table or log may still parse, with a value
+of 12 in place of 123, so its last cell is compared with the other rows.
+"""
+
+from __future__ import annotations
+
+import csv
+import enum
+import mmap
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from harness.formats import FORMATS, Format, field_names, tables
+from harness.formats.lazy_history import map_or_read
+from harness.formats.text import HEAD_BYTES, check_line_lengths
+
+_STRING: Final = re.compile(r'"(?:[^"\\]|\\.)*"')
+_SEPARATORS: Final = r'\s,;|"()\[\]{}'
+_DATA_ROLES: Final = ("value", "result", "expected", "steps")
+_CHUNK_BYTES: Final = 1 << 24
+
+
+class Truncation(enum.Enum):
+    """How certain it is that a last line lacks its end."""
+
+    CERTAIN = enum.auto()
+    POSSIBLE = enum.auto()  # the line makes sense as it is, and also with a longer last cell
+    POSSIBLE_IN_END = enum.auto()  # the same, where that cell states when the operation ended
+
+
+class LastLine(NamedTuple):
+    """An unterminated last line that is, or may be, incomplete."""
+
+    path: Path
+    number: int
+    truncation: Truncation
+
+    @property
+    def location(self) -> str:
+        return f"{self.path}:{self.number}"
+
+
+def find_incomplete(path: Path, form: Format) -> LastLine | None:
+    """Return the file's last line unless it is complete. Raises `HistoryError`."""
+    data, _ = map_or_read(path)
+    begin = data.rfind(b"\n") + 1
+    if data[-1:] in (b"\n", b"\r") or not data[: min(begin, HEAD_BYTES)].strip():
+        return None
+    check_line_lengths(path, data)
+    if not data[begin:].strip():
+        return None
+    try:
+        file = _UnterminatedFile(data, begin)
+        truncation = file.row_truncation() if form is FORMATS["csv"] else file.truncation(form)
+    except UnicodeDecodeError as e:
+        truncation = Truncation.CERTAIN if e.reason == "unexpected end of data" else None
+    except csv.Error:
+        return None  # the reader reports the error
+    if truncation is None:
+        return None
+    return LastLine(path, 1 + _count(data, b"\n"), truncation)
+
+
+def _count(data: bytes | mmap.mmap, byte: bytes) -> int:
+    starts = range(0, len(data), _CHUNK_BYTES)
+    return sum(data[start : start + _CHUNK_BYTES].count(byte) for start in starts)
+
+
+class _UnterminatedFile:
+    """Compares the last line, which starts at the offset `begin`, with the lines before it."""
+
+    def __init__(self, data: bytes | mmap.mmap, begin: int) -> None:
+        self._data, self._begin = data, begin
+        self._line = data[begin:].decode()
+        before = data[max(0, begin - HEAD_BYTES) : begin].decode(errors="replace")
+        # The first of these lines is a header or a fragment.
+        self._preceding = [line for line in before.split("\n")[1:] if line.strip()]
+
+    def truncation(self, form: Format) -> Truncation | None:
+        """Examine a line of JSON, EDN or a log."""
+        line = self._line.strip()
+        if line.startswith(("# ", "//", ";")):
+            return None  # a comment
+        outside = _STRING.sub("", line)
+        if '"' in outside or sum(map(outside.count, "{[(")) > sum(map(outside.count, "}])")):
+            return Truncation.CERTAIN
+        if form.source is not None or form is FORMATS["dbcop"] or line[-1] in "}])":
+            return None
+        words = line.split()
+        is_short = any(len(each.split()) > len(words) for each in self._preceding)
+        has_longer = any(self._lines_with(words[-1], is_longer=True))
+        return Truncation.POSSIBLE if is_short or has_longer else None
+
+    def row_truncation(self) -> Truncation | None:
+        """Examine a row of a table."""
+        head = self._data[: min(self._begin, HEAD_BYTES)].decode(errors="replace")
+        header = tables.find_header(head)
+        cells = next(csv.reader([self._line], delimiter=header.delimiter))
+        if header.delimiter == "|" and len(cells) == 1:
+            return None  # a border or a footer
+        if self._line.count('"') % 2:
+            # The quote may also close a cell that contains a newline.
+            return Truncation.CERTAIN if _count(self._data, b'"') % 2 else None
+        rows = list(csv.reader(self._preceding, delimiter=header.delimiter))
+        if len(cells) < len(header.names):
+            others_are_full = bool(rows) and all(len(row) >= len(header.names) for row in rows)
+            return Truncation.CERTAIN if others_are_full else Truncation.POSSIBLE
+        if len(cells) > len(header.names) or self._line.endswith('"'):
+            return None
+        cell, above = cells[-1].strip(), [row[-1].strip() for row in rows if len(row) == len(cells)]
+        roles = [getattr(field_names.recognize_role(name), "role", None) for name in header.names]
+        if not cell or roles[-1] in field_names.TIMES:
+            # Most rows have no error and no remark, so there an empty cell suggests nothing.
+            if roles[-1] in (None, "error") or all(len(each) <= len(cell) for each in above):
+                return None
+            is_end = bool(cell) and roles[-1] in ("end", "duration")
+            return Truncation.POSSIBLE_IN_END if is_end else Truncation.POSSIBLE
+        columns = {len(cells) - 1}
+        if roles[-1] in _DATA_ROLES:
+            columns |= {at for at, role in enumerate(roles) if role in _DATA_ROLES}
+        if not self._has_cell(cell, columns, header.delimiter, is_longer=True):
+            return None
+        # A text that occurs only as the beginning of other cells is the beginning of such a cell.
+        occurs = self._has_cell(cell, columns, header.delimiter, is_longer=False)
+        return Truncation.POSSIBLE if occurs else Truncation.CERTAIN
+
+    def _has_cell(self, text: str, columns: set[int], delimiter: str, *, is_longer: bool) -> bool:
+        """Return whether one of `columns` has `text`, or else a longer word that begins with it."""
+        pattern = re.compile(_word_pattern(text, is_longer=is_longer))
+        rows = csv.reader(self._lines_with(text, is_longer=is_longer), delimiter=delimiter)
+        return any(pattern.search(row[at]) for row in rows for at in columns if at < len(row))
+
+    def _lines_with(self, text: str, *, is_longer: bool) -> Iterator[str]:
+        data, at = self._data, 0
+        pattern = re.compile(_word_pattern(text, is_longer=is_longer).encode())
+        while match := pattern.search(data, at, self._begin):
+            start, at = data.rfind(b"\n", 0, match.start()) + 1, data.find(b"\n", match.start())
+            yield data[start:at].decode(errors="replace")
+
+
+def _word_pattern(text: str, *, is_longer: bool) -> str:
+    # The text comes first, because a search for a pattern with a literal prefix is much faster.
+    word = re.escape(text)
+    after = rf"(?=[^{_SEPARATORS}])" if is_longer else rf"(?![^{_SEPARATORS}])"
+    return rf"{word}(?<![^{_SEPARATORS}]{word}){after}"
