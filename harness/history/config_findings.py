@@ -27,6 +27,11 @@ class Kind(StrEnum):
     ASSUMPTION = "assumption"
     UNFILTERED_INCLUDE = "unfiltered-include"
     KNOWN_BUG = "known-bug"
+    UNREAD_PART = "unread-part"
+    UNREAD_SENTINEL = "unread-sentinel"
+    TOPOLOGY = "topology"
+    ROLE_SETTINGS = "role-settings"
+    CANNOT_START = "cannot-start"
 
 
 EVICTIONS: Final = (Kind.EVICTS_ANY_KEY, Kind.EVICTS_EXPIRING_KEYS)
@@ -38,6 +43,7 @@ class Effect(StrEnum):
     REMARK = "remark"
     REPAIR = "repair"  # the results may not hold for the files as they are
     NO_FAILOVER = "no-failover"  # a repair without which the deployment could not fail over
+    UNDECIDED = "undecided"  # the run is known to differ in persistence or replication
 
 
 class ConfigFinding(msgspec.Struct, frozen=True, kw_only=True):

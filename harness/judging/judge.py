@@ -36,7 +36,7 @@ from harness.judging.headline import with_headlines
 from harness.judging.long_computations import describe_long_computations, excuse_long_computations
 from harness.judging.occasions import with_occasions
 from harness.judging.principal import mark_modelled_figures, with_principal_results
-from harness.judging.repairs import discount_repaired_failover
+from harness.judging.repairs import discount_repairs
 from harness.judging.requirements import apply_requests, resolve_requirements
 from harness.judging.restarts import restart_explains, settings_allow_loss
 from harness.judging.selection import checkers_of_workload, common_checkers
@@ -105,7 +105,7 @@ def judge(
     checked = with_occasions(_run_checkers(checkers, recorded, say, errors), checkers.all, recorded)
     observed, unobserved = apply_blind_spots(with_clock_exemptions(checked), checkers.all, recorded)
     observed = excuse_long_computations(observed, checkers.all, recorded)
-    observed = discount_repaired_failover(observed, record.target.findings)
+    observed = discount_repairs(observed, record.target.findings, own, recorded)
     claims = _apply_excuses_and_requests(observed, checkers, requirements, recorded, record)
     decision = _decide(claims, checkers, recorded, record)
 

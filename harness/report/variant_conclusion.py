@@ -85,6 +85,7 @@ def _repairs(where: str, originals: Sequence[Column]) -> Iterator[str]:
     findings = [finding for each in originals for finding in each.run.findings]
     for effect, problem in (
         (Effect.NO_FAILOVER, "no failover is possible with these files"),
+        (Effect.UNDECIDED, "the results do not hold for your deployment"),
         (Effect.REPAIR, "your deployment may behave differently"),
     ):
         if origins := [*dict.fromkeys(each.origin for each in findings if each.effect == effect)]:

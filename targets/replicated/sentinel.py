@@ -42,7 +42,7 @@ from targets.control import PolledValue, suppress_unless_refused
 from targets.replicated import search_space, simulation
 from targets.replicated.balancer import PROCESS, HAProxyBalancer, LoadBalancerDiscovery
 from targets.replicated.client_discovery import QueryCoalescer, SentinelDiscovery, ServerRotation
-from targets.replicated.config.sentinel import PRIMARY_NAME, SentinelConfig
+from targets.replicated.config.sentinel import PRIMARY_NAME, SentinelConfig, read_sentinel_config
 from targets.replicated.discovery import discover_sentinel_nodes
 from targets.replicated.observed_settings import SENTINEL_SETTINGS
 from targets.replicated.recovery import RecoveryCheck
@@ -584,7 +584,7 @@ def _read_sentinel_config(options: TargetOptions) -> SentinelConfig:
         for name, text in options.options.items()
         if name in defaults
     }
-    return SentinelConfig(options.sentinel_config, defaults, given)
+    return read_sentinel_config(options.sentinel_config, options.config, defaults, given)
 
 
 def _option_default(name: str) -> str:

@@ -43,7 +43,7 @@ from targets.replicated import guarantees, search_space, simulation
 from targets.replicated.attached import RECONNECT_S
 from targets.replicated.binaries import NodeBinaries, needs_enable_debug_command
 from targets.replicated.command import CustomCommandTarget
-from targets.replicated.config import review
+from targets.replicated.config import review, review_replaced, review_roles
 from targets.replicated.config.base import hash_of_files
 from targets.replicated.config.bug_exposure import exposed_bugs
 from targets.replicated.config.sentinel import SentinelConfig
@@ -270,11 +270,23 @@ class Vanilla(ObservedDatabase):
         nodes: int,
         settings: Sequence[Setting],
     ) -> list[ConfigFinding]:
-        findings = [*servers.findings, *(sentinels.findings if sentinels else ())]
+        findings, deployment = [*servers.findings], servers.deployment
+        findings += review_replaced.review_start(servers, Effect.UNDECIDED)
+        findings += review_replaced.review_disk(servers)
         if nodes > 1:
             findings += review.review_replication(servers, sentinels, cls._never_promoted)
         else:
             findings += review.review_single_server(servers)
+        if deployment is not None:
+            findings += review_roles.review_topology(servers, deployment, sentinels, nodes)
+        if deployment is not None and nodes > 1:
+            findings += review_roles.review_replicas(
+                servers, deployment, sentinels, cls._never_promoted
+            )
+        if sentinels is not None and deployment and sentinels.path in (None, servers.path):
+            findings += review_roles.review_sentinels(servers, deployment, sentinels)
+        elif sentinels is not None:
+            findings += sentinels.findings
         findings += review.review_eviction(settings)
         return sorted(dict.fromkeys(findings), key=lambda each: each.effect == Effect.REMARK)
 

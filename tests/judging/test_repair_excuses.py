@@ -4,8 +4,10 @@ import pytest
 
 from harness.checkers.verdict import Verdict
 from harness.history.config_findings import ConfigFinding, Effect, Kind
+from harness.history.operations import History
 from harness.history.reasons import Reason
-from harness.judging.repairs import discount_repaired_failover
+from harness.history.recorded import Recorded
+from harness.judging.repairs import discount_repairs
 from tests.support.judged_runs import UNKNOWN, VALID
 from tests.support.replicated_runs import change, decided, replicated_run
 
@@ -51,7 +53,31 @@ def test_a_check_that_did_not_pass_keeps_its_result():
     results = results_with([Effect.NO_FAILOVER], primaries=())
     assert results.claims["fails-over"].reasons == (Reason.INCOMPLETE_RUN,)
     failed = {"fails-over": Verdict(valid=False, why="no replica was promoted")}
-    assert discount_repaired_failover(failed, findings_with([Effect.NO_FAILOVER])) == failed
+    findings = findings_with([Effect.NO_FAILOVER, Effect.UNDECIDED])
+    assert discount_repairs(failed, findings, failed, Recorded(History())) == failed
+
+
+@pytest.mark.parametrize(
+    ("kind", "fault", "fails_over", "is_decided"),
+    [
+        (Kind.UNREAD_PART, "pause", False, False),
+        (Kind.UNREAD_SENTINEL, "pause", False, True),
+        (Kind.UNREAD_SENTINEL, "pause", True, False),
+        (Kind.MEMORY_DISK, "pause", False, True),
+        (Kind.MEMORY_DISK, "kill", False, False),
+    ],
+)
+def test_a_known_difference_withholds_the_passes_that_it_concerns(
+    kind, fault, fails_over, is_decided
+):
+    run = replicated_run(primaries=((0, "n1"), (2000, "n2")))
+    run.fault(fault, 1000, 5000, node="n1")
+    finding = ConfigFinding(kind=kind, origin="compose.yml:3", text="", effect=Effect.UNDECIDED)
+    change(run, "target", findings=[finding])
+    change(run, "asked", fails_over=fails_over)
+    results = run.judge()
+    assert decided(results)[0] == (VALID if is_decided else UNKNOWN)
+    assert is_decided or "compose.yml:3" in results.why
 
 
 @pytest.mark.parametrize(("faults", "is_checked"), [(["mine"], False), (["mine", "kill"], True)])

@@ -22,7 +22,7 @@ from harness.running.building.fault_arguments import plan_arguments
 from harness.running.context import RunContext
 from harness.running.execution.record import watches_failovers
 
-MAX_ATTEMPTS: Final = 3
+MAX_ATTEMPTS: Final = 2  # the second also outlasts the retry after a failed election
 MAX_SAMPLES: Final = 50  # random arguments of one kind, among which a primary's are sought
 
 
@@ -79,11 +79,12 @@ class FailoverGoal:
         timing, chosen = self._timing(), next(self._faults_on_a_primary(rng), None)
         if timing is None or chosen is None:
             return
+        may_be_passive = any(declared_facts(each).has("paused") for each in self._run.faults)
         for number in range(MAX_ATTEMPTS):
             if self.is_reached:
                 return
             # The rest lets the replicas catch up, and a paused monitor become active again.
-            rest_ms = timing.expected_ms + (timing.cooldown_ms if number == MAX_ATTEMPTS - 1 else 0)
+            rest_ms = timing.expected_ms + (timing.cooldown_ms if number and may_be_passive else 0)
             hold_ms = OVERDUE_FACTOR * timing.expected_ms + number * timing.retry_ms
             yield Attempt(*chosen, rest_s=rest_ms / 1000, hold_s=hold_ms / 1000)
 

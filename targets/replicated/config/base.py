@@ -6,6 +6,7 @@ import contextlib
 import hashlib
 from collections.abc import Iterable, Iterator
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.config_findings import ConfigFinding, Kind
@@ -16,8 +17,11 @@ from targets.replicated.config.directives import (
     replacement_reason,
     require_harmless,
 )
-from targets.replicated.config.syntax import Directive
+from targets.replicated.config.syntax import ConfigReader, Directive
 from targets.replicated.config.trial import refused_directives
+
+if TYPE_CHECKING:
+    from targets.replicated.config.compose.deployment import Member
 
 
 class Config:
@@ -25,14 +29,18 @@ class Config:
 
     Attributes:
         path: The user's file, if there is one.
+        member: The service that the settings come from, if that file is a Compose file.
         kept: The directives of that file that the processes receive.
         settings: The value and origin of each configured setting, by canonical name.
         directives: The file's last directive of each canonical name, even if it was replaced.
         renamed_commands: Each ignored `rename-command`, by the command's name.
+        has_inline_users: Whether the file has `user` lines, apart from those of its ACL file.
+        is_protected_by_default: Whether protected mode is on unless the file turns it off.
     """
 
-    def __init__(self, path: str | None) -> None:
-        self.path = path
+    def __init__(self, path: str | None, member: Member | None = None) -> None:
+        self.path, self.member = path, member
+        self.has_inline_users = self.is_protected_by_default = False
         self.kept: list[Directive] = []
         self.replacements: list[Replacement] = []
         self.findings: list[ConfigFinding] = []
@@ -40,9 +48,23 @@ class Config:
         self.renamed_commands: dict[str, Directive] = {}
         self.settings: dict[str, Setting] = {}
 
+    @property
+    def origin(self) -> str:
+        """Where the settings are defined: the user's file, or the line of their service."""
+        return self.member.service.origin if self.member else self.path or ""
+
+    @property
+    def label(self) -> str:
+        return f"the service {self.member.service.name}" if self.member else self.path or ""
+
     def value(self, name: str) -> str | None:
         """Return the value of a setting, or None if it has the server's default."""
         return self.settings[name].value if name in self.settings else None
+
+    def with_value(self, name: str) -> Directive | None:
+        """Return the file's last directive of a name, unless its value is empty."""
+        directive = self.directives.get(name)
+        return directive if directive is not None and any(directive.arguments[-1:]) else None
 
     def number(self, name: str, default: int) -> int:
         """Return a numeric setting. A malformed value is left for the server to refuse."""
@@ -87,6 +109,15 @@ class Config:
                 f"this build of {version} refuses {directive.name}, which does not affect safety, "
                 "so the harness omits it",
             )
+
+    def _directives_of(self, path: str, option: str, reader: ConfigReader) -> list[Directive]:
+        if self.member is None:
+            return list(reader.read(path, option))
+        if self.member.error is not None:
+            raise self.member.error
+        reader.service = self.member.service
+        self.findings += self.member.findings
+        return list(self.member.directives)
 
     def _report(self, kind: Kind, origin: str, text: str) -> None:
         self.findings.append(ConfigFinding(kind=kind, origin=origin, text=text))

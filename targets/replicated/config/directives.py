@@ -58,6 +58,13 @@ _ACL_RULE = re.compile(
     re.IGNORECASE,
 )
 
+_PLACEHOLDER = re.compile(r"\$\{|\{\{|^(\$+\w+|<.*>|%.*%|__\w+__)$")
+
+
+def is_placeholder(value: str) -> bool:
+    """Return whether a start-up script may substitute a value."""
+    return _PLACEHOLDER.search(value) is not None
+
 
 def canonical_name(name: str) -> str:
     """Return the name that Redis 7 prefers for a setting that has older or Valkey names."""
@@ -97,7 +104,8 @@ def require_substituted(directive: Directive) -> None:
     has_variable = any(each.startswith(("$", "{{")) for each in directive.arguments)
     if has_variable and not replacement_reason(directive.name) and not is_optional(directive.name):
         raise directive.error(
-            f"the value of {directive.name} is a variable; substitute it in a copy of the file"
+            f"the value of {directive.name} is a variable; set it, or substitute it in a copy of "
+            "the file"
         )
 
 

@@ -1,25 +1,28 @@
 """Asks whether a user's files would work without the things that the harness supplies or repairs.
 
-A flag on the command line often overrides an address, protected mode or a login. Such findings are
-therefore only remarks, except for a login when the files of servers and Sentinels are both known.
+A flag on the command line often overrides a login. Such findings are therefore only remarks, unless
+the files of servers and Sentinels are both known.
 """
 
 from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
+
+from msgspec.structs import replace
 
 from harness.errors import UsageError
 from harness.history.config_findings import ConfigFinding, Effect, Kind
 from harness.history.record import SET_BY_OPTION, Setting
 from harness.redis.binaries import find_server, version_of
+from targets.replicated.config import review_replaced
 from targets.replicated.config.base import Config
+from targets.replicated.config.directives import is_placeholder
 from targets.replicated.config.sentinel import SentinelConfig
 from targets.replicated.config.server import ServerConfig
-from targets.replicated.config.syntax import Directive
 from targets.replicated.config.trial import refused_directives
 
 _SENTINEL_COMMANDS: Final = ("INFO", "PING", "PUBLISH", "SLAVEOF", "SUBSCRIBE")
@@ -27,9 +30,6 @@ _SENTINEL_COMMANDS: Final = ("INFO", "PING", "PUBLISH", "SLAVEOF", "SUBSCRIBE")
 # MULTI, the server executes the commands one by one.
 _TRANSACTION_COMMANDS: Final = ("CLIENT", "CONFIG", "EXEC")
 _REPLICA_COMMANDS: Final = ("PING", "PSYNC", "REPLCONF")
-_LOOPBACK: Final = re.compile(r"-?(127(\.\d+){3}|::1|localhost)")
-# A start-up script may substitute such a value.
-_PLACEHOLDER: Final = re.compile(r"\$\{|\{\{|^(\$+\w+|<.*>|%.*%|__\w+__)$")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -74,13 +74,32 @@ def review_replication(
         sentinels: None if the deployment has no Sentinels.
         never_promoted: The settings that exclude a replica from automatic failovers.
     """
+    deployment = servers.deployment
     if servers.path is not None:
-        yield from _renamed_commands(servers, sentinels)
-        yield from _logins(servers, sentinels)
-        yield from _reachability(servers, is_protected_by_default=not servers.is_for_container)
-        yield from _excluded_replicas(servers, never_promoted)
-    if sentinels is not None and sentinels.path is not None:
-        yield from _reachability(sentinels, is_protected_by_default=False)
+        has_peers = deployment is not None and bool(deployment.replicas or deployment.sentinels)
+        yield from review_replaced.review_reachability(servers, has_peers=has_peers)
+        of_any_node = [*renamed_commands(servers, sentinels)]
+        of_any_node += _excluded_replicas(servers, never_promoted)
+        if deployment is not None and deployment.replicas:  # these have their own settings
+            yield from without_proof(of_any_node)
+        else:
+            yield from of_any_node
+            yield from _replication_login(servers, sentinels)
+    # The Sentinels of a Compose file are reviewed one by one.
+    if sentinels is None or (sentinels.member is not None and sentinels.path == servers.path):
+        return
+    if sentinels.path is not None or not (deployment and deployment.sentinels):
+        yield from sentinel_login(servers, sentinels)
+    if sentinels.path is not None:
+        yield from review_replaced.review_start(sentinels, Effect.NO_FAILOVER)
+        yield from review_replaced.review_sentinel(sentinels)
+        yield from review_replaced.review_reachability(sentinels, has_peers=False)
+
+
+def without_proof(findings: Iterable[ConfigFinding]) -> Iterator[ConfigFinding]:
+    """Yield the findings about a process without which the others can still fail over."""
+    for each in findings:
+        yield replace(each, effect=Effect.REPAIR) if each.effect == Effect.NO_FAILOVER else each
 
 
 def review_single_server(servers: ServerConfig) -> Iterator[ConfigFinding]:
@@ -118,7 +137,7 @@ def _is_memory_limit(maxmemory: str) -> bool:
     return re.match("0*[1-9]", maxmemory) is not None
 
 
-def _renamed_commands(
+def renamed_commands(
     servers: ServerConfig, sentinels: SentinelConfig | None
 ) -> Iterator[ConfigFinding]:
     for command, renaming in (servers.renamed_commands | servers.disabled_commands).items():
@@ -165,14 +184,16 @@ def _can_send(sentinels: SentinelConfig, command: str, servers: ServerConfig) ->
     sent = mapping.arguments[-1]
     equivalents = ("SLAVEOF", "REPLICAOF") if command == "SLAVEOF" else (command,)
     names = [name for each in equivalents if (name := servers.name_of_command(each))]
-    return sent.upper() in names or any(map(_PLACEHOLDER.search, (sent, *names)))
+    return sent.upper() in names or any(map(is_placeholder, (sent, *names)))
 
 
-def _logins(servers: ServerConfig, sentinels: SentinelConfig | None) -> Iterator[ConfigFinding]:
+def _replication_login(
+    servers: ServerConfig, sentinels: SentinelConfig | None
+) -> Iterator[ConfigFinding]:
     knows_both = sentinels is not None and sentinels.path is not None
     effect = Effect.NO_FAILOVER if knows_both else Effect.REMARK
     if servers.login is None:
-        if (unwanted := _with_value(servers, "masterauth")) and not servers.lacks_users:
+        if (unwanted := servers.with_value("masterauth")) and not servers.lacks_users:
             yield ConfigFinding(
                 kind=Kind.REPLICATION_LOGIN,
                 origin=unwanted.origin,
@@ -181,32 +202,45 @@ def _logins(servers: ServerConfig, sentinels: SentinelConfig | None) -> Iterator
                 "cannot be a replica",
                 effect=effect,
             )
-        return
-    required = servers.login.origin
-    if problem := _login_problem(servers, servers, "masterauth", "masteruser"):
+    elif problem := _login_problem(servers, servers, "masterauth", "masteruser"):
         yield ConfigFinding(
             kind=Kind.REPLICATION_LOGIN,
-            origin=required,
+            origin=servers.login.origin,
             text=f"the servers require a login, but {problem}; the harness supplies the login, "
             "without which a node that uses this file cannot be a replica",
             effect=effect,
         )
-    if sentinels is None:
+
+
+def replication_problem(primary: ServerConfig, replica: ServerConfig) -> str | None:
+    """Return why a service cannot log in to another as its replica; None if it may."""
+    if primary.login is not None:
+        problem = _login_problem(primary, replica, "masterauth", "masteruser")
+        return problem and f"{primary.label} requires a login, but {problem}"
+    password = replica.with_value("masterauth")
+    if password is None or primary.lacks_users or is_placeholder(password.arguments[-1]):
+        return None
+    return f"{primary.label} has no password, but {replica.label} sends `masterauth`"
+
+
+def sentinel_login(servers: ServerConfig, sentinels: SentinelConfig) -> Iterator[ConfigFinding]:
+    """Yield a finding if the Sentinels may be unable to log in to the servers."""
+    if servers.login is None:
         return
-    if not knows_both:
+    if sentinels.path is None:
         yield ConfigFinding(
             kind=Kind.SENTINEL_LOGIN,
-            origin=required,
+            origin=servers.login.origin,
             text="the harness gives this login to its Sentinels; yours cannot fail over without "
             "`sentinel auth-pass` (pass their file with --sentinel-config to check)",
         )
     elif problem := _login_problem(servers, sentinels, "sentinel auth-pass", "sentinel auth-user"):
         yield ConfigFinding(
             kind=Kind.SENTINEL_LOGIN,
-            origin=required,
+            origin=servers.login.origin,
             text=f"the servers require a login, but {problem}; the harness supplies the login, "
             "without which your Sentinels cannot fail over",
-            effect=effect,
+            effect=review_replaced.proven(sentinels, Effect.NO_FAILOVER),
         )
 
 
@@ -214,17 +248,17 @@ def _login_problem(
     servers: ServerConfig, client: Config, password_name: str, user_name: str
 ) -> str | None:
     """Return why replicas or Sentinels cannot log in; None if they can, or if that is unknown."""
-    if (password := _with_value(client, password_name)) is None:
-        return f"{client.path} has no `{password_name}`"
-    named = _with_value(client, user_name)
+    if (password := client.with_value(password_name)) is None:
+        return f"{client.label} has no `{password_name}`"
+    named = client.with_value(user_name)
     name = "default" if named is None else named.arguments[-1]
     sent = password.arguments[-1]
-    if _PLACEHOLDER.search(name):
+    if is_placeholder(name):
         return None
     if (user := servers.users.get(name)) is not None:
         rules = user.arguments[1:]
         if "on" not in map(str.lower, rules):
-            advice = "" if named else f", and {client.path} has no `{user_name}`"
+            advice = "" if named else f", and {client.label} has no `{user_name}`"
             return f"the user in {user.origin} is off{advice}"
         if "nopass" in rules:
             return None
@@ -237,45 +271,9 @@ def _login_problem(
         assert servers.login is not None
         accepted = [servers.login.arguments[-1]]
     digest = hashlib.sha256(sent.encode(errors="surrogateescape")).hexdigest()
-    if {sent, digest}.intersection(accepted) or any(map(_PLACEHOLDER.search, (sent, *accepted))):
+    if {sent, digest}.intersection(accepted) or any(map(is_placeholder, (sent, *accepted))):
         return None
     return f"`{password_name}` ({password.origin}) has another password"
-
-
-def _with_value(config: Config, name: str) -> Directive | None:
-    directive = config.directives.get(name)
-    return directive if directive is not None and any(directive.arguments[-1:]) else None
-
-
-def _reachability(config: Config, *, is_protected_by_default: bool) -> Iterator[ConfigFinding]:
-    """Yield the reasons for which the processes refuse their peers on other hosts."""
-    assert config.path is not None
-    unless = "unless a flag overrides that, nodes on other hosts cannot connect"
-    bind = config.directives.get("bind")
-    if bind is not None and all(_LOOPBACK.fullmatch(each) for each in bind.arguments):
-        yield ConfigFinding(
-            kind=Kind.BOUND_ADDRESS,
-            origin=bind.origin,
-            text=f"the file binds only to loopback, and the harness replaces it; {unless}",
-        )
-    port = config.directives.get("port")
-    if port is not None and port.arguments == ("0",) and "tls-port" not in config.directives:
-        yield ConfigFinding(
-            kind=Kind.BOUND_ADDRESS,
-            origin=port.origin,
-            text="the file turns TCP off, and the harness turns it on; unless a flag overrides "
-            "that, no other node can connect",
-        )
-    mode = _with_value(config, "protected-mode")
-    is_protected = mode.arguments[0].lower() == "yes" if mode else is_protected_by_default
-    has_login = _with_value(config, "requirepass") or "user" in config.directives
-    if is_protected and not has_login and "aclfile" not in config.directives:
-        yield ConfigFinding(
-            kind=Kind.PROTECTED_MODE,
-            origin=mode.origin if mode else config.path,
-            text=f"protected mode is on without a password, and the harness turns it off; {unless}"
-            + ("" if mode else " (the official container images turn it off too)"),
-        )
 
 
 def _excluded_replicas(

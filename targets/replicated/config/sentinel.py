@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections.abc import Mapping
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 from harness.errors import UsageError
 from harness.history.config_findings import Kind
@@ -18,7 +20,10 @@ from targets.replicated.config.directives import (
     canonical_name,
     require_well_formed,
 )
-from targets.replicated.config.syntax import ConfigReader, Directive
+from targets.replicated.config.syntax import ConfigReader, Directive, is_compose_file
+
+if TYPE_CHECKING:
+    from targets.replicated.config.compose.deployment import Member
 
 PRIMARY_NAME = "s1"  # the primary's name in the Sentinels, equal to the shard's name
 SERVER_DEFAULTS = {"down-after-milliseconds": 30_000, "failover-timeout": 180_000}
@@ -39,15 +44,20 @@ class SentinelConfig(Config):
     Args:
         defaults: The harness's value of each option. With a file, Sentinel's own timeouts apply.
         given: The values from --option.
+        member: The service to read, if the file is a Compose file.
 
     Attributes:
         options: The resulting value of each option.
     """
 
     def __init__(
-        self, path: str | None, defaults: Mapping[str, int], given: Mapping[str, int]
+        self,
+        path: str | None,
+        defaults: Mapping[str, int],
+        given: Mapping[str, int],
+        member: Member | None = None,
     ) -> None:
-        super().__init__(path)
+        super().__init__(path, member)
         for name, value in defaults.items():
             if path is None or name not in SERVER_DEFAULTS:
                 self._set(name, str(value), SET_BY_HARNESS)
@@ -85,7 +95,7 @@ class SentinelConfig(Config):
             self._report(Kind.ASSUMPTION, self.settings["quorum"].origin, text)
 
     def _read(self, path: str) -> None:
-        directives = list(ConfigReader(self.findings).read(path, "--sentinel-config"))
+        directives = self._directives_of(path, "--sentinel-config", ConfigReader(self.findings))
         for directive in directives:
             require_well_formed(directive)
         own = [each for each in directives if each.name == "sentinel"]
@@ -108,13 +118,13 @@ class SentinelConfig(Config):
                 self._keep_or_replace(directive)
         if not monitors:
             text = "the file has no `sentinel monitor` line, so it sets no quorum"
-            self._report(Kind.ASSUMPTION, path, text)
+            self._report(Kind.ASSUMPTION, self.origin, text)
 
     def _add(self, directive: Directive, primaries: list[str]) -> None:
         written, *arguments = directive.arguments
         name = canonical_name(written)
         listed = replace(directive, name=f"sentinel {written.lower()}")
-        if arguments[:1] == primaries[:1] or not primaries:
+        if arguments[:1] == primaries[:1] or not primaries or len(arguments) == 1:
             self.directives[listed.name] = directive
             if name == "rename-command" and len(arguments) == 3:
                 self.renamed_commands[arguments[1].upper()] = directive
@@ -132,6 +142,23 @@ class SentinelConfig(Config):
             self._set(name, value, directive.origin)
         else:
             self._replace(listed, "the run tests only the first monitored primary")
+
+
+def read_sentinel_config(
+    path: str | None, servers: str | None, defaults: Mapping[str, int], given: Mapping[str, int]
+) -> SentinelConfig:
+    """Return the settings of --sentinel-config, or else of the Sentinels in a Compose file.
+
+    `servers` is the file of --config. Raises `UsageError`.
+    """
+    if not is_compose_file(file := path or servers):
+        return SentinelConfig(path, defaults, given)
+    from targets.replicated.config.compose.deployment import read_deployment
+
+    for member in read_deployment(file or "").sentinels:
+        with contextlib.suppress(UsageError):  # the review names this service, with the reason
+            return SentinelConfig(file, defaults, given, member)
+    return SentinelConfig(None, defaults, given)
 
 
 def _final_number(directive: Directive, usage: str, least: int = 1) -> str:

@@ -6,6 +6,7 @@ import contextlib
 import os
 import shlex
 from collections.abc import Mapping
+from typing import TYPE_CHECKING
 
 from harness.db import TargetOptions
 from harness.errors import UsageError
@@ -24,7 +25,10 @@ from targets.replicated.config.directives import (
     require_well_formed,
     without_passwords,
 )
-from targets.replicated.config.syntax import ConfigReader, Directive
+from targets.replicated.config.syntax import ConfigReader, Directive, is_compose_file
+
+if TYPE_CHECKING:
+    from targets.replicated.config.compose.deployment import Deployment, Member
 
 REQUIRED_SETTINGS = {"protected-mode": "no", "daemonize": "no"}
 # The commands with which the harness and Sentinels observe and manage servers.
@@ -39,13 +43,14 @@ class ServerConfig(Config):
     Args:
         defaults: The harness's settings for a run without --config.
         required: The harness's settings that only --option overrides.
+        member: A service of the Compose file, to read instead of the primary's.
 
     Attributes:
         arguments: The settings for the command line, which override those in `kept`.
         login_rules: The file's ACL rules for the user that --user names, if it has that user.
         users: The file's `user` lines, by the user's name.
         disabled_commands: The `rename-command` lines that stay in force, by the command's name.
-        is_for_container: Whether the file is a Compose file.
+        deployment: The services of a Compose file.
         is_for_valkey: Whether the name or the content of the file points to Valkey.
     """
 
@@ -56,12 +61,14 @@ class ServerConfig(Config):
         options: TargetOptions,
         defaults: Mapping[str, str] | None = None,
         required: Mapping[str, str] = REQUIRED_SETTINGS,
+        member: Member | None = None,
     ) -> None:
-        super().__init__(options.config)
+        super().__init__(options.config, member)
+        self._options = options
         self.login_rules: list[str] | None = None
         self.users: dict[str, Directive] = {}
         self.disabled_commands: dict[str, Directive] = {}
-        self.is_for_container = False
+        self.deployment: Deployment | None = None
         self.is_for_valkey = False
         self._username, self._required = options.credentials.username, required
         self._secret_names: set[str] = set()
@@ -111,19 +118,30 @@ class ServerConfig(Config):
         renaming = (self.renamed_commands | self.disabled_commands).get(command)
         return command if renaming is None else renaming.arguments[1].upper()
 
+    def of_member(self, member: Member) -> ServerConfig:
+        """Return the settings of another service of the Compose file. Raises `UsageError`."""
+        return ServerConfig(self._options, required=self._required, member=member)
+
     def _read(self, path: str) -> None:
         reader = ConfigReader(self.findings)
-        self.is_for_container = path.lower().endswith((".yml", ".yaml"))
-        read = reader.read_compose if self.is_for_container else reader.read
-        directives = list(read(path, "--config"))
+        if self.member is None and is_compose_file(path):
+            # YAML is slow to import.
+            from targets.replicated.config.compose.deployment import read_deployment
+
+            self.deployment = read_deployment(path)
+            self.member = self.deployment.primary
+        directives = self._directives_of(path, "--config", reader)
         self.is_for_valkey = (
             (reader.service is not None and reader.service.is_valkey)
             or "valkey" in os.path.basename(path).lower()
             or any(map(is_for_valkey, directives))
         )
         if not directives:
-            text = "the file has no directives, so the server's defaults apply"
-            self._report(Kind.ASSUMPTION, path, text)
+            subject = "the service" if self.member else "the file"
+            text = f"{subject} has no directives, so the server's defaults apply"
+            self._report(Kind.ASSUMPTION, self.origin, text)
+        self.has_inline_users = any(each.name == "user" for each in directives)
+        self.is_protected_by_default = self.member is None  # the official images turn it off
         acl_files = [each for each in directives if each.name == "aclfile"]
         if acl_files and "aclfile" not in self._overridden:
             directives += reader.read_users(acl_files[-1])

@@ -16,7 +16,7 @@ from harness.errors import UsageError
 from harness.history.config_findings import ConfigFinding, Effect, Kind
 
 if TYPE_CHECKING:
-    from targets.replicated.config.compose import Service
+    from targets.replicated.config.compose.service import Service
 
 MAX_BYTES = 8 * 2**20  # of a file with all its includes
 MAX_FILES = 1000
@@ -26,6 +26,7 @@ _ARGUMENT = re.compile(
     rb"""([^ \t\r"']*+)(?:"((?:\\.|[^"\\])*+)"|'((?:\\'|[^'])*+)')?(?:\s+|\Z)""", re.DOTALL
 )
 _ESCAPE = re.compile(rb"\\(?:x([0-9a-fA-F]{2})|(.))", re.DOTALL)
+_SWITCHES = ("save", "sentinel")  # the flags that need no value
 _CONTROL_CHARACTERS = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"b": b"\b", b"a": b"\a"}
 
 
@@ -58,6 +59,10 @@ class Directive:
         if len(self.arguments) != 1 or "\0" in self.arguments[0]:
             raise self.error(f"{self.name} takes one argument; put a path with spaces in quotes")
         return self.arguments[0]
+
+
+def is_compose_file(path: str | None) -> bool:
+    return path is not None and path.lower().endswith((".yml", ".yaml"))
 
 
 def quote_argument(text: str) -> str:
@@ -95,11 +100,14 @@ class ConfigReader:
 
     Attributes:
         service: The service of a Compose file, whose volumes provide the files that it names.
+        paths: The files that were read.
     """
 
     def __init__(self, findings: list[ConfigFinding] | None = None) -> None:
         self._findings = [] if findings is None else findings
         self.service: Service | None = None
+        self.paths: list[str] = []
+        self._inline: dict[str, bytes] = {}  # the files within a Compose file, by their origin
         self._directory = ""  # the server's working directory, which `dir` changes at once
         self._bytes = self._files = 0
         self._follows_include = False
@@ -124,17 +132,17 @@ class ConfigReader:
                 self._directory = os.path.join(self._directory, directive.only_argument())
             yield directive
 
-    def read_compose(self, path: str, named_by: str) -> Iterator[Directive]:
-        """Yield the directives of a Compose file's server: those of its file, then its flags."""
-        from targets.replicated.config.compose import read_service  # YAML is slow to import
-
-        self.service = service = read_service(path, self._content(path, named_by))
-        self._findings += _findings_about(service)
+    def read_service(self, service: Service) -> Iterator[Directive]:
+        """Yield the directives of a Compose service's server: those of its file, then its flags."""
+        self.service = service
         words = list(service.arguments)
-        if words and not words[0].text.startswith("--"):
+        if words and not words[0].startswith(("--", "${unset:")):
             inside = words.pop(0)
-            mounted = service.host_path(inside.text)
-            if mounted is None or not os.path.isfile(mounted):
+            mounted = service.host_path(inside)
+            if (content := service.inline_file(inside)) is not None:
+                self._inline[content.origin] = content.encode(errors="surrogateescape")
+                mounted = content.origin
+            elif mounted is None or not os.path.isfile(mounted):
                 raise UsageError(
                     f"{inside.origin}: the server reads a file that no volume provides on this "
                     "machine; pass a copy of that file with --config, with the command's flags as "
@@ -144,18 +152,21 @@ class ConfigReader:
         flags: list[Directive] = []
         for word in words:
             # As in the server, the first value of a flag other than --save may begin with dashes.
-            lacks_value = flags and not flags[-1].arguments and flags[-1].name != "save"
-            if word.text.startswith("--") and not lacks_value:
-                name, *values = word.text.removeprefix("--").split() or [""]
+            lacks_value = flags and not flags[-1].arguments and flags[-1].name not in _SWITCHES
+            if word.startswith("--") and not lacks_value:
+                name, *values = word.removeprefix("--").split() or [""]
                 flags.append(Directive(word.origin, name.lower(), tuple(values)))
+            elif word.startswith("${unset:") and not lacks_value:
+                continue  # further flags that nothing supplies, as the service's findings say
             elif flags:
-                flags[-1] = replace(flags[-1], arguments=(*flags[-1].arguments, word.text))
+                flags[-1] = replace(flags[-1], arguments=(*flags[-1].arguments, str(word)))
             else:
                 raise UsageError(f"{word.origin}: expected a flag, such as --appendonly")
         for flag in flags:
             if flag.name == "include":
                 yield from self.include(flag)
-            else:  # the server gives a flag without a value the empty string
+            elif flag.name != "sentinel" or flag.arguments:
+                # The server gives a flag without a value the empty string.
                 yield replace(flag, arguments=flag.arguments or ("",))
 
     def include(self, directive: Directive, parents: Sequence[str] = ()) -> Iterator[Directive]:
@@ -207,6 +218,9 @@ class ConfigReader:
         return []
 
     def _content(self, path: str, named_by: str) -> bytes:
+        if path in self._inline:
+            return self._inline[path]
+        self.paths.append(path)
         # A pipe could block, and would be empty when a later run reads it again.
         if os.path.exists(path) and not os.path.isfile(path) and path != os.devnull:
             raise UsageError(f"{named_by}: {path} is not a regular file")
@@ -241,21 +255,3 @@ class ConfigReader:
                 )
             if line and not line.startswith(b"#"):
                 yield f"{path}:{number}", line
-
-
-def _findings_about(service: Service) -> Iterator[ConfigFinding]:
-    text = f"the harness tests the service {service.name}, with the defaults of its variables"
-    if service.others:
-        text += f", but not {', '.join(service.others)}"
-    yield ConfigFinding(kind=Kind.ASSUMPTION, origin=service.origin, text=text)
-    for variable in service.ignored_variables:
-        text = f"this image does not read {variable}, so those flags do not apply; use `command`"
-        yield ConfigFinding(kind=Kind.ASSUMPTION, origin=service.origin, text=text)
-    if service.has_memory_disk:
-        yield ConfigFinding(
-            kind=Kind.MEMORY_DISK,
-            origin=service.origin,
-            text="the data directory is a tmpfs, and the harness uses a disk; your container loses "
-            "all data whenever it stops, whatever its settings",
-            effect=Effect.REPAIR,
-        )

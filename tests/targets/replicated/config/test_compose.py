@@ -51,7 +51,7 @@ def kept(config: ServerConfig) -> list[tuple[str, ...]]:
     ],
 )
 def test_each_way_to_pass_flags_is_read(line: str) -> None:
-    config = service(line, image="redis/redis-stack-server:latest")
+    config = service(line, image="redis/redis-stack-server" if "REDIS_ARGS" in line else "redis")
     assert kept(config) == [("save", ""), ("appendonly", "yes")]
     assert config.settings["appendonly"].origin == "app/compose.yml:6"
     assert config.has_password
@@ -91,9 +91,118 @@ def test_flags_in_a_variable_that_the_image_ignores_do_not_apply() -> None:
     assert any("does not read REDIS_ARGS" in each.text for each in config.findings)
 
 
-@pytest.mark.parametrize("line", ["tmpfs: /data", "volumes: [{type: tmpfs, target: /data/}]"])
-def test_a_disk_in_place_of_a_tmpfs_is_a_repair(line: str) -> None:
-    assert (Kind.MEMORY_DISK, Effect.REPAIR) in [(e.kind, e.effect) for e in service(line).findings]
+@pytest.mark.parametrize(
+    ("image", "line", "applies"),
+    [
+        ("redis/redis-stack-server", "user: root", True),
+        ("redis/redis-stack-server", "command: /entrypoint.sh", True),
+        ("redis/redis-stack-server", "command: redis-server", False),
+        ("valkey/valkey", "command: valkey-server", True),
+        ("valkey/valkey", "entrypoint: docker-entrypoint.sh", True),
+        ("valkey/valkey", "entrypoint: valkey-server", False),
+        ("valkey/valkey", "command: sh -c valkey-server", False),
+        ("valkey/valkey", "command: sh -c 'exec docker-entrypoint.sh valkey-server'", True),
+    ],
+)
+def test_a_variable_with_flags_needs_the_start_script(image, line, applies) -> None:
+    name = "VALKEY_EXTRA_FLAGS" if "valkey" in image else "REDIS_ARGS"
+    config = service(line, f"environment: {{{name}: --hz 5}}", image=image)
+    assert (config.value("hz") == "5") is applies
+
+
+def test_redis_stack_reads_its_own_file() -> None:
+    Path("app").mkdir()
+    Path("app/r.conf").write_text("hz 5")
+    config = service("volumes: [./r.conf:/redis-stack.conf]", image="redis/redis-stack")
+    assert kept(config) == [("hz", "5")]
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        'exec redis-server --hz "$HZ" --requirepass "$(cat "/run/secrets/a b")"',
+        "set -e; mkdir -p /data/a\nsysctl -w a=1 >/dev/null 2>&1\nredis-server --hz ${NONE:-5}",
+        'until redis-cli -h db ping | grep PONG; do sleep 1; done; redis-server ${HZ:+--hz "$HZ"}',
+        "# redis-server --hz 1\necho 'redis-server; rm' && redis-server $FLAGS $NONE &\nwait",
+        'exec gosu redis "$@"',
+    ],
+)
+def test_a_mounted_script_leads_to_the_server(script: str) -> None:
+    Path("app").mkdir()
+    Path("app/start.sh").write_text(f"#!/bin/sh\n{script}\n")
+    config = service(
+        "entrypoint: /start.sh",
+        "command: redis-server --hz 5",
+        "environment: {HZ: 5, FLAGS: --hz 5}",
+        "volumes: [./start.sh:/start.sh]",
+    )
+    assert kept(config) == [("hz", "5")]
+    assert {each.effect for each in config.findings} == {Effect.REMARK}
+
+
+def before_server(statement: str) -> str:
+    return f"command: [sh, -c, {json.dumps(statement + chr(10) + 'redis-server')}]"
+
+
+@pytest.mark.parametrize(
+    ("line", "name", "effect"),
+    [
+        (before_server("echo 'appendfsync no s3cret' >>/r.conf"), "/r.conf", Effect.UNDECIDED),
+        (before_server("cat >/r.conf <<E\nsave ''\ns3cret\nE"), "/r.conf", Effect.UNDECIDED),
+        (before_server("rm -rf /data/*"), "`rm", Effect.UNDECIDED),
+        (before_server("redis-cli -a s3cret config set hz 5"), "`redis-cli", Effect.REPAIR),
+        (before_server("sed -i s/a/s3cret/ /r.conf"), "`sed", Effect.REPAIR),
+        (before_server("PW=s3cret"), "`PW=", Effect.REPAIR),
+        ("command: eatmydata redis-server", "starts the server", Effect.UNDECIDED),
+        ("environment: {LD_PRELOAD: libeatmydata.so}", "LD_PRELOAD", Effect.UNDECIDED),
+        ("post_start: [{command: redis-cli config set save ''}]", "post_start", Effect.UNDECIDED),
+        ("healthcheck: {test: redis-cli flushall}", "healthcheck", Effect.UNDECIDED),
+        ("volumes_from: [web]", "volumes_from", Effect.REPAIR),
+        ("stop_signal: SIGKILL", "stop_signal", Effect.REPAIR),
+        ("a_future_key: s3cret", "a_future_key", Effect.REPAIR),
+        ("build: .", "Dockerfile", Effect.REPAIR),
+        ("mem_limit: 1g", "mem_limit", Effect.REMARK),
+        ("env_file: absent.env", "absent.env", Effect.REMARK),
+        ("volumes: [./r.conf:/etc/r.conf]", "/etc/r.conf", Effect.REMARK),
+        ("environment: {REDIS_PASSWORD: s3cret}", "REDIS_PASSWORD", Effect.REMARK),
+        ("command: redis-server ${NO_SUCH_FLAGS}", "NO_SUCH_FLAGS", Effect.REMARK),
+    ],
+)
+def test_a_part_that_is_not_applied_is_named(line: str, name: str, effect: Effect) -> None:
+    findings = service(line).findings
+    assert [each.effect for each in findings if name in each.text] == [effect]
+    assert "s3cret" not in str(findings)
+
+
+def test_other_files_and_services_that_change_the_server_are_named() -> None:
+    Path("app").mkdir()
+    Path("app/compose.prod.yml").write_text("services: {cache: {command: --hz 5}}")
+    Path("app/compose.ports.yml").write_text("services: {cache: {ports: [6379]}}")
+    findings = read("""
+        include: [other.yml]
+        services:
+          cache: {image: someone/redis}
+          tune: {image: redis, command: redis-cli -h cache config set appendonly no}
+    """).findings
+    text = "\n".join(map(str, findings))
+    assert all(each in text for each in ("compose.prod.yml", "`include`", "tune", "start script"))
+    assert "compose.ports.yml" not in text
+
+
+def test_ordinary_keys_give_no_finding() -> None:
+    lines = ("ports: [6379]", "restart: always", "volumes: [data:/data]", "environment: [TZ=UTC]")
+    (finding,) = service(*lines, "healthcheck: {test: redis-cli ping}", "command: --hz 5").findings
+    assert finding.kind == Kind.ASSUMPTION
+
+
+def test_a_file_within_the_compose_file_is_read() -> None:
+    config = read("""
+        services:
+          cache: {image: redis, command: /r.conf, configs: [{source: own, target: /r.conf}]}
+        configs:
+          own: {content: hz 5}
+    """)
+    assert kept(config) == [("hz", "5")]
 
 
 def test_the_first_primary_is_chosen_and_named() -> None:
@@ -123,11 +232,15 @@ def test_the_first_primary_is_chosen_and_named() -> None:
         ("command: sh -c 'redis-server || redis-server --hz 1'", "redis", "in several ways"),
         ("command: --maxmemory-policy ${POLICY}", "redis", ":6: .*variable"),
         ("user: root", "bitnami/redis:7", "generates its configuration"),
+        ("extends: cache", "redis", "extends itself"),
+        ("extends: {file: absent.yml, service: a}", "redis", "cannot read app/absent.yml"),
+        ("command: sh -c ./start", "redis", "does not show how cache starts"),
+        ("command: sh -c 'A=no; redis-server --appendonly $$A'", "redis", "variable"),
         ("user: root", "postgres", "has no Compose service"),
         ("x: " + "[" * 5000, "redis", "not valid YAML"),
         ("x: " + "y" * 2**18, "redis", "exceeds 256 KiB"),
     ],
-    ids=range(9),
+    ids=range(13),
 )
 def test_a_refusal_says_what_to_do_without_quoting(line: str, image: str, reason: str) -> None:
     with pytest.raises(UsageError, match=reason) as refusal:

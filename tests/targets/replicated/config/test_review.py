@@ -20,7 +20,7 @@ OPEN = "protected-mode no"
 MONITOR = "sentinel monitor main 127.0.0.1 1 2"
 LOGIN = "requirepass s3cret\nmasterauth s3cret"
 AUTH = "sentinel auth-pass main s3cret"
-REMARK, REPAIR, NO_FAILOVER = Effect
+REMARK, REPAIR, NO_FAILOVER, _ = Effect
 
 
 @pytest.fixture(autouse=True)
@@ -110,7 +110,7 @@ def test_logins(servers: str, sentinels: str | None, expected: dict[Kind, Effect
         ("bind 127.0.0.1 -::1", None, [(Kind.BOUND_ADDRESS, "r.conf:2")]),
         ("bind 127.0.0.1 *", None, []),
         ("port 0", None, [(Kind.BOUND_ADDRESS, "r.conf:2")]),
-        ("port 0\ntls-port 6379", None, []),
+        ("port 0\ntls-port 6379\ntls-replication yes", None, []),
         ("", "bind localhost", [(Kind.BOUND_ADDRESS, "s.conf:2")]),
         ("protected-mode YES", None, [(Kind.PROTECTED_MODE, "r.conf:2")]),
         ("", "protected-mode yes", [(Kind.PROTECTED_MODE, "s.conf:2")]),

@@ -1,0 +1,357 @@
+"""Resolves a Compose file as `docker compose config` does.
+
+That covers `.env`, `env_file`, `extends`, and the override file beside a file with a default name.
+No library does this without Docker, and a test compares the result with Compose itself.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import posixpath
+from collections.abc import Iterator, Mapping
+from typing import Any, Final, NamedTuple
+
+import yaml  # type: ignore[import-untyped]
+
+from harness.errors import UsageError
+from targets.replicated.config.compose.variables import interpolate, parse_env_file, without_unset
+
+MAX_BYTES: Final = 2**18  # the YAML parser is slow
+MAX_FILES: Final = 50
+MAX_NEIGHBOURS: Final = 12
+ADVICE: Final = "pass the output of `docker compose config` instead"
+DEFAULT_NAMES: Final = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
+# Compose merges the first of these that exists, whichever default name the main file has.
+OVERRIDE_NAMES: Final = (
+    "compose.override.yml",
+    "compose.override.yaml",
+    "docker-compose.override.yml",
+    "docker-compose.override.yaml",
+)
+_REPLACED_KEYS: Final = ("command", "entrypoint", "test")  # other lists are concatenated
+_MAX_MERGE_DEPTH: Final = 5  # no deeper key affects a server, and aliases can nest without end
+
+
+class Text(str):
+    """A scalar of a Compose file, after the substitution of its variables.
+
+    Attributes:
+        origin: The file and line on which it is written.
+        inherited: The variables that it took from the environment of the harness.
+    """
+
+    origin: str
+    inherited: frozenset[str]
+
+    def __new__(cls, value: str, origin: str = "", inherited: frozenset[str] = frozenset()) -> Text:
+        text = super().__new__(cls, value)
+        text.origin, text.inherited = origin, inherited
+        return text
+
+
+class Tagged(NamedTuple):
+    """A value with the tag `!override`, or with `!reset` if it is None."""
+
+    value: Any
+
+
+class Mount(NamedTuple):
+    """What a container has at a path.
+
+    Attributes:
+        kind: `bind`, `volume`, `tmpfs`, or another type of Compose.
+        source: The path on this machine of a bind mount, or the name of a volume.
+    """
+
+    kind: str
+    source: str
+    is_read_only: bool
+    origin: str
+
+
+class EnvFile(NamedTuple):
+    path: str
+    is_required: bool
+    origin: str
+
+
+class Project:
+    """The resolved services of a Compose file. The constructor raises `UsageError`.
+
+    In a service, `environment` is a mapping, `volumes` has a `Mount` for each path in the
+    container, and `env_file` is a list of `EnvFile`. Its keys are `Text`.
+
+    Attributes:
+        files: The files that were merged, and `.env` if it exists.
+        variables: The values that the files' variables have.
+        top: The merged top-level keys, apart from the services.
+    """
+
+    def __init__(self, path: str) -> None:
+        self.path, self.folder = path, os.path.dirname(path)
+        self.files: list[str] = []
+        self._documents: dict[str, list[dict[Any, Any]]] = {}
+        self.variables: dict[str, str] = dict(os.environ)
+        env_path = os.path.join(self.folder, ".env")
+        has_env_file = os.path.isfile(env_path)
+        if has_env_file:
+            self.variables |= parse_env_file(env_path, read_text(env_path), os.environ) | os.environ
+        self.top: dict[Any, Any] = {}
+        self.services: dict[Text, dict[Any, Any]] = {}
+        for each in [path, *self._override_file()]:
+            for document in self._load(each):
+                services = mapping(document.get("services"))
+                resolved = {
+                    name: Tagged(None)
+                    if value == Tagged(None)
+                    else self._extended(each, services, name)
+                    for name, value in services.items()
+                }
+                self.services = _merge(self.services, resolved)
+                self.top = _merge(self.top, {k: v for k, v in document.items() if k != "services"})
+        self.files += [env_path] if has_env_file else []
+
+    def environment(self, service: Mapping[str, Any]) -> tuple[dict[str, Text], list[EnvFile]]:
+        """Return a container's variables, and its required files of variables that are missing."""
+        found: dict[str, Text] = {}
+        missing = []
+        own = {
+            name: value
+            for name, value in service.get("environment", {}).items()
+            if value is not None
+        }
+        for file in {each.path: each for each in service.get("env_file", ())}.values():
+            if os.path.isfile(file.path):
+                outer = {**own, **self.variables}
+                values = parse_env_file(file.path, read_text(file.path), outer, found)
+                found |= {name: Text(value, file.path) for name, value in values.items()}
+            elif file.is_required:
+                missing.append(file)
+        for name, value in service.get("environment", {}).items():
+            if isinstance(value, Text):
+                found[name] = value
+            elif name in self.variables:
+                inherited = frozenset({name} & os.environ.keys())
+                found[name] = Text(self.variables[name], name.origin, inherited)
+            else:
+                found.pop(name, None)
+        return found, missing
+
+    def neighbours(self, service: str) -> Iterator[tuple[str, dict[str, Any]]]:
+        """Yield the other Compose files of the folder that add to a service, with their keys."""
+        merged = {os.path.basename(each) for each in self.files}
+        names = sorted(set(os.listdir(self.folder or ".")) - merged)
+        names = [name for name in names if "compose" in name and name.endswith((".yml", ".yaml"))]
+        for path in (os.path.join(self.folder, name) for name in names[:MAX_NEIGHBOURS]):
+            with contextlib.suppress(UsageError):  # Compose could not merge that file either
+                for document in _parse(path, {}):
+                    if keys := mapping(mapping(document.get("services")).get(service)):
+                        yield path, keys
+
+    def _override_file(self) -> list[str]:
+        paths = (os.path.join(self.folder, name) for name in OVERRIDE_NAMES)
+        is_default = os.path.basename(self.path) in DEFAULT_NAMES
+        return [path for path in paths if is_default and os.path.isfile(path)][:1]
+
+    def _load(self, path: str) -> list[dict[str, Any]]:
+        if path not in self._documents:
+            if len(self._documents) >= MAX_FILES:
+                raise UsageError(f"{self.path} extends more than {MAX_FILES} files; {ADVICE}")
+            self._documents[path] = _parse(path, self.variables)
+            self.files.append(path)
+        return self._documents[path]
+
+    def _extended(
+        self, path: str, services: Mapping[str, Any], name: str, chain: int = 0
+    ) -> dict[str, Any]:
+        """Return a service of a file, merged into the service that it extends."""
+        service = _normalized(mapping(services[name]), os.path.dirname(path))
+        if not (base := service.pop("extends", None)):
+            return service
+        base = mapping(base) or {"service": base}
+        base_name = text_of(base.get("service"))
+        if file := without_unset(text_of(base.get("file"))):
+            path = os.path.normpath(os.path.join(os.path.dirname(path), file))
+            services = {
+                name: each
+                for document in self._load(path)
+                for name, each in mapping(document.get("services")).items()
+            }
+        if base_name not in services or chain > MAX_FILES:
+            problem = "extends itself" if base_name in services else "extends no known service"
+            raise UsageError(
+                f"{base_name.origin or path}: the service {name} {problem}; correct it"
+            )
+        inherited = self._extended(path, services, base_name, chain + 1)
+        merged: dict[str, Any] = _merge(_merge(None, inherited), service)
+        # A tag also applies to the files that this one is merged into.
+        return merged | {key: value for key, value in service.items() if isinstance(value, Tagged)}
+
+
+def read_text(path: str) -> str:
+    """Return the text of a file that a Compose project consists of. Raises `UsageError`."""
+    if os.path.exists(path) and not os.path.isfile(path):
+        raise UsageError(f"{path} is not a regular file")
+    try:
+        with open(path, "rb") as file:
+            content = file.read(MAX_BYTES + 1)
+    except (OSError, ValueError) as e:
+        reason = getattr(e, "strerror", e)
+        raise UsageError(f"cannot read {path}: {reason}; name a readable copy of the file") from e
+    if len(content) > MAX_BYTES:
+        raise UsageError(f"{path} exceeds {MAX_BYTES >> 10} KiB, the limit for a Compose file")
+    return content.decode(errors="surrogateescape")
+
+
+def mapping(value: Any) -> dict[Any, Any]:
+    value = value.value if isinstance(value, Tagged) else value
+    return value if isinstance(value, dict) else {}
+
+
+def items(value: Any) -> list[Any]:
+    """Return the items of a list, or a single value as a list."""
+    value = value.value if isinstance(value, Tagged) else value
+    return value if isinstance(value, list) else [] if value is None else [value]
+
+
+def text_of(value: Any) -> Text:
+    return value if isinstance(value, Text) else Text("")
+
+
+def is_true(value: Any) -> bool:
+    return text_of(value).lower() in ("true", "yes", "on", "y")
+
+
+def host_path(folder: str, path: str) -> str:
+    path = os.path.expanduser(without_unset(path).replace("\\", "/"))
+    return os.path.normpath(os.path.join(folder, path))
+
+
+def _parse(path: str, variables: Mapping[str, str]) -> list[dict[Any, Any]]:
+    try:
+        roots = list(yaml.compose_all(read_text(path), Loader=yaml.SafeLoader))
+        converter = _Converter(path, variables)
+        return [mapping(converter.convert(root)) for root in roots]
+    except (yaml.YAMLError, RecursionError) as e:
+        mark = getattr(e, "problem_mark", None)
+        where = path if mark is None else f"{path}:{mark.line + 1}"
+        raise UsageError(f"{where}: this is not valid YAML; correct it, or render it first") from e
+
+
+class _Converter:
+    """Converts YAML nodes to values that know their lines. An alias shares its anchor's value."""
+
+    def __init__(self, path: str, variables: Mapping[str, str]) -> None:
+        self._path, self._variables = path, variables
+        self._values: dict[int, Any] = {}
+
+    def convert(self, node: yaml.Node) -> Any:
+        if id(node) not in self._values:
+            value = None if node.tag == "!reset" else self._untagged(node)
+            self._values[id(node)] = Tagged(value) if node.tag in ("!reset", "!override") else value
+        return self._values[id(node)]
+
+    def _untagged(self, node: yaml.Node) -> Any:
+        if isinstance(node, yaml.SequenceNode):
+            return [self.convert(each) for each in node.value]
+        if isinstance(node, yaml.ScalarNode):
+            return None if node.tag.endswith(":null") else self._text(node)
+        own: dict[Text, Any] = {}
+        merged: list[Any] = []
+        for key, value in node.value:
+            if key.tag.endswith(":merge"):
+                merged += items(self.convert(value))
+            elif isinstance(key, yaml.ScalarNode):
+                own[Text(key.value, self._origin(key))] = self.convert(value)
+        for each in merged:
+            own |= {key: value for key, value in mapping(each).items() if key not in own}
+        return own
+
+    def _text(self, node: yaml.ScalarNode) -> Text:
+        used = set()
+
+        def lookup(name: str) -> str | None:
+            used.add(name)
+            return self._variables.get(name)
+
+        try:
+            value = interpolate(node.value, lookup)
+        except ValueError as e:
+            raise UsageError(f"{self._origin(node)}: {e}; correct this line") from e
+        return Text(value, self._origin(node), frozenset(filter(os.environ.__contains__, used)))
+
+    def _origin(self, node: yaml.Node) -> str:
+        return f"{self._path}:{node.start_mark.line + 1}"
+
+
+def _normalized(service: dict[Text, Any], folder: str) -> dict[Any, Any]:
+    """Give the keys that have several syntaxes a single one, in which they can be merged."""
+    normalized = dict(service)
+    for key, value in service.items():
+        result: Any
+        if key == "environment":
+            result = mapping(value) or dict(map(_assignment, map(text_of, items(value))))
+        elif key == "volumes":
+            result = dict(_mount(each, folder) for each in items(value))
+        elif key == "env_file":
+            result = [_env_file(each, folder) for each in items(value)]
+        elif key == "tmpfs":
+            result = items(value)
+        elif key == "build" and value is not None:
+            result = mapping(value) or {"context": value}
+            result = result | {"context": host_path(folder, text_of(result.get("context")))}
+        else:
+            continue
+        if isinstance(value, Tagged):
+            result = Tagged(None if value.value is None else result)
+        normalized[key] = result
+    return normalized
+
+
+def _assignment(item: Text) -> tuple[Text, Text | None]:
+    name, equals, value = item.partition("=")
+    return Text(name, item.origin), Text(value, item.origin, item.inherited) if equals else None
+
+
+def _env_file(entry: Any, folder: str) -> EnvFile:
+    fields = mapping(entry)
+    path = text_of(fields.get("path", entry))
+    is_required = "required" not in fields or is_true(fields["required"])
+    return EnvFile(host_path(folder, path), is_required, path.origin)
+
+
+def _mount(entry: Any, folder: str) -> tuple[str, Mount]:
+    if fields := mapping(entry):
+        kind, source, target = (text_of(fields.get(name)) for name in ("type", "source", "target"))
+        mount = Mount(kind, source, is_true(fields.get("read_only")), target.origin)
+        path = str(target)
+    else:
+        written = text_of(entry)
+        first, *others = without_unset(written).split(":")
+        name, path = (first, others[0]) if others else ("", first)
+        is_read_only = "ro" in ",".join(others[1:]).split(",")
+        is_bind = name.startswith((".", "/", "~"))
+        mount = Mount("bind" if is_bind else "volume", name, is_read_only, written.origin)
+    if mount.kind == "bind":
+        mount = mount._replace(source=host_path(folder, mount.source))
+    return posixpath.normpath(path), mount
+
+
+def _merge(base: Any, other: Any, depth: int = 0) -> Any:
+    if isinstance(other, Tagged):
+        return _merge(None, other.value, depth)
+    if isinstance(base, list) and isinstance(other, list):
+        return [*base, *other]
+    if not isinstance(other, dict) or depth > _MAX_MERGE_DEPTH:
+        return other
+    merged = dict(base) if isinstance(base, dict) else {}
+    for key, value in other.items():
+        earlier = merged.pop(key, None) if key in _REPLACED_KEYS else merged.get(key)
+        if isinstance(value, Tagged) and value.value is None:
+            merged.pop(key, None)
+        elif key.startswith("x-"):
+            merged[key] = value
+        else:
+            merged[key] = _merge(None if key in _REPLACED_KEYS else earlier, value, depth + 1)
+    return merged

@@ -1,0 +1,159 @@
+"""Names the parts of a service that can affect its server, although the harness does not use them.
+
+Each list here says what is irrelevant. Anything else is reported, so a new key of Compose or an
+unusual statement cannot be ignored by mistake.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import posixpath
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from harness.errors import UsageError
+from harness.history.config_findings import ConfigFinding, Effect, Kind
+from targets.replicated.config.compose.project import (
+    ADVICE,
+    Project,
+    Text,
+    items,
+    mapping,
+    read_text,
+    text_of,
+)
+from targets.replicated.config.compose.scripts import Statement
+
+# A text with one of these words is known to affect persistence or replication.
+_SAFETY_WORDS: Final = re.compile(
+    r"(?i)append-?(only|fsync)|\b(bg)?save\b(?!d)|\b(replica|slave)of\b|min-(replicas|slaves)"
+    r"|(replica|slave)-priority|\brepl-|sentinel[ _](monitor|down|fail|set|quorum)|\.(rdb|aof)\b"
+    r"|\bflush(all|db)\b|\brm\b.*/data\b|eatmydata|nosync"
+)
+_USED_KEYS: Final = frozenset(
+    {"image", "command", "entrypoint", "environment", "env_file", "volumes", "tmpfs", "configs"}
+    | {"secrets", "working_dir", "profiles", "scale"}
+)
+_IRRELEVANT_KEYS: Final = re.compile(
+    "x-.*|annotations|attach|cap_(add|drop)|cgroup.*|container_name|cpu.*|depends_on|develop"
+    "|dns.*|domainname|expose|external_links|extra_hosts|group_add|hostname|init|ipc|isolation"
+    "|label(s|_file)|links|logging|mac_address|mem_(reservation|swappiness)|network(s|_mode)"
+    "|oom_score_adj|pid|pids_limit|platform|ports|privileged|pull_policy|read_only|restart"
+    "|security_opt|shm_size|stdin_open|sysctls|tty|ulimits|user|userns_mode|uts"
+)
+_HARMLESS_PROGRAMS: Final = re.compile(
+    r"echo|printf|set|mkdir|chown|chmod|touch|sleep|sysctl|ulimit|umask|true|false|:|test|\[+|exit"
+    r"|ls|date|id|wait|tail|grep|cat|getent|nslookup|ping|nc|hostname"
+)
+_CLIENT: Final = re.compile(r"\b(redis|valkey)-cli\b")
+_CHANGING_COMMAND: Final = re.compile(
+    r"(?i)\b(config\W+set|(replica|slave)of|flush(all|db)|acl\W+setuser|sentinel\W+(set|monitor))\b"
+)
+_SETTING_VARIABLE: Final = re.compile(
+    r"(REDIS|VALKEY)_\w*(ARGS|FLAGS|PASS|AOF|APPEND|SAVE|RDB|MEMORY|REPLICATION|PERSIST|CONF)\w*"
+)
+
+
+def unread(origin: str, what: str, contents: str, advice: str = "") -> ConfigFinding:
+    """Return the finding about a part of a service. Its `contents` decide the effect."""
+    matters = _SAFETY_WORDS.search(contents) is not None
+    consequence = "affects persistence or replication" if matters else "may affect the server"
+    advice = advice or "pass the settings that result as a redis.conf"
+    return ConfigFinding(
+        kind=Kind.UNREAD_PART,
+        origin=origin,
+        text=f"the harness does not apply {what}, which {consequence}; {advice}",
+        effect=Effect.UNDECIDED if matters else Effect.REPAIR,
+    )
+
+
+def remark(origin: str, text: str) -> ConfigFinding:
+    return ConfigFinding(kind=Kind.ASSUMPTION, origin=origin, text=text)
+
+
+def unread_statement(statement: Statement, origin: str) -> Iterator[ConfigFinding]:
+    """Yield a finding for a statement that does not start the server, unless it is harmless."""
+    program = posixpath.basename(statement.words[0]) if statement.words else ""
+    outputs = [each for each in statement.outputs if not re.match("/(dev|proc|sys)/", each)]
+    is_query = _CLIENT.match(program) and re.search(r"(?i)\b(ping|info|role)\b", statement.text)
+    is_harmless = _HARMLESS_PROGRAMS.fullmatch(program) or is_query
+    if is_harmless and not outputs and not _CHANGING_COMMAND.search(statement.text):
+        return
+    # Anything but a plain name may be a password.
+    name = re.match(r"[a-z][a-z._-]{0,24}$|\w+=", program)
+    what = f"the script's statement `{name[0]} …`" if name else "a statement of the script"
+    if outputs and re.fullmatch(r"[\w./-]+", outputs[0]):
+        what += f" that writes {outputs[0]}"
+    yield unread(origin, what, statement.text)
+
+
+def unread_keys(service: Mapping[Text, Any]) -> Iterator[ConfigFinding]:
+    for key, value in service.items():
+        if key in _USED_KEYS or _IRRELEVANT_KEYS.fullmatch(key) or value is None:
+            continue
+        if key in ("mem_limit", "memswap_limit") or (key == "deploy" and _has_memory_limit(value)):
+            yield remark(key.origin, f"the run has no memory limit, unlike `{key}`")
+        elif key == "stop_grace_period":
+            yield remark(key.origin, f"a graceful stop in the run does not end after `{key}`")
+        elif key == "stop_signal":
+            if not re.fullmatch("(SIG)?(TERM|INT)|15|2", text_of(value)):
+                yield unread(key.origin, f"`{key}`", "", "a stop in the run sends SIGTERM")
+        elif key == "healthcheck":
+            if _CHANGING_COMMAND.search(contents := flatten(value)):
+                yield unread(key.origin, "the command of `healthcheck`", contents)
+        elif key == "build":
+            contents = re.sub(r"(?im)^\s*CMD\b.*", "", dockerfile(value))  # `command` replaces it
+            yield unread(key.origin, "the Dockerfile of `build`", contents)
+        elif key != "deploy":
+            yield unread(key.origin, f"`{key}`", flatten(value))
+
+
+def _has_memory_limit(deploy: Any) -> bool:
+    return "memory" in mapping(mapping(mapping(deploy).get("resources")).get("limits"))
+
+
+def dockerfile(build: Any) -> str:
+    """Return the text of a built image's Dockerfile, without comments; empty if it is missing."""
+    build = mapping(build)
+    name = text_of(build.get("dockerfile")) or "Dockerfile"
+    with contextlib.suppress(UsageError):
+        return re.sub(r"(?m)^\s*#.*", "", read_text(os.path.join(build.get("context", ""), name)))
+    return text_of(build.get("dockerfile_inline"))
+
+
+def flatten(value: Any, depth: int = 3) -> str:
+    """Return the scalars of a value as one text."""
+    if isinstance(value, str) or not depth:
+        return value if isinstance(value, str) else ""
+    parts = mapping(value).values() if isinstance(value, dict) else items(value)
+    return " ".join(flatten(part, depth - 1) for part in list(parts)[:100])
+
+
+def unread_variables(environment: Mapping[str, Text], used: str) -> Iterator[ConfigFinding]:
+    """Yield findings about the variables that look like settings. `used` has those that apply."""
+    for name, value in environment.items():
+        if name == "LD_PRELOAD":
+            yield unread(value.origin, name, value)
+        elif _SETTING_VARIABLE.fullmatch(name) and name not in used and value not in used:
+            text = f"this container does not read {name}, so it has no effect; use `command`"
+            yield remark(value.origin, text)
+
+
+def unread_surroundings(project: Project, name: str) -> Iterator[ConfigFinding]:
+    """Yield findings about the other files and services that can change a service."""
+    for key in project.top:
+        if key == "include":
+            yield remark(key.origin, f"the harness does not read the files of `include`; {ADVICE}")
+    if project.variables.get("COMPOSE_FILE", "") not in ("", os.path.basename(project.path)):
+        yield unread(project.path, "the files that COMPOSE_FILE names", "", ADVICE)
+    for path, keys in project.neighbours(name):
+        if not _USED_KEYS.isdisjoint(keys):
+            text = f"this file also defines {name}, and was not merged; if you deploy it, {ADVICE}"
+            yield remark(path, text)
+    for other, service in project.services.items():
+        contents = flatten([service.get("entrypoint"), service.get("command")])
+        reaches = other != name and re.search(rf"(?<![\w-]){re.escape(name)}(?![\w-])", contents)
+        if reaches and _CLIENT.search(contents) and _CHANGING_COMMAND.search(contents):
+            yield unread(other.origin, f"the commands that the service {other} sends", contents)

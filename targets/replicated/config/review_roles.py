@@ -1,0 +1,234 @@
+"""Reviews the replicas and Sentinels of a Compose file, each with its own settings.
+
+The run gives every node the primary's settings, and has its own number of nodes. These findings
+name what differs, and what would keep the user's deployment from failing over.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from harness.errors import UsageError
+from harness.history.config_findings import ConfigFinding, Effect, Kind
+from harness.history.sentences import format_count, join_with_and
+from targets.replicated.config import review, review_replaced
+from targets.replicated.config.base import Config
+from targets.replicated.config.directives import is_optional, is_placeholder
+from targets.replicated.config.review_replaced import LOOPBACK, proven
+from targets.replicated.config.sentinel import SentinelConfig
+from targets.replicated.config.server import ServerConfig
+
+if TYPE_CHECKING:
+    from targets.replicated.config.compose.deployment import Deployment, Member
+
+_DEFAULTS: Final = {"appendonly": "no", "appendfsync": "everysec", "replica-read-only": "yes"}
+_IRRELEVANT: Final = ("loglevel", "always-show-logo", "tcp-backlog", "replica-priority")
+_MAX_NAMED_SETTINGS: Final = 6
+
+
+def review_topology(
+    servers: ServerConfig, deployment: Deployment, sentinels: SentinelConfig | None, nodes: int
+) -> Iterator[ConfigFinding]:
+    """Name the run's topology if it differs, and report one that cannot fail over."""
+    replicas, monitors = _count(deployment.replicas), _count(deployment.sentinels)
+    tested = _describe(nodes - 1, sentinels.options["sentinels"] if sentinels else 0)
+    own = _describe(replicas, monitors)
+    if (servers.value("cluster-enabled") or "").lower() == "yes":
+        members = [deployment.primary, *deployment.other_primaries]
+        tested, own = format_count(nodes, "node"), format_count(_count(members), "node")
+    if tested != own:
+        text = f"the run has {tested}, but the file has {own}"
+        text += "" if deployment.is_complete else ", and servers whose roles it does not show"
+        yield ConfigFinding(kind=Kind.TOPOLOGY, origin=servers.origin, text=text)
+    if sentinels is None or not monitors or not deployment.is_complete:
+        return
+    monitor = sentinels.directives.get("sentinel monitor")
+    if monitor is not None and int(monitor.arguments[-1]) > monitors:
+        yield ConfigFinding(
+            kind=Kind.TOPOLOGY,
+            origin=monitor.origin,
+            text=f"the quorum is {monitor.arguments[-1]}, but {servers.path} has only "
+            f"{format_count(monitors, 'Sentinel')}, so your deployment cannot fail over",
+            effect=Effect.NO_FAILOVER,
+        )
+    if not replicas:
+        text = "the file has Sentinels but no replica, so your deployment cannot fail over"
+        yield ConfigFinding(
+            kind=Kind.TOPOLOGY, origin=servers.origin, text=text, effect=Effect.NO_FAILOVER
+        )
+
+
+def _count(members: Iterable[Member]) -> int:
+    return sum(each.service.count for each in members)
+
+
+def _describe(replicas: int, sentinels: int) -> str:
+    counts = (replicas, "replica"), (sentinels, "Sentinel")
+    return " and ".join(format_count(n, noun) if n else f"no {noun}" for n, noun in counts)
+
+
+def review_replicas(
+    servers: ServerConfig,
+    deployment: Deployment,
+    sentinels: SentinelConfig | None,
+    never_promoted: Mapping[str, str],
+) -> Iterator[ConfigFinding]:
+    """Yield the findings about the replicas, and about the primary as a future replica."""
+    by_replica = []
+    for member in deployment.replicas:
+        try:
+            replica = servers.of_member(member)
+        except UsageError as e:
+            by_replica.append([_unreadable(member, e, Kind.UNREAD_PART, Effect.REPAIR)])
+            continue
+        by_replica.append([*_replica_findings(replica, servers, sentinels, never_promoted)])
+        if deployment.sentinels and (problem := review.replication_problem(replica, servers)):
+            yield ConfigFinding(
+                kind=Kind.REPLICATION_LOGIN,
+                origin=servers.origin,
+                text=f"{problem}, so it cannot rejoin as a replica after a failover",
+                effect=Effect.REPAIR,
+            )
+    yield from _unless_one_works(by_replica)
+
+
+def _replica_findings(
+    replica: ServerConfig,
+    primary: ServerConfig,
+    sentinels: SentinelConfig | None,
+    never_promoted: Mapping[str, str],
+) -> Iterator[ConfigFinding]:
+    effect = proven(replica, Effect.NO_FAILOVER)
+    yield from replica.member.findings if replica.member else ()
+    yield from _upstream(replica, primary)
+    yield from review_replaced.review_start(replica, Effect.NO_FAILOVER)
+    yield from review_replaced.review_disk(replica)
+    yield from review_replaced.review_reachability(replica, has_peers=sentinels is not None)
+    yield from review.renamed_commands(replica, sentinels)
+    if problem := review.replication_problem(primary, replica):
+        yield ConfigFinding(
+            kind=Kind.REPLICATION_LOGIN,
+            origin=replica.origin,
+            text=f"{problem}, so it cannot replicate; the harness supplies the login",
+            effect=proven(primary, effect),
+        )
+    if sentinels is not None and sentinels.path is not None:
+        yield from review.sentinel_login(replica, sentinels)
+    for name, value in never_promoted.items():
+        if (line := replica.with_value(name)) and line.arguments == (value,):
+            text = f"with `{name} {value}`, {replica.label} is never promoted, unlike the run's"
+            yield ConfigFinding(
+                kind=Kind.NEVER_PROMOTED, origin=line.origin, text=text, effect=effect
+            )
+    if names := _differing_settings(primary, replica):
+        yield ConfigFinding(
+            kind=Kind.ROLE_SETTINGS,
+            origin=replica.origin,
+            text=f"the run's replicas have the primary's settings, but {replica.label} differs in "
+            f"{names}",
+            effect=Effect.REPAIR,
+        )
+
+
+def review_sentinels(
+    servers: ServerConfig, deployment: Deployment, tested: SentinelConfig
+) -> Iterator[ConfigFinding]:
+    """Yield the findings about the file's Sentinels, of which `tested` is one, or none."""
+    by_sentinel = []
+    ids: dict[str, str] = {}  # the service that first has each id
+    for member in deployment.sentinels:
+        try:
+            own = SentinelConfig(servers.path, tested.options, {}, member)
+        except UsageError as e:
+            by_sentinel.append([_unreadable(member, e, Kind.UNREAD_SENTINEL, Effect.UNDECIDED)])
+            continue
+        found = [
+            replace(each, kind=Kind.UNREAD_SENTINEL) if each.kind == Kind.UNREAD_PART else each
+            for each in member.findings
+        ]
+        found += _upstream(own, servers)
+        found += review_replaced.review_start(own, Effect.NO_FAILOVER)
+        found += review_replaced.review_sentinel(own)
+        found += review_replaced.review_reachability(
+            own, has_peers=_count(deployment.sentinels) > 1
+        )
+        found += review.sentinel_login(servers, own)
+        line = own.directives.get("sentinel myid")
+        if line and (first := ids.setdefault(line.arguments[-1], own.label)) != own.label:
+            text = f"{own.label} has the `myid` of {first}, so they count as one Sentinel"
+            shared = ConfigFinding(kind=Kind.TOPOLOGY, origin=line.origin, text=text)
+            found.append(replace(shared, effect=proven(own, Effect.NO_FAILOVER)))
+        if names := _differing_settings(tested, own):
+            text = (
+                f"the run's Sentinels are like {tested.label}, but {own.label} differs in {names}"
+            )
+            found.append(ConfigFinding(kind=Kind.ROLE_SETTINGS, origin=own.origin, text=text))
+        by_sentinel.append(found)
+    monitor = tested.directives.get("sentinel monitor")
+    counts = [member.service.count for member in deployment.sentinels]
+    yield from _unless_one_works(by_sentinel, counts, int(monitor.arguments[-1]) if monitor else 1)
+
+
+def _unless_one_works(
+    by_service: Sequence[Sequence[ConfigFinding]], counts: Sequence[int] = (), needed: int = 1
+) -> Iterator[ConfigFinding]:
+    """Yield the services' findings. None prevents a failover if `needed` containers still work."""
+    working = sum(
+        count
+        for findings, count in zip(by_service, counts or [1] * len(by_service), strict=True)
+        if all(each.effect != Effect.NO_FAILOVER for each in findings)
+    )
+    for findings in by_service:
+        yield from review.without_proof(findings) if working >= needed else findings
+
+
+def _unreadable(member: Member, error: UsageError, kind: Kind, effect: Effect) -> ConfigFinding:
+    reason = str(error).partition("; ")[0].removeprefix(f"{member.service.origin}: ")
+    is_sentinel = member.role == "sentinel"
+    advice = "; pass its settings with --sentinel-config" if is_sentinel else ""
+    text = f"the harness cannot read the service {member.service.name} ({reason}){advice}"
+    return ConfigFinding(kind=kind, origin=member.service.origin, text=text, effect=effect)
+
+
+def _upstream(follower: Config, primary: ServerConfig) -> Iterator[ConfigFinding]:
+    """Yield a finding if a replica or Sentinel has another address than the primary's."""
+    if follower.member is None or primary.member is None:
+        return
+    line, address = follower.member.upstream, follower.member.upstream_address
+    if line is None or len(address) != 2 or any(map(is_placeholder, address)):
+        return
+    host, port = address
+    ports = [primary.with_value(name) for name in ("port", "tls-port")]
+    served = [each.arguments[0] for each in ports if each] + ["6379"] * (ports[0] is None)
+    effect, text = Effect.REMARK, ""
+    if host in primary.member.service.host_names:
+        if port not in served and not any(map(is_placeholder, served)):
+            effect = proven(primary, proven(follower, Effect.NO_FAILOVER))
+            text = f"names a port on which {primary.label} does not listen"
+    elif follower.member.service.has_own_network:
+        is_own = LOOPBACK.fullmatch(host) is not None
+        text = "names loopback, which is its own container" if is_own else "names another host"
+        text += f"; the harness assumes that it means {primary.label}"
+    if text:
+        yield ConfigFinding(
+            kind=Kind.TOPOLOGY, origin=line.origin, text=f"{follower.label} {text}", effect=effect
+        )
+
+
+def _differing_settings(tested: Config, other: Config) -> str:
+    def values(config: Config) -> dict[str, str]:
+        return _DEFAULTS | {name: each.value.lower() for name, each in config.settings.items()}
+
+    ours, theirs = values(tested), values(other)
+    names = [
+        name
+        for name in sorted(ours.keys() | theirs.keys())
+        if ours.get(name) != theirs.get(name) and name not in (*_IRRELEVANT, "sentinels")
+        if not is_optional(name)
+    ]
+    if more := names[_MAX_NAMED_SETTINGS:]:
+        names[_MAX_NAMED_SETTINGS:] = [format_count(len(more), "other setting")]
+    return join_with_and(names) if names else ""
