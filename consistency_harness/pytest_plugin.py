@@ -18,7 +18,7 @@ import json
 import os
 import subprocess
 from collections.abc import Collection, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from functools import cache
 from importlib.util import find_spec, module_from_spec, spec_from_file_location
 from pathlib import Path
@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 
 MARKER = "harness"
 TARGET_MARKER = "harness_target"
+VERDICT_CODES = (0, 1, 2)  # the exit codes of a run that has a verdict
 # The running databases of the module and session fixtures, by the fixture's name.
 SHARED_DATABASES: pytest.StashKey[dict[str, Database]] = pytest.StashKey()
 
@@ -55,6 +56,14 @@ def pytest_configure(config: pytest.Config) -> None:
         "harness_target(target=…, nodes=…, …): configure the database that the "
         "fixture `harness_database` or `harness_module_database` starts",
     )
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Collect the regression tests of `harness shrink` only if the user names their folder."""
+    if collection_path.parent != config.rootpath / str(config.getini("harness_results")):
+        return None
+    folder = collection_path.resolve()  # `latest` is a link to a run
+    return folder.match("*-shrunk") or folder.match("*-shrunk/*") or None
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -84,6 +93,11 @@ def _run_harness(item: pytest.Item, options: Mapping[str, Any]) -> None:
     results = config.rootpath / str(config.getini("harness_results"))
     search_path = _load_harness_module("inputs/search_path.py")
     options, env = dict(options), search_path.with_users_path()
+    regression = options.pop("regression", None)
+    if regression and "run" in regression and "binary" in options:
+        options["binary"] = _original_binary(
+            item.path.parent / regression["run"], options["binary"]
+        )
     # Pass the password in the environment, because all local users can see arguments.
     if options.get("password") is not None:
         env["HARNESS_PASSWORD"] = str(options.pop("password"))
@@ -109,6 +123,11 @@ def _run_harness(item: pytest.Item, options: Mapping[str, Any]) -> None:
             item.user_properties.append(("harness_application", application["result"]))
             if run["exit_code"] == 0 and application["result"] in ("failed", "unknown"):
                 item.warn(pytest.PytestWarning(f"{application['headline']} (see {run['report']})"))
+    if regression and runs and process.returncode in VERDICT_CODES:
+        for run in runs:
+            if problem := _regression_problem(run, regression):
+                pytest.fail(f"{problem}\n{_describe_failure(run)}", pytrace=False)
+        return
     if process.returncode == 0:
         return
     failures = [_describe_failure(run) for run in runs if run["exit_code"] != 0]
@@ -116,6 +135,33 @@ def _run_harness(item: pytest.Item, options: Mapping[str, Any]) -> None:
         "\n\n".join(failures) or process.stderr.strip() or "`harness run` failed without any output"
     )
     pytest.fail(why, pytrace=False)
+
+
+def _original_binary(run: Path, binary: object) -> object:
+    """Return the path that a server's name had in a run, if this machine has that file."""
+    with suppress(OSError, ValueError, LookupError):
+        path = Path(json.loads((run / "test.json").read_bytes())["spec"]["binary"] or "")
+        if path.name == binary and path.is_file():
+            return path.absolute()
+    return binary
+
+
+def _regression_problem(run: Mapping[str, Any], regression: Mapping[str, Any]) -> str:
+    """Return why a run does not show that a violation is gone; empty if it does.
+
+    Other results do not count: a minimized run may be too short to be valid, and a target may fail
+    other checks by design.
+    """
+    name, violation = regression["check"], regression["violation"]
+    found = (*run["violations"], *run["gate_violations"])
+    if any((each["claim"], each["id"]) == (name, violation) for each in found):
+        return f"the violation {violation} of the check {name} still occurs"
+    faults = (run["tested"] or {}).get("faults", {})
+    for kind in regression.get("faults", ()):
+        if not faults.get(kind, {}).get("effective"):
+            return f"the fault {kind} had no effect, so the run does not test the failure"
+    check = run["claims"].get(name, {"verdict": "unknown", "why": "it did not run"})
+    return f"the check {name} is unknown: {check['why']}" if check["verdict"] == "unknown" else ""
 
 
 def _describe_failure(run: Mapping[str, Any]) -> str:

@@ -30,6 +30,7 @@ from harness.judging.principal import under_gate
 from harness.judging.stored_results import with_stored_results
 from harness.recordings import confirm_by_replay, redacted_afterwards
 from harness.report.page import write_report
+from harness.report.transcript import with_transcripts
 from harness.results import Run, history_hash, plan_run
 from harness.results.fingerprint import PACKAGES, Fingerprint
 from harness.running.building.assembly import assemble, redacting_run
@@ -187,6 +188,7 @@ def _check_stored_run(folder: Run, notify: Notify) -> CheckedRun:
     results = judge_recorded(
         recorded, applicable_record(record, recorded), workload, warnings, notify, errors
     )
+    results = with_transcripts(results, recorded)
     return CheckedRun(folder, record, recorded, results, workload, next(iter(errors), None))
 
 

@@ -659,6 +659,11 @@ class Spec(msgspec.Struct, metaclass=_TakesOptionNames, kw_only=True, frozen=Tru
             return None
         return None if spec.command() == self.command() else spec
 
+    @property
+    def starts_local_servers(self) -> bool:
+        """Whether each run of a workload has new servers on this machine."""
+        return self.addresses is None and not self.place.given() and not self.is_recorded
+
     def lasting(self, seconds: float) -> dict[str, Any]:
         """Return the changes that make the run last this long."""
         return {"time_limit_s" if self.application is None else "repeat_s": seconds}

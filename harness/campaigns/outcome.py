@@ -68,6 +68,16 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True):
             claim=violation.claim, id=violation.id, kind=violation.kind, cause=violation.cause
         )
 
+    @classmethod
+    def of_any_cause(cls, violation: Violation) -> Signature:
+        """Return the signature by which a failure is recognized in a changed run.
+
+        The cause of a counterexample to linearizability is its last write, which may change.
+        """
+        return msgspec.structs.replace(
+            cls.of(violation), cause="" if violation.witness else violation.cause
+        )
+
     @property
     def type(self) -> ViolationType:
         return type_of(self.kind, self.id)

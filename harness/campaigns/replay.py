@@ -18,18 +18,23 @@ from itertools import zip_longest
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
-from harness.errors import EnvironmentFailed, UsageError
+from harness.campaigns.outcome import Signature
+from harness.campaigns.stored_inputs import name_binaries, restore_inputs
+from harness.errors import EnvironmentFailed, HarnessError, UsageError
 from harness.history.record import Hashes, RunRecord
-from harness.inputs.credentials import PASSWORD_VARIABLE
+from harness.history.simulation_wording import name_simulation, simulated_versions
 from harness.inputs.search_path import python_command
+from harness.judging.failures import failures
+from harness.judging.headline import violation_headline
+from harness.judging.violations import Violation
 from harness.lifeline import Lifeline, interrupt_at_eof
-from harness.pipeline import execute
+from harness.pipeline import CheckedRun, execute, judge, load_checked_run
 from harness.results import Run, history_hash
 from harness.spec import Spec
 
 CONTEXT_LINES = 10
-SHOWN_HASH_DIGITS = 12
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -56,25 +61,34 @@ class Replay:
     Attributes:
         first: The hashes of the original run's history and event trace.
         second: The same hashes for the replay.
+        outcome: Whether the failure occurred again; empty if neither run has one.
+        servers: The real servers that the replay simulated.
     """
 
     first: Hashes
     second: Hashes
     differences: Sequence[LineDifference]
     notes: Sequence[str]
+    outcome: str = ""
+    servers: str = ""
 
     @property
     def identical(self) -> bool:
         return self.first == self.second
 
 
-def replay(run: Run) -> Replay:
-    """Repeat a run; raises `UsageError` if it was not simulated or was interrupted."""
+def replay(run: Run, binary: str | None = None) -> Replay:
+    """Repeat a run; raises `UsageError` if it was not simulated or was interrupted.
+
+    Args:
+        binary: A server to use instead of the original one.
+    """
     record = run.read_record()
     if not record.environment.simulated:
         raise UsageError(
             f"cannot replay {run.path}: only simulated runs (--env simulated) can be replayed. "
-            f"To repeat this test with the same seed and faults, run `{record.command}`"
+            f"To repeat this test with the same seed and faults, "
+            f"run `{run.command_to_repeat(record)}`"
         )
     if not run.hashes.exists() or not run.history.exists():
         raise UsageError(
@@ -86,12 +100,13 @@ def replay(run: Run) -> Replay:
         replayed = Run(Path(folder) / "again")
         notes = []
         try:
-            _execute_again(run, replayed)
+            _execute_again(run, replayed, binary)
         except EnvironmentFailed as e:  # the original may have failed in the same way
             notes.append(f"the replay failed: {e}")
         second = replayed.read_hashes()
         found = [first_difference("history", run.history, replayed.history)]
-        if second.trace != first.trace:
+        has_other_server = name_binaries(record) != name_binaries(replayed.read_record())
+        if second.trace != first.trace and not has_other_server:
             found.append(_first_trace_difference(run, replayed, Path(folder)))
         changed = list(_changed_versions(record, replayed))
         notes += changed
@@ -100,7 +115,7 @@ def replay(run: Run) -> Replay:
                 "a seed gives the same run only with the same software versions, binaries and "
                 "configuration files"
             )
-        if first != second and not any(found):
+        if first != second and not any(found) and not has_other_server:
             notes.append(
                 "two replays match each other but differ from the original run, so the code or "
                 "the machine has changed since that run"
@@ -110,7 +125,38 @@ def replay(run: Run) -> Replay:
             second=second,
             differences=[d for d in found if d is not None],
             notes=notes,
+            outcome=_compare_failures(run, replayed),
+            servers=name_simulation(simulated_versions(replayed.read_record().environment)),
         )
+
+
+def _compare_failures(run: Run, replayed: Run) -> str:
+    """Return a clause that says whether the replay has the original's failure."""
+    try:
+        original = load_checked_run(run)
+    except HarnessError:  # the original has no verdict
+        return ""
+    before = next(iter(failures(original.results, original.recorded)), None)
+    try:
+        replayed.write_record(replace(replayed.read_record(), applied=original.record.applied))
+        again = judge(replayed)
+    except HarnessError as e:
+        return "" if before is None else f"it is unknown whether the failure remains: {e}"
+    found = failures(again.results, again.recorded)
+    wanted = None if before is None else Signature.of_any_cause(before)
+    if same := [each for each in found if wanted and wanted.matches(Signature.of(each))]:
+        return f"still fails: {_describe(same[0], again)}"
+    other = f"fails in another way: {_describe(found[0], again)}" if found else ""
+    if before is None:
+        return other.replace("fails in another way", "fails, unlike the original", 1)
+    check = again.results.with_gate(original.record.applied.gate).gated_claims.get(before.claim)
+    if not found and (check is None or check.valid is not True):
+        return f"it is unknown whether the failure remains: {check.why if check else 'no check'}"
+    return other or f"no longer fails: the check {before.claim} passes"
+
+
+def _describe(violation: Violation, checked: CheckedRun) -> str:
+    return f"{violation_headline(violation, checked.recorded)} [{violation.claim}]"
 
 
 def verify(run: Run, spec: Spec, password: str | None) -> bool:
@@ -125,9 +171,8 @@ def verify(run: Run, spec: Spec, password: str | None) -> bool:
         return replayed.read_hashes() == run.read_hashes()
 
 
-def _execute_again(run: Run, into: Run) -> None:
-    record = run.read_record_to_repeat()
-    password = os.environ[PASSWORD_VARIABLE] if record.password_variables else None
+def _execute_again(run: Run, into: Run, binary: str | None = None) -> None:
+    record, password = restore_inputs(run, into.path.parent, binary)
     execute(record.spec, into, plan=record.whole_plan, password=password, trace=True)
 
 
@@ -136,7 +181,8 @@ def _first_trace_difference(run: Run, replayed: Run, folder: Path) -> LineDiffer
     if run.trace.exists():
         return first_difference("trace", run.trace, replayed.trace)
     third = Run(folder / "third")
-    command = python_command("harness.campaigns.replay", str(run.path), str(third.path))
+    binary = filter(None, [replayed.read_record().spec.binary])
+    command = python_command("harness.campaigns.replay", str(run.path), str(third.path), *binary)
     with Lifeline() as lifeline:
         process = subprocess.run(
             command,
@@ -173,7 +219,7 @@ def _changed_versions(record: RunRecord, replayed: Run) -> Iterator[str]:
     A seed reproduces a run only with the same code and the same server binaries.
     """
     again = replayed.read_record()
-    if (before := _name_binaries(record)) != (after := _name_binaries(again)):
+    if (before := name_binaries(record)) != (after := name_binaries(again)):
         yield f"the server binary was {before} in the original run, but is {after} in this replay"
     if record.target.config_sha256 != again.target.config_sha256:
         yield "the configuration files have changed since the original run"
@@ -183,17 +229,9 @@ def _changed_versions(record: RunRecord, replayed: Run) -> Iterator[str]:
             yield f"{name} was {version} in the original run, but is {new.get(name)} in this replay"
 
 
-def _name_binaries(record: RunRecord) -> str:
-    binaries = record.environment.binaries
-    versions = {} if binaries is None else binaries.versions_by_sha256
-    return " and ".join(
-        f"{version} (SHA-256 {digest[:SHOWN_HASH_DIGITS]})" for digest, version in versions.items()
-    )
-
-
-def _replay_into_folder(run: str, into: str) -> None:
+def _replay_into_folder(run: str, into: str, binary: str | None = None) -> None:
     with contextlib.suppress(EnvironmentFailed):
-        _execute_again(Run(Path(run)), Run(Path(into)))
+        _execute_again(Run(Path(run)), Run(Path(into)), binary)
 
 
 if __name__ == "__main__":

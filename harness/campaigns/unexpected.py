@@ -9,8 +9,9 @@ from msgspec.structs import replace
 from harness.account.faults import Faults
 from harness.history.results import Results
 from harness.hunting import RunFacts, hunt_config_of
+from harness.judging.failures import failures
 from harness.judging.restarts import restart_explains
-from harness.judging.violations import Violation, violations
+from harness.judging.violations import Violation
 from harness.pipeline import CheckedRun
 from harness.spec import FLAGS
 
@@ -33,6 +34,13 @@ def unexpected_violations(
 
     The `requested_checks` never fail by design.
     """
+    requested = requested_checks(judged.results, fixed)
+    found = failures(judged.results, judged.recorded)
+    return [each for each in found if each.claim in requested or not is_by_design(each, judged)]
+
+
+def is_by_design(violation: Violation, judged: CheckedRun) -> bool:
+    """Return whether the target's design allows a violation, under the run's faults and options."""
     results, spec = judged.results, judged.record.spec
     hunting = hunt_config_of(spec.target, spec.program)
     failovers = (results.tested.failovers if results.tested else None) or ()
@@ -42,13 +50,7 @@ def unexpected_violations(
         failovers=[(each.old, each.new) for each in failovers],
         settings=judged.record.target.common_settings,
     )
-    found = violations(results, judged.recorded)
-    requested = requested_checks(results, fixed)
-
-    def is_excused(violation: Violation) -> bool:
-        lost = violation.rank == "lost"
-        # Other violations, such as a wrong total, can appear long after the loss that caused them.
-        involved = not lost or restart_explains(violation, judged.recorded)
-        return hunting.excuses(violation.claim, replace(run, restart_involved=involved), lost=lost)
-
-    return [v for v in found if v.claim in requested or not is_excused(v)]
+    lost = violation.rank == "lost"
+    # Other violations, such as a wrong total, can appear long after the loss that caused them.
+    involved = not lost or restart_explains(violation, judged.recorded)
+    return hunting.excuses(violation.claim, replace(run, restart_involved=involved), lost=lost)

@@ -12,7 +12,6 @@ from harness.cli.output.text import LiveLine
 from harness.cli.parameters import Command
 from harness.history.record import Hashes
 from harness.history.sentences import join_with_and
-from harness.history.simulation_wording import name_simulation, simulated_versions
 from harness.printing import Styled, echo
 from harness.results import find_run
 
@@ -28,19 +27,24 @@ from harness.results import find_run
     },
 )
 @click.argument("run", type=click.Path(path_type=Path))
-def command(run: Path) -> int:
+@click.option(
+    "--binary",
+    metavar="PATH",
+    help="Replay with this server, to see whether it has the failure too.  [default: the original "
+    "server, also if it has moved to a folder on PATH]",
+)
+def command(run: Path, binary: str | None = None) -> int:
     """Repeat a simulated run and verify that it is identical.
 
-    RUN is the folder of a run made with --env simulated. If the two runs differ, the first
-    difference is printed. The exit code is 0 if they are identical, otherwise 1.
+    RUN is the folder of a run made with --env simulated. The output says whether its failure
+    occurred again, and shows the first difference between the two runs. The exit code is 0 if they
+    are identical, otherwise 1.
     """
     original = find_run(run)
     with LiveLine() as line:
         line("replaying the run")
-        done = replay(original)
-    servers = name_simulation(simulated_versions(original.read_record().environment))
-    for note in done.notes:
-        screen.echo_prose(f"note: {note}")
+        done = replay(original, binary)
+    servers = done.servers
     verdict, colour = ("identical", "green") if done.identical else ("different", "red")
     if screen.is_terminal():
         _print_differences(done)
@@ -50,15 +54,19 @@ def command(run: Path) -> int:
         )
         reason = f"The replay matches: {_format_hashes(done.first)}" if done.identical else reason
         subject = ", ".join(filter(None, [str(run), servers]))
-        screen.show(screen.closing_block(verdict, subject, reason, colour=colour))
+        outcome = done.outcome and f"{done.outcome[0].upper()}{done.outcome[1:]}."
+        screen.show(screen.closing_block(verdict, subject, outcome, reason, colour=colour))
     else:
-        details = "; ".join(filter(None, [_format_hashes(done.first) * done.identical, servers]))
+        hashes = _format_hashes(done.first) * done.identical
+        details = "; ".join(filter(None, [done.outcome, hashes, servers]))
         echo(Styled(verdict, colour, bold=True), details and f"  {details}")
         _print_differences(done)
     return int(not done.identical)
 
 
 def _print_differences(done: Replay) -> None:
+    for note in done.notes:
+        screen.echo_prose(f"note: {note}")
     if done.identical:
         return
     echo(f"  original  {_format_hashes(done.first)}")

@@ -11,8 +11,9 @@ from harness.cli.output import screen
 from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.output.verdict import print_verdict
 from harness.cli.parameters import SYSTEM_OPTIONS, Command, Time
+from harness.errors import Interrupted
 from harness.history.sentences import format_count
-from harness.printing import echo
+from harness.printing import display_path, echo
 from harness.results import find_run, plan_run
 from harness.violations import type_of
 
@@ -44,17 +45,20 @@ from harness.violations import type_of
 def command(run: Path, for_s: float | None, results_dir: Path) -> int:
     """Minimize a failing run.
 
-    RUN is the folder of an invalid run. The command removes operations, faults and clients (in a
-    simulation also nodes and settings), and shortens the run, as long as the same check still
-    fails. On real servers it repeats each attempt, and reports how often the result reproduces. The
-    result is saved as a new run with its own report. The exit code is 0 if that run reproduces the
-    failure, otherwise 1.
+    RUN is the folder of a run that is invalid or has failed its gate. The command removes
+    operations, faults and clients (in a simulation also nodes and settings), and shortens the run,
+    as long as the same check still fails. On real servers it repeats each attempt, and reports how
+    often the result reproduces. The result is saved as a new run, with a regression test and a page
+    for readers without the harness; Ctrl-C saves the smallest run so far. The exit code is 0 if
+    that run reproduces the failure, otherwise 1.
     """
     original = find_run(run)
     folder = plan_run(results_dir, f"{original.read_record().spec.directory_name}-shrunk")
     with LiveLine() as line:
         line("reading the run")
-        done = shrink(original, folder, line, budget_s=for_s or REAL_BUDGET_S)
+        done = shrink(
+            original, folder, line, budget_s=for_s or REAL_BUDGET_S, saves_when_interrupted=True
+        )
     kind = "" if done.kind == done.claim else f": {type_of(done.kind, done.id).many}"
     attempts, is_smaller = format_count(done.trials, "attempt"), done.after != done.before
     summary = f"minimized in {attempts}; the check {done.claim} still fails{kind}"
@@ -62,6 +66,8 @@ def command(run: Path, for_s: float | None, results_dir: Path) -> int:
         summary = f"found no smaller failing run in {attempts}"
     screen.echo_prose(f"{summary}; {done.rate}" if done.rate else summary)
     sizes = {"before": _describe_run_size(done.before), "after": _describe_run_size(done.after)}
+    if done.removed:
+        sizes["removed"] = ", ".join(done.removed)
     for label, size in sizes.items():
         if screen.is_terminal():
             screen.show(screen.paragraph(label, size))
@@ -73,8 +79,10 @@ def command(run: Path, for_s: float | None, results_dir: Path) -> int:
     print_verdict(
         done.results, folder, folder.read_record(), remarks=[remark] if is_smaller else []
     )
+    if done.is_interrupted:
+        raise Interrupted(f"interrupted; the smallest run so far is {display_path(folder.path)}")
     reproduces = done.rate is None or done.rate.failures > 0
-    return 0 if done.results.valid is False and reproduces else 1
+    return 0 if done.is_reproduced and reproduces else 1
 
 
 def _describe_run_size(size: RunSize) -> str:

@@ -40,6 +40,8 @@ class Conclusion(msgspec.Struct, frozen=True, kw_only=True):
         check: The check whose counterexample leads; empty if no check failed.
         headline: What that check, or else the run, has found.
         reason: The headline, after the qualifier if the label is not the verdict.
+        has_failed_gate: Whether a check that --gate names has failed. The run is then a failure,
+            whatever its verdict.
     """
 
     code: int
@@ -51,6 +53,13 @@ class Conclusion(msgspec.Struct, frozen=True, kw_only=True):
     check: str
     headline: str
     reason: str
+    has_failed_gate: bool = False
+
+    @property
+    def short_outcome(self) -> str:
+        """The outcome for readers. A failed gate stands alone, as `valid` would contradict it."""
+        is_alone = self.has_failed_gate and self.overrides_verdict
+        return self.qualifier if is_alone else self.outcome
 
     @property
     def overrides_verdict(self) -> bool:
@@ -88,6 +97,7 @@ def conclude(results: Results, rule: AppliedRule | None = None) -> Conclusion:
         check=check,
         headline=headline,
         reason=lead + headline,
+        has_failed_gate=code == FAILED and bool(results.gate) and cause != EXPECTED_INVALID,
     )
 
 

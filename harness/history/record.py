@@ -141,6 +141,8 @@ class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
         config_sha256: A hash of the directives that the servers received from the user's files,
             which contain no secret; empty without such files.
         replaced: The directives of the user's configuration files that did not apply.
+        config_files: The directives that applied, without secrets, as the text of a file for each
+            of the options `config` and `sentinel_config`.
         findings: What the harness noticed, supplied or repaired in the configuration.
         warnings: The sentences of `findings`, and warnings about the servers' replies.
     """
@@ -159,6 +161,7 @@ class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
     settings: list[Setting] = []
     config_sha256: str = ""
     replaced: list[Replacement] = []
+    config_files: dict[str, str] = {}
     findings: list[ConfigFinding] = []
     warnings: list[str] = []
 
@@ -305,6 +308,8 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
             `running.building.follow_ups`.
         deployment: Existing servers before and after a run with faults; otherwise None.
         requirements: What the run must satisfy; None in earlier releases, where `spec` implies it.
+        minimized: Whether `harness shrink` wrote the run. The paths of its plan and configuration
+            are then relative to its folder.
         password_variables: The environment variables that must supply the run's login to repeat it.
         written_victims: See `Plan`. None in earlier releases.
         applied: The options besides `spec` that decided the exit code.
@@ -338,6 +343,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     requirements: Requirements | None = None
     password_variables: list[str] = []
     written_victims: list[str] | None = None
+    minimized: bool = False
     applied: AppliedRule = AppliedRule()
 
     def without_secrets(self) -> RunRecord:

@@ -62,6 +62,7 @@ class Verdict(msgspec.Struct, kw_only=True):
             it is about none.
         occasions: How many of those events the run saw; None if they were not counted.
         brief: A short statement of a passed check's result; empty if `why` must serve.
+        transcript: The faults, commands and replies of a failed check's first counterexample.
     """
 
     valid: Valid
@@ -77,6 +78,7 @@ class Verdict(msgspec.Struct, kw_only=True):
     occasion: str = ""
     occasions: int | None = None
     brief: str = ""
+    transcript: tuple[str, ...] = ()
 
     @property
     def is_untested(self) -> bool:
@@ -304,6 +306,7 @@ class Results(msgspec.Struct, kw_only=True):
         untested: What the run did not test, the most important first, such as `no failover
             occurred`. A valid run's headline names the first. Empty in earlier releases.
         violations: The violations, most severe first. A check may list only a sample.
+        gate_violations: The further violations that fail the gate, but do not affect the verdict.
         application: The application's result; None for a built-in workload without a driver, and
             in earlier releases.
         principal: The results that the workload exists for; empty in earlier releases.
@@ -329,6 +332,7 @@ class Results(msgspec.Struct, kw_only=True):
     database_headline: str | None = None
     untested: list[str] = []
     violations: list[ViolationRecord] = []
+    gate_violations: list[ViolationRecord] = []
     application: ApplicationResult | None = None
     measurements: list[PrincipalResult] = []
     guarantees: list[str] = []

@@ -139,6 +139,7 @@ class TraceText:
     """The buffered trace of a simulated run, with one line for each event."""
 
     sealed: bool  # if True, `add` ignores further lines
+    shows_data: bool  # if True, a segment's line ends with its first bytes
 
     def __init__(self, write: Callable[[bytes], None]) -> None:
         """Create an empty trace, which passes its text to `write` in chunks."""

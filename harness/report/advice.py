@@ -12,8 +12,9 @@ from typing import Any
 import msgspec
 
 from harness.checkers.coverage import AlwaysFailed
+from harness.history.conclusion import conclude
 from harness.history.reasons import Reason
-from harness.history.record import Results, RunRecord
+from harness.history.record import Results, RunRecord, Verdict
 from harness.history.remedies import Purpose
 from harness.inputs.suggestions import options_of
 from harness.judging.restarts import fsync_remedies
@@ -52,6 +53,9 @@ def advice(record: RunRecord, results: Results) -> list[Advice]:
         repeat.text = f"Repeat the run: the same {inputs} produce an identical history."
     if record.spec.requested_failovers:
         repeat.text = f"Repeat the run. {QUOTA}"
+    if record.minimized:
+        repeat.text += " These commands work in the run's folder."
+    minimization = [*minimization_advice(record, results.gated_claims.get(conclude(results).check))]
     if results.valid is False:
         remedies = (
             _outage_advice(record)
@@ -60,14 +64,14 @@ def advice(record: RunRecord, results: Results) -> list[Advice]:
         )
         settings = [*_disable_bug_advice(record), *_loss_policy_advice(record, results), *remedies]
         is_diagnosed = is_explained_loss(results) and any(each.states_cause for each in settings)
-        smaller = [*_minimization_advice(record)]
+        smaller = [*minimization]
         if not is_diagnosed:
             smaller += _isolation_advice(record)
         steps = [*settings[:1], *smaller[:1], repeat, *settings[1:], *smaller[1:]]
     elif results.valid == UNKNOWN:
         steps = [*_missing_evidence_advice(record, results), repeat]
     elif not _passed_besides_verdict(results):
-        steps = [repeat]
+        steps = [*minimization, repeat]
     elif record.spec.requested_failovers:  # the provider decides the timing, not the seed
         steps = [*_untested_advice(record, results), repeat]
     else:
@@ -358,8 +362,12 @@ def _command_with_options(record: RunRecord, sentence: str) -> str:
     return spec.command() if spec and not spec.requested_failovers else ""
 
 
-def _minimization_advice(record: RunRecord) -> Iterator[Advice]:
-    if record.environment.simulated:
+def minimization_advice(record: RunRecord, failed: Verdict | None) -> Iterator[Advice]:
+    """Yield the advice to minimize a run, if `harness shrink` can reduce its `failed` check."""
+    if failed is None or failed.valid is not False or failed.of_application or record.minimized:
+        return
+    is_reduced = any(each.get("reproduction") for each in failed.evidence.get("findings", ()))
+    if record.environment.simulated or (record.spec.starts_local_servers and not is_reduced):
         text = "Minimize the run to the fewest faults, operations and clients that still fail."
         yield Advice(text=text, command="harness shrink FOLDER")
 

@@ -226,6 +226,13 @@ class Explainer:
             explanation, reproduction=violation.reproduction, difference=violation.difference
         )
 
+    def operation(self, pair: Pair, about: Violation) -> Operation:
+        """Return any operation of the history with all of its commands."""
+        stuck = pair.invoke.index == about.wrong
+        drawn = self._as_sent(operation(pair, stuck=stuck, keyed=True), about if stuck else None)
+        commands = self._commands.lines(pair, focus=about.value, limit=None)
+        return msgspec.structs.replace(drawn, lines=commands or drawn.lines)
+
     def _as_sent(
         self, o: Operation, about: Violation | Diagnosis | None, keys: Collection[str] = ()
     ) -> Operation:

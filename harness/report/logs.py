@@ -102,6 +102,24 @@ def logs(
     return Logs(files=files, packed=packed(text.encode(errors="replace")))
 
 
+def lines_near(
+    folder: Path, record: RunRecord, period: tuple[int, int], moments: Sequence[int], count: int
+) -> list[tuple[int, str, str]]:
+    """Return the `count` lines of a period that are closest to `moments`, in time order.
+
+    Each has its time in ns, the name of its process, and its text.
+    """
+    paths = sorted(folder.glob("logs/*/*.log"))
+    lines = [
+        line
+        for number, path in enumerate(paths)
+        for line in _align_lines(_read_tail(path).splitlines(), number, record, period[1] / 1e9)
+        if period[0] <= line.time * 1000 <= period[1] and line.text.strip()
+    ]
+    lines.sort(key=lambda line: min((abs(line.time * 1000 - each) for each in moments), default=0))
+    return [(line.time * 1000, paths[line.file].stem, line.text) for line in sorted(lines[:count])]
+
+
 def _read_tail(path: Path) -> str:
     """Return the text of a file, or its tail if it is large; "" if it is unreadable."""
     try:

@@ -248,6 +248,10 @@ def differences(old: Test, new: Test) -> tuple[list[str], bool]:
     # Most changes under the pass rule only repeat a change of the verdicts.
     if not changed or (worse_by_rule and not worse):
         changed += rule_changes
+    if any(run.has_failed_gate for run in (*old.runs, *new.runs)):
+        # A count of valid runs would include those whose gate failed.
+        others = [each for each in changed if not each.startswith("valid ")]
+        changed = [*dict.fromkeys((*rule_changes, *others))] or ["the gate still fails"]
     changed += [f"{check} is no longer tested" for check in _no_longer_tested(old, new)]
     for label, figure, form in FIGURES:
         one, other = getattr(old, figure), getattr(new, figure)

@@ -64,7 +64,7 @@ def render(
         ladder=ladder(shown.ladder),
         where=_setup_rows(record),
         logs=sorted(each.name for each in folder.glob("logs/*")),
-        folder=shlex.quote(str(folder)),
+        folder="." if record.minimized else shlex.quote(str(folder)),  # it is meant to be moved
     )
 
 

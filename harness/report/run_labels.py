@@ -25,6 +25,8 @@ def overrides_verdict(run: Entry) -> bool:
 
 def label_with_verdict(run: Entry) -> str:
     """Return a text such as `valid` or `failed (verdict: valid)`."""
+    if run.has_failed_gate:
+        return label_of(run)
     return f"{run.label} (verdict: {run.verdict})" if overrides_verdict(run) else run.verdict
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import msgspec
 
 from harness.history.conclusion import Conclusion, conclude
@@ -9,7 +11,9 @@ from harness.history.record import Results, RunRecord
 from harness.history.results import PrincipalResult, Scope
 from harness.history.sentences import format_count
 from harness.judging.limits import lack_of_failovers
-from harness.report.advice import Advice, next_step
+from harness.printing import command_line, display_path
+from harness.report.advice import Advice, minimization_advice, next_step
+from harness.verdicts import FAILED
 
 
 class Summary(Conclusion, frozen=True, kw_only=True):
@@ -31,18 +35,26 @@ class Summary(Conclusion, frozen=True, kw_only=True):
     next: Advice | None
 
 
-def summarize(record: RunRecord, results: Results) -> Summary:
-    """Return the summary of a run, under the options in `record.applied`."""
+def summarize(record: RunRecord, results: Results, folder: Path | None = None) -> Summary:
+    """Return the summary of a run, under the options in `record.applied`.
+
+    With the run's `folder`, the next step after a failure is to minimize it.
+    """
     from harness.judging.principal import under_gate  # too slow to import for `harness run --help`
 
     results = under_gate(results, record.applied.gate)
+    conclusion, step = conclude(results, record.applied), next_step(record, results)
+    if folder is not None and conclusion.code == FAILED:
+        for each in minimization_advice(record, results.gated_claims.get(conclusion.check)):
+            command = each.command.replace("FOLDER", command_line([display_path(folder)]))
+            step = Advice(text=each.text, command=command)
     return Summary(
-        **msgspec.structs.asdict(conclude(results, record.applied)),
+        **msgspec.structs.asdict(conclusion),
         principal=results.principal,
         failovers=_describe_failovers(results.tested, record),
         untested=results.untested,
         untested_checks=results.untested_checks,
-        next=next_step(record, results),
+        next=step,
     )
 
 

@@ -62,7 +62,7 @@ def append_summary(path: Path, row: Row, *, header: bool = True) -> None:
 
 def _verdict_cell(summary: Summary, row: Row) -> str:
     """Return the outcome, in bold if it fails the job."""
-    text = _format_cell(summary.outcome)
+    text = _format_cell(summary.short_outcome)
     if summary.overrides_verdict:
         text = f"{summary.label}: {text}"
     elif row.application is not None and not summary.qualifier:
@@ -85,10 +85,10 @@ def _reason_cell(summary: Summary, row: Row) -> str:
     if row.required:
         lines.append(f"Required: {_format_cell(row.required)}")
     if (step := summary.next) is not None:
-        command = f" <code>{_escape_markdown(step.command)}</code>" if step.command else ""
+        command = f" <code>{escape_markdown(step.command)}</code>" if step.command else ""
         lines.append(f"Next: {_format_cell(step.text)}{command}")
     if row.again:
-        lines.append(f"Reproduce: <code>{_escape_markdown(row.again)}</code>")
+        lines.append(f"Reproduce: <code>{escape_markdown(row.again)}</code>")
     return "<br>".join(lines)
 
 
@@ -100,7 +100,7 @@ def append_tables(
     for title, rows in tables:
         head, *body = (f"| {' | '.join(map(_format_cell, row))} |" for row in rows)
         lines += ["", f"### {_format_cell(title)}", "", head, "|---" * len(rows[0]) + "|", *body]
-    _append_lines(path, [*lines, *(f"\n{_escape_markdown(note)}" for note in notes)])
+    _append_lines(path, [*lines, *(f"\n{escape_markdown(note)}" for note in notes)])
 
 
 def _append_lines(path: Path, lines: Iterable[str]) -> None:
@@ -113,10 +113,10 @@ def _append_lines(path: Path, lines: Iterable[str]) -> None:
 
 def _format_cell(text: str, sentences: int = 1) -> str:
     limit = sentences * MAX_CELL_CHARS
-    return _escape_markdown(text if len(text) <= limit else f"{text[:limit]}…")
+    return escape_markdown(text if len(text) <= limit else f"{text[:limit]}…")
 
 
-def _escape_markdown(text: str) -> str:
+def escape_markdown(text: str) -> str:
     """Escape text for a Markdown table cell."""
     return "".join(
         f"\\{each}" if each in "\\`*_[]<>|&~$" else each for each in escape_unprintable(text)

@@ -60,7 +60,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
         failed_by_rule: The checks that fail the run under the pass rule.
         untested_checks: The checks whose occasion never arose.
         tested_checks: The checks whose occasion did. Earlier releases counted none.
-        label, tone, outcome: See `Conclusion`. They are empty for a run without results.
+        label, tone, outcome, has_failed_gate: See `Conclusion`. They are empty without results.
         simulated_versions: The real servers that ran in the simulator, if any.
         findings: What the harness noticed, supplied or repaired in the configuration.
     """
@@ -99,6 +99,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
     label: str = ""
     tone: str = ""
     outcome: str = ""
+    has_failed_gate: bool = False
     simulated_versions: list[str] = []
     findings: list[ConfigFinding] = []
 
@@ -319,6 +320,7 @@ def _with_pass_rule(summary: Entry, results: Results, applied: AppliedRule) -> E
         label=conclusion.label,
         tone=conclusion.tone,
         outcome=conclusion.outcome,
+        has_failed_gate=conclusion.has_failed_gate,
         why=conclusion.reason,
     )
 

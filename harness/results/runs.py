@@ -9,6 +9,7 @@
     results.crc     of a long run: the checksums that show whether results.json is current
     hashes.json     of a simulated run: the hashes that `harness replay` compares
     trace.log       of a simulated run with --trace: every event, in simulated seconds
+    reproduction.md of a minimized run: the failure, for a reader without the harness
 <target>-<workload>-<nemesis>/latest and latest: links to the newest run
 """
 
@@ -31,8 +32,11 @@ from harness.history.operations import History
 from harness.history.record import Hashes, Results, RunRecord
 from harness.inputs.files import to_utf8
 from harness.inputs.stored_secrets import require_variables
+from harness.printing import display_path
 
 T = TypeVar("T")
+# The inputs that a minimized run has in its folder, by their fields of `Spec`.
+OWN_FILES = {"plan": "plan.json", "config": "redis.conf", "sentinel_config": "sentinel.conf"}
 
 
 class Run:
@@ -53,6 +57,7 @@ class Run:
         self.hashes = path / "hashes.json"
         self.trace = path / "trace.log"
         self.verification = path / "replay.json"
+        self.reproduction = path / "reproduction.md"
 
     def create(self) -> None:
         """Create the folder; raises `UsageError` if that fails."""
@@ -88,8 +93,17 @@ class Run:
     def read_record_to_repeat(self) -> RunRecord:
         """Like `read_record`, but with the spec's secrets. A missing secret is a `UsageError`."""
         record = self._read_stored_record()
-        require_variables(record.password_variables)
+        if not record.environment.simulated:  # a simulation has its own password
+            require_variables(record.password_variables)
         return msgspec.structs.replace(record, spec=record.spec.with_secrets())
+
+    def command_to_repeat(self, record: RunRecord) -> str:
+        """Return the command that repeats the run from the current directory."""
+        if not record.minimized:
+            return record.command
+        names = {field: getattr(record.spec, field) for field in OWN_FILES}
+        paths = {field: display_path(self.path / name) for field, name in names.items() if name}
+        return msgspec.structs.replace(record.spec, **paths).command()
 
     def _read_stored_record(self) -> RunRecord:
         data = self._read_json(self.test, dict[str, Any], "does not describe a run")

@@ -8,12 +8,21 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import IO
 
 from harness.errors import HistoryError
 from harness.native._core import TraceText
+from harness.simulation.segment_text import readable_start
+
+_DATA = re.compile(rb"(?<= ns)\x1f([0-9a-f]+)(?=\n)")
+
+
+def _show_data(found: re.Match[bytes]) -> bytes:
+    words = readable_start(bytes.fromhex(found[1].decode()))
+    return f"  {words}".encode() if words else b""
 
 
 class Trace:
@@ -25,6 +34,7 @@ class Trace:
 
     def __init__(self, path: Path | None = None) -> None:
         self.text = TraceText(self._write_chunk)
+        self.text.shows_data = path is not None
         self._hash = hashlib.blake2b(digest_size=16)
         self._path = path
         self._file: IO[bytes] | None = None
@@ -36,10 +46,11 @@ class Trace:
                 self._file = self._path.open("wb")
 
     def _write_chunk(self, chunk: bytes) -> None:
-        self._hash.update(chunk)
+        # The hash omits the data, so that it is the same with and without a file.
+        self._hash.update(chunk if self._path is None else _DATA.sub(b"", chunk))
         if self._file is not None:
             with self._history_errors():
-                self._file.write(chunk)
+                self._file.write(_DATA.sub(_show_data, chunk))
 
     def seal(self) -> None:
         """Ignore all later events: the run has ended."""

@@ -506,6 +506,9 @@ class Vanilla(ObservedDatabase):
             rules = self.config.users["default"].arguments if "default" in self.config.users else ()
             in_force = self.config.settings | {each.name: each for each in settings}
             findings += exposed_bugs(self.version, in_force, is_default_user_off="off" in rules)
+        files = {} if self.config.path is None else {"config": self.config.effective_text()}
+        if sentinels is not None and sentinels.path is not None:
+            files["sentinel_config"] = sentinels.effective_text()
         return TargetInfo(
             target=self.name,
             version=self.version,
@@ -514,6 +517,7 @@ class Vanilla(ObservedDatabase):
             options=dict(self.options.options),
             settings=settings,
             config_sha256=hash_of_files(*configs),
+            config_files=files,
             replaced=[each for config in configs for each in config.replacements],
             findings=findings,
             warnings=[*map(str, findings), *self._reported.warnings()],

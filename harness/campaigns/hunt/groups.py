@@ -7,11 +7,8 @@ of every run in the group. Real runs do not repeat, so `found-2` to `found-10` h
 
 from __future__ import annotations
 
-import json
-import shlex
 import shutil
-import textwrap
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
@@ -21,13 +18,14 @@ from harness import pipeline
 from harness.campaigns.clues import Clues, crash_error
 from harness.campaigns.independent import fingerprint
 from harness.campaigns.outcome import RunFailure, RunSummary, Signature, outcome_of
+from harness.campaigns.regression_test import write_regression_test
 from harness.campaigns.shrinking.real_trials import ReproductionRate
-from harness.campaigns.shrinking.shrink import update_plan_path
 from harness.campaigns.workers import unpack
 from harness.history.record import RunRecord
+from harness.judging.failures import failures
 from harness.pipeline import CheckedRun
 from harness.recordings import redact_long_values
-from harness.results import Run, write_whole
+from harness.results import Run
 from harness.violations import type_of
 from harness.violations.harm import FailedComparison, harm_order
 from harness.violations.table import slug
@@ -330,7 +328,6 @@ class FailureGroups:
     def _unpack_and_report(self, files: bytes, run: Run) -> CheckedRun:
         shutil.rmtree(run.path, ignore_errors=True)  # a killed hunt may have left partial files
         unpack(files, run.path)
-        update_plan_path(run)
         checked = pipeline.load_checked_run(run)
         pipeline.report(checked)
         redact_long_values(run)
@@ -339,20 +336,21 @@ class FailureGroups:
     def _update_from_run(self, group: Group, which: str, checked: CheckedRun) -> None:
         """Set a group's one-line verdict and command from a run, and write its regression test."""
         record = checked.record
-        group.command = record.command
+        group.command = checked.run.command_to_repeat(record)
         group.shrunk = True if which == SHRUNK else group.shrunk
-        name = f"test_{group.folder.replace('-', '_')}"
-        markers = [_pytest_marker(self._stored_run(group, FOUND).read_record().command)]
+        signature = self.signature(group)
         if which == SHRUNK:
-            signature, outcome = self.signature(group), outcome_of(checked)
+            outcome = outcome_of(checked)
             own = (each.headline for each in outcome.failures if signature.matches(each.signature))
             group.headline = next(own, outcome.headline)
             self._fingerprints.setdefault(group.folder, _run_fingerprint(record, signature))
-            plan = Path(str(record.spec.plan)).read_bytes()
-            write_whole(self._folder / group.folder / f"{name}.json", plan)
-            markers.append(_pytest_marker(record.command, shrunk=True))
-        text = _regression_test(name, group.headline, markers)
-        write_whole(self._folder / group.folder / f"{name}.py", text)
+            for duplicate in checked.run.path.glob("test_*"):  # the group's folder has the test
+                duplicate.unlink()
+        found = failures(checked.results, checked.recorded)
+        any_cause = msgspec.structs.replace(signature, cause="")
+        violation = next((each for each in found if any_cause.matches(Signature.of(each))), None)
+        name = f"test_{group.folder.replace('-', '_')}"
+        write_regression_test(self._folder / group.folder, name, checked, violation)
 
 
 def _run_fingerprint(record: RunRecord, signature: Signature) -> str:
@@ -363,59 +361,3 @@ def _run_fingerprint(record: RunRecord, signature: Signature) -> str:
     operations = fingerprint(f"{each.f} {each.value}" for each in plan.operations)
     crash = [signature.cause] if signature.type.rank == "crash" else []
     return " ".join([record.spec.workload, *(f.fault for f in plan.faults), operations, *crash])
-
-
-def _regression_test(name: str, headline: str, markers: Sequence[str]) -> str:
-    """Return the source of a pytest file with one test that has the given `harness` markers."""
-    summary = headline.replace("\\", "/").replace('"', "'")
-    lines = [
-        '"""A run that `harness hunt` has found.',
-        "",
-        *textwrap.wrap(summary, 99),
-        '"""',
-        "",
-        *(["from pathlib import Path", ""] if len(markers) > 1 else []),
-        "import pytest",
-        "",
-        "",
-        *markers,
-        f"def {name}():",
-        "    pass  # the markers above run the test and check its verdict",
-        "",
-    ]
-    return "\n".join(lines)
-
-
-def _pytest_marker(command: str, *, shrunk: bool = False) -> str:
-    """Return the source of the pytest marker that repeats a `harness run` command.
-
-    With `shrunk`, the marker reads the fault plan that is stored next to the test, and accepts an
-    unknown verdict: once the bug is fixed, a minimized run may be too short to be valid.
-    """
-    values_by_option: dict[str, list[object]] = {}
-    for arg in shlex.split(command)[2:]:
-        if arg.startswith("--"):
-            values = values_by_option.setdefault(arg.removeprefix("--").replace("-", "_"), [])
-            values.append(True)
-        else:  # an option may take two arguments
-            values[-1] = arg if values[-1] is True else (values[-1], arg)
-    options = {option: _option_expression(values) for option, values in values_by_option.items()}
-    comment = "the original failing run must now be valid"
-    if shrunk:
-        options |= {"allow_unknown": "True", "plan": 'Path(__file__).with_suffix(".json")'}
-        comment = "the minimized run must not be invalid; it may be too short to be valid"
-    lines = [f"    {option}={value}," for option, value in options.items()]
-    return "\n".join([f"@pytest.mark.harness(  # {comment}", *lines, ")"])
-
-
-def _option_expression(values: Sequence[object]) -> str:
-    """Return the values of an option as a Python expression."""
-    if len(values) > 1 or isinstance(values[0], tuple):
-        return f"[{', '.join(map(_python_literal, values))}]"
-    return _python_literal(values[0])
-
-
-def _python_literal(value: object) -> str:
-    if isinstance(value, tuple):
-        return f"({', '.join(map(_python_literal, value))})"
-    return json.dumps(value, ensure_ascii=False) if isinstance(value, str) else repr(value)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import os
+import errno
 import shutil
 import tempfile
 import time
@@ -12,14 +12,15 @@ from pathlib import Path
 import msgspec
 
 from harness import pipeline
-from harness.campaigns.outcome import PASSWORD_ENV_VAR, Signature
-from harness.campaigns.unexpected import unexpected_violations
-from harness.errors import HarnessError, UsageError
+from harness.campaigns.outcome import Signature
+from harness.campaigns.unexpected import is_by_design
+from harness.errors import HarnessError, HistoryError, UsageError
 from harness.history.events import Digests, ReplicasCompared
 from harness.history.operations import Pair
 from harness.history.record import Plan, PlannedFault, PlannedOperation
 from harness.history.sentences import format_count
-from harness.judging.violations import Violation, violations
+from harness.judging.failures import failures
+from harness.judging.violations import Violation
 from harness.pipeline import CheckedRun
 from harness.results import Run
 from harness.running.execution.progress import Notify
@@ -29,6 +30,10 @@ CPU_BUDGET_S = 50.0  # for all runs of one minimization
 # How many operations the first attempt to reproduce a violation keeps; more if the violation names
 # no key.
 MIN_OPERATIONS, MIN_OPERATIONS_WITHOUT_KEY = 4, 64
+MIN_FREE_BYTES = 1 << 20
+_MACHINE_ERRORS = frozenset(
+    (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EROFS, errno.EIO, errno.EACCES)
+) | {errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN}
 
 
 class Candidate(msgspec.Struct, frozen=True):
@@ -69,14 +74,25 @@ class CandidateRunner:
         wanted: A candidate fails if it has a violation with the same check, id and cause.
         say: Receives progress messages.
         by_design: Whether violations that the target has by design count, too.
+        password: The login of the runs.
+
+    Attributes:
+        latest_failing: The most recent candidate that failed, which is the smallest so far.
     """
 
-    def __init__(self, wanted: Violation, say: Notify, *, by_design: bool = False) -> None:
+    def __init__(
+        self,
+        wanted: Violation,
+        say: Notify,
+        *,
+        by_design: bool = False,
+        password: str | None = None,
+    ) -> None:
         self.count = 0
-        self._wanted = Signature.of(wanted)
-        self._by_design = by_design
-        self._notify = say
-        self._folder = Path(tempfile.mkdtemp(prefix="harness-shrink-"))
+        self.latest_failing: Candidate | None = None
+        self.wanted, self.by_design = Signature.of(wanted), by_design
+        self._notify, self._password = say, password
+        self._folder = temporary_folder()
         self._latest = Run(self._folder / "latest-trial")
         self._deadline = time.process_time() + CPU_BUDGET_S
         self._cache: dict[bytes, OperationRanking | None] = {}
@@ -109,22 +125,48 @@ class CandidateRunner:
             f"minimizing, attempt {self.count}: {format_count(len(candidate.faults), 'fault')}, "
             f"{format_count(candidate.spec.concurrency, 'client')}, {operations}"
         )
-        folder, password = self._latest, os.environ.get(PASSWORD_ENV_VAR)
+        folder = self._latest
         shutil.rmtree(folder.path, ignore_errors=True)
         try:
-            pipeline.execute(candidate.spec, folder, plan=candidate.plan, password=password)
+            pipeline.execute(candidate.spec, folder, plan=candidate.plan, password=self._password)
             checked = pipeline.judge(folder)
-        except HarnessError:  # for example, a fault needs a node that was removed
+        except HarnessError as e:  # for example, a fault needs a node that was removed
+            _raise_if_machine_failed(e, self._folder)
             return None
-        found = (
-            violations(checked.results, checked.recorded)
-            if self._by_design
-            else unexpected_violations(checked)
-        )
-        for each in found:
-            if self._wanted.matches(Signature.of(each)):
+        for each in failures(checked.results, checked.recorded):
+            is_same = self.wanted.matches(Signature.of(each))
+            if is_same and (self.by_design or not is_expected(each, checked)):
+                self.latest_failing = candidate
                 return rank(checked, each)
         return None
+
+
+def is_expected(violation: Violation, checked: CheckedRun) -> bool:
+    """Return whether the target's design or its settings explain a violation."""
+    is_loss_by_settings = violation.rank == "lost" and checked.results.by_settings
+    return is_loss_by_settings or is_by_design(violation, checked)
+
+
+def temporary_folder() -> Path:
+    """Create a folder for the files of trials. Raises `HistoryError`."""
+    try:
+        return Path(tempfile.mkdtemp(prefix="harness-shrink-"))
+    except OSError as e:
+        raise HistoryError(f"cannot create a temporary folder: {e.strerror}; set TMPDIR") from e
+
+
+def _raise_if_machine_failed(error: HarnessError, folder: Path) -> None:
+    """Raise `HistoryError` for an error that says nothing about the candidate.
+
+    Counting it as a pass would give a larger result, or blame the user's code.
+    """
+    is_exhausted = getattr(error.__cause__, "errno", None) in _MACHINE_ERRORS
+    # A server that cannot write only exits.
+    if is_exhausted or shutil.disk_usage(folder).free < MIN_FREE_BYTES:
+        raise HistoryError(
+            f"cannot minimize, because this machine failed a trial: {error}; free resources, or "
+            "set TMPDIR to another disk"
+        ) from error
 
 
 def rank(judged: CheckedRun, violation: Violation) -> OperationRanking:

@@ -40,7 +40,7 @@ class SearchTimeout(Exception):
 
 def can_repeat(spec: Spec) -> bool:
     """Return whether each trial of a real run would have new local servers and a workload."""
-    return spec.addresses is None and not spec.place.given() and not spec.is_recorded
+    return spec.starts_local_servers
 
 
 class RealTrials(CandidateRunner):
@@ -54,9 +54,15 @@ class RealTrials(CandidateRunner):
     """
 
     def __init__(
-        self, wanted: Violation, say: Notify, budget_s: float, *, by_design: bool = False
+        self,
+        wanted: Violation,
+        say: Notify,
+        budget_s: float,
+        *,
+        by_design: bool = False,
+        password: str | None = None,
     ) -> None:
-        super().__init__(wanted, say, by_design=by_design)
+        super().__init__(wanted, say, by_design=by_design, password=password)
         self.best: tuple[Candidate, Path] | None = None
         now = time.monotonic()
         self._search_end, self._end = now + SEARCH_SHARE * budget_s, now + budget_s

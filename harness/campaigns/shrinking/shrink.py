@@ -18,38 +18,46 @@ A run on real servers needs several trials per candidate; see `real_trials`.
 from __future__ import annotations
 
 import contextlib
-import os
-from pathlib import Path
+import shutil
 
 import msgspec
 
 from harness import pipeline
-from harness.campaigns.outcome import PASSWORD_ENV_VAR, Signature
+from harness.campaigns.outcome import Signature
 from harness.campaigns.shrinking.candidates import (
     Candidate,
     CandidateRunner,
     OperationRanking,
     check_simulated,
+    is_expected,
     rank,
+    temporary_folder,
 )
+from harness.campaigns.shrinking.folder import complete_folder
 from harness.campaigns.shrinking.real_trials import (
     RealTrials,
     ReproductionRate,
     SearchTimeout,
     can_repeat,
 )
-from harness.campaigns.shrinking.steps import initial_operations, minimize, minimize_real
+from harness.campaigns.shrinking.steps import (
+    OPTIONAL_FIELDS,
+    initial_operations,
+    minimize,
+    minimize_real,
+)
+from harness.campaigns.stored_inputs import restore_inputs
 from harness.campaigns.unexpected import unexpected_violations
 from harness.campaigns.workers import pack, unpack
 from harness.errors import UsageError
-from harness.history.record import FORMAT, PlannedFault, Results, RunRecord
-from harness.judging.violations import violations
+from harness.history.record import PlannedFault, Results, RunRecord
+from harness.judging.failures import failures
+from harness.judging.violations import Violation
 from harness.pipeline import CheckedRun
-from harness.results import Run, write_json
+from harness.results import Run
 from harness.running.execution.progress import Notify
-from harness.spec import ALL, NONE, Spec
+from harness.spec import ALL, FLAGS, NONE, Spec
 
-PLAN = "plan.json"
 REAL_BUDGET_S = 300.0
 
 
@@ -76,6 +84,9 @@ class ShrinkResult(msgspec.Struct, frozen=True, kw_only=True):
         claim: The check that had to keep failing; `id` and `kind` identify its violation.
         trials: The number of reduced versions that were run.
         results: The verdict on the minimized run.
+        removed: The options of the original run that the failure does not need.
+        is_reproduced: Whether the stored run has the violation.
+        is_interrupted: Whether Ctrl-C ended the search.
         rate: How often the result reproduces; None for a simulated run, which always does.
     """
 
@@ -87,6 +98,9 @@ class ShrinkResult(msgspec.Struct, frozen=True, kw_only=True):
     trials: int
     results: Results
     rate: ReproductionRate | None = None
+    removed: tuple[str, ...] = ()
+    is_reproduced: bool = True
+    is_interrupted: bool = False
 
 
 def shrink(
@@ -96,12 +110,14 @@ def shrink(
     *,
     wanted: Signature | None = None,
     budget_s: float = REAL_BUDGET_S,
+    saves_when_interrupted: bool = False,
 ) -> ShrinkResult:
     """Minimize a failing run, and write the smallest failing run that was found to `into`.
 
     Args:
         wanted: The violation to keep; by default, the most severe one.
         budget_s: The wall-clock time for the trials of a real run.
+        saves_when_interrupted: Whether Ctrl-C only ends the search.
 
     Raises:
         UsageError: The run cannot be repeated, a secret is missing, or a simulated failure does not
@@ -109,43 +125,51 @@ def shrink(
     """
     repeatable = can_repeat(run.read_record().spec)
     checked = pipeline.recheck_run(run) if repeatable else check_simulated(run)
-    unexpected = unexpected_violations(checked)
-    failures = unexpected or violations(checked.results, checked.recorded)
-    failures = [v for v in failures if wanted is None or wanted.matches(Signature.of(v))]
-    if not failures:
-        raise UsageError(f"cannot minimize {run.path}: no check failed in this run")
-    # The last write of a counterexample to linearizability changes as operations are removed.
-    cause = "" if failures[0].witness else (wanted or failures[0]).cause
-    violation = msgspec.structs.replace(failures[0], cause=cause)
-    spec = run.read_record_to_repeat().spec
-    record, ranking = msgspec.structs.replace(checked.record, spec=spec), rank(checked, violation)
-    original = Candidate(
-        _spec_without_faults(record), (*record.plan, *record.overtime_faults), None
-    )
-    rate = None
-    if record.environment.simulated:
-        trials = CandidateRunner(violation, say, by_design=not unexpected)
-        with contextlib.closing(trials):
-            candidate = _search_simulated(trials, checked, original, ranking)
-        # The search keeps no files, so run the final candidate again to store its results.
-        spec = msgspec.structs.replace(candidate.spec, plan=str(into.path / PLAN))
-        password = os.environ.get(PASSWORD_ENV_VAR)
-        results = pipeline.run(spec, into, plan=candidate.plan, password=password, say=say)
-        _write_plan(candidate, into)
-    elif violation.reproduction:
+    violation = _violation_to_keep(checked, wanted)
+    if violation.reproduction and not checked.record.environment.simulated:
         raise UsageError(
             f"{run.path} needs no minimization: `harness check` prints the commands to which the "
             "workload has reduced the failure"
         )
-    else:
-        trials = RealTrials(violation, say, budget_s, by_design=not unexpected)
-        with contextlib.closing(trials):
-            with contextlib.suppress(SearchTimeout):
-                minimize_real(trials, original, ranking)
+    with contextlib.ExitStack() as stack:
+        inputs = temporary_folder()
+        stack.callback(shutil.rmtree, inputs, ignore_errors=True)
+        stored, password = restore_inputs(run, inputs)
+        spec = msgspec.structs.replace(stored.spec, gate=stored.applied.gate or stored.spec.gate)
+        record = msgspec.structs.replace(checked.record, spec=spec)
+        original = Candidate(
+            _spec_without_faults(record), (*record.plan, *record.overtime_faults), None
+        )
+        ranking, by_design = rank(checked, violation), is_expected(violation, checked)
+        trials = (
+            CandidateRunner(violation, say, by_design=by_design, password=password)
+            if record.environment.simulated
+            else RealTrials(violation, say, budget_s, by_design=by_design, password=password)
+        )
+        stack.callback(trials.close)
+        candidate, rate, is_interrupted = original, None, False
+        try:
+            if isinstance(trials, RealTrials):
+                with contextlib.suppress(SearchTimeout):
+                    minimize_real(trials, original, ranking)
+            else:
+                candidate = _search_simulated(trials, checked, original, ranking)
+        except KeyboardInterrupt:
+            if not saves_when_interrupted:
+                raise
+            candidate, is_interrupted = trials.latest_failing or original, True
+        if isinstance(trials, RealTrials):
             unreduced = msgspec.structs.replace(original, operations=record.whole_plan.operations)
             candidate, folder = trials.best or (unreduced, run.path)
-            results = _store_trial(candidate, folder, into)
-            rate = trials.measure(candidate)
+            into.create()
+            unpack(pack(folder), into.path)  # copied, because another trial might pass
+        else:
+            # The search keeps no files, so run the final candidate again.
+            pipeline.execute(candidate.spec, into, plan=candidate.plan, password=password)
+        minimized, shown = complete_folder(into, candidate, trials.wanted, inputs)
+        if isinstance(trials, RealTrials) and not is_interrupted:
+            with contextlib.suppress(*[KeyboardInterrupt] * saves_when_interrupted):
+                rate = trials.measure(candidate)
     final = checked.recorded.final_index
     generated = [p for p in checked.recorded.pairs if final is None or p.invoke.index < final]
     before = _measure_candidate(original, len(generated))
@@ -157,9 +181,31 @@ def shrink(
         before=before,
         after=before if candidate == original else after,
         trials=trials.count,
-        results=results,
+        results=minimized.results,
         rate=rate,
+        removed=_removed_options(original.spec, candidate.spec),
+        is_reproduced=shown is not None,
+        is_interrupted=is_interrupted,
     )
+
+
+def _violation_to_keep(checked: CheckedRun, wanted: Signature | None) -> Violation:
+    """Return the failure to minimize, preferably one that is not by design. Raises `UsageError`."""
+    found = unexpected_violations(checked) or failures(checked.results, checked.recorded)
+    found = [each for each in found if wanted is None or wanted.matches(Signature.of(each))]
+    if not found:
+        raise UsageError(f"cannot minimize {checked.run.path}: no check failed in this run")
+    cause = Signature.of_any_cause(found[0]).cause
+    return msgspec.structs.replace(found[0], cause=cause and (wanted or found[0]).cause)
+
+
+def _removed_options(before: Spec, after: Spec) -> tuple[str, ...]:
+    """Return the options that a minimization has reset, as they appear on the command line."""
+    before, after = before.without_secrets(), after.without_secrets()
+    names = [name for name in OPTIONAL_FIELDS if getattr(before, name) != getattr(after, name)]
+    flags = [f"--{FLAGS.get(name, name).replace('_', '-')}" for name in names if name != "world"]
+    options = (f"{n}={value}" for n, value in before.options.items() if n not in after.options)
+    return (*flags, *(f"--option {each}" for each in options))
 
 
 def _search_simulated(
@@ -176,32 +222,6 @@ def _search_simulated(
         )
     found = checked.record.found
     return minimize(trials, candidate or original, [] if found is None else found.shards)
-
-
-def _store_trial(candidate: Candidate, folder: Path, into: Run) -> Results:
-    """Copy a failing trial with its plan and a report, because another trial might pass."""
-    into.create()
-    unpack(pack(folder), into.path)
-    _write_plan(candidate, into)
-    into.write_record(msgspec.structs.replace(into.read_record(), spec=candidate.spec))
-    update_plan_path(into)
-    checked = pipeline.load_checked_run(into)
-    pipeline.report(checked)
-    into.link_latest()
-    return checked.results
-
-
-def _write_plan(candidate: Candidate, into: Run) -> None:
-    plan = {"format": FORMAT, "plan": candidate.faults, "operations": candidate.operations}
-    write_json(into.path / PLAN, plan)
-
-
-def update_plan_path(run: Run) -> None:
-    """Point the record of a minimized run to the new location of its plan."""
-    record, plan = run.read_record(), run.path / PLAN
-    if plan.exists():
-        spec = msgspec.structs.replace(record.spec, plan=str(plan))
-        run.write_record(msgspec.structs.replace(record, spec=spec, command=spec.command()))
 
 
 def _spec_without_faults(record: RunRecord) -> Spec:

@@ -11,7 +11,7 @@ To add a step, write a function `(trials, candidate) -> Candidate` and call it f
 
 - Return a changed candidate only if `trials.fails` accepted it; otherwise return the argument.
 - Make sure that the change is a reduction. `trials.fails` does not compare sizes.
-- Try any candidate, even one that cannot run: a `HarnessError` counts as passing. Results are
+- Try any candidate, even one that cannot run: a refusal counts as passing. Results are
   cached, so a repeated candidate costs no further run.
 - If the step also suits `_minimize_generated`, handle `candidate.operations` being None.
 """
@@ -45,6 +45,7 @@ CANDIDATE_GAPS_S = (0.01, 0.05, 0.2)
 MIN_SAVING_S, MIN_SAVING_RATIO = 0.1, 0.25  # a shorter gap is tried only if it saves this much
 MERGED_CLIENT_COUNTS = (4, 8)  # when merging clients, try these numbers of clients
 MAX_CLIENT_NUMBERINGS = 12  # assignments of client numbers to try
+MAX_SIMPLIFIED_OPERATIONS = 8  # in a larger run, simpler operations help no reader
 SHARDS_OPTION = "shards"  # the target option that sets the number of shards
 # Spec fields that have no effect when the plan lists the operations.
 GENERATOR_FIELDS = ("rate", "interval_s", "rest_s")
@@ -65,6 +66,12 @@ OPTIONAL_FIELDS = (
     "world",
     "storm",
 )
+PROMISE_FIELDS = ("write_concern", "max_loss_s")  # these decide which writes must survive
+CHECK_BY_LIMIT = {
+    "max_unavailable_s": "availability",
+    "max_recovery_s": "recovers",
+    "max_p99_s": "performance",
+}
 
 
 def minimize(trials: CandidateRunner, candidate: Candidate, shards: Sequence[Shard]) -> Candidate:
@@ -85,6 +92,7 @@ def minimize(trials: CandidateRunner, candidate: Candidate, shards: Sequence[Sha
     candidate = _shorten_idle_gaps(trials, candidate)
     # Fine reductions, which try single operations, pairs of clients and single settings.
     candidate = _with_needed_operations(trials, candidate)
+    candidate = _with_plain_operations(trials, candidate)
     candidate = _with_fewer_clients(trials, candidate)
     candidate = _with_defaults(trials, candidate)
     # Removed operations leave new gaps, and the changes above may make more operations unneeded.
@@ -261,6 +269,29 @@ def _with_needed_operations(trials: CandidateRunner, candidate: Candidate) -> Ca
     return candidate_with(
         ddmin(least_relevant_first, lambda remaining: trials.fails(candidate_with(remaining)))
     )
+
+
+def _with_plain_operations(trials: CandidateRunner, candidate: Candidate) -> Candidate:
+    """Replace operations with ones that a reader can repeat more easily."""
+    for position in range(len(candidate.operations or ())):
+        operations = list(candidate.operations or ())
+        if len(operations) > MAX_SIMPLIFIED_OPERATIONS:
+            break
+        for simpler in _simpler_operations(operations[position], candidate.spec.workload):
+            operations[position] = simpler
+            if trials.fails(attempt := replace(candidate, operations=tuple(operations))):
+                candidate = attempt
+                break
+    return candidate
+
+
+def _simpler_operations(operation: PlannedOperation, workload: str) -> Iterator[PlannedOperation]:
+    """Yield a plain write for a compare-and-set, and each single step of a transaction."""
+    match workload, operation.value:
+        case "register", [key, [_, new]] if operation.f.startswith("cas"):
+            yield replace(operation, f="write", value=[key, new], how=None)
+        case "list-append" | "rw-register", [group, [_, _, *_] as steps]:
+            yield from (replace(operation, value=[group, [step]]) for step in steps)
 
 
 # --- time
@@ -496,7 +527,7 @@ def _with_defaults(trials: CandidateRunner, candidate: Candidate) -> Candidate:
     """Reset the settings that do not matter to their defaults."""
     if candidate.operations is not None:
         candidate = replace(candidate, spec=_reset_fields(candidate.spec, GENERATOR_FIELDS))
-    non_default = list(_non_default_settings(candidate.spec))
+    non_default = [n for n in _non_default_settings(candidate.spec) if not _is_promise(n, trials)]
 
     def candidate_with(remaining: Sequence[str]) -> Candidate:
         removed = [name for name in non_default if name not in remaining]
@@ -508,6 +539,19 @@ def _with_defaults(trials: CandidateRunner, candidate: Candidate) -> Candidate:
     return candidate_with(
         ddmin(non_default, lambda remaining: trials.fails(candidate_with(remaining)))
     )
+
+
+def _is_promise(setting: str, trials: CandidateRunner) -> bool:
+    """Return whether a setting is part of what the failure has broken.
+
+    Without WAIT, a lost write is still a violation, but an ordinary one. If the target's design
+    already allows the failure, no trial can show which options the user relied on.
+    """
+    if trials.wanted.type.rank == "crash":
+        return False
+    is_own_limit = CHECK_BY_LIMIT.get(setting) == trials.wanted.claim
+    is_option = setting.startswith("--")
+    return setting in PROMISE_FIELDS or is_own_limit or (is_option and trials.by_design)
 
 
 def _non_default_settings(spec: Spec) -> Iterator[str]:

@@ -10,15 +10,20 @@ from harness.verdicts import FAILED, PASSED, UNDECIDED
 
 def piped_lead(conclusion: Conclusion) -> str:
     """Return the start of piped output. Scripts read its first word, which is the verdict."""
-    return conclusion.verdict if conclusion.tone == conclusion.verdict else conclusion.outcome
+    verdict = conclusion.verdict
+    if conclusion.tone == verdict or not conclusion.qualifier:
+        return verdict
+    return f"{verdict} ({conclusion.outcome.removeprefix(f'{verdict}, ')})"
 
 
 def explain_outcome(conclusion: Conclusion) -> list[str]:
     """Return the sentence that follows a label other than the verdict, if there is such a label."""
     if not conclusion.overrides_verdict:
         return []
-    qualifier = conclusion.qualifier
-    return [f"{qualifier[:1].upper()}{qualifier[1:]}. The verdict is {conclusion.verdict}."]
+    sentence = f"{conclusion.qualifier[:1].upper()}{conclusion.qualifier[1:]}."
+    if conclusion.has_failed_gate:
+        return [sentence]
+    return [f"{sentence} The verdict is {conclusion.verdict}."]
 
 
 def conclusion_block(conclusion: Conclusion, *texts: str) -> list[screen.Line]:

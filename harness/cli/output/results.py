@@ -223,11 +223,11 @@ class Outputs:
         spec = record.spec
         outcome = self.gate.outcome(spec, results)
         record = self._with_applied_rule(record, results, folder)
-        summary = summarize(record, results)
+        summary = summarize(record, results, folder.path)
         self.finished.append(outcome)
         self._checked_runs.append(_CheckedRun(results, folder, record, summary))
         public = record.for_publication()
-        public_summary = summary if public is record else summarize(public, results)
+        public_summary = summary if public is record else summarize(public, results, folder.path)
         properties = {
             "seed": str(spec.seed),
             "verdict": summary.verdict,
@@ -459,7 +459,7 @@ class Outputs:
 def _describe_outcome(run: _CheckedRun) -> str:
     """Return the outcome and the failovers, and the headline unless the run is simply valid."""
     summary = run.summary
-    text = "; ".join(filter(None, [summary.outcome, summary.failovers]))
+    text = "; ".join(filter(None, [summary.short_outcome, summary.failovers]))
     if summary.label == "valid" and not summary.check and not accepted_losses(run.results):
         return text
     if (
@@ -525,6 +525,7 @@ def _json_summary(
         "claims": {name: _json_check(claim) for name, claim in results.claims.items()},
         "tested": msgspec.to_builtins(results.tested),
         "violations": msgspec.to_builtins(results.violations),
+        "gate_violations": msgspec.to_builtins(results.gate_violations),
         "known": outcome.notes,
         "warnings": results.warnings,
         "deployment": msgspec.to_builtins(results.deployment),

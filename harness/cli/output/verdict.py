@@ -82,7 +82,7 @@ def print_verdict(
     if interrupted:  # the exit code is 130, so no pass rule applies
         summary = summarize(record, replace(results, expect="valid", requirements=None))
     else:
-        summary = summarize(record, results)
+        summary = summarize(record, results, folder.path)
     if screen.is_terminal():
         reasons = [
             _interruption_notice(results) if interrupted else "",
@@ -93,7 +93,7 @@ def print_verdict(
         ]
         _print_for_terminal(summary, results, folder, record, known, reasons)
         return
-    has_lead = piped_lead(summary) == summary.outcome
+    has_lead = not summary.qualifier or piped_lead(summary) != summary.verdict
     is_about_application = results.valid is True and summary.code != PASSED and not results.gate
     subject = _describe_run(results, record, with_application=not is_about_application)
     if not has_lead:
@@ -102,6 +102,8 @@ def print_verdict(
     checks = _checks_to_list(results, record)
     print_line = _line_printer(checks)
     print_line(f"  {summary.headline}")
+    for line in _transcript(results, summary):
+        echo(f"    {line}")
     for label, texts in (
         ("result", [str(each) for each in summary.principal]),
         ("gate", [gate] if gate else []),
@@ -171,6 +173,7 @@ def _print_for_terminal(
     failures = check_lines(checks) + _labelled_paragraphs(
         Styled("lost", "red"), _lost_write_lines(results)
     )
+    failures += _labelled_paragraphs("", _transcript(results, summary))
     link_lines = [line for label, text in paths.items() for line in copyable_line(label, text)]
     if step := summary.next:
         link_lines += paragraph("next", with_installed_pages(step.text))
@@ -193,6 +196,11 @@ def _print_for_terminal(
         else:
             optional.clear()
     screen.show(tested, anomalies, notes, failures, guarantees, [()], link_lines, replay, end)
+
+
+def _transcript(results: Results, summary: Conclusion) -> Sequence[str]:
+    """Return the counterexample of the check that the output leads with."""
+    return results.claims[summary.check].transcript if summary.check in results.claims else ()
 
 
 def _other_warnings(results: Results, printed: Mapping[str, Verdict]) -> list[str]:
@@ -379,8 +387,12 @@ def links(folder: Run, record: RunRecord) -> dict[str, str]:
     """Return the report's path and the commands that repeat a run, by their labels."""
     found = {
         "report": display_path(folder.report),
-        "again": command_line(shlex.split(record.command)),
+        "again": command_line(shlex.split(folder.command_to_repeat(record))),
     }
+    if record.minimized:
+        found["share"] = display_path(folder.reproduction)
+        if test := next(folder.path.glob("test_*.py"), None):
+            found["test"] = display_path(test)
     if folder.hashes.exists():
         found["replay"] = command_line(["harness", "replay", display_path(folder.path)])
     return found

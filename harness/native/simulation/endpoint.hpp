@@ -91,10 +91,12 @@ class Endpoint {
   static void transmit(nb::handle self, nb::handle segment, int64_t later) {
     Endpoint& end = of(self);
     bool is_data = PyBytes_CheckExact(segment.ptr());
-    end.last_arrival_ns_ =
-        end.link_.send(end.events_.now, end.number / 2,
-                       is_data ? "data" : nb::cast<const char*>(segment), size_of(segment),
-                       is_data ? end.link_.checksum(segment) : 0, end.last_arrival_ns_ + 1, later);
+    std::string_view data;
+    if (is_data) data = {PyBytes_AS_STRING(segment.ptr()), static_cast<size_t>(size_of(segment))};
+    end.last_arrival_ns_ = end.link_.send(
+        end.events_.now, end.number / 2, is_data ? "data" : nb::cast<const char*>(segment),
+        size_of(segment), is_data ? end.link_.checksum(segment) : 0, end.last_arrival_ns_ + 1,
+        later, data);
     end.events_.step_at(end.last_arrival_ns_, end.link_.sink, on_arrival, end.peer, segment);
   }
 

@@ -83,7 +83,7 @@ class Link {
   // Sends a segment `later` nanoseconds after `now`, and traces it. Returns its arrival time, which
   // is not before `earliest`.
   int64_t send(int64_t now, int64_t connection, const char* kind, int64_t size, uint32_t checksum,
-               int64_t earliest, int64_t later) {
+               int64_t earliest, int64_t later, std::string_view data = {}) {
     passed += size;
     if (extra_ns || jitter_ns || bytes_per_s != base_bytes_per_s_) delayed += size;
     free_ns_ = std::max(now, free_ns_) + size * NANOS / bytes_per_s;
@@ -93,11 +93,18 @@ class Link {
     append_number(line_.append(" ").append(kind).append(" "), size);
     append_number(line_.append(" "), checksum, 8, 16);
     append_number(line_.append(" +"), at - now);
-    trace_.add(now, line_.append(" ns"));
+    line_.append(" ns");
+    if (trace_.shows_data && !data.empty()) {
+      line_.push_back('\x1f');
+      for (unsigned char byte : data.substr(0, SHOWN_BYTES)) append_number(line_, byte, 2, 16);
+    }
+    trace_.add(now, line_);
     return at;
   }
 
  private:
+  static constexpr size_t SHOWN_BYTES = 128;
+
   TraceText& trace_;  // outlives the link
   std::string line_;  // a scratch buffer, reused to avoid allocations
   // Whether the sender is also the receiver.

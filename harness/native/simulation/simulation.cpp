@@ -137,6 +137,7 @@ void harness::bind_simulation(nb::module_& m) {
       .def(nb::init<nb::object>(), "write"_a)
       .def_ro("count", &TraceText::count)
       .def_rw("sealed", &TraceText::sealed)
+      .def_rw("shows_data", &TraceText::shows_data)
       .def("add", &TraceText::add, "now"_a, "what"_a)
       .def("flush", &TraceText::flush);
   nb::class_<Link>(m, "Link")

@@ -30,6 +30,8 @@ class TraceText {
  public:
   int64_t count = 0;    // lines so far
   bool sealed = false;  // if set, further lines are ignored
+  // If set, a segment's line ends with a separator and its first bytes, in hexadecimal.
+  bool shows_data = false;
 
   // `write` receives the text in chunks.
   explicit TraceText(nb::object write) : write_(std::move(write)) {}

@@ -50,7 +50,12 @@ class CommandLabels:
         )
 
     def lines(
-        self, pair: Pair, keys: Collection[str] = (), focus: Any = None, at: int | None = None
+        self,
+        pair: Pair,
+        keys: Collection[str] = (),
+        focus: Any = None,
+        at: int | None = None,
+        limit: int | None = 2 * MAX_STEPS,
     ) -> list[str]:
         """Return lines such as `GET k1 → 39`, or none if the commands are not known.
 
@@ -58,6 +63,7 @@ class CommandLabels:
             keys: The keys whose commands are shown for a transaction; all keys if empty.
             focus: A value that stays visible when a long reply is abbreviated.
             at: A position that stays visible, with its predecessor, instead of the reply's end.
+            limit: The most commands to show.
         """
         exchanges, succeeded = self._exchanges(pair), pair.type == "ok"
         shown = exchanges
@@ -67,7 +73,7 @@ class CommandLabels:
             f"{each.command} → {_format_reply(each.reply, focus, at)}"
             if each.reply != UNRECORDED and (succeeded or each.certain)
             else each.command
-            for each in shown[: 2 * MAX_STEPS]
+            for each in shown[:limit]
         ]
         if omitted := len(exchanges) - len(lines):
             lines[0] += f" ({format_count(omitted, 'command')} not shown)"
@@ -88,9 +94,18 @@ class CommandLabels:
             # An earlier release may have recorded the operation in another form.
             return []
         concern = workload.options.concern
-        if exchanges and concern and pair.type == "ok" and pair.invoke.f not in workload.reads:
-            exchanges.append(Exchange(" ".join(map(str, concern.command())), "confirmed"))
-        return exchanges
+        if not exchanges or not concern or pair.invoke.f in workload.reads:
+            return exchanges
+        name, *arguments = map(str, concern.command())
+        wait, error = " ".join([name, *arguments]), (pair.done and pair.done.error) or ""
+        if pair.type == "ok":
+            return [*exchanges, Exchange(wait, "confirmed")]
+        if not error.startswith((f"{name}: ", f"{name} reached ")):
+            return exchanges
+        # The write itself succeeded, but the history has none of the values that it returned.
+        written = [each._replace(certain=each.reply == "OK") for each in exchanges]
+        reply = error.removeprefix(f"{name}: ").removeprefix(f"{name} reached ")
+        return [*written, Exchange(wait, reply, certain=True)]
 
 
 def _format_reply(reply: Any, focus: Any, at: int | None) -> str:

@@ -103,9 +103,9 @@ class FaultMarks:
             active = [each for each in self._faults if each.overlaps(begin, until - 1)]
         # Until a failover is healed, the old primary may still serve clients.
         promoted = (
-            promoted or [_mark(each) for each in self._injected if each.overlaps(since, end)][-1:]
+            promoted or [mark_of(each) for each in self._injected if each.overlaps(since, end)][-1:]
         )
-        faults = map(_mark, (preferred or active)[-MAX_FAULT_MARKS:])
+        faults = map(mark_of, (preferred or active)[-MAX_FAULT_MARKS:])
         return sorted([*faults, *promoted], key=lambda mark: mark.time)
 
     def of_replacement(self, replaced: Replacement, operations: Sequence[Operation]) -> list[Mark]:
@@ -124,14 +124,14 @@ class FaultMarks:
             ]
         )
         promoted = sorted(self._promotions(since, last.call, last), key=lambda mark: mark.time)
-        faults = [] if replaced.fault is None else [_mark(replaced.fault)]
+        faults = [] if replaced.fault is None else [mark_of(replaced.fault)]
         return sorted([*faults, *promoted[:MAX_PROMOTION_MARKS]], key=lambda mark: mark.time)
 
     def _promotions(self, since: int, until: int, last: Operation) -> Iterator[Mark]:
         """Yield the promotions in an interval, which ends with the reply to `last`."""
         for each in self._injected:
             if since <= each.injected and each.began <= until:
-                yield _mark(each)
+                yield mark_of(each)
         for term in self._elections:
             label = f"{term.node} became the primary"
             if since <= term.since <= until:
@@ -141,7 +141,7 @@ class FaultMarks:
                 yield Mark(label=label, time=max(since, term.after), end=until, is_election=True)
 
 
-def _mark(fault: FaultSpan) -> Mark:
+def mark_of(fault: FaultSpan) -> Mark:
     end = fault.injected if fault.injected > fault.began else None
     mark = Mark(label=fault.label, time=fault.began, end=end, fault=fault.number)
     if fault.promoted:  # an event, which healing does not undo

@@ -23,6 +23,8 @@ from targets.replicated.config.trial import refused_directives
 if TYPE_CHECKING:
     from targets.replicated.config.compose.deployment import Member
 
+REPLACED_PASSWORD = "{{password}}"  # every run has its own login
+
 
 class Config:
     """The settings of one kind of process.

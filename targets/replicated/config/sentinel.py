@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from harness.errors import UsageError
 from harness.history.config_findings import Kind
 from harness.history.record import SET_BY_HARNESS, SET_BY_OPTION
-from targets.replicated.config.base import Config
+from targets.replicated.config.base import REPLACED_PASSWORD, Config
 from targets.replicated.config.directives import (
     ADDRESS,
     COMMAND_NAME,
@@ -68,6 +68,14 @@ class SentinelConfig(Config):
         for name, value in given.items():
             self._set(name, str(value), SET_BY_OPTION)
         self.options = {name: self.number(name, SERVER_DEFAULTS.get(name, 0)) for name in defaults}
+
+    def effective_text(self) -> str:
+        """Return a file without secrets that gives the Sentinels the same settings."""
+        lines = [f"sentinel monitor {PRIMARY_NAME} 127.0.0.1 6379 {self.options['quorum']}"]
+        lines += [each.line for each in self.kept]
+        if "sentinel auth-pass" in self.directives:
+            lines.append(f"sentinel auth-pass {PRIMARY_NAME} {REPLACED_PASSWORD}")
+        return "".join(f"{line}\n" for line in lines)
 
     def require_reachable_quorum(self) -> None:
         """Raise `UsageError` if there are too few Sentinels for the quorum."""

@@ -12,7 +12,7 @@ from harness.db import TargetOptions
 from harness.errors import UsageError
 from harness.history.config_findings import Kind
 from harness.history.record import SET_BY_HARNESS, SET_BY_OPTION
-from targets.replicated.config.base import Config
+from targets.replicated.config.base import REPLACED_PASSWORD, Config
 from targets.replicated.config.directives import (
     COMMAND_NAME,
     LOGIN,
@@ -117,6 +117,15 @@ class ServerConfig(Config):
         """Return the name under which the user's servers accept a command; empty if disabled."""
         renaming = (self.renamed_commands | self.disabled_commands).get(command)
         return command if renaming is None else renaming.arguments[1].upper()
+
+    def effective_text(self) -> str:
+        """Return a file without secrets that gives the servers the same settings."""
+        lines = [each.line for each in self.kept]
+        if self.login_rules is not None:
+            lines.append(Directive("", "user", (self._username or "", *self.login_rules)).line)
+        if self.has_password:
+            lines += [f"requirepass {REPLACED_PASSWORD}", f"masterauth {REPLACED_PASSWORD}"]
+        return "".join(f"{line}\n" for line in lines)
 
     def of_member(self, member: Member) -> ServerConfig:
         """Return the settings of another service of the Compose file. Raises `UsageError`."""

@@ -1,0 +1,55 @@
+"""Completes the folder of a minimized run, so that it can be sent to someone else."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from harness import pipeline
+from harness.campaigns.outcome import Signature
+from harness.campaigns.regression_test import write_regression_test
+from harness.campaigns.shrinking.candidates import Candidate, is_expected
+from harness.history.record import FORMAT
+from harness.history.requirements import AppliedRule
+from harness.judging.failures import failures
+from harness.judging.violations import Violation
+from harness.pipeline import CheckedRun
+from harness.report.reproduction import reproduction_page
+from harness.results import Run, write_json, write_whole
+from harness.results.runs import OWN_FILES
+
+
+def complete_folder(
+    run: Run, candidate: Candidate, wanted: Signature, inputs: Path
+) -> tuple[CheckedRun, Violation | None]:
+    """Add the inputs, the verdict, the pages and the regression test to an executed run.
+
+    Returns the checked run, and its violation with the signature `wanted` if it has one.
+
+    Args:
+        inputs: The temporary folder from which the run has read its configuration.
+    """
+    write_whole(run.test, run.test.read_text(encoding="utf-8").replace(f"{inputs}/", ""))
+    plan = {"format": FORMAT, "plan": candidate.faults, "operations": candidate.operations}
+    write_json(run.path / OWN_FILES["plan"], plan)
+    record = run.read_record()
+    for field, text in record.target.config_files.items():
+        write_whole(run.path / OWN_FILES[field], text)
+    own = {field: OWN_FILES[field] for field in ("plan", *record.target.config_files)}
+    spec = replace(candidate.spec, **own)
+    run.write_record(
+        replace(record, spec=spec, command=spec.command(), minimized=True, applied=AppliedRule())
+    )
+    checked = pipeline.judge(run)
+    pipeline.report(checked)
+    run.link_latest()
+    found = failures(checked.results, checked.recorded)
+    violation = next((each for each in found if wanted.matches(Signature.of(each))), None)
+    if violation is not None:
+        page = reproduction_page(checked, violation, by_design=is_expected(violation, checked))
+        write_whole(run.reproduction, page)
+        # pytest cannot collect two files of the same name.
+        name = "_".join(filter(str.isalnum, (*violation.id.split("-"), run.path.name[:15])))
+        write_regression_test(run.path, f"test_{name}", checked, violation)
+    return checked, violation

@@ -1,0 +1,168 @@
+"""Describes a minimized failure in Markdown, for a reader who has only the database.
+
+The page goes to a maintainer or into an issue, so it uses no term of the harness without explaining
+it, and names no path of this machine.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from harness.account.faults import Faults
+from harness.account.promotions import Promotions
+from harness.errors import UsageError
+from harness.history.names import use_naming
+from harness.history.record import RunRecord
+from harness.history.sentences import format_count, join_with_and
+from harness.judging.checked_run import CheckedRun
+from harness.judging.headline import violation_headline
+from harness.judging.violations import Violation
+from harness.printing import escape_unprintable
+from harness.registry import load
+from harness.report import transcript
+from harness.report.drawings.fault_markers import mark_of
+from harness.report.explanations import Explainer
+from harness.report.logs import lines_near
+from harness.report.summary import escape_markdown
+from harness.report.transcript import Line
+from harness.results.runs import OWN_FILES
+from harness.spec import NONE
+from harness.violations.checks import CHECKS
+
+MAX_OPERATIONS: Final = 40  # of a larger run, only the counterexample is listed
+MAX_LOG_LINES: Final = 70
+LOG_MARGIN_NS: Final = 50_000_000
+EMPTY_VALUE: Final = '""'
+_ABSOLUTE_PATH: Final = re.compile(r"(?<![\w/.])(?:/[^\s/'\"]+)+/(?=[^\s/])")
+
+
+def reproduction_page(checked: CheckedRun, violation: Violation, *, by_design: bool) -> str:
+    """Return the page about one violation of a run, which the server's design may allow."""
+    record, recorded = checked.record, checked.recorded
+    with use_naming(recorded.naming):
+        steps = _steps(checked, violation)
+        headline = violation_headline(violation, recorded)
+    blocks = [
+        f"# {escape_markdown(headline)}",
+        "## Setup",
+        *_setup(record),
+        "## Steps",
+        "Each line begins with the time since the servers were ready. A client's line then has the "
+        "node that received the commands, and a reply follows each arrow.",
+        _code(transcript.format_lines(steps)),
+        *_fault_descriptions(checked),
+        "## Expected and observed",
+        *_expectation(checked, violation, by_design=by_design),
+        *_logs(checked, violation, steps),
+        "## With the harness",
+        "In the folder of this page, run:",
+        _code(["harness replay ." if record.environment.simulated else _command(record)]),
+    ]
+    return "\n\n".join(blocks) + "\n"
+
+
+def _command(record: RunRecord) -> str:
+    return _ABSOLUTE_PATH.sub("", record.command)
+
+
+def _code(lines: Sequence[str]) -> str:
+    """Return an indented block, which no text of a user can end."""
+    return "\n".join(f"    {escape_unprintable(line)}" for line in lines)
+
+
+def _setup(record: RunRecord) -> Iterator[str]:
+    spec, target = record.spec, record.target
+    about = _description("harness.targets", spec.target).partition(". ")[0].rstrip(".")
+    items = [f"Server: {target.version or spec.system}.", f"Topology: {about or spec.system}."]
+    if record.environment.binaries is not None:
+        items.append("It ran unmodified in a simulator, which models the network and the clocks.")
+    if spec.bug:
+        items.append(f"The deliberate bug `{spec.bug}` was enabled.")
+    shards = record.found.shards if record.found else ()
+    for shard in shards:
+        followers = [node for node in shard.nodes if node != shard.primary]
+        text = f"Nodes: {join_with_and(shard.nodes)}."
+        if shard.primary is not None:
+            replicas = f", replicated by {join_with_and(followers)}" if followers else ""
+            slots = ", ".join(f"{first}-{last}" for first, last in shard.slots)
+            scope = f" of the slots {slots}" if len(shards) > 1 else ""
+            text = f"{shard.primary} starts as the primary{scope}{replicas}."
+        items.append(text)
+    if spec.write_concern != NONE:
+        items.append(
+            "A write counts as acknowledged only if its WAIT or WAITAOF succeeds."
+        )
+    settings = {s.name: s.value for s in target.settings if s.origin != "server default"}
+    options = {**spec.options, **spec.env_options}.items()
+    if others := [f"`{name}={value}`" for name, value in options if name not in settings]:
+        items.append(f"Other conditions of the test: {join_with_and(others)}.")
+    yield "\n".join(f"- {escape_unprintable(_ABSOLUTE_PATH.sub('', each))}" for each in items)
+    if settings:
+        yield "The servers had these settings:"
+        lines = [f"{name} {value or EMPTY_VALUE}" for name, value in settings.items()]
+        yield _code([_ABSOLUTE_PATH.sub("", line) for line in lines])
+    if files := [OWN_FILES[field] for field in target.config_files]:
+        yield f"The whole configuration is beside this page, in {join_with_and(files)}."
+
+
+def _steps(checked: CheckedRun, violation: Violation) -> list[Line]:
+    """Return all faults, and the operations that a reader must repeat."""
+    recorded = checked.recorded
+    shown = {each.index for each in violation.operations}
+    final = recorded.final_index
+    planned = [pair for pair in recorded.pairs if final is None or pair.invoke.index < final]
+    shown.update(pair.invoke.index for pair in planned if len(planned) <= MAX_OPERATIONS)
+    explainer = Explainer(recorded)
+    operations = [explainer.operation(recorded.by_index[index], violation) for index in shown]
+    lines = [transcript.line_of(each, recorded) for each in operations]
+    lines += transcript.lines_of_marks(map(mark_of, Faults.of(recorded).effective()), recorded)
+    manual = {each.promoted for each in Faults.of(recorded)}
+    lines += [
+        Line(term.since, "", f"{term.node} was seen as the primary")
+        for term in Promotions.of(recorded).failovers()
+        if term.node not in manual
+    ]
+    if not violation.operations:
+        lines.append(Line(violation.end_ns or recorded.ended_at, "", violation.sentence))
+    if len(planned) > MAX_OPERATIONS:
+        lines.append(Line(0, "", f"clients send {format_count(len(planned), 'operation')}"))
+    return sorted(lines)
+
+
+def _fault_descriptions(checked: CheckedRun) -> Iterator[str]:
+    names = sorted(Faults.of(checked.recorded).effective().names())
+    if names:
+        yield "The other lines are faults of these kinds:"
+        yield "\n".join(f"- `{name}`: {_description('harness.faults', name)}" for name in names)
+
+
+def _description(group: str, name: str) -> str:
+    """Return the text that `harness list` has about a target or a fault; empty for a user's own."""
+    try:
+        return " ".join((load(group, name).__doc__ or "").split())
+    except UsageError:
+        return ""
+
+
+def _expectation(checked: CheckedRun, violation: Violation, *, by_design: bool) -> Iterator[str]:
+    if definition := CHECKS.get(violation.claim):
+        yield f"The check asks: {definition.question} The expected answer is yes."
+    yield f"Observed: {escape_markdown(violation.sentence)}."
+    if by_design:
+        yield "This is no bug: the server's design or its settings allow the failure."
+    if by_design and checked.results.guarantees:
+        yield "\n".join(f"- {escape_markdown(each)}." for each in checked.results.guarantees)
+
+
+def _logs(checked: CheckedRun, violation: Violation, steps: Sequence[Line]) -> Iterator[str]:
+    """Yield the log lines that are closest in time to the counterexample."""
+    period = 0, max((each.time for each in steps), default=0) + LOG_MARGIN_NS
+    pairs = [checked.recorded.by_index[each.index] for each in violation.operations]
+    moments = [pair.outcome.time for pair in pairs] or [violation.end_ns or period[1]]
+    found = lines_near(checked.run.path, checked.record, period, moments, MAX_LOG_LINES)
+    if found:
+        lines = [Line(time, name, _ABSOLUTE_PATH.sub("", text)) for time, name, text in found]
+        yield "## Server logs"
+        yield _code(transcript.format_lines(lines, transcript.MAX_LINE_CHARS))
