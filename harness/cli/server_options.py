@@ -55,8 +55,9 @@ CONFIG_FILE_OPTION = click.option(
     "--config",
     type=click.Path(readable=False),
     metavar="FILE",
-    help="Start Redis or Valkey with the settings of this redis.conf. Its addresses, paths and "
-    "passwords are replaced, and --option overrides it. See docs/reference/configuration-files.md.",
+    help="Start Redis or Valkey with the settings of this redis.conf or Compose file. Its "
+    "addresses, paths and passwords are replaced, and --option overrides it. See "
+    "docs/reference/configuration-files.md.",
 )
 SENTINEL_CONFIG_FILE_OPTION = click.option(
     "--sentinel-config",

@@ -197,8 +197,19 @@ class FieldMap:
 
     @cached_property
     def has_expected_values(self) -> bool:
-        """Whether some record has a value in the field for what a `cas` expected."""
-        return any(True for _ in self.sample("expected"))
+        """Whether the field `expected` holds what each `cas` expected, even if that is nil.
+
+        If the field is always nil, a `cas` may instead have [old, new] as its value, unless other
+        operations show that the register holds lists.
+        """
+        if any(True for _ in self.sample("expected")):
+            return True
+        return not self.has_keys_in_values and any(
+            type(self.read_or_none(record, role)) is list
+            for record in self.source.records
+            if normalize_word(str(self.read_or_none(record, "f"))) != "cas"
+            for role in ("value", "result")
+        )
 
     @cached_property
     def written_texts(self) -> set[str]:

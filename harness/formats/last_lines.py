@@ -22,6 +22,7 @@ from harness.formats.text import HEAD_BYTES, check_line_lengths
 _STRING: Final = re.compile(r'"(?:[^"\\]|\\.)*"')
 _SEPARATORS: Final = r'\s,;|"()\[\]{}'
 _DATA_ROLES: Final = ("value", "result", "expected", "steps")
+_NIL_WORDS: Final = ("nil", "null", "None", "NULL")
 _CHUNK_BYTES: Final = 1 << 24
 
 
@@ -39,6 +40,7 @@ class LastLine(NamedTuple):
     path: Path
     number: int
     truncation: Truncation
+    text: str = ""
 
     @property
     def location(self) -> str:
@@ -63,12 +65,18 @@ def find_incomplete(path: Path, form: Format) -> LastLine | None:
         return None  # the reader reports the error
     if truncation is None:
         return None
-    return LastLine(path, 1 + _count(data, b"\n"), truncation)
+    return LastLine(
+        path, 1 + _count(data, b"\n"), truncation, data[begin:].decode(errors="replace")
+    )
 
 
 def _count(data: bytes | mmap.mmap, byte: bytes) -> int:
     starts = range(0, len(data), _CHUNK_BYTES)
     return sum(data[start : start + _CHUNK_BYTES].count(byte) for start in starts)
+
+
+def _has_open_bracket(text: str) -> bool:
+    return sum(map(text.count, "{[(")) > sum(map(text.count, "}])"))
 
 
 class _UnterminatedFile:
@@ -87,7 +95,7 @@ class _UnterminatedFile:
         if line.startswith(("# ", "//", ";")):
             return None  # a comment
         outside = _STRING.sub("", line)
-        if '"' in outside or sum(map(outside.count, "{[(")) > sum(map(outside.count, "}])")):
+        if '"' in outside or _has_open_bracket(outside):
             return Truncation.CERTAIN
         if form.source is not None or form is FORMATS["dbcop"] or line[-1] in "}])":
             return None
@@ -122,11 +130,15 @@ class _UnterminatedFile:
             return Truncation.POSSIBLE_IN_END if is_end else Truncation.POSSIBLE
         columns = {len(cells) - 1}
         if roles[-1] in _DATA_ROLES:
+            if _has_open_bracket(cell):
+                return Truncation.CERTAIN
             columns |= {at for at, role in enumerate(roles) if role in _DATA_ROLES}
-        if not self._has_cell(cell, columns, header.delimiter, is_longer=True):
-            return None
-        # A text that occurs only as the beginning of other cells is the beginning of such a cell.
         occurs = self._has_cell(cell, columns, header.delimiter, is_longer=False)
+        if not self._has_cell(cell, columns, header.delimiter, is_longer=True):
+            # A value that occurs nowhere else may be the beginning of a sum, or of `nil`.
+            is_new = roles[-1] in _DATA_ROLES and not occurs and cell[-1] not in "}])"
+            return Truncation.POSSIBLE if is_new and cell not in _NIL_WORDS else None
+        # A text that occurs only as the beginning of other cells is the beginning of such a cell.
         return Truncation.POSSIBLE if occurs else Truncation.CERTAIN
 
     def _has_cell(self, text: str, columns: set[int], delimiter: str, *, is_longer: bool) -> bool:

@@ -309,16 +309,11 @@ class Row:
             return invocation.argument()
         if normalize_word(self.f) != "cas":
             return value
-        if type(value) is list and not self._states_expected_value():
+        if type(value) is list and not self.fields.has_expected_values:
             return value  # [old, new]
         if self.fields.has_keys_in_values and _is_pair(value):
             return [value[0], [self.value("expected"), value[1]]]
         return [self.value("expected"), value]
-
-    def _states_expected_value(self) -> bool:
-        """Return whether the row has `expected`. It may be nil if other rows use the field."""
-        has_field = not self.record.keys().isdisjoint(self.fields.roles["expected"])
-        return has_field and self.fields.has_expected_values
 
     def values(self, f: str, process: int | str, invocation: Row | None = None) -> tuple[Any, Any]:
         """Return the values of the operation's invocation and completion, as models expect them.

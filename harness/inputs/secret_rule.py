@@ -32,7 +32,7 @@ _SECRET_NAME: Final = (
     r"|hash-seed)\d*(-|$)"
 )
 # Any other key may be a key of the database, as in `QUEUE_KEY=jobs:2`, so its value decides.
-_KEY_NAME: Final = r".-key\d*$"  # MAILGUN_KEY
+_KEY_NAME: Final = r"^(?!.*(lock|cache|queue|idempotency|partition|routing)-key).+-key\d*$"
 _RANDOM_WORD: Final = r"(?=.*[A-Za-z]\d+[A-Za-z])[A-Za-z0-9][\w+/=-]{9,}"  # Zq81xLm4Tk
 # These words select a method, as in `--auth basic`. REDISCLI_AUTH, however, holds a password.
 _METHOD_NAME: Final = r"(?<!cli-)(?<![a-z])(auth|authorization)$"
@@ -77,7 +77,7 @@ _KEYWORD_BEFORE: Final = (
     r"(?:\b(?:redis|valkey)-(?:cli|benchmark)\b[^;|&\n]*?\s-a"
     r"|(?i:\b(?:requirepass|(?:master|primary)auth|bearer))"
     r"|(?i:\bauthorization: *(?:basic|token|apikey))"  # -H 'Authorization: Basic SECRET'
-    r"|(?i:\b(?:x-[\w-]*(?:key|token|secret)|private-token):))\s+"  # -H 'X-Api-Key: SECRET'
+    r"|(?i:\b(?:x-(?!idem)[\w-]*(?:key|token|secret)|private-token):))\s+"  # -H 'X-Api-Key: SECRET'
 )
 _PROGRAM_OPTION_BEFORE: Final = (
     r"(?:\bsshpass(?: +-[^p\s]\S*)* +-p *"  # sshpass -p SECRET
@@ -86,7 +86,7 @@ _PROGRAM_OPTION_BEFORE: Final = (
 )
 # For example `curl -u app:SECRET` or `etcdctl --user 'root:SECRET'`. `{}` has the shell operators.
 _USER_AND_PASSWORD: Final = (
-    r"""\b(?:curl|etcdctl)\b[^;|&\n]*? (?:-u *|--user[ =]+)(['"])?[^\s:'"]+:"""
+    r"""\b(?:curl|etcdctl)\b[^;|&\n]*? (?:-[a-zA-Z]*u *|--user[ =]+)(['"])?[^\s:'"]+:"""
     r"""(?!\$[({{A-Z])(?P<word>(?(1)(?:(?!\1).)+|[^\s'"{}]+))"""
 )
 _PRINTING_BEFORE: Final = r"""\b(?:echo(?: +-n)?|printf(?: +['"]?%s(?:\\n)?['"]?)?) +"""

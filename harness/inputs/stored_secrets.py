@@ -41,7 +41,10 @@ FAULT_COMMAND: Final = "--fault-command"
 PLACEHOLDER: Final = rf"\$\{{({VARIABLE_PREFIX}\w+)\}}"
 # The parts of a template besides its placeholders: a URL's scheme, the name of a parameter,
 # punctuation, and words that are too short for a secret, such as the number of a database.
-_TEMPLATE_PART: Final = r"\$?\{[\w.]+\}|[a-z+]+(?=://)|\w+(?==)|\w{1,3}\b|[^\w{}]"
+_TEMPLATE_PART: Final = (
+    r"\$?\{[\w.]+\}|[a-z+]+(?=://)|(?<![^?&;, ])\w+(?==[^=])|(?:\w{1,3}|default|true|false)\b"
+    r"|[^\w{}]"
+)
 
 
 class SecretHider:

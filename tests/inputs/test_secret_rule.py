@@ -11,7 +11,7 @@ from harness.errors import EnvironmentFailed, UsageError
 from harness.history.crash_reports import MAX_QUOTE_CHARS, find_crashes
 from harness.inputs.redaction import Redactor, redact, redact_evidence, redacting
 from harness.inputs.secret_rule import is_secret_name, received_forms, secrets_in_environment
-from harness.inputs.stored_secrets import SecretHider, exporting, restore, with_secrets
+from harness.inputs.stored_secrets import SecretHider, exporting, is_template, restore, with_secrets
 from harness.nemesis.user_command import parse_command
 from tests.support.exploration import amount, random_for
 
@@ -282,3 +282,16 @@ def test_a_short_password_leaves_addresses_whole(password):
     assert redactor.redact_text(addresses) == addresses
     for form in ("redis://:{}@db:6379", "redis://{}@127.0.0.1", "x:{}@db", "pin:{} ", "-x {}"):
         assert redactor.redact_text(form.format(password)) == form.format("(redacted)")
+
+
+@pytest.mark.parametrize(
+    ("value", "expected"),
+    [
+        ("redis://default:{password}@{host}:{port}", True),
+        ("{host}:{port},abortConnect=false", True),
+        ("{url}?sig=c2VjcmV0c2VjcmV0MTIzNA==", False),
+        ("{url}?sig=c2VjcmV0c2VjcmV0MTIzNAb=&a=1", False),
+    ],
+)
+def test_a_template_has_no_room_for_a_secret(value, expected):
+    assert is_template(value) is expected

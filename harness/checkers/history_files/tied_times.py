@@ -18,6 +18,7 @@ from harness.history.operations import Pair
 # With fewer operations at one timestamp, the tie hides no more than an ordinary overlap would.
 MIN_TIED_OPERATIONS: Final = 3
 MIN_REPORTED_SHARE: Final = 0.25
+MIN_DECISIVE_TIES: Final = 50  # so many tied operations matter even below that share
 
 
 class TiedTimes(NamedTuple):
@@ -55,7 +56,9 @@ def measure(pairs: Sequence[Pair], layout: Layout, *, keyed: bool) -> TiedTimes 
     counts = [_count((pairs[at] for at in window), layout, keyed) for window in windows]
     found = _Counts(*map(sum, zip(*counts, strict=True)))
     share = found.tied_operations / max(found.operations, 1)
-    if share < MIN_REPORTED_SHARE:
+    # A load phase lowers the share, but its keys have few pairs of operations.
+    hides_pairs = found.tied_operations >= MIN_DECISIVE_TIES and 2 * found.tied_pairs > found.pairs
+    if share < MIN_REPORTED_SHARE and not hides_pairs:
         return None
     # Neighbours are tied more often than distant operations, so the windows give an upper bound.
     # Only if it reaches one half must a large history be decoded whole.

@@ -7,6 +7,7 @@ checked as it is, but a violation must not depend on it.
 from __future__ import annotations
 
 import dataclasses
+import re
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -68,20 +69,25 @@ def _check_without(
 ) -> FileCheckResult:
     shorter = subject.without_last_lines([line.path for line in lines])
     result = _with_warnings(run(shorter), lines, "is incomplete and was ignored")
-    if lines and result.verdict.valid is False and _could_be_explained(result.subject, run):
+    is_invalid = bool(lines) and result.verdict.valid is False
+    if is_invalid and _could_be_explained(result.subject, lines, run):
         return _unknown(
             result,
-            "the last operations returned a value that no recorded operation wrote, but the "
-            f"incomplete line {lines[0].location} may have written it",
+            f"the violation lies in a value that the incomplete line {lines[0].location} may have "
+            "written",
         )
     return result
 
 
-def _could_be_explained(subject: HistoryUnderCheck | None, run: Check) -> bool:
+def _could_be_explained(
+    subject: HistoryUnderCheck | None, lines: Sequence[LastLine], run: Check
+) -> bool:
     """Return whether the violation lies only in values that the ignored line may have written.
 
-    That line is a whole operation, which is taken to last no longer than the longest other one. A
-    lost event needs no such care: an invocation on the last line precedes no other operation, and
+    That line is a whole operation, which is taken to last no longer than the longest other one,
+    unless its legible part shows the value.
+
+    A lost event needs no such care: an invocation on the last line precedes no other operation, and
     an operation without its completion is indeterminate.
     """
     if subject is None or (subject.layout.timed and not subject.layout.has_concurrent_ties):
@@ -93,15 +99,30 @@ def _could_be_explained(subject: HistoryUnderCheck | None, run: Check) -> bool:
         longest = max(end - pair.invoke.time for pair, end in completed)
         since = max(end for _, end in completed) - longest
     known = {each for pair in pairs for each in _scalars(pair.invoke.value)}
+    legible = {value for line in lines for value in _legible_writes(line.text)}
     unexplained = {
         id(pair)
         for pair, end in completed
-        if end >= since and not known.issuperset(_scalars(pair.value))
+        if (end >= since and not known.issuperset(_scalars(pair.value)))
+        or (pair.invoke.f == "read" and _value_read(pair) in legible)
     }
     if not unexplained:
         return False
     others = [_as_indeterminate(pair) if id(pair) in unexplained else pair for pair in pairs]
     return run(subject.variant(others)).verdict.valid is not False
+
+
+def _legible_writes(text: str) -> Iterator[str]:
+    """Yield the values, as in `_value_read`, that the beginning of a line shows it to write."""
+    if re.search(r"(?i)\b(del|delete|remove)\b", text):
+        yield str(None)
+    elif not re.search(r"(?i)\b(read|get)\b", text):
+        yield from re.findall(r'\bvalue"?:?\s*"?([\w.-]+)', text)
+
+
+def _value_read(pair: Pair) -> str:
+    is_keyed = isinstance(pair.invoke.value, list) and isinstance(pair.value, list) and pair.value
+    return str(pair.value[-1] if is_keyed else pair.value)
 
 
 def _scalars(value: Any) -> Iterator[str]:

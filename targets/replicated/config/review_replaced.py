@@ -73,8 +73,13 @@ def review_disk(config: Config) -> Iterator[ConfigFinding]:
     line, service = config.with_value("dir"), config.member.service if config.member else None
     directory = line.arguments[0] if line else "."
     mount = service.mount_of(directory) if service else None
-    if (mount and mount[1].kind == "tmpfs") or (not mount and _MEMORY_DIRECTORY.match(directory)):
-        persists = (config.value("appendonly") or "").lower() == "yes" or config.value("save") != ""
+    path = mount[1].source if mount else service.absolute(directory) if service else directory
+    appends = (config.value("appendonly") or "").lower() == "yes"
+    if mount and mount[1].is_read_only and appends:
+        text = "the append-only file needs a writable data directory"
+        yield _cannot_start(mount[1].origin, text, proven(config, Effect.UNDECIDED))
+    if (mount and mount[1].kind == "tmpfs") or _MEMORY_DIRECTORY.fullmatch(path):
+        persists = appends or config.value("save") != ""
         yield ConfigFinding(
             kind=Kind.MEMORY_DISK,
             origin=mount[1].origin if mount else line.origin if line else config.origin,
@@ -143,13 +148,17 @@ def review_sentinel(config: Config) -> Iterator[ConfigFinding]:
     if line := config.directives.get("sentinel myid"):
         text = "Sentinels that share this `myid` take each other for themselves, and find no quorum"
         if service is None or service.count > 1:
-            yield ConfigFinding(kind=Kind.TOPOLOGY, origin=line.origin, text=text)
+            certain = Effect.REMARK if service is None else effect
+            yield ConfigFinding(kind=Kind.TOPOLOGY, origin=line.origin, text=text, effect=certain)
     for name in "sentinel notification-script", "sentinel client-reconfig-script":
         line = config.directives.get(name)
         if line and service and service.is_official and not service.mount_of(line.arguments[-1]):
             yield _cannot_start(line.origin, f"no volume provides the file of `{name}`", effect)
     if service is None:
         return
+    if monitor is None:
+        text = f"{config.label} has no `sentinel monitor` line, so it monitors nothing"
+        yield ConfigFinding(kind=Kind.TOPOLOGY, origin=service.origin, text=text, effect=effect)
     file = next((each for each in service.arguments[:1] if not each.startswith("--")), None)
     if file is None:
         yield _cannot_start(service.origin, "a Sentinel needs a configuration file", effect)

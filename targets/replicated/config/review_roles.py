@@ -89,7 +89,7 @@ def review_replicas(
             yield ConfigFinding(
                 kind=Kind.REPLICATION_LOGIN,
                 origin=servers.origin,
-                text=f"{problem}, so it cannot rejoin as a replica after a failover",
+                text=f"{problem}, so the old primary cannot rejoin after a failover",
                 effect=Effect.REPAIR,
             )
     yield from _unless_one_works(by_replica)
@@ -124,13 +124,21 @@ def _replica_findings(
                 kind=Kind.NEVER_PROMOTED, origin=line.origin, text=text, effect=effect
             )
     if names := _differing_settings(primary, replica):
+        is_weaker = _durability(replica) < _durability(primary)
         yield ConfigFinding(
             kind=Kind.ROLE_SETTINGS,
             origin=replica.origin,
             text=f"the run's replicas have the primary's settings, but {replica.label} differs in "
             f"{names}",
-            effect=Effect.REPAIR,
+            effect=Effect.UNDECIDED if is_weaker else Effect.REPAIR,
         )
+
+
+def _durability(server: ServerConfig) -> int:
+    """Return a number that is larger if the append-only file is synced sooner; 0 without one."""
+    if (server.value("appendonly") or "").lower() != "yes":
+        return 0
+    return {"no": 1, "always": 3}.get((server.value("appendfsync") or "").lower(), 2)
 
 
 def review_sentinels(
@@ -162,9 +170,7 @@ def review_sentinels(
             shared = ConfigFinding(kind=Kind.TOPOLOGY, origin=line.origin, text=text)
             found.append(replace(shared, effect=proven(own, Effect.NO_FAILOVER)))
         if names := _differing_settings(tested, own):
-            text = (
-                f"the run's Sentinels are like {tested.label}, but {own.label} differs in {names}"
-            )
+            text = f"{own.label} differs from the run's Sentinels in {names}"
             found.append(ConfigFinding(kind=Kind.ROLE_SETTINGS, origin=own.origin, text=text))
         by_sentinel.append(found)
     monitor = tested.directives.get("sentinel monitor")
@@ -203,15 +209,19 @@ def _upstream(follower: Config, primary: ServerConfig) -> Iterator[ConfigFinding
     host, port = address
     ports = [primary.with_value(name) for name in ("port", "tls-port")]
     served = [each.arguments[0] for each in ports if each] + ["6379"] * (ports[0] is None)
-    effect, text = Effect.REMARK, ""
-    if host in primary.member.service.host_names:
+    own, other = follower.member.service, primary.member.service
+    effect, text = proven(follower, Effect.NO_FAILOVER), ""
+    if host in other.host_names:
         if port not in served and not any(map(is_placeholder, served)):
-            effect = proven(primary, proven(follower, Effect.NO_FAILOVER))
+            effect = proven(primary, effect)
             text = f"names a port on which {primary.label} does not listen"
-    elif follower.member.service.has_own_network:
-        is_own = LOOPBACK.fullmatch(host) is not None
-        text = "names loopback, which is its own container" if is_own else "names another host"
-        text += f"; the harness assumes that it means {primary.label}"
+        elif own.has_own_network and other.has_own_network and not own.networks & other.networks:
+            text = f"shares no network with {primary.label}"
+    elif own.has_own_network and LOOPBACK.fullmatch(host):
+        text = f"connects to {host}, where it finds only its own container, and not {primary.label}"
+    elif own.has_own_network:
+        effect = Effect.REMARK
+        text = f"names a host that the harness assumes to be {primary.label}"
     if text:
         yield ConfigFinding(
             kind=Kind.TOPOLOGY, origin=line.origin, text=f"{follower.label} {text}", effect=effect

@@ -148,6 +148,13 @@ def test_a_pair_is_old_and_new_if_no_record_states_what_it_expects(tmp_path):
     assert check(path, "cas-register").verdict.valid is True
 
 
+@pytest.mark.parametrize("suffix", ["jsonl", "csv"])
+def test_a_list_is_the_new_value_if_the_register_holds_lists(tmp_path, suffix):
+    records = [record(0, "cas", 0, [1, 2], 2), record(0, "read", 0, [1, 2], 4)]
+    path = write(tmp_path / f"h.{suffix}", [each | {"expected": None} for each in records])
+    assert check(path, "cas-register").verdict.valid is True
+
+
 # --- coarse times
 
 
@@ -185,6 +192,14 @@ def test_a_pass_is_withheld_only_if_most_pairs_are_tied(tmp_path, count, per_tic
     path = write(tmp_path / "history.csv", rounded(records, 2 * per_tick))
     for result in check(path), check_all(path, HistoryFileOptions(model="all")):
         assert (result.verdict.valid, warns_of_ties(result)) == (valid, warns)
+
+
+def test_a_load_phase_does_not_hide_ties(tmp_path, monkeypatch):
+    monkeypatch.setattr(lazy_history, "WINDOW_OPERATIONS", 250)
+    load = [record(0, "write", 10 + n, n, 2 * n) for n in range(1500)]
+    tied = [record(n % 5, "write", 0, n, 9000) | {"end": 9000} for n in range(200)]
+    path = write(tmp_path / "h.csv", [*load, *tied, record(0, "read", 0, 7, 9005)])
+    assert outcome(path) == UNKNOWN
 
 
 def test_ties_are_counted_for_each_key(tmp_path):
@@ -231,6 +246,8 @@ HEADER = "client,op,start,end,value\n"
         pytest.param("0,write,0,1,1\n0,write,2,3,2\n1,read,4,5,1", False, id="complete"),
         pytest.param("0,write,0,1,1\n0,write,2,3,12\n1,read,4,5,1", UNKNOWN, id="ambiguous"),
         pytest.param("0,write,0,1,1\n0,write,2,3,12\n1,read,4,5,1\n", False, id="terminated"),
+        pytest.param("0,write,0,1,1\n1,read,2,3,1\n1,read,4,5,ni", UNKNOWN, id="a new value"),
+        pytest.param("0,write,0,1,1\n1,read,2,3,1\n1,read,4,5,[1", True, id="an open bracket"),
         pytest.param("0,write,0,1,1\n1,read,3,4,2\n0,write,2", UNKNOWN, id="its value was read"),
         pytest.param(
             "0,write,0,1,1\n1,read,3,4,2\n1,read,8,9,1\n0,write,8", False, id="read too early"
@@ -271,6 +288,22 @@ def test_half_a_line_of_jepsen_is_no_violation(tmp_path, name, line):
     for missing in range(1, 14):
         (tmp_path / name).write_text(text[:-missing])
         assert outcome(tmp_path / name) in (True, UNKNOWN), text[:-missing]
+
+
+@pytest.mark.parametrize(
+    ("read", "line", "valid"),
+    [
+        (1, '{"f": "write", "value": 1, "sta', UNKNOWN),
+        (1, '{"f": "write", "value": 3, "sta', False),
+        (1, '{"f": "read", "value": 1, "sta', False),
+        (None, '{"f": "del", "ke', UNKNOWN),
+    ],
+)
+def test_the_legible_part_of_half_a_line_may_explain_a_read(tmp_path, read, line, valid):
+    records = [record(0, "write", 0, 1, 0), record(0, "write", 0, 2, 2), record(1, "read", 0, 2, 4)]
+    path = write(tmp_path / "h.jsonl", [*records, record(1, "read", 0, read, 6)])
+    path.write_text(path.read_text() + line)
+    assert outcome(path) == valid
 
 
 def test_each_merged_file_may_end_in_half_a_line(tmp_path):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import glob
 import os
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, Literal
 
@@ -14,7 +14,7 @@ from harness.history.config_findings import ConfigFinding
 from harness.history.sentences import join_with_and
 from targets.replicated.config.compose.project import ADVICE, Project
 from targets.replicated.config.compose.service import Service
-from targets.replicated.config.compose.unread_parts import remark, unread_surroundings
+from targets.replicated.config.compose.unread_parts import remark, unread_commands, unread_files
 from targets.replicated.config.directives import canonical_name
 from targets.replicated.config.syntax import ConfigReader, Directive
 
@@ -24,6 +24,10 @@ _ROLE_BY_NAME: Final[dict[Role, str]] = {
     "sentinel": r"sentinel",
     "replica": r"(redis|valkey).*(replica|slave)|^(replica|slave)[-_\d]*$",
 }
+_OTHER_PROGRAMS: Final = (
+    r"exporter|insight|commander|proxy|postgres|mysql|mongo|dashboard|demo|client|admin"
+    r"|\b(ui|web|app|api)\b"
+)
 
 
 @dataclass(kw_only=True)
@@ -45,8 +49,7 @@ class Member:
     def upstream(self) -> Directive | None:
         """The directive that names the primary of a replica, or that a Sentinel monitors."""
         if self.role == "sentinel":
-            own = (each for each in self.directives if each.name == "sentinel")
-            return next((each for each in own if each.arguments[0].lower() == "monitor"), None)
+            return next(filter(_is_monitor, self.directives), None)
         found = [each for each in self.directives if canonical_name(each.name) == "replicaof"]
         return found[-1] if found and " ".join(found[-1].arguments).lower() != "no one" else None
 
@@ -55,6 +58,21 @@ class Member:
         """The host and port of `upstream`."""
         words = " ".join(self.upstream.arguments).split() if self.upstream else []
         return words[2:4] if self.role == "sentinel" else words
+
+    def omit_primaries(self, hosts: Collection[str]) -> None:
+        """Drop a Sentinel's lines about the primaries at `hosts`, if it also monitors another."""
+        monitors = [each.arguments for each in self.directives if _is_monitor(each)]
+        names = {each[1] for each in monitors if len(each) > 2 and each[2] in hosts}
+        if len(names) < len(monitors):
+            self.directives = [
+                each
+                for each in self.directives
+                if each.name != "sentinel" or names.isdisjoint(each.arguments[1:2])
+            ]
+
+
+def _is_monitor(directive: Directive) -> bool:
+    return directive.name == "sentinel" and "".join(directive.arguments[:1]).lower() == "monitor"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -90,6 +108,8 @@ def read_deployment(path: str) -> Deployment:
     if primary.error is not None:
         raise primary.error
     foreign = {name for each in others for name in each.service.host_names}
+    for each in members:
+        each.omit_primaries(foreign)
     members = [each for each in members if foreign.isdisjoint(each.upstream_address[:1])]
     text = f"the harness tests the service {primary.service.name}"
     if len(project.files) > 1:
@@ -97,7 +117,10 @@ def read_deployment(path: str) -> Deployment:
     if others:
         text += f", but not {', '.join(each.service.name for each in others)}"
     primary.findings[:0] = [remark(primary.service.origin, text)]
-    primary.findings += unread_surroundings(project, primary.service.name)
+    primary.findings += unread_files(project, primary.service.name)
+    for name in (each for each in project.services if each != primary.service.name):
+        commands = Service(project, name).commands_and_scripts()
+        primary.findings += unread_commands(name, commands, primary.service.host_names)
     # A script may turn another primary into a replica, and `include` may add services.
     has_unknown_roles = any(each.error or each.service.has_script for each in others)
     is_complete = not has_unknown_roles and "include" not in project.top
@@ -120,7 +143,7 @@ def _member(service: Service) -> Member | None:
     if not service.may_run_server:
         member.error = UsageError(unknown)
         is_server = "build" in service.keys or re.search("redis|valkey", service.image)
-        is_tool = re.search("exporter|insight|commander|proxy|postgres|mysql|mongo", label)
+        is_tool = re.search(_OTHER_PROGRAMS, label)
         return member if member.role != "primary" and is_server and not is_tool else None
     reader = ConfigReader(member.findings)
     try:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import itertools
 import os
 import posixpath
 import re
@@ -46,9 +48,11 @@ _SERVER: Final = re.compile(r"(.*/)?(redis|valkey)(-stack)?-(server|sentinel)")
 _SHELL: Final = re.compile(r"(.*/)?(ba|a|da)?sh")
 _START_SCRIPT: Final = re.compile(r"(/usr/local/bin/)?docker-entrypoint\.sh")
 _WRAPPER: Final = re.compile(r"(.*/)?(exec|nohup|tini|dumb-init|gosu|su-exec|redis|valkey|--)")
+_BEFORE_PROGRAM: Final = (";", "&", "|", "\n", "--", "-c", "exec", "then", "else")
 _STACK_SCRIPT: Final = "/entrypoint.sh"
 _STACK_FILE: Final = "/redis-stack.conf"
 _MAX_SCRIPT_DEPTH: Final = 3
+_MAX_FILE_ARGUMENTS: Final = 100
 
 
 class Service:
@@ -81,8 +85,16 @@ class Service:
 
     @property
     def may_run_server(self) -> bool:
-        words = re.split(r"[\s'\";&|]+", self._used)
-        return self._image is not None or any(map(_SERVER.fullmatch, words))
+        words = re.findall(r"[^\s'\";&|]+|[;&|\n]", self._used)
+        return self._image is not None or self._server_among(words) is not None
+
+    def _server_among(self, words: Sequence[str]) -> int | None:
+        """Return the position of the server's program, whose name a service may have too."""
+        for at, word in enumerate(words):
+            begins_command = at == 0 or words[at - 1] in _BEFORE_PROGRAM
+            if _SERVER.fullmatch(word) and (begins_command or word not in self._project.services):
+                return at
+        return None
 
     @property
     def runs_client(self) -> bool:
@@ -133,6 +145,24 @@ class Service:
                 map(text_of, (*items(network.get("aliases")), network.get("ipv4_address")))
             )
         return names - {""}
+
+    @property
+    def networks(self) -> set[str]:
+        given = self.keys.get("networks")
+        return {*mapping(given), *map(text_of, items(given))} - {""} or {"default"}
+
+    def commands_and_scripts(self) -> str:
+        """Return its command, and the text of the mounted scripts that the command names."""
+        with contextlib.suppress(UsageError):
+            self._find_mounts()
+        return f"{self._used}\n{self._text_of_files(self._used.split())}"
+
+    def _text_of_files(self, words: Sequence[str]) -> str:
+        texts = []
+        for word in words[:_MAX_FILE_ARGUMENTS]:
+            with contextlib.suppress(UsageError):  # for example, a binary file
+                texts.append(self._script_in(word) or "")
+        return "\n".join(texts)
 
     def variable(self, name: str) -> str:
         return self._environment.get(name, "")
@@ -256,8 +286,7 @@ class Service:
         if depth < _MAX_SCRIPT_DEPTH and (found := self._script_and_arguments(words)):
             self._run_script(*found, depth + 1)
             return True
-        starts = (at for at, word in enumerate(words) if _SERVER.fullmatch(word))
-        if not depth and (at := next(starts, None)) is not None:
+        if not depth and (at := self._server_among(words)) is not None:
             what = "the program that starts the server"
             self.findings.append(unread(first.origin, what, " ".join(words[:at])))
             self.has_script = True
@@ -298,8 +327,20 @@ class Service:
                 each if isinstance(each, Text) else Text(each, script.origin, inherited)
                 for each in statement.words
             ]
-            if not words or not self._run(words, depth):
-                self.findings += unread_statement(statement, script.origin)
+            if not words or not (self._run(words, depth) or self._copy(words)):
+                inputs = self._text_of_files(words[1:])
+                self.findings += unread_statement(statement, script.origin, inputs)
+
+    def _copy(self, words: Sequence[Text]) -> bool:
+        """Apply `cp FILE COPY`, the usual way to get a writable file. Return whether it is that."""
+        if len(words) != 3 or words[0] != "cp" or self.program or not words[2].endswith(".conf"):
+            return False
+        path, copy = self.host_path(words[1]), self.absolute(words[2])
+        # Another statement may also provide the copy, for example if this one is conditional.
+        if path is None or not os.path.isfile(path) or self.mount_of(copy):
+            return False
+        self.mounts[copy] = Mount("bind", path, False, words[0].origin)
+        return True
 
     def _generated_configuration(self) -> UsageError:
         command = shlex.join(["docker", "compose", "exec", self.name, "sh", "-c"])
@@ -321,9 +362,13 @@ class Service:
                 text=f"the env_file {path} does not exist, so the run lacks its variables",
                 effect=Effect.REPAIR if self._reads_variables else Effect.REMARK,
             )
+        for before, word in itertools.pairwise(self.arguments):
+            # Only a flag's first value is certain not to expand to further flags.
+            if word == scripts.COMPUTED and not before.startswith("--"):
+                yield unread(word.origin, "the arguments that the script computes", "")
         values = [text_of(self.keys.get("image")), *self.arguments]
         if unset := sorted({name for each in values for name in UNSET.findall(each)}):
-            text = f"nothing sets {join_with_and(unset)}, so Compose would substitute nothing"
+            text = f"nothing sets {join_with_and(unset)}, so Compose would use an empty string"
             yield remark(self.origin, text)
         if inherited := sorted({name for each in values for name in each.inherited}):
             text = f"as in Compose, your environment supplies {join_with_and(inherited)}"

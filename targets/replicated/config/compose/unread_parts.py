@@ -10,7 +10,7 @@ import contextlib
 import os
 import posixpath
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from harness.errors import UsageError
@@ -28,9 +28,9 @@ from targets.replicated.config.compose.scripts import Statement
 
 # A text with one of these words is known to affect persistence or replication.
 _SAFETY_WORDS: Final = re.compile(
-    r"(?i)append-?(only|fsync)|\b(bg)?save\b(?!d)|\b(replica|slave)of\b|min-(replicas|slaves)"
+    r"(?i)append-?(only|fsync)|\b(bg)?save\b(?! [a-z])|\b(replica|slave)of\b|min-(replicas|slaves)"
     r"|(replica|slave)-priority|\brepl-|sentinel[ _](monitor|down|fail|set|quorum)|\.(rdb|aof)\b"
-    r"|\bflush(all|db)\b|\brm\b.*/data\b|eatmydata|nosync"
+    r"|\bflush(all|db)\b|\brm\b[^;&|\n]*/data(/\*?)?(?![\w/.-])|eatmydata|nosync"
 )
 _USED_KEYS: Final = frozenset(
     {"image", "command", "entrypoint", "environment", "env_file", "volumes", "tmpfs", "configs"}
@@ -44,8 +44,14 @@ _IRRELEVANT_KEYS: Final = re.compile(
     "|security_opt|shm_size|stdin_open|sysctls|tty|ulimits|user|userns_mode|uts"
 )
 _HARMLESS_PROGRAMS: Final = re.compile(
-    r"echo|printf|set|mkdir|chown|chmod|touch|sleep|sysctl|ulimit|umask|true|false|:|test|\[+|exit"
+    r"echo|printf|mkdir|chown|chmod|touch|sleep|sysctl|ulimit|umask|true|false|:|test|\[+|exit"
     r"|ls|date|id|wait|tail|grep|cat|getent|nslookup|ping|nc|hostname"
+)
+_HARMLESS_STATEMENT: Final = re.compile(r"set( [-+][a-z]+| pipefail| errexit)*|cd /data/?")
+# A finding names only these programs. Another word may be a part of a misquoted password.
+_COMMON_PROGRAMS: Final = re.compile(
+    r"cp|mv|rm|ln|cd|sed|awk|tee|set|eval|export|source|envsubst|apk|apt-get|curl|wget|\w+\.sh"
+    rf"|(redis|valkey)-cli|{_HARMLESS_PROGRAMS.pattern}"
 )
 _CLIENT: Final = re.compile(r"\b(redis|valkey)-cli\b")
 _CHANGING_COMMAND: Final = re.compile(
@@ -60,7 +66,7 @@ def unread(origin: str, what: str, contents: str, advice: str = "") -> ConfigFin
     """Return the finding about a part of a service. Its `contents` decide the effect."""
     matters = _SAFETY_WORDS.search(contents) is not None
     consequence = "affects persistence or replication" if matters else "may affect the server"
-    advice = advice or "pass the settings that result as a redis.conf"
+    advice = advice or "pass a redis.conf with the settings that the server really gets"
     return ConfigFinding(
         kind=Kind.UNREAD_PART,
         origin=origin,
@@ -73,20 +79,23 @@ def remark(origin: str, text: str) -> ConfigFinding:
     return ConfigFinding(kind=Kind.ASSUMPTION, origin=origin, text=text)
 
 
-def unread_statement(statement: Statement, origin: str) -> Iterator[ConfigFinding]:
-    """Yield a finding for a statement that does not start the server, unless it is harmless."""
+def unread_statement(statement: Statement, origin: str, inputs: str) -> Iterator[ConfigFinding]:
+    """Yield a finding for a statement that does not start the server, unless it is harmless.
+
+    `inputs` is the text of the mounted files that the statement names.
+    """
     program = posixpath.basename(statement.words[0]) if statement.words else ""
     outputs = [each for each in statement.outputs if not re.match("/(dev|proc|sys)/", each)]
     is_query = _CLIENT.match(program) and re.search(r"(?i)\b(ping|info|role)\b", statement.text)
     is_harmless = _HARMLESS_PROGRAMS.fullmatch(program) or is_query
+    is_harmless = is_harmless or _HARMLESS_STATEMENT.fullmatch(" ".join(statement.words))
     if is_harmless and not outputs and not _CHANGING_COMMAND.search(statement.text):
         return
-    # Anything but a plain name may be a password.
-    name = re.match(r"[a-z][a-z._-]{0,24}$|\w+=", program)
+    name = re.match(r"\w+=", " ".join(statement.words)) or _COMMON_PROGRAMS.fullmatch(program)
     what = f"the script's statement `{name[0]} …`" if name else "a statement of the script"
     if outputs and re.fullmatch(r"[\w./-]+", outputs[0]):
         what += f" that writes {outputs[0]}"
-    yield unread(origin, what, statement.text)
+    yield unread(origin, what, f"{statement.text}\n{inputs if outputs else ''}")
 
 
 def unread_keys(service: Mapping[Text, Any]) -> Iterator[ConfigFinding]:
@@ -141,19 +150,29 @@ def unread_variables(environment: Mapping[str, Text], used: str) -> Iterator[Con
             yield remark(value.origin, text)
 
 
-def unread_surroundings(project: Project, name: str) -> Iterator[ConfigFinding]:
-    """Yield findings about the other files and services that can change a service."""
+def unread_files(project: Project, name: str) -> Iterator[ConfigFinding]:
+    """Yield findings about the other files that can change a service."""
     for key in project.top:
         if key == "include":
             yield remark(key.origin, f"the harness does not read the files of `include`; {ADVICE}")
-    if project.variables.get("COMPOSE_FILE", "") not in ("", os.path.basename(project.path)):
-        yield unread(project.path, "the files that COMPOSE_FILE names", "", ADVICE)
+    named = project.variables.get("COMPOSE_FILE", "").split(os.pathsep)
+    if others := [each for each in named if each not in ("", os.path.basename(project.path))]:
+        contents = ""
+        for each in others:
+            with contextlib.suppress(UsageError):
+                contents += read_text(os.path.join(project.folder, each))
+        yield unread(project.path, "the files that COMPOSE_FILE names", contents, ADVICE)
     for path, keys in project.neighbours(name):
         if not _USED_KEYS.isdisjoint(keys):
             text = f"this file also defines {name}, and was not merged; if you deploy it, {ADVICE}"
             yield remark(path, text)
-    for other, service in project.services.items():
-        contents = flatten([service.get("entrypoint"), service.get("command")])
-        reaches = other != name and re.search(rf"(?<![\w-]){re.escape(name)}(?![\w-])", contents)
-        if reaches and _CLIENT.search(contents) and _CHANGING_COMMAND.search(contents):
-            yield unread(other.origin, f"the commands that the service {other} sends", contents)
+
+
+def unread_commands(
+    sender: Text, contents: str, host_names: Iterable[str]
+) -> Iterator[ConfigFinding]:
+    """Yield a finding if another service's commands and scripts reconfigure one of the hosts."""
+    hosts = "|".join(map(re.escape, host_names))
+    reaches = re.search(rf"(?<![\w-])({hosts})(?![\w-])", contents)
+    if reaches and _CLIENT.search(contents) and _CHANGING_COMMAND.search(contents):
+        yield unread(sender.origin, f"the commands that the service {sender} sends", contents)

@@ -53,6 +53,10 @@ WORKING = {
     "an old Sentinel": {"conf": "sentinel monitor m main 6379 2", "image": "redis:6.0"},
     "the host's network": {"primary": "--bind 127.0.0.1", "main": {"network_mode": "host"}},
     "a mounted directory": {"primary": "--dir /db/a", "main": {"volumes": ["data:/db/a"]}},
+    "a copied file": {
+        "command": "sh -c 'cd /data && cp /s.conf /tmp/s.conf && redis-sentinel /tmp/s.conf'",
+        "volumes": ["./sentinel.conf:/s.conf:ro"],
+    },
     "a single server": {"nodes": 1, "sentinels": 1, "replicas": ["--appendonly yes"]},
 }
 
@@ -88,7 +92,26 @@ BROKEN = {
     "only to loopback": ({"primary": "--bind 127.0.0.1"}, Effect.NO_FAILOVER),
     "tls-replication": ({"primary": "--port 0 --tls-port 6379"}, Effect.NO_FAILOVER),
     "protected mode": ({"primary": "--protected-mode yes"}, Effect.NO_FAILOVER),
-    "differs in appendonly": ({"primary": "--appendonly yes"}, Effect.REPAIR),
+    "differs in appendonly": ({"primary": "--appendonly yes"}, Effect.UNDECIDED),
+    "r0 differs in appendonly": ({"replicas": ["--appendonly yes"]}, Effect.REPAIR),
+    "only its own container": ({"conf": "sentinel monitor m 127.0.0.1 6379 2"}, Effect.NO_FAILOVER),
+    "monitors nothing": ({"conf": "port 26379"}, Effect.NO_FAILOVER),
+    "share this `myid`": ({"conf": f"{MONITOR}sentinel myid {'a' * 40}"}, Effect.NO_FAILOVER),
+    "shares no network": ({"networks": ["other"]}, Effect.NO_FAILOVER),
+    "expected a directive": ({"conf": "sentinel"}, Effect.UNDECIDED),
+    "directory is a tmpfs": ({"main": {"working_dir": "/dev/shm"}}, Effect.UNDECIDED),
+    "writable data directory": (
+        {"primary": "--appendonly yes", "main": {"volumes": ["d:/data:ro"]}},
+        Effect.UNDECIDED,
+    ),
+    "statement `set": (
+        {"main": {"command": "sh -c 'set -- --appendonly no; exec redis-server'"}},
+        Effect.UNDECIDED,
+    ),
+    "script computes": (
+        {"main": {"command": "sh -c 'redis-server --bind 0.0.0.0 $$(cat /flags)'"}},
+        Effect.REPAIR,
+    ),
     "cannot read the service r0": ({"replicas": ["--hz $$HZ"]}, Effect.REPAIR),
     "cannot read the service watcher": ({"command": SCRIPT}, Effect.UNDECIDED),
     "daemonize": ({"primary": "--daemonize yes"}, Effect.UNDECIDED),
@@ -117,3 +140,29 @@ def test_the_run_uses_the_files_sentinels_and_names_its_own_topology():
     assert text in [each.text for each in findings]
     sentinels = Sentinel.read_sentinel_config(TargetOptions(config="compose.yml"))
     assert sentinels.options["failover-timeout"] == 9
+
+
+def test_roles_follow_from_commands_and_not_from_names():
+    Path("s.conf").write_text(
+        "sentinel resolve-hostnames yes\nsentinel monitor c cache 6379 1\n"
+        "sentinel monitor m redis-server 6379 4\n"
+    )
+    services = {
+        "app": {"image": "node", "command": "node app.js --redis-host redis-server"},
+        "redis-server": {"image": "redis:7", "container_name": "db"},
+        "cache": {"image": "redis:7"},
+        "init": {"image": "redis:7", "command": "redis-cli -h db config set appendonly no"},
+        "sentinel-dashboard": {"build": "."},
+        "s": {
+            "image": "redis:7",
+            "command": "redis-sentinel /s.conf",
+            "volumes": ["./s.conf:/s.conf"],
+        },
+    }
+    Path("compose.yml").write_text(json.dumps({"services": services}, indent=1))
+    options = TargetOptions(config="compose.yml")
+    servers, monitors = Sentinel.read_config(options), Sentinel.read_sentinel_config(options)
+    text = str(Sentinel._findings(servers, monitors, 3, []))
+    assert "tests the service redis-server, but not cache" in text
+    assert "the quorum is 4, but compose.yml has only 1 Sentinel" in text
+    assert "the commands that the service init sends" in text
