@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 MARKER = "harness"
 TARGET_MARKER = "harness_target"
 VERDICT_CODES = (0, 1, 2)  # the exit codes of a run that has a verdict
+SHORT_RUN_REASONS = frozenset({"too-few-operations", "no-write-seen", "insufficient-evidence"})
 # The running databases of the module and session fixtures, by the fixture's name.
 SHARED_DATABASES: pytest.StashKey[dict[str, Database]] = pytest.StashKey()
 
@@ -161,7 +162,10 @@ def _regression_problem(run: Mapping[str, Any], regression: Mapping[str, Any]) -
         if not faults.get(kind, {}).get("effective"):
             return f"the fault {kind} had no effect, so the run does not test the failure"
     check = run["claims"].get(name, {"verdict": "unknown", "why": "it did not run"})
-    return f"the check {name} is unknown: {check['why']}" if check["verdict"] == "unknown" else ""
+    # Once the bug is fixed, the only write of a minimized run may never be acknowledged.
+    is_obstructed = not SHORT_RUN_REASONS.issuperset(check.get("reasons", ["not-run"]))
+    is_undecided = check["verdict"] == "unknown" and is_obstructed
+    return f"the check {name} is unknown: {check['why']}" if is_undecided else ""
 
 
 def _describe_failure(run: Mapping[str, Any]) -> str:

@@ -28,6 +28,7 @@ from harness.cli.parameters import SYSTEM_OPTIONS, Command, RenamedOption, Time
 from harness.errors import HistoryError, Interrupted, UsageError
 from harness.formats import FORMATS
 from harness.formats.folders import find_history_files, is_run_folder
+from harness.history.conclusion import conclude
 from harness.history.operations import History
 from harness.history.recorded import Recorded
 from harness.history.results import Results, Verdict
@@ -400,7 +401,13 @@ class _BatchChecker:
                 results = under_gate(run.results, self._rule.gate)
                 write_report(self._report, record, results, run.recorded)
             self.error = self.error or run.error
-            row = Row(file=str(path), results=run.results, operations=len(run.recorded.table))
+            leading = run.results.claims.get(conclude(run.results, run.record.applied).check)
+            row = Row(
+                file=str(path),
+                results=run.results,
+                operations=len(run.recorded.table),
+                explanation=leading.transcript if leading and not self._several else (),
+            )
             return self._rule.apply(row, run.record.spec)
         if how.model == ALL_MODELS:
             from harness.checkers.history_files.model_matching import check_all, model_lines

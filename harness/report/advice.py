@@ -162,7 +162,7 @@ def _setup_advice(record: RunRecord, reasons: Container[str]) -> Iterator[Advice
     """Yield a remedy for each problem with the run's configuration, load or memory."""
     spec = record.spec
     if Reason.REPAIRED_CONFIGURATION in reasons:
-        text = "Correct the lines that the findings name, and repeat the run."
+        text = "Follow the findings about your configuration, and repeat the run."
         yield Advice(text=text, command=record.command)
     controls_load = spec.application is None  # an application sets its own rate and concurrency
     if controls_load and Reason.OVERLOAD in reasons:

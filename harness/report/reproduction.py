@@ -91,9 +91,7 @@ def _setup(record: RunRecord) -> Iterator[str]:
             text = f"{shard.primary} starts as the primary{scope}{replicas}."
         items.append(text)
     if spec.write_concern != NONE:
-        items.append(
-            "A write counts as acknowledged only if its WAIT or WAITAOF succeeds."
-        )
+        items.append("A write counts as acknowledged only if its WAIT or WAITAOF succeeds.")
     settings = {s.name: s.value for s in target.settings if s.origin != "server default"}
     options = {**spec.options, **spec.env_options}.items()
     if others := [f"`{name}={value}`" for name, value in options if name not in settings]:

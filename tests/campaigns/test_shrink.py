@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness import pipeline
-from harness.campaigns.outcome import outcome_of
+from harness.campaigns.outcome import Signature, outcome_of
 from harness.campaigns.shrinking.candidates import (
     Candidate,
     OperationRanking,
@@ -45,6 +45,8 @@ def test_shrunk_result_still_fails_and_is_minimal(needed: str, left: str) -> Non
 
 class ScriptedTrials:
     """A fake for the shrinker's trial runs: a reduced run fails if `needs` returns true for it."""
+
+    wanted, by_design = Signature(claim="set", id="lost-write", kind="lost"), False
 
     def __init__(self, needs: Callable[[Candidate], bool]) -> None:
         self.needs, self.count = needs, 0
@@ -223,7 +225,7 @@ def test_shrunk_run_shows_the_same_violation(
     assert small.report.exists()
     assert run_command(["replay", str(small.path)]) == 0
     # The recorded command reproduces the shrunk run.
-    again = record.command.split()[1:]
+    again = small.command_to_repeat(record).split()[1:]
     assert run_command([*again, "--results", str(tmp_path / "again")]) == 1
     repeated = (tmp_path / "again" / "latest" / "history.jsonl").read_bytes()
     assert repeated == small.history.read_bytes()

@@ -87,7 +87,7 @@ def test_failed_application_is_shown_everywhere_but_fails_ci_only_on_request(run
         f"{form} --junit j.xml --summary s.md {MUST_PASS * required}", FAILED
     )
     assert code == required
-    assert out.startswith("valid, but the application failed  " if required else "valid  ")
+    assert out.startswith("valid (but the application failed)  " if required else "valid  ")
     assert "application failed" in out.splitlines()[0]
     for text in (out, Path("s.md").read_text(), checked.run.report.read_text()):
         assert "application failed: 7 jobs waited" in text
@@ -216,5 +216,5 @@ def test_hunt_finds_a_failing_program_and_check_repeats_its_result(redis_server,
     found = Run(next(tmp_path.glob("hunt/2*/application/found")))
     assert run_command(["check", str(found.path)]) == 1
     out = capsys.readouterr().out
-    assert out.startswith("valid, but the application failed ")
+    assert out.startswith("valid (but the application failed) ")
     assert "The application failed: exit code 1; last output: 1 test failed" in out

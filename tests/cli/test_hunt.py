@@ -12,7 +12,7 @@ import pytest
 
 from harness.campaigns.hunt.campaign import HuntState
 from harness.campaigns.hunt.generator import SpecGenerator
-from harness.campaigns.hunt.groups import _pytest_marker, _regression_test
+from harness.campaigns.regression_test import _options_of
 from harness.cli import hunt
 from harness.cli.commands import run_command
 from harness.formats.folders import find_history_files
@@ -220,17 +220,13 @@ def test_a_generated_regression_test_preserves_each_option() -> None:
         "--plan",
         "/a/plan.json",
     ]
-    markers = [_pytest_marker(shlex.join(command), shrunk=True)]
-    text = _regression_test("test_it", 'A "lost" \\ write', markers)
-    compile(text, "test_it.py", "exec")
-    for line in (
-        'target="redis"',
-        "tls=True",
-        'option=["a=1", "b=\\""]',
-        'fault_command=[("mine", "begin=x")]',
-    ):
-        assert f"    {line},\n" in text
-    assert "/a/plan.json" not in text
+    assert _options_of(shlex.join(command)) == {
+        "target": '"redis"',
+        "tls": "True",
+        "option": '["a=1", "b=\\""]',
+        "fault_command": '[("mine", "begin=x")]',
+        "plan": '"/a/plan.json"',
+    }
 
 
 COMMAND = "--command 'BINARY --bind {host} --port {port}'"

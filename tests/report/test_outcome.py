@@ -82,12 +82,12 @@ GATE = Requirements(gate=("linearizable",))
         (
             {"judged": False, "requirements": GATE},
             {},
-            [("invalid", "failed"), ("measured", "verdict: valid")],
+            [("invalid", "failed")],
         ),
         (
             {"judged": False},
             {"gate": GATE.gate},
-            [("invalid", "failed"), ("measured", "verdict: valid")],
+            [("invalid", "failed")],
         ),
         ({}, {"known": GATE.gate}, [("valid", "passed"), ("measured", "verdict: invalid")]),
         ({"expect": "invalid"}, {}, [("valid", "passed"), ("measured", "verdict: invalid")]),

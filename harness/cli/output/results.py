@@ -543,6 +543,8 @@ def _json_check(check: Verdict) -> dict[str, Any]:
         fields |= {"of_application": True, "guide": guide_of(check) or None}
     if check.occasion:
         fields |= {"occasion": check.occasion, "occasions": check.occasions}
+    if check.valid == UNKNOWN:
+        fields["reasons"] = [str(each) for each in check.reasons]
     if check.basis:
         fields["basis"] = check.basis
     return fields

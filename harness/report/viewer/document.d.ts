@@ -109,6 +109,8 @@ declare namespace data {
    *         `running.building.follow_ups`.
    *     deployment: Existing servers before and after a run with faults; otherwise None.
    *     requirements: What the run must satisfy; None in earlier releases, where `spec` implies it.
+   *     minimized: Whether `harness shrink` wrote the run. The paths of its plan and configuration
+   *         are then relative to its folder.
    *     password_variables: The environment variables that must supply the run's login to repeat it.
    *     written_victims: See `Plan`. None in earlier releases.
    *     applied: The options besides `spec` that decided the exit code.
@@ -142,6 +144,7 @@ declare namespace data {
     requirements: Requirements | null;
     password_variables: Array<string>;
     written_victims: Array<string> | null;
+    minimized: boolean;
     applied: AppliedRule;
   }
 
@@ -444,6 +447,8 @@ declare namespace data {
    *     config_sha256: A hash of the directives that the servers received from the user's files,
    *         which contain no secret; empty without such files.
    *     replaced: The directives of the user's configuration files that did not apply.
+   *     config_files: The directives that applied, without secrets, as the text of a file for each
+   *         of the options `config` and `sentinel_config`.
    *     findings: What the harness noticed, supplied or repaired in the configuration.
    *     warnings: The sentences of `findings`, and warnings about the servers' replies.
    */
@@ -462,6 +467,7 @@ declare namespace data {
     settings: Array<Setting>;
     config_sha256: string;
     replaced: Array<Replacement>;
+    config_files: Record<string, string>;
     findings: Array<ConfigFinding>;
     warnings: Array<string>;
   }
@@ -739,6 +745,7 @@ declare namespace data {
     check: string;
     headline: string;
     reason: string;
+    has_failed_gate: boolean;
     principal: Array<PrincipalResult>;
     failovers: string;
     untested: Array<string>;
