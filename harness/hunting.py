@@ -135,6 +135,8 @@ class Weakness(msgspec.Struct, frozen=True, kw_only=True):
         unless: Target options that remove the weakness if all of them are set.
         when: A further condition for the weakness to apply.
         loses_writes: If False, a lost write is a violation despite the weakness.
+        per_event: Whether the weakness excuses only the violations that one promotion or restart
+            may have caused. `when` then receives the facts of that event, instead of the run's.
     """
 
     faults: frozenset[str]
@@ -142,6 +144,7 @@ class Weakness(msgspec.Struct, frozen=True, kw_only=True):
     unless: Mapping[str, str] = {}
     when: Callable[[RunFacts], bool] | None = None
     loses_writes: bool = True
+    per_event: bool = False
 
 
 class Hunting(msgspec.Struct, frozen=True, kw_only=True):

@@ -14,8 +14,14 @@ from harness.account.faults import Faults
 from harness.campaigns.clues import Clues, clues_of
 from harness.campaigns.independent import fingerprint, independent_violations
 from harness.campaigns.load import cpu_time
-from harness.campaigns.unexpected import requested_checks, unexpected_violations
+from harness.campaigns.unexpected import (
+    count_judged_changes,
+    requested_checks,
+    unexpected_violations,
+    unjudged_violations,
+)
 from harness.campaigns.unused_commands import CommandWatch
+from harness.checkers.health.global_invariants import OBSERVER_CHECK
 from harness.errors import HarnessError, UsageError
 from harness.history.differential_events import RoundsCompared, SweepCoverage
 from harness.history.events import ProcessEnded
@@ -137,6 +143,9 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
         unknown_cause: None for a conclusive run, after an `error`, and in earlier releases.
         server: The name and version of the server, if known.
         sweep: The part of the sweep that a `differential` run covered.
+        primary_changes: The number of promotions that were judged by the target's design.
+        is_unjudged: The design may allow the run's violations, but their cause is unclear.
+        rules: How often each global invariant was evaluated.
     """
 
     spec: Spec
@@ -161,6 +170,9 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     unknown_cause: UnknownCause | None = None
     server: str = ""
     sweep: SweepCoverage | None = None
+    primary_changes: int = 0
+    is_unjudged: bool = False
+    rules: dict[str, int] = {}
 
     @property
     def is_inconclusive(self) -> bool:
@@ -230,8 +242,12 @@ def run_one(spec: Spec, folder: Path, fixed: Collection[str] | None = None) -> R
 def outcome_of(judged: CheckedRun, fixed: Collection[str] | None = None) -> RunSummary:
     """Summarize a checked run. See `run_one` for `fixed`."""
     results, record = judged.results, judged.record
-    found = unexpected_violations(judged, fixed) if results.valid is False else []
+    rules = results.claims.get(OBSERVER_CHECK)
+    is_invalid = results.valid is False or (rules is not None and rules.valid is False)
+    found = unexpected_violations(judged, fixed) if is_invalid else []
     worst = results.claims[found[0].claim].headline if found else None
+    if found and not results.claims[found[0].claim].judged:
+        worst = violation_headline(found[0], judged.recorded)
     signatures = [Signature.of(each) for each in found]
     application = results.application
     if application is not None and results.application_exit_code == FAILED:
@@ -240,7 +256,7 @@ def outcome_of(judged: CheckedRun, fixed: Collection[str] | None = None) -> RunS
         worst = worst or application.headline
     return RunSummary(
         spec=record.spec,
-        verdict=results.valid,
+        verdict=False if found else results.valid,
         headline=worst or results.headline or results.why,
         violations=list(dict.fromkeys((each.claim, each.kind) for each in signatures)),
         signatures=list(dict.fromkeys(signatures)),
@@ -255,6 +271,9 @@ def outcome_of(judged: CheckedRun, fixed: Collection[str] | None = None) -> RunS
         occurred_bugs=_bug_labels(judged, "known_bugs"),
         unknown_cause=None if found else _unknown_cause(results, requested_checks(results, fixed)),
         server=record.target.version,
+        primary_changes=count_judged_changes(judged),
+        is_unjudged=is_invalid and not found and bool(unjudged_violations(judged)),
+        rules={} if rules is None else rules.evidence.get("evaluations", {}),
         sweep=next((e.what.sweep for e in judged.recorded.events.of(RoundsCompared)), None),
     )
 

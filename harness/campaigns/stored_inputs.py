@@ -64,7 +64,7 @@ def _original_binary(record: RunRecord) -> str | None:
     for path in _possible_binaries(record):
         with open(path, "rb") as file:
             if hashlib.file_digest(file, "sha256").hexdigest() in binaries.versions_by_sha256:
-                return given if path == shutil.which(given or record.target.binary) else path
+                return given if path == shutil.which(given or record.target.binary or "") else path
     if given is None or "=" in given or shutil.which(given):
         return given
     raise UsageError(

@@ -26,7 +26,7 @@ from harness.history.differential_events import MismatchFound, RoundsCompared
 from harness.history.elections import (
     FailoverAwaited,
 )
-from harness.history.global_invariants import InvariantsObserved
+from harness.history.global_invariants import InvariantsObserved, ReplicationObserved
 from harness.history.observations import BlindSpot, LongComputation, ServiceExamined, StallsSeen
 from harness.history.operations import NEMESIS, Op, Pair
 from harness.history.redundancy import RedundancySeen
@@ -541,6 +541,7 @@ RunEventPayload = (
     | Alarm
     | InvariantBroken
     | InvariantsObserved
+    | ReplicationObserved
     | LogRead
     | Digests
     | ReplicasCompared

@@ -1,4 +1,4 @@
-"""The event in which a simulated target reports what its observer of global invariants found."""
+"""The events in which a simulated target reports what its observer of global invariants found."""
 
 from __future__ import annotations
 
@@ -38,3 +38,67 @@ class InvariantsObserved(msgspec.Struct, frozen=True, kw_only=True):
     NAME: ClassVar[str] = "invariants-observed"
     evaluations: dict[str, int]
     violations: list[GlobalViolation] = []
+
+
+class ReplicaState(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A node's last reply to INFO before another node was promoted.
+
+    Attributes:
+        history: A prefix of its replication id.
+        ahead_ms: For how long before the promotion was seen it had more data than the new primary.
+    """
+
+    node: str
+    role: str
+    history: str
+    offset: int
+    priority: int
+    ahead_ms: int | None = None
+
+
+class PromotionSeen(msgspec.Struct, frozen=True, kw_only=True):
+    """A replica that reported the role primary.
+
+    Attributes:
+        promoted: The state in which it took over.
+        others: The other nodes with its replication history.
+    """
+
+    time: int
+    promoted: ReplicaState
+    others: list[ReplicaState]
+
+
+class ConfigurationSeen(msgspec.Struct, frozen=True, kw_only=True):
+    """The primary that a cluster node or a Sentinel has newly reported for a slot or a group.
+
+    Attributes:
+        since: When the observer was last asked before, in ns.
+    """
+
+    since: int
+    time: int
+    observer: str
+    subject: str
+    primary: str
+    epoch: int
+
+
+class VoteSeen(msgspec.Struct, frozen=True, kw_only=True):
+    """A vote that a process has logged."""
+
+    voter: str
+    candidate: str
+    epoch: int
+
+
+class ReplicationObserved(msgspec.Struct, frozen=True, kw_only=True):
+    """The changes of roles and configurations of simulated real servers, in the order of time.
+
+    A long run has several of these events.
+    """
+
+    NAME: ClassVar[str] = "replication-observed"
+    promotions: list[PromotionSeen] = []
+    configurations: list[ConfigurationSeen] = []
+    votes: list[VoteSeen] = []

@@ -306,7 +306,7 @@ class Results(msgspec.Struct, kw_only=True):
         untested: What the run did not test, the most important first, such as `no failover
             occurred`. A valid run's headline names the first. Empty in earlier releases.
         violations: The violations, most severe first. A check may list only a sample.
-        gate_violations: The further violations that fail the gate, but do not affect the verdict.
+        gate_violations: The further violations that fail the gate or a hunt, but not the verdict.
         application: The application's result; None for a built-in workload without a driver, and
             in earlier releases.
         principal: The results that the workload exists for; empty in earlier releases.

@@ -6,15 +6,22 @@ import math
 from collections.abc import Iterator
 from typing import Final
 
+from harness.account.primary_changes import Change, MissingWrite
+from harness.checkers.replication.failover_promises import PAUSING_COMMANDS
 from harness.history.record import Results, RunRecord
+from harness.history.recorded import Recorded
 from harness.history.remedies import LOSS_LIMIT, Purpose
 from harness.history.results import ViolationRecord
+from harness.judging.attribution import causes_of, is_ruled_out
+from harness.judging.violations import violations
 from harness.violations import type_of
 
 _STALE_READS: Final = frozenset({"stale-read", "element-stale-read", "counter-stale-read"})
 
 
-def expected_loss_warnings(results: Results, record: RunRecord, *, fenced: bool) -> Iterator[str]:
+def expected_loss_warnings(
+    results: Results, record: RunRecord, *, fenced: bool, recorded: Recorded | None = None
+) -> Iterator[str]:
     """Yield a warning that says whether the failure of an invalid run is expected, if known.
 
     `fenced` means that the target guarantees that only its current primary serves operations.
@@ -49,6 +56,16 @@ def expected_loss_warnings(results: Results, record: RunRecord, *, fenced: bool)
         and results.tested.failovers
         and not claims_model
     )
+    if lossy_failover and recorded is not None:
+        violation = violations(results, recorded)[0]
+        causes = causes_of(violation, recorded)
+        changes = [each for each in causes.events if isinstance(each, Change)]
+        lossy = [each for each in changes if not is_ruled_out(violation, each, recorded)]
+        if changes and not lossy and changes == causes.events:
+            yield f"this data loss is not expected: {changes[0]} must lose no acknowledged write"
+            return
+        if lossy and causes.write is not None:
+            yield _describe_loss(lossy[0], causes.write)
     if lossy_failover and spec.is_recorded:
         confirm = "" if spec.driver else "send WAIT after each write and pass --write-concern, or "
         yield (
@@ -67,6 +84,17 @@ def expected_loss_warnings(results: Results, record: RunRecord, *, fenced: bool)
             "data loss in a restart is expected with these persistence settings: pass --expect "
             "invalid to require a violation"
         )
+
+
+def _describe_loss(change: Change, write: MissingWrite) -> str:
+    """Return which failover discarded a write, and why asynchronous replication allows that."""
+    if write.sent > change.latest:
+        reason = f"{write.holder} accepted it before learning that another node was the primary"
+    elif change.command in PAUSING_COMMANDS:
+        reason = "a fault or a setting interfered with the pause of writes"
+    else:
+        reason = "it did not wait for the replica to receive that write"
+    return f"{change} discarded the lost write, because {reason}"
 
 
 def _is_read_at_old_primary(violation: ViolationRecord, results: Results) -> bool:

@@ -137,7 +137,9 @@ def judge(
         results = mark_modelled_figures(results)
     results.claims = with_briefs(results.claims, checkers.all)
     results.guarantees = related_guarantees(_guarantees(record), results, recorded)
-    results.warnings += expected_loss_warnings(results, record, fenced=recorded.fenced)
+    results.warnings += expected_loss_warnings(
+        results, record, fenced=recorded.fenced, recorded=recorded
+    )
     # The application's result is separate, and its sentence joins the finished headline.
     return with_application_result(results, spec)
 

@@ -102,7 +102,7 @@ def _generic_checkers(
     recovers = Recovers(spec.max_recovery_s, write_test(workload), workload.reads, outages_of)
     candidates: dict[str, Checker] = {
         "invariants": Invariants(),
-        "global-invariants": GlobalInvariants(),
+        "global-invariants": GlobalInvariants(workload),
         "replies": WellFormedReplies(),
         "demoted": AnsweredByReplica(),
         "copies": ReplicasMatchPrimary(),

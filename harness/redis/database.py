@@ -34,7 +34,7 @@ from harness.environments.protocol import (
 from harness.errors import EnvironmentFailed
 from harness.history.deployment import ProcessState
 from harness.history.events import Digests, Doubt, Evicted, LogEntry, NodeRole, SlotsRepaired
-from harness.history.global_invariants import InvariantsObserved
+from harness.history.global_invariants import InvariantsObserved, ReplicationObserved
 from harness.history.observations import BlindSpot
 from harness.history.sentences import format_count
 from harness.redis.client import ConnectFailed, RedisConnection
@@ -212,6 +212,15 @@ class RedisDatabase(Database):
     def observed_invariants(self) -> InvariantsObserved | None:
         """Return the findings of an observer, if there is one; see `Probes.observed_invariants`."""
         return None
+
+    async def observed_replication(
+        self, since_begin: Callable[[int], int]
+    ) -> Sequence[ReplicationObserved]:
+        """Return the promotions, configurations and votes that simulated servers have reported.
+
+        `since_begin` converts the environment's times into those of the history.
+        """
+        return ()
 
     async def monitor_states(self) -> Mapping[str, ProcessState]:
         """Return the state of each failover monitor that replies; see `Probes.process_states`."""
@@ -510,6 +519,8 @@ class RedisProbes(Probes):
             self.run.note_log(*audited)
         if self._clocks is not None:
             self.run.note(self._clocks.seen())
+        for observed in await self._database.observed_replication(self.run.since_begin):
+            self.run.note(observed)
 
     def bug_hits(self, logs: Mapping[str, str | None]) -> int | None:
         """Return how often the bug that was enabled on purpose was triggered; None if unknown."""

@@ -87,7 +87,7 @@ def line_of(operation: Operation, recorded: Recorded) -> Line:
     text = "; ".join(operation.lines).replace("; →", " →")
     notes = [
         pair.invoke.how if operation.meaning else "",
-        _describe_end(operation.call, pair.done and pair.done.time),
+        _describe_end(operation.call, pair.done.time if pair.done else None),
         operation.remark or ("" if operation.meaning else operation.ending),
     ]
     note = "; ".join(filter(None, notes))

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
 from harness.db import Disturbance, TargetOptions
@@ -22,6 +22,7 @@ from harness.environments.protocol import (
 )
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.events import NodeRole
+from harness.history.global_invariants import ReplicationObserved
 from harness.history.observations import MONITORS, BlindSpot
 from harness.history.redundancy import ReplicaCensus
 from harness.history.sentences import format_count
@@ -34,6 +35,7 @@ from harness.topology import Shard, Topology
 from targets.control import MAX_POLL_S, POLL_BACKOFF, POLL_S, ControlPath
 from targets.replicated.attached import AttachedServers
 from targets.replicated.failover_logs import FailoverLogs
+from targets.replicated.observer import ReplicationObserver
 from targets.replicated.recovery import RecoveryCheck, take_census
 from targets.replicated.replication_state import KnownTopology, lag_bytes, query_replication_info
 from targets.replicated.reported_fields import ReportedFields, query_reported_fields
@@ -90,6 +92,8 @@ class ReplicatedDatabase(RedisDatabase):
                 self.topology,
                 names_move=env.name == "external" and not self.elects,
             )
+        observes = env.simulated and not runs_models(env)
+        self._observer = ReplicationObserver(env.now) if observes else None
         self._replication: Mapping[str, Mapping[str, str]] = {}  # each node's last INFO REPLICATION
         self._unobserved_at_start = 0  # Sentinels, which a fault may disconnect from the nodes
         self._reported = ReportedFields()
@@ -313,6 +317,8 @@ class ReplicatedDatabase(RedisDatabase):
             *(query_replication_info(self.control, node) for node in nodes)
         )
         before, self._replication = self._replication, dict(zip(nodes, replies, strict=True))
+        if self._observer is not None:
+            self._observer.saw_replication(self._replication)
         if self._attached is not None:
             self._attached.compare_polls(before, self._replication)
         for node, info in self._replication.items():
@@ -330,6 +336,13 @@ class ReplicatedDatabase(RedisDatabase):
             )
             for node, info in zip(nodes, replies, strict=True)
         ]
+
+    async def observed_replication(
+        self, since_begin: Callable[[int], int]
+    ) -> Sequence[ReplicationObserved]:
+        if self._observer is None:
+            return ()
+        return list(self._observer.events(await self.env.logs(), since_begin))
 
     def _is_silent(self, node: str | None) -> bool:
         """Return whether a node did not reply to the last poll of the roles."""

@@ -1,14 +1,15 @@
 """The violations that Redis and Valkey have by design, which a hunt does not report.
 
-An excuse depends on what happened in the run, not only on the planned faults. For example, a killed
-replica excuses no data loss, and neither does a planned failover.
+Each weakness is asked about one promotion or restart that may have caused a violation; see
+docs/design/failover-rules.md. `Hunting.fails_by_design` instead asks about kinds of fault.
 """
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Mapping
 from typing import Any, Final
+
+from msgspec.structs import replace
 
 from harness.hunting import RunFacts, Weakness
 
@@ -52,10 +53,6 @@ TERMINATING_FAULTS: Final = PROCESS_STOPS | {
 }
 MIGRATIONS: Final = frozenset({"move-slots", "move-and-kill", "membership"})
 FAILOVERS: Final = frozenset({"failover", "takeover"})
-# Faults that cannot keep the old primary from learning of its successor before it resumes writes.
-HARMLESS_TO_HANDOVER: Final = frozenset(
-    {"server-failover", "failover", "cut-replication", "rewrite", "resync"}
-)
 DURABLE_OPTIONS: Final = {"appendonly": "yes", "appendfsync": "always"}
 SAFETY_SETTINGS: Final = (
     "appendonly", "appendfsync", "save", "no-appendfsync-on-rewrite", "aof-load-truncated",
@@ -111,23 +108,6 @@ def _saved_before(fault: str, did: Mapping[str, Any], run: RunFacts) -> bool:
     return fsync == "always" and settings.get("no-appendfsync-on-rewrite") != "yes"
 
 
-def _only_planned_failovers(run: RunFacts) -> bool:
-    """Return whether each primary paused its writes until its successor had caught up."""
-    if any(fault not in HARMLESS_TO_HANDOVER for fault, _ in run.injections):
-        return False
-    changes = [did for fault, did in run.injections if fault in ("failover", "server-failover")]
-    planned = ("FAILOVER", "CLUSTER FAILOVER", "SENTINEL FAILOVER COORDINATED")
-    return all(did.get("how") in planned for did in changes) and Counter(run.failovers) <= Counter(
-        (did.get("old"), did.get("new")) for did in changes
-    )
-
-
-def _old_primary_may_serve_reads(run: RunFacts) -> bool:
-    """Only FAILOVER demotes the old primary before clients are sent to the new primary."""
-    others = any(did.get("how", "FAILOVER") != "FAILOVER" for _, did in run.injections)
-    return others or run.spec.clients == "stubborn" or not _only_planned_failovers(run)
-
-
 def _replicas_may_lose(run: RunFacts) -> bool:
     """Return whether a replica may lack a write that all replicas had confirmed."""
     return run.injected(TERMINATING_FAULTS | MIGRATIONS | {"move-replica"})
@@ -139,18 +119,14 @@ def _failover_may_lose(run: RunFacts) -> bool:
     replicas = (spec.node_count - 1) // shards
     # Servers that the harness did not start may have further replicas.
     waits_for_all = spec.write_concern == f"wait={replicas}" and spec.addresses is None
-    return not waits_for_all and not _only_planned_failovers(run)
+    return not waits_for_all
 
 
-WEAKNESSES: Final = (
+_WEAKNESSES: Final = (
     Weakness(faults=FAILOVERS, when=_replicas_may_lose, keeps=GUARANTEED_CHECKS),
     Weakness(faults=FAILOVERS, when=_failover_may_lose, keeps=GUARANTEED_CHECKS | {"waited"}),
-    Weakness(
-        faults=FAILOVERS,
-        when=_old_primary_may_serve_reads,
-        keeps=GUARANTEED_CHECKS | {"waited"},
-        loses_writes=False,
-    ),
+    # The old primary has no lease, so it serves reads until it learns of its successor.
+    Weakness(faults=FAILOVERS, keeps=GUARANTEED_CHECKS | {"waited"}, loses_writes=False),
     Weakness(
         faults=TERMINATING_FAULTS,
         when=lambda run: run.restart_involved and _restart_may_lose(run),
@@ -165,3 +141,4 @@ WEAKNESSES: Final = (
         keeps=GUARANTEED_CHECKS - COMPARISONS,
     ),
 )
+WEAKNESSES: Final = tuple(replace(each, per_event=True) for each in _WEAKNESSES)

@@ -400,12 +400,18 @@ class Sentinel(Vanilla):
 
     async def _query_sentinel_master(self, sentinel: str) -> dict[str, str] | None:
         """Return a Sentinel's reply to SENTINEL MASTER; None if it does not reply."""
+        asked_at = self.env.now()
         try:
-            return pairs_to_dict(
+            report: dict[str, str] = pairs_to_dict(
                 await self._send_to_sentinel(sentinel, "SENTINEL", "MASTER", self._primary_name)
             )
         except EnvironmentFailed:
             return None
+        if self._observer is not None:
+            primary = self._node_at((report["ip"], int(report["port"]))) or report["ip"]
+            epoch = int(report["config-epoch"])
+            self._observer.saw_configuration(sentinel, "the group", primary, epoch, asked_at)
+        return report
 
     async def _send_to_sentinel(self, sentinel: str, *command: Any) -> Any:
         """Send a command to a Sentinel and return the reply. Raises `EnvironmentFailed`."""

@@ -88,7 +88,9 @@ class HandMadeRun:
         ordered = sorted(self._operations, key=lambda op: op.time)
         record = complete_record(self.record)
         history = History(replace(op, index=i) for i, op in enumerate(ordered))
-        recorded = Recorded(history, record, fenced="fenced" in record.asked.promises)
+        recorded = self.recorded = Recorded(
+            history, record, fenced="fenced" in record.asked.promises
+        )
         return judge(recorded, applicable_record(record, recorded), workload_of(record))
 
 

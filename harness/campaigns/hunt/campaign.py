@@ -124,6 +124,8 @@ class HuntState(msgspec.Struct, kw_only=True):
         by_design: The number of invalid runs whose violations the target has by design.
         sweep: The coverage of the sweep of `differential`; None if no run has begun the sweep.
         simulated_server: The name and version of the real server, if it ran in the simulator.
+        primary_changes: The number of promotions that were judged by the target's design.
+        unjudged: The number of invalid runs with a loss whose cause could not be established.
     """
 
     format: int = FORMAT
@@ -152,6 +154,17 @@ class HuntState(msgspec.Struct, kw_only=True):
     bug_fixes: dict[str, str] = {}
     sweep: SweepCoverage | None = None
     simulated_server: str = ""
+    primary_changes: int = 0
+    unjudged: int = 0
+
+    @property
+    def judgement(self) -> str:
+        """A sentence about the changes of primary; empty if none was judged by its design."""
+        if not self.primary_changes and not self.unjudged:
+            return ""
+        changes = format_count(self.primary_changes, "change of primary", "changes of primary")
+        runs = format_count(self.unjudged, "run") if self.unjudged else "no run"
+        return f"Judged {changes}; {runs} had a loss that could not be judged."
 
     @property
     def sweep_summary(self) -> str:
@@ -546,6 +559,7 @@ class Hunt:
         state.error = outcome.error or state.error
         state.spent_s = entry.spent_s
         state.cpu_s += outcome.cpu_s
+        state.primary_changes += outcome.primary_changes
         self._record_known_bugs(outcome)
         if self._generator.simulates_binaries:
             state.simulated_server = self._server
@@ -565,7 +579,8 @@ class Hunt:
             reasons = Counter(state.unknown_reasons) + Counter([reason])
             state.unknown_reasons = dict(reasons.most_common())
         if not outcome.violations:
-            state.by_design += outcome.verdict is False
+            state.by_design += outcome.verdict is False and not outcome.is_unjudged
+            state.unjudged += outcome.is_unjudged
             state.crashed += outcome.crashed
             if outcome.crashed and files and state.crashed <= MAX_STORED_CRASHES:
                 self._groups.store_crashed(outcome.spec.seed, files)

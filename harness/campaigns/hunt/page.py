@@ -83,7 +83,11 @@ def write_page(state: HuntState, folder: Path, *, interrupted: bool = False) -> 
             ["harness", "hunt", "--resume", str(folder), "--for", _resume_budget(state)]
         ),
         failures=[_failure_with_links(group, folder) for group in state.groups],
-        excused=sum(r.outcome.verdict is False and not r.outcome.violations for r in runs),
+        excused=sum(
+            r.outcome.verdict is False and not (r.outcome.violations or r.outcome.is_unjudged)
+            for r in runs
+        ),
+        judgement=state.judgement,
         unknown=latest_unknown(runs),
         workloads=_verdicts_by_workload(runs),
         crashes={

@@ -49,6 +49,7 @@ from harness.campaigns.shrinking.steps import (
 from harness.campaigns.stored_inputs import restore_inputs
 from harness.campaigns.unexpected import unexpected_violations
 from harness.campaigns.workers import pack, unpack
+from harness.checkers.health.global_invariants import OBSERVER_CHECK
 from harness.errors import UsageError
 from harness.history.record import PlannedFault, Results, RunRecord
 from harness.judging.failures import failures
@@ -135,7 +136,10 @@ def shrink(
         inputs = temporary_folder()
         stack.callback(shutil.rmtree, inputs, ignore_errors=True)
         stored, password = restore_inputs(run, inputs)
-        spec = msgspec.structs.replace(stored.spec, gate=stored.applied.gate or stored.spec.gate)
+        gate = stored.applied.gate or stored.spec.gate
+        if violation.claim == OBSERVER_CHECK and not checked.results.claims[OBSERVER_CHECK].judged:
+            gate = gate or (OBSERVER_CHECK,)  # otherwise the minimized run would pass
+        spec = msgspec.structs.replace(stored.spec, gate=gate)
         record = msgspec.structs.replace(checked.record, spec=spec)
         original = Candidate(
             _spec_without_faults(record), (*record.plan, *record.overtime_faults), None

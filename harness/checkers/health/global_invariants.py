@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import Final
 
 from msgspec.structs import replace
 
 from harness.account.faults import Faults
 from harness.checkers.findings import Findings
+from harness.checkers.replication.election_rules import BEST_REPLICA, evaluate_elections
+from harness.checkers.replication.failover_promises import FailoverPromises
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.exemptions import ANOMALY, Excuse, exempt
 from harness.history.global_invariants import GlobalViolation, InvariantsObserved
@@ -21,10 +24,37 @@ GLOBAL_INVARIANT_BROKEN: Final = TYPES["global-invariant-broken"]
 
 
 class GlobalInvariants:
-    """Checks that the observer found no violation of a rule that holds under the run's faults."""
+    """Checks that the observer found no violation of a rule that holds under the run's faults.
+
+    For real servers the result is a measurement, which only hunts and --gate act upon.
+    """
+
+    def __init__(self, workload: object = None) -> None:
+        self._workload = workload
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        observed = recorded.events.of(InvariantsObserved)[-1].what
+        if reports := recorded.events.of(InvariantsObserved):
+            return self._check_observed(reports[-1].what, recorded)
+        observed = self._evaluate_failovers(recorded)
+        if not any(observed.evaluations.values()):
+            why = "no failover or partition occurred to which a rule applies"
+            evidence = {"evaluations": observed.evaluations}
+            return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
+        verdict = self._check_observed(observed, recorded)
+        for finding in verdict.evidence.get("findings", ()):
+            finding["basis"] = "heuristic" if finding["cause"] == BEST_REPLICA else "proof"
+        return replace(verdict, judged=False)
+
+    def _evaluate_failovers(self, recorded: Recorded) -> InvariantsObserved:
+        promises = FailoverPromises(recorded, self._workload)
+        results = [*promises.evaluate(), *evaluate_elections(recorded)]
+        violations = [each.violation for each in results if each.violation is not None]
+        return InvariantsObserved(
+            evaluations=dict(Counter(each.rule for each in results)),
+            violations=sorted(violations, key=lambda each: each.time),
+        )
+
+    def _check_observed(self, observed: InvariantsObserved, recorded: Recorded) -> Verdict:
         faults, findings, void = Faults.of(recorded), Findings(recorded), Findings(recorded)
         for each in observed.violations:
             (void if _is_void(each, faults) else findings).report(

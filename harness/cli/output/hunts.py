@@ -122,13 +122,18 @@ def print_hunt(state: HuntState, folder: Path, *, interrupted: bool = False) -> 
 
 
 def _reason(state: HuntState) -> str:
+    findings = _describe_findings(state)
+    return f"{findings.rstrip('.')}. {state.judgement}" if state.judgement else findings
+
+
+def _describe_findings(state: HuntState) -> str:
     if state.groups:
         kinds = format_count(len(state.groups), "distinct failure")
         worst = state.groups[0]
         return f"Found {kinds}. The worst: {worst.what if worst.difference else worst.headline}"
     if state.lack_of_evidence:
         return _why_unknown(state)
-    return f"No {'unexpected ' if state.by_design else ''}violation was found."
+    return f"No {'unexpected ' if state.by_design + state.unjudged else ''}violation was found."
 
 
 def _why_unknown(state: HuntState) -> str:
@@ -199,6 +204,9 @@ def _print_cost_and_gaps(state: HuntState) -> None:
     if state.by_design:
         runs = format_count(state.by_design, "invalid run")
         _print_rows("ignored", [f"{runs} with only failures that the target has by design"])
+    if state.unjudged:
+        runs = format_count(state.unjudged, "invalid run")
+        _print_rows("not judged", [f"{runs} in which several events may have caused a loss"])
     if state.jobs and state.cpu_s and not state.asked.simulated:
         jobs = format_count(state.jobs, "parallel job")
         _print_rows("cpu", [f"{state.cpu_s:,.0f} s including local servers, with up to {jobs}"])

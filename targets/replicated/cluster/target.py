@@ -120,7 +120,9 @@ class Cluster(Vanilla):
         self._query_coalescers: dict[str, QueryCoalescer] = {}
         self._rotation = ServerRotation(env.client_hosts)
         self._vote_requests = VoteRequests()
-        self._view = ClusterView(env, self.options.credentials, self._known, options.timeout_s)
+        self._view = ClusterView(
+            env, self.options.credentials, self._known, options.timeout_s, self._observer
+        )
         self._membership = ClusterMembership(
             env, self.control, self._known, self._view, self._gossip_address
         )

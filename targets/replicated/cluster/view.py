@@ -20,6 +20,7 @@ from harness.redis.cluster_nodes import ClusterMember, parse_cluster_nodes
 from harness.topology import SLOTS, Shard, Topology
 from targets.control import ControlPath, PolledValue
 from targets.replicated.discovery import UNREACHABLE_FLAGS
+from targets.replicated.observer import ReplicationObserver
 from targets.replicated.replication_state import KnownTopology
 
 POLL_INTERVAL_NS = 200_000_000
@@ -41,7 +42,9 @@ class ClusterView:
         credentials: Credentials,
         known: KnownTopology,
         tls_timeout_s: float = 0,
+        observer: ReplicationObserver | None = None,
     ) -> None:
+        self._observer = observer
         self.ids: dict[str, str] = {}
         self.reports: dict[str, ClusterMember] = {}
         self.polling = PolledValue(env, self._query_reports, POLL_INTERVAL_NS)
@@ -75,11 +78,16 @@ class ClusterView:
 
     async def members_seen_by(self, node: str) -> list[ClusterMember]:
         """Return a node's parsed CLUSTER NODES, or an empty list if it does not reply."""
+        asked_at = self._env.now()
         try:
             reply = await self._control.ask(node, "CLUSTER", "NODES", timeout_s=0.5)
         except EnvironmentFailed:
             return []
         self._last_listed[node] = list(parse_cluster_nodes(str(reply)))
+        for member in self._last_listed[node]:
+            if self._observer is not None and member.slots:
+                subject, owner = f"slot {member.slots[0][0]}", self.ids.get(member.id, member.id)
+                self._observer.saw_configuration(node, subject, owner, member.epoch, asked_at)
         return self._last_listed[node]
 
     async def blind_spots(self) -> list[BlindSpot]:

@@ -21,10 +21,6 @@ def shutdown(command: str, timing: str = "shutdown_ms") -> Injection:
     return "shutdown", {"was_primary": True, "command": command, timing: 5}
 
 
-def planned(how: str) -> Injection:
-    return "server-failover", {"how": how, "old": "n1", "new": "n2"}
-
-
 def excused(injections: list[Injection], failovers: int = 0, **fields: Any) -> set[str]:
     spec = Spec(**{"options": ALWAYS, **fields})
     run = RunFacts(spec=spec, injections=injections, failovers=[("n1", "n2")] * failovers)
@@ -70,15 +66,6 @@ def test_a_restart_excuses_only_unsaved_writes(
     assert excused(injections, options=options) == expected
 
 
-def test_a_planned_failover_excuses_no_loss() -> None:
-    assert not excused([planned("FAILOVER")], 1)
-    assert excused([planned("FAILOVER")], 1, clients="stubborn") == {"stale"}
-    assert excused([planned("CLUSTER FAILOVER")], 1) == {"stale"}
-    assert excused([planned("CLUSTER FAILOVER")], 2) == {"loss", "stale"}
-    for others in [], [PROMOTION], [planned("SENTINEL FAILOVER")], [PARTITION, planned("FAILOVER")]:
-        assert excused(others, 1) == {"loss", "stale"}
-
-
 def test_a_write_concern_removes_the_excuse_that_it_covers() -> None:
     assert excused([PARTITION, PROMOTION], 1, write_concern="wait=2") == {"stale"}
     assert excused([PARTITION], 1, write_concern="wait=1", target="cluster", nodes=6) == {"stale"}
@@ -91,7 +78,7 @@ def test_a_write_concern_removes_the_excuse_that_it_covers() -> None:
 
 def test_writable_replicas_may_diverge_only_after_a_failover() -> None:
     assert not excused([PARTITION], options=WRITABLE_REPLICAS)
-    assert "copies" in excused([planned("FAILOVER")], 1, options=WRITABLE_REPLICAS)
+    assert "copies" in excused([PROMOTION], 1, options=WRITABLE_REPLICAS)
 
 
 @pytest.mark.parametrize(

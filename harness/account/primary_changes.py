@@ -1,0 +1,240 @@
+"""Lists the events that can discard an acknowledged write: promotions and restarts of primaries.
+
+With asynchronous replication, a promotion discards only the writes that the promoted replica
+lacked, and those that the old primary accepted afterwards. Times are in ns.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import pairwise
+from typing import Final, NamedTuple
+
+from harness.account.faults import Faults
+from harness.account.primaries import Primaries, Role
+from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS, Promotions
+from harness.history.events import LagSeen
+from harness.history.fault_timeline import FaultSpan
+from harness.history.recorded import Recorded
+
+# The longest time between two polls of the lag, of which an unchanged one is not recorded.
+SIMULATED_POLL_GAP_NS: Final = 1_500_000_000
+REAL_POLL_GAP_NS: Final = 5_000_000_000
+LATE_PROMOTION_NS: Final = 10_000_000_000  # a request that timed out may still be executed
+ROUTING_DELAY_NS: Final = (
+    3_000_000_000  # from a promotion until clients are sent to the new primary
+)
+
+
+class Change(NamedTuple):
+    """A promotion, which happened between `earliest` and `latest`.
+
+    Attributes:
+        old, new: The primaries; None if unknown.
+        request: The fault that asked for the promotion; None for an automatic one.
+    """
+
+    old: str | None
+    new: str | None
+    earliest: int
+    latest: int
+    request: FaultSpan | None = None
+
+    @property
+    def command(self) -> str:
+        """The command that requested the promotion, such as `CLUSTER FAILOVER`, if it is known."""
+        return "" if self.request is None else str(self.request.details.get("how", ""))
+
+    def __str__(self) -> str:
+        kind = self.command or ("requested failover" if self.request else "automatic failover")
+        nodes = f" from {self.old} to {self.new}" if self.old and self.new else ""
+        return (
+            f"the {kind}{nodes} at {(self.earliest if self.request else self.latest) / 1e9:.3f} s"
+        )
+
+
+class Restart(NamedTuple):
+    """The restart of a node that may have been the primary afterwards; None for any node."""
+
+    node: str | None
+    earliest: int
+    latest: int
+    fault: FaultSpan
+
+    def __str__(self) -> str:
+        return f"the restart of {self.node or 'a node'} at {self.earliest / 1e9:.3f} s"
+
+
+class MissingWrite(NamedTuple):
+    """A write that the node `holder` still had at `held_at`, and that was gone by `gone_by`."""
+
+    sent: int
+    acknowledged: int
+    holder: str
+    held_at: int
+    gone_by: int
+
+
+class PrimaryChanges:
+    """The promotions of a run, including those that clients never used.
+
+    Attributes:
+        changes: In time order.
+    """
+
+    def __init__(self, recorded: Recorded) -> None:
+        self._recorded, self._faults = recorded, Faults.of(recorded)
+        self._primaries = Primaries.of(recorded)
+        requested = [*map(_requested, self._faults.where(lambda each: each.facts.moves_primary))]
+        others = (seen for seen in self._observed() if not any(_is(r, seen) for r in requested))
+        self.changes = sorted([*requested, *others], key=lambda each: each.latest)
+
+    @classmethod
+    def of(cls, recorded: Recorded) -> PrimaryChanges:
+        return recorded.derived(cls)
+
+    def _observed(self) -> Iterator[Change]:
+        failovers = self._primaries.failovers
+        if not self._primaries.roles:
+            for each in failovers:
+                yield Change(each.old, each.new, each.time - ROUTING_DELAY_NS, each.time)
+        replies: dict[str, Role] = {}
+        for role in (each for each in self._primaries.roles if each.role is not None):
+            before, replies[role.node] = replies.get(role.node), role
+            if before is None or role.role != "primary":
+                continue
+            near = (f for f in failovers if abs(f.time - role.since) <= ROUTING_DELAY_NS)
+            routed = next((each for each in near if each.new == role.node), None)
+            # A primary may be demoted and promoted again between two polls.
+            if before.role == "replica" or (routed and before.history != role.history):
+                earliest = min(before.until, role.since) - PROMOTION_DETECTION_DELAY_NS
+                old = routed.old if routed else self._routed_peer(role.node, role.since)
+                # `since` is when the poll began.
+                yield Change(
+                    old, role.node, earliest, role.since + PROMOTION_DETECTION_DELAY_NS // 10
+                )
+
+    def _routed_peer(self, node: str, time: int) -> str | None:
+        routes = (each for each in reversed(self._primaries.routes) if each.since <= time)
+        peers = (each.node for each in routes if each.node not in (None, node))
+        return next((each for each in peers if self.may_share_data(node, each, time)), None)
+
+    def may_share_data(self, node: str | None, other: str | None, time: int) -> bool:
+        """Return False if two nodes have been in different shards until a time."""
+        found = self._recorded.record and self._recorded.record.found
+        if not (node and other and found) or self._faults.tagged("reshards").possibly_active(
+            0, time
+        ):
+            return True
+        return not any((node in each.nodes) != (other in each.nodes) for each in found.shards)
+
+    def may_have_discarded(self, write: MissingWrite) -> list[Change | Restart]:
+        """Return the events that can have discarded a write, in time order."""
+        changes = [
+            each
+            for each in self.changes
+            if each.earliest <= write.gone_by
+            and self.may_share_data(write.holder, each.new, write.gone_by)
+            if self.made_stale(each, write.holder, write.held_at)
+            or (write.held_at <= each.latest and self._in_sync_at(each) < write.acknowledged)
+        ]
+        replacing = [each for each in changes if self._had_replaced(each, write)]
+        if replacing:  # no other node ever had the write
+            return [*replacing]
+        restarts = [
+            each
+            for each in self.restarts(write.gone_by)
+            if write.held_at <= each.latest
+            and self.may_share_data(write.holder, each.node, write.gone_by)
+        ]
+        events: list[Change | Restart] = [*changes, *restarts]
+        return sorted(events, key=lambda each: each.earliest)
+
+    def _had_replaced(self, change: Change, write: MissingWrite) -> bool:
+        """Return whether a promotion had certainly replaced the holder before the write was sent."""
+        returns = (each for each in self.changes if each.new in (write.holder, None))
+        has_returned = any(
+            change.latest < e.latest and e.earliest <= write.held_at for e in returns
+        )
+        return change.old == write.holder and change.latest < write.sent and not has_returned
+
+    def made_stale(self, change: Change, node: str, time: int) -> bool:
+        """Return whether a promotion may have left `node` as one of two primaries at a time."""
+        later = (each for each in self.changes if change.latest < each.earliest)
+        if time < change.earliest or any(e.new == node and e.latest <= time for e in later):
+            return False
+        if node == change.new:  # the promotion was abandoned, or the old primary ignored it
+            return self.demoted_at(change, change.old) > time
+        return change.old in (node, None)
+
+    def demoted_at(self, change: Change, node: str | None) -> float:
+        """Return when a node first reported the role replica after a promotion began; else inf."""
+        if not self._primaries.roles:
+            return change.latest
+        spans = self._primaries.reported(node, "replica")
+        return next((since for since, _ in spans if change.earliest < since), float("inf"))
+
+    def restarts(self, end: int) -> Iterator[Restart]:
+        """Yield the restarts before a time of the nodes that may have been primaries afterwards."""
+        promotions = Promotions.of(self._recorded)
+        is_resharded = bool(self._faults.tagged("reshards").possibly_active(0, end))
+        for fault in self._faults.where(lambda each: not each.facts.keeps_memory):
+            latest = int(min(fault.possibly_until, self._recorded.ended_at))
+            nodes: list[str | None] = [*sorted(fault.victims)] or [None]
+            for node in nodes if fault.began <= end else ():
+                was_replica = node and promotions.other_primary(node, fault.began) is not None
+                if is_resharded or not was_replica:
+                    yield Restart(node, fault.began, latest, fault)
+
+    def faults_that_emptied(self, change: Change, since: int) -> list[FaultSpan]:
+        """Return the faults after which a promoted replica may lack data that it once had."""
+        return [
+            each
+            for each in self._faults.possibly_active(since, change.latest)
+            if each.facts.has("reshards")
+            or (not each.facts.keeps_memory and (change.new in each.victims or not each.victims))
+        ]
+
+    def _in_sync_at(self, change: Change) -> int:
+        """Return when the promoted replica last had all its primary's data for good, or -1."""
+        record = self._recorded.record
+        is_simulated = record is not None and record.environment.simulated
+        gap = SIMULATED_POLL_GAP_NS if is_simulated else REAL_POLL_GAP_NS
+        samples = self._recorded.derived(_lag_samples).get(change.new or "", [])
+        times = [
+            max(since, min(until, change.earliest) - gap)
+            for since, until, lag in samples
+            if lag == 0 and since < change.earliest
+        ]
+        time = max(times, default=-1)
+        # A replica that followed another history in the meantime has replaced its data.
+        roles = self._primaries.roles_of(change.new)
+        histories = {
+            r.history for r in roles if r.role and time < r.until and r.since < change.earliest
+        }
+        return -1 if len(histories) > 1 or self.faults_that_emptied(change, time) else time
+
+
+def _requested(fault: FaultSpan) -> Change:
+    new = fault.promoted or fault.effect.get("new")
+    latest = fault.injected + (0 if new and fault.happened else LATE_PROMOTION_NS)
+    return Change(fault.details.get("old"), new, fault.began, latest, fault)
+
+
+def _is(requested: Change, seen: Change) -> bool:
+    """Return whether an observed promotion is the one that a fault requested."""
+    overlaps = requested.earliest <= seen.latest and seen.earliest <= requested.latest
+    return overlaps and requested.new == seen.new
+
+
+def _lag_samples(recorded: Recorded) -> dict[str, list[tuple[int, int, int | None]]]:
+    """Return, by replica, the start, the end and the lag of each interval with a constant lag."""
+    events = [each.what for each in recorded.events.of(LagSeen)]
+    times = [time for each in events for time in each.times]
+    ends = dict(pairwise(times))
+    samples: dict[str, list[tuple[int, int, int | None]]] = {}
+    for event in events:
+        for node, lags in event.behind.items():
+            found = ((t, ends.get(t, t), lag) for t, lag in zip(event.times, lags, strict=True))
+            samples.setdefault(node, []).extend(found)
+    return samples

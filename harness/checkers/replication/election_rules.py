@@ -1,0 +1,131 @@
+"""The rules about votes, epochs and candidates that elections in Redis and Valkey follow.
+
+They need the states that a simulated run observes. See docs/design/failover-rules.md for their
+sources.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from harness.account.faults import Faults
+from harness.account.primary_changes import PrimaryChanges
+from harness.checkers.replication.failover_promises import Evaluation, disturbs
+from harness.checkers.scope import BUS_LINK_SUFFIX
+from harness.history.events import RolesSeen
+from harness.history.fault_timeline import FaultSpan
+from harness.history.global_invariants import (
+    ConfigurationSeen,
+    GlobalViolation,
+    PromotionSeen,
+    ReplicationObserved,
+    VoteSeen,
+)
+from harness.history.recorded import Recorded
+
+ONE_VOTE: Final = "one-vote"
+NEWER_EPOCH: Final = "newer-epoch"
+BEST_REPLICA: Final = "best-replica"
+# How long a replica must have been ahead for its voters to know. Sentinels poll once a second.
+CLUSTER_LEAD_MS: Final = 250
+SENTINEL_LEAD_MS: Final = 1500
+HEALTHY_FOR_NS: Final = 10_000_000_000  # monitors distrust a replica that was recently silent
+
+
+def evaluate_elections(recorded: Recorded) -> Iterator[Evaluation]:
+    observed = [each.what for each in recorded.events.of(ReplicationObserved)]
+    yield from _votes([vote for each in observed for vote in each.votes], recorded)
+    yield from _epochs([seen for each in observed for seen in each.configurations], recorded)
+    for promotion in (seen for each in observed for seen in each.promotions):
+        yield from _candidates(promotion, recorded)
+
+
+def _votes(votes: Sequence[VoteSeen], recorded: Recorded) -> Iterator[Evaluation]:
+    first: dict[tuple[str, int], VoteSeen] = {}
+    for vote in votes:
+        if any(_may_erase_configuration(each, vote.voter) for each in Faults.of(recorded)):
+            continue
+        violation, earlier = None, first.setdefault((vote.voter, vote.epoch), vote)
+        if earlier.candidate != vote.candidate:
+            what = (
+                f"{vote.voter} voted for both {earlier.candidate} and {vote.candidate} in epoch "
+                f"{vote.epoch}"
+            )
+            time = _start_of_epoch(vote.epoch, recorded)
+            violation = GlobalViolation(rule=ONE_VOTE, process=vote.voter, time=time, what=what)
+        yield Evaluation(ONE_VOTE, violation)
+
+
+def _may_erase_configuration(fault: FaultSpan, process: str) -> bool:
+    is_reset = fault.facts.has("reshards") and fault.facts.has("reconfigures")
+    may_erase = is_reset or fault.facts.has("alters-files") or fault.facts.is_opaque
+    return may_erase and (disturbs(fault, process) or fault.details.get("process") == process)
+
+
+def _start_of_epoch(epoch: int, recorded: Recorded) -> int:
+    roles = (role for event in recorded.events.of(RolesSeen) for role in event.what.changes)
+    return min((each.since for each in roles if each.epoch >= epoch), default=recorded.ended_at)
+
+
+def _epochs(views: Sequence[ConfigurationSeen], recorded: Recorded) -> Iterator[Evaluation]:
+    last: dict[tuple[str, str], ConfigurationSeen] = {}
+    for view in views:
+        before, last[view.observer, view.subject] = last.get((view.observer, view.subject)), view
+        if before is None or before.primary == view.primary:
+            continue
+        faults = Faults.of(recorded)
+        # An operator's CLUSTER SETSLOT ignores epochs. A restart may precede the saving of a view.
+        if faults.tagged("reshards").possibly_active(0, view.time) or any(
+            disturbs(each, view.observer) and not each.facts.keeps_memory
+            for each in faults.possibly_active(view.since, view.time)
+        ):
+            continue
+        violation = None
+        if view.epoch < before.epoch:
+            what = (
+                f"{view.observer} replaced {before.primary} (epoch {before.epoch}) with "
+                f"{view.primary} (epoch {view.epoch}) as the primary of {view.subject}"
+            )
+            violation = GlobalViolation(
+                rule=NEWER_EPOCH, process=view.observer, time=view.time, what=what
+            )
+        yield Evaluation(NEWER_EPOCH, violation)
+
+
+def _candidates(promotion: PromotionSeen, recorded: Recorded) -> Iterator[Evaluation]:
+    winner, time = promotion.promoted, promotion.time
+    changes = (each for each in PrimaryChanges.of(recorded).changes if each.new == winner.node)
+    change = min(changes, key=lambda each: abs(each.latest - time), default=None)
+    if change is None or change.request is not None or winner.offset < 0:
+        return
+    recent = Faults.of(recorded).possibly_active(time - HEALTHY_FOR_NS, time)
+    if recent.where(lambda each: each.facts.moves_primary or each.facts.has("reshards")):
+        return
+    # Only the old primary may be affected, as any other fault can keep a replica from winning.
+    if not all(_affects_only(each, change.old) for each in recent if disturbs(each, None)):
+        return
+    rivals = [
+        each
+        for each in promotion.others
+        if (each.role, each.history, each.priority) == ("replica", winner.history, winner.priority)
+    ]
+    settings = recorded.record.target.common_settings if recorded.record else {}
+    lead_ms = CLUSTER_LEAD_MS if "cluster-node-timeout" in settings else SENTINEL_LEAD_MS
+    violation = None
+    if better := next((each for each in rivals if (each.ahead_ms or 0) >= lead_ms), None):
+        what = (
+            f"{change} promoted a replica at offset {winner.offset:,}, although the healthy "
+            f"replica {better.node} was at offset {better.offset:,}"
+        )
+        violation = GlobalViolation(rule=BEST_REPLICA, process=winner.node, time=time, what=what)
+    if rivals:
+        yield Evaluation(BEST_REPLICA, violation)
+
+
+def _affects_only(fault: FaultSpan, node: str | None) -> bool:
+    """Return whether a fault hits no other process than `node`, and blocks only its links."""
+    grudge = fault.details.get("grudge", {})
+    links = [(one, other) for one, cut in grudge.items() for other in cut]
+    is_own = all(node in (each.removesuffix(BUS_LINK_SUFFIX) for each in link) for link in links)
+    return is_own and fault.victims <= {node} and bool(links or fault.victims)

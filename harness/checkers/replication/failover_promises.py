@@ -1,0 +1,214 @@
+"""The promises about acknowledged writes that Redis and Valkey make for a change of primary.
+
+A history and its faults suffice to check them, so they apply in real time too. See
+docs/design/failover-rules.md for their sources. Times are in ns.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from functools import cached_property
+from typing import Final, NamedTuple
+
+from harness.account.attempts import change_test
+from harness.account.faults import Faults
+from harness.account.lost_writes import known_lost_writes
+from harness.account.primaries import Primaries
+from harness.account.primary_changes import Change, MissingWrite, PrimaryChanges
+from harness.checkers.scope import BUS_LINK_SUFFIX
+from harness.history.fault_timeline import FaultSpan
+from harness.history.global_invariants import GlobalViolation
+from harness.history.operations import Pair
+from harness.history.recorded import Recorded
+from harness.history.sentences import format_count
+
+PLANNED_FAILOVER: Final = "planned-failover"
+ISOLATED_PRIMARY: Final = "isolated-primary"
+REPLICATION_FAILOVER: Final = "FAILOVER"
+PAUSING_COMMANDS: Final = (
+    REPLICATION_FAILOVER,
+    "CLUSTER FAILOVER",
+    "SENTINEL FAILOVER COORDINATED",
+)
+PAUSE_NS: Final = 4_500_000_000  # the servers pause writes for 5 s, and roles are polled
+SUSPICION_NS: Final = 1_000_000_000  # an election may follow a fault that has just ended
+# The servers' timers run every 100 ms, and bytes in flight still arrive. A real machine may stall.
+SIMULATED_MARGIN_NS: Final = 500_000_000
+REAL_MARGIN_NS: Final = 2_000_000_000
+LAG_ROUNDING_S: Final = 2  # a replica's lag is counted in whole seconds, once a second
+MAX_HARMLESS_DELAY_MS: Final = 100
+# These faults stop no process, and leave the links alone on which servers detect failures.
+_BACKGROUND_WORK: Final = ("rewrite", "resync", "cut-replication", "defragment")
+
+
+class Evaluation(NamedTuple):
+    """One application of a rule, with its violation if there is one."""
+
+    rule: str
+    violation: GlobalViolation | None = None
+
+
+def disturbs(fault: FaultSpan, node: str | None) -> bool:
+    """Return whether a fault can stop or silence a process; any process if `node` is None."""
+    delay_ms = fault.details.get("delay_ms") if fault.facts.built_in == "slow" else None
+    is_short_delay = isinstance(delay_ms, int | float) and delay_ms < MAX_HARMLESS_DELAY_MS
+    if is_short_delay or fault.facts.built_in in _BACKGROUND_WORK or fault.facts.moves_primary:
+        return False
+    blocked = _dropped_by(fault)
+    named = fault.victims.union(*({each, *cut} for each, cut in blocked.items() if cut))
+    return node is None or node in named or not named
+
+
+def _dropped_by(fault: FaultSpan, *, with_bus: bool = True) -> dict[str, set[str]]:
+    """Return the processes from which each process receives nothing during a fault."""
+    suffix = BUS_LINK_SUFFIX if with_bus else ""
+    dropped: dict[str, set[str]] = {}
+    for node, cut in fault.details.get("grudge", {}).items():
+        dropped.setdefault(node.removesuffix(suffix), set()).update(
+            each.removesuffix(suffix) for each in cut
+        )
+    return dropped
+
+
+def loses_no_write(change: Change, recorded: Recorded) -> bool:
+    """Return whether a promotion was a planned failover whose promise no fault or setting voids."""
+    if (
+        change.command not in PAUSING_COMMANDS
+        or _settings(recorded).get("replica-read-only") == "no"
+    ):
+        return False
+    deadline = change.earliest + PAUSE_NS
+    demoted = PrimaryChanges.of(recorded).demoted_at(change, change.old)
+    end = max(demoted, change.latest)
+    faults = Faults.of(recorded).possibly_active(
+        change.earliest - SUSPICION_NS, int(min(end, deadline))
+    )
+    if end > deadline:  # without a fault, a correct server is not late
+        return not faults.where(lambda each: disturbs(each, None))
+    on_old = faults.where(lambda each: disturbs(each, change.old))
+    on_new = faults.where(lambda each: disturbs(each, change.new))
+    # A restart, a clock or CLIENT UNPAUSE can end the pause early.
+    if any(
+        not f.facts.keeps_memory or f.facts.has("clock", "holds-writes") for f in (*on_old, *on_new)
+    ):
+        return False
+    # An election may have replaced a silent primary before the request reached it.
+    return change.command == REPLICATION_FAILOVER or not on_old
+
+
+def _settings(recorded: Recorded) -> Mapping[str, str]:
+    return recorded.record.target.common_settings if recorded.record else {}
+
+
+class FailoverPromises:
+    """Checks the promises against the operations of a workload."""
+
+    def __init__(self, recorded: Recorded, workload: object) -> None:
+        self._recorded, self._workload = recorded, workload
+        self._faults, self._changes = Faults.of(recorded), PrimaryChanges.of(recorded)
+        found = recorded.record and recorded.record.found
+        self._shards = [set(each.nodes) for each in found.shards] if found else []
+
+    def evaluate(self) -> Iterator[Evaluation]:
+        yield from self._planned_failovers()
+        for partition in self._faults.tagged("network-partition"):
+            for primary in sorted(_dropped_by(partition)):
+                yield from self._isolated_primary(partition, primary)
+
+    def _planned_failovers(self) -> Iterator[Evaluation]:
+        planned = [each for each in self._changes.changes if loses_no_write(each, self._recorded)]
+        lost = known_lost_writes(self._recorded, self._workload) if planned else None
+        by_change: dict[int, list[Pair]] = {}
+        for pair in lost or ():
+            sent, done, end = pair.invoke.time, pair.outcome, self._recorded.ended_at
+            write = MissingWrite(sent, done.time, done.node or "", sent, end)
+            causes = self._changes.may_have_discarded(write)
+            if causes and all(each in planned for each in causes):
+                # Of a node's two failovers, the closer one is the more likely cause.
+                closest = min(causes, key=lambda each: abs(each.latest - sent))
+                by_change.setdefault(closest.earliest, []).append(pair)
+        for change in planned if lost is not None else ():
+            violation = None
+            if writes := by_change.get(change.earliest):
+                node = writes[0].outcome.node or ""
+                what = (
+                    f"{change} discarded {format_count(len(writes), 'write')} that {node} had "
+                    "acknowledged, although a planned failover loses none"
+                )
+                time = max(change.latest, writes[-1].outcome.time)
+                violation = GlobalViolation(
+                    rule=PLANNED_FAILOVER, process=node, time=time, what=what
+                )
+            yield Evaluation(PLANNED_FAILOVER, violation)
+
+    def _isolated_primary(self, partition: FaultSpan, node: str) -> Iterator[Evaluation]:
+        if partition.certain is None or (found := self._bound(partition, node)) is None:
+            return
+        (since, until), (bound, reason) = partition.certain, found
+        routes = Primaries.of(self._recorded).routes_to(node)
+        if not any(each.since <= since <= each.until for each in routes):
+            return
+        others = self._faults.where(
+            lambda f: disturbs(f, node) and not f.facts.has("network-partition")
+        )
+        if others.tagged("clock").possibly_active(0, until):
+            return
+        # A node that was stopped or reconfigured counts its timeouts anew.
+        start = max(
+            [since, *(each.possibly_until for each in others.possibly_active(since, until))]
+        )
+        record = self._recorded.record
+        margin = SIMULATED_MARGIN_NS if record and record.environment.simulated else REAL_MARGIN_NS
+        if (deadline := start + bound + margin) >= until:
+            return
+        late = [
+            pair.invoke.time
+            for pair in self._writes
+            if pair.outcome.node == node
+            and deadline < pair.invoke.time
+            and pair.outcome.time < until
+        ]
+        violation = None
+        if late:
+            what = (
+                f"{node} acknowledged a write {(max(late) - since) / 1e9:.1f} s after the "
+                f"partition at {since / 1e9:.3f} s had separated it from {reason}"
+            )
+            violation = GlobalViolation(
+                rule=ISOLATED_PRIMARY, process=node, time=min(late), what=what
+            )
+        yield Evaluation(ISOLATED_PRIMARY, violation)
+
+    def _bound(self, partition: FaultSpan, node: str) -> tuple[int, str] | None:
+        """Return for how long a partitioned primary may accept writes, and why; None if forever."""
+        if self._faults.tagged("reshards").possibly_active(0, partition.healing):
+            return None
+        settings, bounds = _settings(self._recorded), []
+        dropped, nodes = _dropped_by(partition), set().union(*self._shards)
+        heard = nodes - dropped[node]
+        # Gossip from a node that reaches both sides postpones the primary's own pings.
+        is_split = all(nodes - heard <= dropped.get(each, set()) for each in heard)
+        is_minority = 2 * sum(bool(heard & each) for each in self._shards) <= len(self._shards)
+        timeout_ms = settings.get("cluster-node-timeout", "")
+        is_cluster = self._recorded.record and len(self._shards) > 1 and timeout_ms.isdecimal()
+        if is_cluster and is_split and is_minority and node in nodes:
+            reason = f"most primaries, although `cluster-node-timeout` is {timeout_ms} ms"
+            bounds.append((int(timeout_ms) * 1_500_000, reason))
+        needed, lag_s = (
+            int(settings.get(f"min-replicas-{n}") or 0) for n in ("to-write", "max-lag")
+        )
+        peers = next((each - {node} for each in self._shards if node in each), None)
+        cut = _dropped_by(partition, with_bus=False).get(node, set())
+        if peers and lag_s and len(peers - cut) < needed:
+            reason = f"its replicas, although `min-replicas-max-lag` is {lag_s} s"
+            bounds.append(((lag_s + LAG_ROUNDING_S) * 10**9, reason))
+        return min(bounds, default=None)
+
+    @cached_property
+    def _writes(self) -> list[Pair]:
+        changed, reads = change_test(self._workload), getattr(self._workload, "reads", ())
+        return [
+            pair
+            for pair in self._recorded.primary_pairs
+            if pair.type == "ok" and pair.invoke.f not in reads and changed(pair.outcome)
+        ]

@@ -1,0 +1,311 @@
+"""A hunt excuses a loss only if the event that caused it may lose writes, and reports broken rules.
+
+In each run, n1 acknowledges the element 99 at 10 s, and the final read may lack it.
+"""
+
+import random
+from types import SimpleNamespace
+
+import pytest
+from msgspec.structs import replace
+
+from harness.campaigns.unexpected import unexpected_violations, unjudged_violations
+from harness.history.events import LagSeen, NodeRole, Primaries, RolesSeen
+from harness.history.global_invariants import (
+    ConfigurationSeen,
+    PromotionSeen,
+    ReplicaState,
+    ReplicationObserved,
+    VoteSeen,
+)
+from harness.history.record import Setting
+from harness.running.resolution.resolving import workload_of
+from harness.topology import Shard, Topology
+from tests.support.exploration import seeds
+from tests.support.history_builders import MS
+from tests.support.judged_runs import ELEMENTS, FINAL_MS, set_run
+
+NODES = ["n1", "n2", "n3"]
+CLUSTER = [NODES, ["n4", "n5"], ["n6", "n7"]]
+REPORTED, EXCUSED, NOT_JUDGED = "reported", "excused", "not judged"
+
+
+class Story:
+    """A run of `set` with its roles, routes and observations. Times are in ms."""
+
+    def __init__(self, *, is_lost=True, shards=(NODES,), simulated=True, settings=None, **spec):
+        self.run = set_run(ELEMENTS if is_lost else [*ELEMENTS, 99], **spec)
+        self.run.operation(10_000, "add", [0, 99])
+        record = self.run.record
+        found = [Shard(name=f"s{n}", slots=(), nodes=s, primary=s[0]) for n, s in enumerate(shards)]
+        given = {"appendonly": "no", "save": "", "appendfsync": "everysec", **(settings or {})}
+        given = [
+            Setting(name=name, value=value, origin="--option") for name, value in given.items()
+        ]
+        self.run.record = replace(
+            record,
+            nodes=[node for shard in shards for node in shard],
+            found=Topology(tuple(found)),
+            environment=replace(record.environment, simulated=simulated),
+            target=replace(record.target, settings=given),
+        )
+        self.routes = [(0, each.name, each.primary) for each in found]
+        self.roles = [NodeRole(since=0, node=node, role="replica", history="a") for node in NODES]
+        self.roles[0] = replace(self.roles[0], role="primary")
+        self.observed = {} if simulated else None
+
+    def promote(self, at, how=None, *, old="n1", new="n2", demoted_after=100):
+        if how is not None:
+            self.run.fault("server-failover", at, at + 50, how=how, old=old, new=new)
+        self.routes.append(((at + 20) * MS, "s0", new))
+        self.roles += [
+            NodeRole(since=(at + 20) * MS, node=new, role="primary", history=new),
+            NodeRole(since=(at + demoted_after) * MS, node=old, role="replica", history=new),
+        ]
+        return self
+
+    def in_sync(self, node, at):
+        self.run.event(at, LagSeen(times=[at * MS, (at + 250) * MS], behind={node: [0, 7]}))
+        return self
+
+    def fault(self, kind, began, healed, **did):
+        self.run.fault(kind, began, healed, **did)
+        return self
+
+    def cut(self, began, healed, side=("n1",), spared=()):
+        others = [node for node in self.run.record.nodes if node not in (*side, *spared)]
+        grudge = dict.fromkeys(side, others) | {node: list(side) for node in others}
+        return self.fault("partition", began, healed, grudge=grudge)
+
+    def observe(self, **records):
+        self.observed |= records
+        return self
+
+    def check(self):
+        self.run.event(FINAL_MS - 1, Primaries(changes=self.routes))
+        self.run.event(FINAL_MS - 1, RolesSeen(changes=self.roles))
+        if self.observed is not None:
+            self.run.event(FINAL_MS - 1, ReplicationObserved(**self.observed))
+        results, recorded = self.run.judge(), self.run.recorded
+        workload = workload_of(recorded.record)
+        return SimpleNamespace(
+            record=recorded.record, recorded=recorded, results=results, workload=workload
+        )
+
+    def outcome(self):
+        checked = self.check()
+        assert checked.results.valid is False
+        if unexpected_violations(checked):
+            return REPORTED
+        return NOT_JUDGED if unjudged_violations(checked) else EXCUSED
+
+    def broken_rules(self):
+        results = self.check().results
+        check = results.claims["global-invariants"]
+        assert not check.judged
+        return {each["cause"] for each in check.evidence.get("findings", ())}
+
+
+def planned(how="CLUSTER FAILOVER", demoted_after=100, at=9_990, **options):
+    return Story(**options).promote(at, how, demoted_after=demoted_after)
+
+
+def restart(story, at, node="n1"):
+    return story.fault("kill", at, at + 100, node=node, was_primary=node == "n1")
+
+
+DURABLE = {"appendonly": "yes", "appendfsync": "always"}
+LOSSES = {
+    "no event": (lambda: Story(), REPORTED),
+    "an automatic failover": (lambda: Story().promote(11_000), EXCUSED),
+    "before the write": (
+        lambda: Story().promote(5_000).promote(7_000, old="n2", new="n1"),
+        REPORTED,
+    ),
+    "at a stale primary": (lambda: Story().promote(5_000, demoted_after=6_000), EXCUSED),
+    "the replica had the write": (lambda: Story().in_sync("n2", 10_500).promote(15_000), REPORTED),
+    "it was in sync before": (lambda: Story().in_sync("n2", 9_500).promote(15_000), EXCUSED),
+    "another replica had it": (lambda: Story().in_sync("n3", 10_500).promote(15_000), EXCUSED),
+    "the replica then restarted": (
+        lambda: restart(Story().in_sync("n2", 10_500), 12_000, "n2").promote(15_000),
+        EXCUSED,
+    ),
+    "slots then moved": (
+        lambda: Story().in_sync("n2", 10_500).fault("move-slots", 12_000, 12_100).promote(15_000),
+        EXCUSED,
+    ),
+    "in another shard": (
+        lambda: Story(shards=CLUSTER).promote(11_000, "X", old="n4", new="n5"),
+        REPORTED,
+    ),
+    "all replicas confirmed": (lambda: Story(write_concern="wait=2").promote(11_000), REPORTED),
+    "one replica confirmed": (lambda: Story(write_concern="wait=1").promote(11_000), EXCUSED),
+    "confirmed, and a bystander restarted": (
+        lambda: restart(Story(write_concern="wait=2"), 10_500, "n3").promote(11_000),
+        REPORTED,
+    ),
+    "confirmed, and the successor restarted": (
+        lambda: restart(Story(write_concern="wait=2"), 10_500, "n2").promote(11_000),
+        EXCUSED,
+    ),
+    "a volatile restart": (lambda: restart(Story(), 11_000), EXCUSED),
+    "a durable restart": (lambda: restart(Story(settings=DURABLE), 11_000), REPORTED),
+    "a restart before the write": (lambda: restart(Story(), 9_000), REPORTED),
+    "CLUSTER FAILOVER": (planned, REPORTED),
+    "FAILOVER": (lambda: planned("FAILOVER"), REPORTED),
+    "coordinated": (lambda: planned("SENTINEL FAILOVER COORDINATED"), REPORTED),
+    "in real time": (lambda: planned(simulated=False), REPORTED),
+    "FORCE": (lambda: planned("CLUSTER FAILOVER FORCE"), EXCUSED),
+    "SENTINEL FAILOVER": (lambda: planned("SENTINEL FAILOVER"), EXCUSED),
+    "writable replicas": (lambda: planned(settings={"replica-read-only": "no"}), EXCUSED),
+    "late without a fault": (lambda: planned(demoted_after=5_000), REPORTED),
+    "late under a fault": (
+        lambda: planned(demoted_after=5_000).cut(9_000, 14_000, ["n3"], ["n1"]),
+        EXCUSED,
+    ),
+    "in time under that fault": (lambda: planned().cut(9_000, 14_000, ["n3"], ["n1"]), REPORTED),
+    "the old primary was cut off": (lambda: planned().cut(8_000, 9_500), EXCUSED),
+    "it was cut off long before": (lambda: planned().cut(8_000, 8_900), REPORTED),
+    "FAILOVER has no election": (lambda: planned("FAILOVER").cut(8_000, 9_500), REPORTED),
+    "a short delay": (
+        lambda: planned().fault("slow", 9_000, 11_000, node="n1", delay_ms=99),
+        REPORTED,
+    ),
+    "a long delay": (
+        lambda: planned().fault("slow", 9_000, 11_000, node="n1", delay_ms=100),
+        EXCUSED,
+    ),
+    "a clock jumped": (
+        lambda: planned("FAILOVER").fault("clock-jump", 9_000, 11_000, node="n2"),
+        EXCUSED,
+    ),
+    "only the old primary had it": (
+        lambda: planned().promote(20_000, old="n2", new="n3"),
+        REPORTED,
+    ),
+    "a later lossy failover": (
+        lambda: planned(at=10_010).promote(20_000, old="n2", new="n3"),
+        NOT_JUDGED,
+    ),
+    "a later harmless failover": (
+        lambda: planned(at=10_010).in_sync("n3", 15_000).promote(20_000, old="n2", new="n3"),
+        REPORTED,
+    ),
+}
+
+
+@pytest.mark.parametrize("name", LOSSES)
+def test_a_loss_is_excused_only_by_its_own_cause(name):
+    story, expected = LOSSES[name]
+    assert story().outcome() == expected
+
+
+@pytest.mark.parametrize("seed", seeds(2, 30))
+def test_a_harmless_fault_excuses_nothing(seed):
+    rng = random.Random(seed)
+    for name in (name for name, (_, outcome) in LOSSES.items() if outcome == REPORTED):
+        story, at, early = LOSSES[name][0](), rng.randrange(200, 30_000), rng.randrange(200, 3_000)
+        story.fault("slow", at, at + 2_000, node=rng.choice(NODES), delay_ms=rng.randrange(1, 100))
+        story.fault(rng.choice(["rewrite", "resync"]), at, at + 10, node=rng.choice(NODES), ms=1)
+        story.fault(rng.choice(["pause", "kill"]), early, early + 500, node="n3")
+        assert story.cut(early, early + 500, [rng.choice(NODES)]).outcome() == REPORTED, name
+
+
+def test_an_expected_loss_names_its_failover():
+    warnings = Story().promote(11_000).check().results.warnings
+    assert any("the automatic failover from n1 to n2 at 11.1" in each for each in warnings)
+    assert any(
+        "not expected: the CLUSTER FAILOVER" in w for w in planned().check().results.warnings
+    )
+
+
+def isolated(began, timeout="2000", shards=CLUSTER, **cut):
+    story = Story(is_lost=False, shards=shards, settings={"cluster-node-timeout": timeout})
+    return story.cut(began, 12_000, **cut)
+
+
+def without_replicas(began, needed="1", **cut):
+    settings = {"min-replicas-to-write": needed, "min-replicas-max-lag": "1"}
+    return Story(is_lost=False, settings=settings).cut(began, 12_000, **cut)
+
+
+def votes(*epochs):
+    seen = [VoteSeen(voter="n3", candidate=f"c{n}", epoch=e) for n, e in enumerate(epochs)]
+    return Story(is_lost=False).observe(votes=seen)
+
+
+def views(epoch):
+    first = ConfigurationSeen(
+        since=0, time=0, observer="n3", subject="slot 0", primary="n1", epoch=5
+    )
+    second = replace(first, since=19_000 * MS, time=20_000 * MS, primary="n2", epoch=epoch)
+    return Story(is_lost=False).observe(configurations=[first, second])
+
+
+def election(how=None, settings=None, **rival):
+    winner = ReplicaState(node="n2", role="replica", history="a", offset=100, priority=100)
+    other = replace(winner, **{"node": "n3", "offset": 200, "ahead_ms": 1500, **rival})
+    seen = PromotionSeen(time=20_020 * MS, promoted=winner, others=[other])
+    story = Story(is_lost=False, settings=settings).cut(15_000, 21_000)
+    return story.promote(20_000, how).observe(promotions=[seen])
+
+
+IN_CLUSTER = {"cluster-node-timeout": "500"}
+RULES = {
+    "a planned failover loses": (planned, "planned-failover"),
+    "it loses nothing": (lambda: planned(is_lost=False), None),
+    "an automatic failover loses": (lambda: Story().promote(11_000), None),
+    "past 1.5 timeouts": (lambda: isolated(6_400), "isolated-primary"),
+    "within the margin": (lambda: isolated(6_600), None),
+    "with a majority": (lambda: isolated(1_000, side=["n1", "n4"]), None),
+    "with its own replica": (lambda: isolated(1_000, side=["n1", "n2"]), "isolated-primary"),
+    "a node reaches both sides": (lambda: isolated(1_000, spared=["n2"]), None),
+    "one shard": (lambda: isolated(1_000, shards=[NODES]), None),
+    "paused lately": (lambda: isolated(1_000).fault("pause", 2_000, 7_000, node="n1"), None),
+    "paused earlier": (
+        lambda: isolated(1_000).fault("pause", 2_000, 6_000, node="n1"),
+        "isolated-primary",
+    ),
+    "its clock jumped": (lambda: isolated(1_000).fault("clock-jump", 200, 300, node="n1"), None),
+    "slots moved": (lambda: isolated(1_000).fault("move-slots", 200, 300), None),
+    "past the lag": (lambda: without_replicas(6_400), "isolated-primary"),
+    "within the lag": (lambda: without_replicas(6_600), None),
+    "no replica is needed": (lambda: without_replicas(1_000, "0"), None),
+    "a replica remains": (lambda: without_replicas(1_000, side=["n1", "n2"]), None),
+    "two votes": (lambda: votes(4, 4), "one-vote"),
+    "two epochs": (lambda: votes(4, 5), None),
+    "the voter restarted": (lambda: restart(votes(4, 4), 20_000, "n3"), "one-vote"),
+    "it lost its file": (lambda: votes(4, 4).fault("wipe", 20_000, 20_100, node="n3"), None),
+    "an older epoch": (lambda: views(4), "newer-epoch"),
+    "the same epoch": (lambda: views(5), None),
+    "the observer restarted": (lambda: restart(views(4), 19_500, "n3"), None),
+    "it restarted earlier": (lambda: restart(views(4), 15_000, "n3"), "newer-epoch"),
+    "an operator moved slots": (lambda: views(4).fault("move-slots", 200, 300), None),
+    "a better replica": (election, "best-replica"),
+    "Sentinels may not know": (lambda: election(ahead_ms=1499), None),
+    "a cluster knows": (lambda: election(settings=IN_CLUSTER, ahead_ms=250), "best-replica"),
+    "a cluster may not know": (lambda: election(settings=IN_CLUSTER, ahead_ms=249), None),
+    "another priority": (lambda: election(priority=200), None),
+    "another history": (lambda: election(history="b"), None),
+    "a requested failover": (lambda: election("SENTINEL FAILOVER"), None),
+    "it was paused": (lambda: election().fault("pause", 12_000, 13_000, node="n3"), None),
+    "long before": (lambda: election().fault("pause", 2_000, 3_000, node="n3"), "best-replica"),
+}
+
+
+@pytest.mark.parametrize("name", RULES)
+def test_a_rule_is_broken_only_where_it_applies(name):
+    story, rule = RULES[name]
+    assert story().broken_rules() == {rule} - {None}
+
+
+def test_a_broken_rule_fails_a_hunt_and_a_gate_but_no_plain_run():
+    checked = election().check()
+    assert (
+        checked.results.exit_code
+        == Story(is_lost=False).cut(15_000, 21_000).check().results.exit_code
+    )
+    assert checked.results.with_gate(["global-invariants"]).exit_code == 1
+    assert [(v.cause, v.basis) for v in unexpected_violations(checked)] == [
+        ("best-replica", "heuristic")
+    ]
