@@ -151,7 +151,7 @@ class PrimaryChanges:
         return sorted(events, key=lambda each: each.earliest)
 
     def _had_replaced(self, change: Change, write: MissingWrite) -> bool:
-        """Return whether a promotion had certainly replaced the holder before the write was sent."""
+        """Return whether a promotion had replaced the holder before the write was sent."""
         returns = (each for each in self.changes if each.new in (write.holder, None))
         has_returned = any(
             change.latest < e.latest and e.earliest <= write.held_at for e in returns
