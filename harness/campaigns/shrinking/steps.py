@@ -290,8 +290,10 @@ def _simpler_operations(operation: PlannedOperation, workload: str) -> Iterator[
     match workload, operation.value:
         case "register", [key, [_, new]] if operation.f.startswith("cas"):
             yield replace(operation, f="write", value=[key, new], how=None)
-        case "list-append" | "rw-register", [group, [_, _, *_] as steps]:
-            yield from (replace(operation, value=[group, [step]]) for step in steps)
+        case "list-append" | "rw-register", [group, [_, *_] as steps] if operation.f != "read":
+            # The other forms need particular steps, such as a read for WATCH.
+            plain = (replace(operation, f="txn", value=[group, [s]], how=None) for s in steps)
+            yield from (each for each in plain if each != operation)
 
 
 # --- time
