@@ -188,6 +188,12 @@ class SimulatedServers(SimulatedMachines, SimulatedDisks):
             self._shutting_down.add(process)
             server.send_signal(signal.SIGTERM)
 
+    async def resume(self, process: str) -> None:
+        server = self._servers.get(process)
+        if server is not None and server.process.state == "paused":
+            server.send_signal(signal.SIGCONT)
+        await super().resume(process)
+
     def expect_exit(self, process: str, *, expected: bool) -> None:
         if expected:
             self._shutting_down.add(process)

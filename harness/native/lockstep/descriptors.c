@@ -2,6 +2,7 @@
 
 #include <limits.h>
 #include <poll.h>
+#include <stdarg.h>
 #include <sys/socket.h>
 
 #include "scheduler.h"
@@ -70,11 +71,39 @@ void close_all_sockets(void) {
   }
 }
 
-INTERCEPT(int, dup, int fd) {
+// The copy of a simulated socket would be only the eventfd that reserves its number.
+static void refuse_to_duplicate(int fd) {
   if (socket_at(fd) || is_pipe(fd)) escape("duplicated a socket or a pipe, which is not simulated");
+}
+
+INTERCEPT(int, dup, int fd) {
+  refuse_to_duplicate(fd);
   LOAD_ORIGINAL(dup);
   return real(fd);
 }
+
+INTERCEPT(int, dup2, int fd, int copy) {
+  refuse_to_duplicate(fd);
+  LOAD_ORIGINAL(dup2);
+  return real(fd, copy);
+}
+
+INTERCEPT(int, dup3, int fd, int copy, int flags) {
+  refuse_to_duplicate(fd);
+  LOAD_ORIGINAL(dup3);
+  return real(fd, copy, flags);
+}
+
+INTERCEPT(int, fcntl, int fd, int command, ...) {
+  if (command == F_DUPFD || command == F_DUPFD_CLOEXEC) refuse_to_duplicate(fd);
+  va_list arguments;
+  va_start(arguments, command);
+  void* argument = va_arg(arguments, void*);
+  va_end(arguments);
+  LOAD_ORIGINAL(fcntl);
+  return real(fd, command, argument);
+}
+INTERCEPT_ALIAS(fcntl64, fcntl);
 
 INTERCEPT(int, pipe2, int ends[2], int flags) {
   if (raw_syscall(SYS_pipe2, ends, flags) == -1) ends[0] = -1;

@@ -75,7 +75,9 @@ struct Message receive_start(void) {
 void begin_turn(void) {
   struct Message message;
   while ((message = receive_message()).kind != RUN) {
-    if (message.kind == SIGNAL)
+    if (message.kind == SIGNAL && message.number == SIGCONT)
+      kernel->resumptions++;
+    else if (message.kind == SIGNAL)
       post_signal(&kernel->tasks[0], message.number);
     else
       apply_socket_event(&message);

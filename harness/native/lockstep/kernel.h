@@ -50,6 +50,7 @@ struct Kernel {
   uint64_t random_state;
   int64_t ip;
   int cpu;
+  int resumptions;  // how often the process has been resumed after a pause
   int main_pid, last_pid;
   int exiting_real_pid;  // a child that has passed the baton on, and may not have exited yet
   struct Task* running;

@@ -44,9 +44,13 @@ static int collect_events(int epoll_fd, struct epoll_event* events, int capacity
 
 INTERCEPT(int, epoll_wait, int epoll_fd, struct epoll_event* events, int capacity, int timeout_ms) {
   charge(POLL_NS);
+  end_computation();  // a server that polls between slices of work also serves its clients
   struct Wait wait = begin_wait((int64_t)timeout_ms * MILLISECOND);
-  int count;
-  while (!(count = collect_events(epoll_fd, events, capacity)) && keep_waiting(&wait)) continue;
+  int count, resumptions = kernel->resumptions;
+  while (!(count = collect_events(epoll_fd, events, capacity)) && keep_waiting(&wait)) {
+    // See signal(7). Redis therefore runs its timers before it reads what arrived during a pause.
+    if (kernel->resumptions != resumptions) return fail_with(EINTR);
+  }
   return count;
 }
 

@@ -125,7 +125,7 @@ void end_task(void) {
   pass_baton(next_task());
 }
 
-static void end_computation(void) { this_task->computing_ns = this_task->monotonic_reads = 0; }
+void end_computation(void) { this_task->computing_ns = this_task->monotonic_reads = 0; }
 
 void block_on(const void* condition, int64_t deadline_ns) {
   end_computation();

@@ -23,6 +23,9 @@ bool keep_waiting(struct Wait* wait);
 // Blocks until another task makes this one runnable, or until the deadline.
 void block_on(const void* condition, int64_t deadline_ns);
 void sleep_for(int64_t ns);
+
+// Ends the running task's current computation, whose length the driver is told.
+void end_computation(void);
 // Lets virtual time pass for work of this task. Another task may run before it returns.
 void charge(int64_t ns);
 

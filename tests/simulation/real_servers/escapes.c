@@ -1,5 +1,6 @@
 // Does what its first argument names. It passes for a server while the harness checks its binary.
 #include <dlfcn.h>
+#include <fcntl.h>
 #include <pthread.h>
 #include <stdio.h>
 #include <string.h>
@@ -33,6 +34,8 @@ int main(int count, char** arguments) {
   if (!strcmp(action, "udp-socket")) socket(AF_INET, SOCK_DGRAM, 0);
   if (!strcmp(action, "unix-socket")) socket(AF_UNIX, SOCK_STREAM, 0);
   if (!strcmp(action, "real-socket")) syscall(SYS_socket, AF_INET, SOCK_STREAM, 0);
+  if (!strcmp(action, "fcntl-copy")) fcntl(socket(AF_INET, SOCK_STREAM, 0), F_DUPFD_CLOEXEC, 0);
+  if (!strcmp(action, "dup2-copy")) dup2(socket(AF_INET, SOCK_STREAM, 0), 99);
   if (!strcmp(action, "foreign-thread")) {
     __typeof__(&pthread_create) create = original("pthread_create");
     int (*join)(pthread_t, void**) = original("pthread_join");

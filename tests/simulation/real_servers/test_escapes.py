@@ -75,6 +75,8 @@ def test_a_program_that_does_not_escape_keeps_running(program: Path, folder: Pat
         ("real-socket", ["made the system call 41 ("]),
         ("udp-socket", ["opened a socket other than TCP (domain 2, type 2)"]),
         ("unix-socket", ["opened a socket other than TCP (domain 1, type 1)"]),
+        ("fcntl-copy", ["duplicated a socket"]),
+        ("dup2-copy", ["duplicated a socket"]),
         ("foreign-thread", ["runs a thread that the simulator did not start"]),
     ],
 )
