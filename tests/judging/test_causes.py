@@ -70,7 +70,9 @@ def test_a_hunt_excuses_only_the_loss_that_a_restart_explains(at_ms: int, excuse
         (at_ms + 1, FaultEnded(fault="kill", effective=True)),
     )
     results = check_history(recorded)
-    checked = SimpleNamespace(record=recorded.record, recorded=recorded, results=results)
+    checked = SimpleNamespace(
+        record=recorded.record, recorded=recorded, results=results, workload=None
+    )
     assert bool(unexpected_violations(checked)) is not excused
 
 

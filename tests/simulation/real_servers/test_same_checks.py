@@ -32,7 +32,10 @@ ENVIRONMENTS = ("local", "simulated")
 # The items that only one environment may have, by that environment.
 RUN_DIFFERENCES = {
     "local": {"event StallsSeen": "virtual time has no scheduling delay to measure"},
-    "simulated": {},
+    "simulated": dict.fromkeys(
+        ("check global-invariants", "event ReplicationObserved"),
+        "polls in real time are too irregular to show the order of the servers' states",
+    ),
 }
 FAULT_DIFFERENCES = {
     "local": {"new-address": "a simulated machine keeps its address"},
@@ -57,6 +60,8 @@ SOURCES = (
     "targets/replicated",
 )
 READERS_OF_SIMULATED = {
+    "harness/account/primary_changes.py": "a real machine may stall between two polls",
+    "harness/checkers/replication/failover_promises.py": "a real machine may delay the timers",
     "harness/judging/judge.py": "labels latencies as modelled",
     "harness/nemesis/availability.py": "words the advice for a fault that is not available",
     "harness/nemesis/damaged_node.py": "the times of files are real, and would differ in a replay",
@@ -68,6 +73,7 @@ READERS_OF_SIMULATED = {
     "harness/running/execution/record.py": "converts the times in the servers' logs",
     "harness/running/resolution/resolving.py": "concerns the deliberate bugs of Python models",
     "harness/running/resolution/rules.py": "refuses clients in other processes",
+    "targets/replicated/base.py": "observes the states that `global-invariants` needs",
     "targets/replicated/command.py": "refuses --command",
     "targets/replicated/redis_model/target.py": "is a Python model",
     "targets/replicated/sentinel.py": "refuses HAProxy",
