@@ -164,8 +164,10 @@ def _regression_problem(run: Mapping[str, Any], regression: Mapping[str, Any]) -
     check = run["claims"].get(name, {"verdict": "unknown", "why": "it did not run"})
     # Once the bug is fixed, the only write of a minimized run may never be acknowledged.
     is_obstructed = not SHORT_RUN_REASONS.issuperset(check.get("reasons", ["not-run"]))
+    # Another server may instead miss the timing of the original one.
+    is_obstructed |= regression.get("server") not in (None, run["server"])
     is_undecided = check["verdict"] == "unknown" and is_obstructed
-    return f"the check {name} is unknown: {check['why']}" if is_undecided else ""
+    return f"the check {name} is unknown on {run['server']}: {check['why']}" if is_undecided else ""
 
 
 def _describe_failure(run: Mapping[str, Any]) -> str:

@@ -50,6 +50,7 @@ def write_regression_test(
         options["binary"] = _python_literal(os.path.basename(binary))
         regression["run"] = os.path.relpath(checked.run.path, folder)
     if record.target.binary:
+        regression |= {"server": record.target.version} if regression else {}
         notes.append(
             f"The failure occurred on {record.target.version}. To test another server, set "
             "`binary` to its path."

@@ -101,7 +101,7 @@ def _judge_by_events(
         and not (isinstance(event, Change) and is_ruled_out(violation, event, recorded))
         for event in causes.events
     ]
-    if not any(allowed) or causes.write is None or not lost:
+    if not any(allowed) or not lost:
         return any(allowed)
     # Most writes are lost in the first promotion that follows them, if they are lost at all.
     is_first_allowed = next(

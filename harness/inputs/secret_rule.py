@@ -32,7 +32,7 @@ _SECRET_NAME: Final = (
     r"|hash-seed)\d*(-|$)"
 )
 # Any other key may be a key of the database, as in `QUEUE_KEY=jobs:2`, so its value decides.
-_KEY_NAME: Final = r"^(?!.*(lock|cache|queue|idempotency|partition|routing)-key).+-key\d*$"
+_KEY_NAME: Final = r"^(?!(.*-)?(lock|cache|queue|idempotency|partition)-key).+-key\d*$"
 _RANDOM_WORD: Final = r"(?=.*[A-Za-z]\d+[A-Za-z])[A-Za-z0-9][\w+/=-]{9,}"  # Zq81xLm4Tk
 # These words select a method, as in `--auth basic`. REDISCLI_AUTH, however, holds a password.
 _METHOD_NAME: Final = r"(?<!cli-)(?<![a-z])(auth|authorization)$"

@@ -70,4 +70,14 @@ def is_ruled_out(violation: Violation, change: Change, recorded: Recorded) -> bo
         return False
     # Only FAILOVER demotes the old primary before clients are sent to the new primary.
     is_sticky = recorded.record is not None and recorded.record.spec.clients == STICKY_CLIENTS
-    return violation.rank == "lost" or (change.command == REPLICATION_FAILOVER and not is_sticky)
+    if violation.rank == "lost" or (change.command == REPLICATION_FAILOVER and not is_sticky):
+        return True
+    # An application may write what it has read at the old primary.
+    if violation.wrong is None or recorded.is_traffic:
+        return False
+    shown = [violation.wrong] if violation.type.missing else [o.index for o in violation.operations]
+    pairs = (recorded.by_index[index] for index in shown)
+    return not any(
+        node_of(each) in (change.old, None) and each.outcome.time >= change.earliest
+        for each in pairs
+    )

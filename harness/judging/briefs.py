@@ -119,6 +119,11 @@ def _performance(check: Verdict, checks: Checks) -> str:
     return "the p99 latency is within --max-p99" if check.judged else check.why
 
 
+def _applied_rules(check: Verdict, _: Checks) -> str:
+    counts = check.evidence["evaluations"].values()
+    return f"{sum(map(bool, counts))} of {len(counts)} rules applied, and they held"
+
+
 _FIGURES: Final[Mapping[str, Callable[[Verdict, Checks], str]]] = {
     "availability": _availability,
     "staleness": _staleness,
@@ -128,5 +133,6 @@ _FIGURES: Final[Mapping[str, Callable[[Verdict, Checks], str]]] = {
     "sessions": _sessions,
     "loss": _loss,
     "performance": _performance,
+    "global-invariants": _applied_rules,
     "isolation": lambda check, _: f"satisfies {', '.join(check.evidence['holds']) or 'no level'}",
 }

@@ -8,14 +8,18 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
+from itertools import pairwise
 from typing import Final
 
 from harness.account.faults import Faults
+from harness.account.primaries import Primaries
+from harness.account.primary_changes import Change
 from harness.account.promotions import Promotions
 from harness.errors import UsageError
 from harness.history.names import use_naming
 from harness.history.record import RunRecord
 from harness.history.sentences import format_count, join_with_and
+from harness.judging.attribution import causes_of, is_ruled_out
 from harness.judging.checked_run import CheckedRun
 from harness.judging.headline import violation_headline
 from harness.judging.violations import Violation
@@ -32,6 +36,7 @@ from harness.spec import NONE
 from harness.violations.checks import CHECKS
 
 MAX_OPERATIONS: Final = 40  # of a larger run, only the counterexample is listed
+MAX_FINAL_READS: Final = 3
 MAX_LOG_LINES: Final = 70
 LOG_MARGIN_NS: Final = 50_000_000
 EMPTY_VALUE: Final = '""'
@@ -46,18 +51,21 @@ def reproduction_page(checked: CheckedRun, violation: Violation, *, by_design: b
         headline = violation_headline(violation, recorded)
     blocks = [
         f"# {escape_markdown(headline)}",
+        *(["This is no bug: the server's design or its settings allow it."] if by_design else []),
         "## Setup",
         *_setup(record),
         "## Steps",
         "Each line begins with the time since the servers were ready. A client's line then has the "
-        "node that received the commands, and a reply follows each arrow.",
+        "node that received the commands, and a reply follows each arrow. The time is that of "
+        "sending, and operations that overlap use different connections.",
         _code(transcript.format_lines(steps)),
         *_fault_descriptions(checked),
         "## Expected and observed",
         *_expectation(checked, violation, by_design=by_design),
         *_logs(checked, violation, steps),
         "## With the harness",
-        "In the folder of this page, run:",
+        "The Python package `consistency-harness` found this failure, and wrote this page. If you "
+        "have it, run this in the page's folder:",
         _code(["harness replay ." if record.environment.simulated else _command(record)]),
     ]
     return "\n\n".join(blocks) + "\n"
@@ -81,13 +89,14 @@ def _setup(record: RunRecord) -> Iterator[str]:
     if spec.bug:
         items.append(f"The deliberate bug `{spec.bug}` was enabled.")
     shards = record.found.shards if record.found else ()
+    is_cluster = "cluster-node-timeout" in target.common_settings
     for shard in shards:
         followers = [node for node in shard.nodes if node != shard.primary]
         text = f"Nodes: {join_with_and(shard.nodes)}."
         if shard.primary is not None:
             replicas = f", replicated by {join_with_and(followers)}" if followers else ""
             slots = ", ".join(f"{first}-{last}" for first, last in shard.slots)
-            scope = f" of the slots {slots}" if len(shards) > 1 else ""
+            scope = f" of the slots {slots}, with `cluster-enabled yes`" if is_cluster else ""
             text = f"{shard.primary} starts as the primary{scope}{replicas}."
         items.append(text)
     if spec.write_concern != NONE:
@@ -112,6 +121,9 @@ def _steps(checked: CheckedRun, violation: Violation) -> list[Line]:
     final = recorded.final_index
     planned = [pair for pair in recorded.pairs if final is None or pair.invoke.index < final]
     shown.update(pair.invoke.index for pair in planned if len(planned) <= MAX_OPERATIONS)
+    if violation.claim == "loss" and final is not None:  # only the final reads show this loss
+        reads = [p.invoke.index for p in recorded.primary_pairs if p.invoke.index >= final]
+        shown.update(reads[:MAX_FINAL_READS])
     explainer = Explainer(recorded)
     operations = [explainer.operation(recorded.by_index[index], violation) for index in shown]
     lines = [transcript.line_of(each, recorded) for each in operations]
@@ -121,6 +133,13 @@ def _steps(checked: CheckedRun, violation: Violation) -> list[Line]:
         Line(term.since, "", f"{term.node} was seen as the primary")
         for term in Promotions.of(recorded).failovers()
         if term.node not in manual
+    ]
+    primaries = Primaries.of(recorded)
+    lines += [
+        Line(role.since, "", f"{node} was seen as a replica, after it had been a primary")
+        for node in primaries.polled_nodes
+        for before, role in pairwise(each for each in primaries.roles_of(node) if each.role)
+        if (before.role, role.role) == ("primary", "replica")
     ]
     if not violation.operations:
         lines.append(Line(violation.end_ns or recorded.ended_at, "", violation.sentence))
@@ -145,12 +164,26 @@ def _description(group: str, name: str) -> str:
 
 
 def _expectation(checked: CheckedRun, violation: Violation, *, by_design: bool) -> Iterator[str]:
-    if definition := CHECKS.get(violation.claim):
-        yield f"The check asks: {definition.question} The expected answer is yes."
+    definition = CHECKS.get(violation.claim)
+    limit = (
+        getattr(checked.record.spec, definition.limit, None)
+        if definition and definition.limit
+        else None
+    )
+    if definition and limit is not None:
+        yield f"The test asked: {definition.question} Its limit was {limit:g} s."
+        yield f"Result: {escape_markdown(checked.results.claims[violation.claim].why)}."
+    elif definition:
+        yield f"The test required the answer yes to this question: {definition.question}"
+    changes = [e for e in causes_of(violation, checked.recorded).events if isinstance(e, Change)]
+    if changes and all(is_ruled_out(violation, each, checked.recorded) for each in changes):
+        yield (
+            f"{changes[0].command} pauses writes until the replica has caught up, so it must lose "
+            "no acknowledged write. No fault interfered with it."
+        )
     yield f"Observed: {escape_markdown(violation.sentence)}."
-    if by_design:
-        yield "This is no bug: the server's design or its settings allow the failure."
     if by_design and checked.results.guarantees:
+        yield "The server guarantees only this:"
         yield "\n".join(f"- {escape_markdown(each)}." for each in checked.results.guarantees)
 
 

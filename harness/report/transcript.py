@@ -101,6 +101,8 @@ def lines_of_marks(marks: Iterable[Mark], recorded: Recorded) -> Iterator[Line]:
         if mark.fault is not None and (fault := faults.get(mark.fault)):
             command, end = fault.details.get("how"), _describe_end(mark.time, mark.end)
             text += (f" with {command}" if command else "") + (end and f"  ({end})")
+        elif mark.end is not None and mark.end - mark.time > 10**6 and not mark.is_election:
+            text += f" by {mark.end / 1e9:.3f} s"  # the fault may not have acted before
         until = "" if mark.until is None else f", until {mark.until / 1e9:.3f} s"
         yield Line(mark.time, "", f"{text}{until}")
 

@@ -33,9 +33,11 @@ REPORTED, EXCUSED, NOT_JUDGED = "reported", "excused", "not judged"
 class Story:
     """A run of `set` with its roles, routes and observations. Times are in ms."""
 
-    def __init__(self, *, is_lost=True, shards=(NODES,), simulated=True, settings=None, **spec):
+    def __init__(
+        self, *, is_lost=True, shards=(NODES,), simulated=True, settings=None, writer="n1", **spec
+    ):
         self.run = set_run(ELEMENTS if is_lost else [*ELEMENTS, 99], **spec)
-        self.run.operation(10_000, "add", [0, 99])
+        self.run.operation(10_000, "add", [0, 99], served_by=writer)
         record = self.run.record
         found = [Shard(name=f"s{n}", slots=(), nodes=s, primary=s[0]) for n, s in enumerate(shards)]
         given = {"appendonly": "no", "save": "", "appendfsync": "everysec", **(settings or {})}
@@ -110,6 +112,10 @@ def planned(how="CLUSTER FAILOVER", demoted_after=100, at=9_990, **options):
     return Story(**options).promote(at, how, demoted_after=demoted_after)
 
 
+def voting(shards=CLUSTER):
+    return planned(shards=shards, settings={"cluster-node-timeout": "500"})
+
+
 def restart(story, at, node="n1"):
     return story.fault("kill", at, at + 100, node=node, was_primary=node == "n1")
 
@@ -166,6 +172,13 @@ LOSSES = {
     "in time under that fault": (lambda: planned().cut(9_000, 14_000, ["n3"], ["n1"]), REPORTED),
     "the old primary was cut off": (lambda: planned().cut(8_000, 9_500), EXCUSED),
     "it was cut off long before": (lambda: planned().cut(8_000, 8_900), REPORTED),
+    "too briefly for an election": (lambda: voting().cut(9_000, 9_249), REPORTED),
+    "just long enough": (lambda: voting().cut(9_000, 9_250), EXCUSED),
+    "cut from no voter": (
+        lambda: voting().cut(8_000, 9_500, ["n3"], CLUSTER[1] + CLUSTER[2]),
+        REPORTED,
+    ),
+    "one shard has no voter": (lambda: voting(shards=[NODES]).cut(8_000, 9_500), REPORTED),
     "FAILOVER has no election": (lambda: planned("FAILOVER").cut(8_000, 9_500), REPORTED),
     "a short delay": (
         lambda: planned().fault("slow", 9_000, 11_000, node="n1", delay_ms=99),
@@ -209,6 +222,23 @@ def test_a_harmless_fault_excuses_nothing(seed):
         story.fault(rng.choice(["rewrite", "resync"]), at, at + 10, node=rng.choice(NODES), ms=1)
         story.fault(rng.choice(["pause", "kill"]), early, early + 500, node="n3")
         assert story.cut(early, early + 500, [rng.choice(NODES)]).outcome() == REPORTED, name
+
+
+@pytest.mark.parametrize(
+    ("how", "writer", "reader", "expected"),
+    [
+        ("CLUSTER FAILOVER", "n2", "n1", EXCUSED),
+        ("CLUSTER FAILOVER", "n1", "n2", REPORTED),
+        ("FAILOVER", "n2", "n1", REPORTED),
+        ("SENTINEL FAILOVER", "n1", "n2", EXCUSED),
+    ],
+)
+def test_a_planned_failover_excuses_a_stale_read_only_at_the_old_primary(
+    how, writer, reader, expected
+):
+    story = Story(is_lost=False, writer=writer).promote(9_990, how)
+    story.run.operation(10_020, "read", [0, None], [0, ELEMENTS], served_by=reader)
+    assert story.outcome() == expected
 
 
 def test_an_expected_loss_names_its_failover():

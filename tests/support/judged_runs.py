@@ -57,9 +57,10 @@ class HandMadeRun:
         process = next(self._processes) if process is None else process
         until = at + 1 if until is None else until
         value = request if reply is None else reply
+        served_by = fields.pop("served_by", "n1")  # unlike `node`, the client did not choose it
         self._operations += [
             Op(0, round(at * MS), "invoke", process, f, request, node=fields.get("node")),
-            Op(0, round(until * MS), type, process, f, value, **{"node": "n1", **fields}),
+            Op(0, round(until * MS), type, process, f, value, **{"node": served_by, **fields}),
         ]
 
     def event(self, at, what, error=None):

@@ -163,8 +163,7 @@ class HuntState(msgspec.Struct, kw_only=True):
         if not self.primary_changes and not self.unjudged:
             return ""
         changes = format_count(self.primary_changes, "change of primary", "changes of primary")
-        runs = format_count(self.unjudged, "run") if self.unjudged else "no run"
-        return f"Judged {changes}; {runs} had a loss that could not be judged."
+        return f"Judged {changes}; {format_count(self.unjudged, 'run')} could not be judged."
 
     @property
     def sweep_summary(self) -> str:

@@ -9,8 +9,17 @@ from msgspec.structs import replace
 
 from harness.account.faults import Faults
 from harness.checkers.findings import Findings
-from harness.checkers.replication.election_rules import BEST_REPLICA, evaluate_elections
-from harness.checkers.replication.failover_promises import FailoverPromises
+from harness.checkers.replication.election_rules import (
+    BEST_REPLICA,
+    NEWER_EPOCH,
+    ONE_VOTE,
+    evaluate_elections,
+)
+from harness.checkers.replication.failover_promises import (
+    ISOLATED_PRIMARY,
+    PLANNED_FAILOVER,
+    FailoverPromises,
+)
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.exemptions import ANOMALY, Excuse, exempt
 from harness.history.global_invariants import GlobalViolation, InvariantsObserved
@@ -20,6 +29,7 @@ from harness.history.sentences import format_count, join_with_and
 from harness.violations import TYPES
 
 OBSERVER_CHECK: Final = "global-invariants"
+RULES: Final = (PLANNED_FAILOVER, ISOLATED_PRIMARY, ONE_VOTE, NEWER_EPOCH, BEST_REPLICA)
 GLOBAL_INVARIANT_BROKEN: Final = TYPES["global-invariant-broken"]
 
 
@@ -50,7 +60,7 @@ class GlobalInvariants:
         results = [*promises.evaluate(), *evaluate_elections(recorded)]
         violations = [each.violation for each in results if each.violation is not None]
         return InvariantsObserved(
-            evaluations=dict(Counter(each.rule for each in results)),
+            evaluations=dict.fromkeys(RULES, 0) | Counter(each.rule for each in results),
             violations=sorted(violations, key=lambda each: each.time),
         )
 

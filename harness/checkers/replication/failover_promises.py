@@ -32,6 +32,7 @@ PAUSING_COMMANDS: Final = (
 )
 PAUSE_NS: Final = 4_500_000_000  # the servers pause writes for 5 s, and roles are polled
 SUSPICION_NS: Final = 1_000_000_000  # an election may follow a fault that has just ended
+RETRANSMISSION_NS: Final = 250_000_000  # a silence outlasts its fault by about this much
 # The servers' timers run every 100 ms, and bytes in flight still arrive. A real machine may stall.
 SIMULATED_MARGIN_NS: Final = 500_000_000
 REAL_MARGIN_NS: Final = 2_000_000_000
@@ -77,23 +78,42 @@ def loses_no_write(change: Change, recorded: Recorded) -> bool:
         or _settings(recorded).get("replica-read-only") == "no"
     ):
         return False
-    deadline = change.earliest + PAUSE_NS
-    demoted = PrimaryChanges.of(recorded).demoted_at(change, change.old)
-    end = max(demoted, change.latest)
-    faults = Faults.of(recorded).possibly_active(
-        change.earliest - SUSPICION_NS, int(min(end, deadline))
-    )
-    if end > deadline:  # without a fault, a correct server is not late
-        return not faults.where(lambda each: disturbs(each, None))
-    on_old = faults.where(lambda each: disturbs(each, change.old))
-    on_new = faults.where(lambda each: disturbs(each, change.new))
-    # A restart, a clock or CLIENT UNPAUSE can end the pause early.
-    if any(
-        not f.facts.keeps_memory or f.facts.has("clock", "holds-writes") for f in (*on_old, *on_new)
+    faults, deadline = Faults.of(recorded), change.earliest + PAUSE_NS
+    end = max(PrimaryChanges.of(recorded).demoted_at(change, change.old), change.latest)
+    until = int(min(end, deadline))
+    recent = faults.possibly_active(change.earliest - SUSPICION_NS, until)
+    if change.command != REPLICATION_FAILOVER and any(
+        _may_cause_election(each, change.old, until, recorded) for each in recent
     ):
         return False
-    # An election may have replaced a silent primary before the request reached it.
-    return change.command == REPLICATION_FAILOVER or not on_old
+    during = faults.possibly_active(change.earliest, until)
+    if end > deadline:  # without a fault, a correct server is not late
+        return not during.where(lambda each: disturbs(each, None))
+    # A restart, a clock or CLIENT UNPAUSE can end the pause early.
+    return not any(
+        not each.facts.keeps_memory or each.facts.has("clock", "holds-writes")
+        for each in during
+        if disturbs(each, change.old) or disturbs(each, change.new)
+    )
+
+
+def _may_cause_election(fault: FaultSpan, old: str | None, until: int, recorded: Recorded) -> bool:
+    """Return whether voters may have replaced a primary because of a fault, by a time."""
+    settings, found = _settings(recorded), recorded.record and recorded.record.found
+    timeout_ms = settings.get("cluster-node-timeout") or settings.get("down-after-milliseconds")
+    silence = min(fault.possibly_until, until) - fault.began + RETRANSMISSION_NS
+    is_brief = silence < int(timeout_ms or 0) * 10**6 and not fault.facts.has("clock")
+    if is_brief or not disturbs(fault, old):
+        return False
+    if "cluster-node-timeout" not in settings or not found:
+        return True
+    # In a cluster, only the primaries of other shards vote.
+    voters = {node for each in found.shards if old not in each.nodes for node in each.nodes}
+    dropped = _dropped_by(fault)
+    cut = dropped.get(old or "", set()) | {node for node in dropped if old in dropped[node]}
+    is_only_partition = fault.facts.has("network-partition") and bool(dropped)
+    is_resharded = Faults.of(recorded).tagged("reshards").possibly_active(0, until)
+    return bool(is_resharded or (voters & cut if is_only_partition else voters))
 
 
 def _settings(recorded: Recorded) -> Mapping[str, str]:

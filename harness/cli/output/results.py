@@ -512,6 +512,7 @@ def _json_summary(
     return {
         "test": record.spec.directory_name,
         "seed": record.spec.seed,
+        "server": record.target.version,
         "verdict": VERDICT_NAMES[results.valid],
         "principal": msgspec.to_builtins(results.principal),
         "outcome": summary.outcome,
