@@ -37,6 +37,7 @@ class Role(NamedTuple):
         role: `primary`, `replica`, or None while the node did not reply.
         history: A prefix of its replication id; empty if it has none.
         until: OPEN for the last interval of a node.
+        epoch: Its configuration epoch, in a cluster or as the primary of Sentinels.
     """
 
     node: str
@@ -44,6 +45,7 @@ class Role(NamedTuple):
     history: str
     since: int
     until: int
+    epoch: int = 0
 
 
 class Failover(NamedTuple):
@@ -89,7 +91,7 @@ class Primaries:
         reports.sort(key=lambda each: each.since)
         ends = _ends([(each.node, each.since) for each in reports])
         self.roles = [
-            Role(each.node, each.role, each.history, each.since, until)
+            Role(each.node, each.role, each.history, each.since, until, each.epoch)
             for each, until in zip(reports, ends, strict=True)
         ]
         self.terms: dict[str, list[tuple[int, str]]] = {}

@@ -1191,7 +1191,7 @@ NAMES: Final = {
     "harness.hunt.shrink_trials:Part": "harness.campaigns.shrinking.candidates:Candidate",
     "harness.hunt.shrink_trials:Ranked": "harness.campaigns.shrinking.candidates:OperationRanking",
     "harness.hunt.shrink_trials:Trials": "harness.campaigns.shrinking.candidates:CandidateRunner",
-    "harness.hunt.shrink_trials:proving": "harness.campaigns.shrinking.candidates:unexpected_violations",
+    "harness.hunt.shrink_trials:proving": "harness.campaigns.unexpected:unexpected_violations",
     "harness.hunt.shrink_trials:ranked": "harness.campaigns.shrinking.candidates:rank",
     "harness.hunt.shrink_trials:repeatable": "harness.campaigns.shrinking.candidates:check_simulated",
     "harness.inputs.addresses:Given": "harness.inputs.addresses:ParsedAddresses",

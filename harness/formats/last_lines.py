@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from harness.formats import FORMATS, Format, field_names, tables
+from harness.formats import FORMATS, Format, field_names
 from harness.formats.lazy_history import map_or_read
 from harness.formats.text import HEAD_BYTES, check_line_lengths
 
@@ -106,6 +106,8 @@ class _UnterminatedFile:
 
     def row_truncation(self) -> Truncation | None:
         """Examine a row of a table."""
+        from harness.formats import tables  # other formats do not pay for this import
+
         head = self._data[: min(self._begin, HEAD_BYTES)].decode(errors="replace")
         header = tables.find_header(head)
         cells = next(csv.reader([self._line], delimiter=header.delimiter))

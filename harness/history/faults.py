@@ -47,6 +47,8 @@ Tag = Literal[
     # imply this.
     "stops-or-blocks",
     "drops-silently",  # connections die, and a client finds out only through a timeout
+    # The fault only delays traffic, by the `delay_ms` of its start event, or delays replication.
+    "only-delays",
     "forges-replies",  # a proxy may reply with an error on behalf of a healthy server
     # --- disks and clocks
     "cuts-power",  # discards the unsynced writes of the `nodes` that the start event names

@@ -143,6 +143,7 @@ class SlowLinks(LinkFault):
     traffic between nodes, only client links are delayed, and the history records that."""
 
     name = "slow"
+    tags = frozenset({"lasting", "only-delays"})
     traits = replace(LINK_FAULT_TRAITS, widens=True)
     requires = (ANY_LINKS,)
     parameters = {

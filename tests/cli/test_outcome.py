@@ -74,7 +74,7 @@ def cases():
 
 def stated_code(line):
     """Return the exit code that a reader infers from the start of an output."""
-    lead = re.match(r"(valid|invalid|unknown)(, (and|but) .*?)?(  |: |$)", line)
+    lead = re.match(r"(valid|invalid|unknown)((, | \()(and|but) .*?)?(  |: |$)", line)
     if not lead[2]:
         return {"valid": 0, "invalid": 1, "unknown": 2}[lead[1]]
     if re.search("passes|gate passed", lead[2]):

@@ -262,7 +262,7 @@ def test_the_database_of_a_pytest_fixture(tmp_path):
 
 
 @pytest.mark.system
-def test_a_replay_takes_the_password_again(tmp_path):
+def test_a_replay_needs_no_password(tmp_path):
     login = {"HARNESS_PASSWORD": f"{CANARY}Login"}
     test = [
         "--target",
@@ -277,7 +277,7 @@ def test_a_replay_takes_the_password_again(tmp_path):
         "100",
     ]
     assert harness(tmp_path, "run", *test, **login).returncode == 0
-    assert "set HARNESS_PASSWORD" in harness(tmp_path, "replay", "results/latest").stderr
+    assert harness(tmp_path, "replay", "results/latest").returncode == 0
     assert harness(tmp_path, "replay", "results/latest", **login).returncode == 0
     assert files_with_a_secret(tmp_path) == []
 

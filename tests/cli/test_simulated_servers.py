@@ -118,13 +118,12 @@ class TestVerifyingReplay:
             hashes.append(latest(tmp_path).read_hashes())
         assert hashes[0] == hashes[1]
 
-    def test_a_replay_notes_a_changed_configuration(self, command, tmp_path):
+    def test_a_replay_uses_the_stored_configuration(self, command, tmp_path):
         (tmp_path / "my.conf").write_text("repl-diskless-sync-delay 0\n")
         command(f"{VALID} --config my.conf")
         (tmp_path / "my.conf").write_text("repl-diskless-sync-delay 0\nhz 50\n")
         code, out, _ = command("replay results/latest")
-        assert code == 1
-        assert "the configuration files have changed" in out
+        assert (code, out.split()[0]) == (0, "identical")
 
     @pytest.fixture
     def other_seed(self, monkeypatch):

@@ -128,7 +128,8 @@ def test_failures_are_shown_in_full_and_passed_checks_are_counted(invalid: Run) 
     assert "[copies]" not in join_lines(lines)
     assert f"again     {record.command}" in lines
     assert f"report    {invalid.report}" in lines
-    assert all(len(line) <= 80 for line in lines if not line.startswith(("again", "rep")))
+    copyable = ("again", "rep", "harness shrink")
+    assert all(len(line) <= 80 for line in lines if not line.lstrip().startswith(copyable))
 
 
 @pytest.mark.system

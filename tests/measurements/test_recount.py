@@ -20,12 +20,18 @@ def run_on(target, workload, folder, *faults, **options):
     return simulate(folder, *faults, target=target, workload=workload, **options)
 
 
+def cases():
+    """CI has each target and each workload once."""
+    workloads = {"memorydb": "register", "sentinel": "replica-reads", "cluster": "set"}
+    for target, in_ci in workloads.items():
+        for workload in workloads.values():
+            marks = [] if target == "memorydb" else [REAL]
+            marks += [] if workload == in_ci else [pytest.mark.soak]
+            yield pytest.param(target, workload, marks=marks)
+
+
 @pytest.mark.parametrize("seed", seeds(1, nightly=5))
-@pytest.mark.parametrize("workload", ["register", "set", "replica-reads"])
-@pytest.mark.parametrize(
-    "target",
-    ["memorydb", pytest.param("sentinel", marks=REAL), pytest.param("cluster", marks=REAL)],
-)
+@pytest.mark.parametrize(("target", "workload"), [*cases()])
 def test_the_figures_agree_with_a_recount(target, workload, seed, tmp_path):
     faults = [fault("partition-primary", 1, 6), fault("partition-primary", 8, 11)]
     run = run_on(target, workload, tmp_path, *faults, seed=seed)

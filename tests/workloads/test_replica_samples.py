@@ -113,7 +113,8 @@ def test_a_lagging_replica_is_measured(tmp_path: Path) -> None:
     fields = {"workload": "register", "seed": 1, "time_limit_s": 4, "rate": 200}
     results = simulate(tmp_path, cut_off, target="redis-model", **fields).results
     assert results.valid is True, results.why
-    assert not any(results.claims[name].judged for name in CHECKS)  # the target promises nothing
+    # The target promises nothing about lag, but no target may invent a value.
+    assert {name for name in CHECKS if results.claims[name].judged} == {"node-values"}
     lag = results.claims["staleness"].evidence
     assert 1500 < lag["n2"]["lag_ms"]["max"] < 3000
     assert lag["n3"]["lag_ms"]["max"] < 100

@@ -7,8 +7,7 @@ because importing all of them takes longer than checking most files.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -22,6 +21,7 @@ from harness.checkers.history_files.loading import HistoryFileOptions, HistoryUn
 from harness.checkers.history_files.named_models import (
     MODEL_ERRORS,
 )
+from harness.checkers.history_files.result import FileCheckResult as FileCheckResult
 from harness.checkers.model_names import (
     ALL_MODELS,
     CONVERGENT_MODELS,
@@ -53,25 +53,6 @@ __all__ = [
 
 MAX_ALTERNATIVES: Final = 12  # other interpretations of a file to try; each costs a full check
 _WITHOUT_TRANSACTIONS: Final = ("register", "cas-register", "list", "text")
-
-
-@dataclass(frozen=True)
-class FileCheckResult:
-    """The result of checking a history file.
-
-    Attributes:
-        recorded: The history.
-        warnings: The warnings from reading the file.
-        operations: The number of operations; None if the history could not be read within the
-            budget.
-        subject: The checked file, with its options.
-    """
-
-    recorded: Recorded
-    verdict: Verdict
-    warnings: Sequence[str]
-    operations: int | None = None
-    subject: HistoryUnderCheck | None = None
 
 
 def check_file(path: Path, how: HistoryFileOptions) -> FileCheckResult:

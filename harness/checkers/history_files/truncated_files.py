@@ -9,21 +9,19 @@ from __future__ import annotations
 import dataclasses
 import re
 from collections.abc import Callable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec.structs import replace
 
 from harness.checkers.history_files.loading import HistoryUnderCheck
+from harness.checkers.history_files.result import FileCheckResult
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.errors import UsageError
 from harness.formats.last_lines import LastLine, Truncation
 from harness.history.operations import Pair
 from harness.history.reasons import Reason
 
-if TYPE_CHECKING:
-    from harness.checkers.history_files.check import FileCheckResult
-
-Check = Callable[[HistoryUnderCheck], "FileCheckResult"]
+Check = Callable[[HistoryUnderCheck], FileCheckResult]
 
 
 def check(subject: HistoryUnderCheck, lines: Sequence[LastLine], run: Check) -> FileCheckResult:

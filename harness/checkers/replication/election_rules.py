@@ -10,10 +10,10 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from harness.account.faults import Faults
+from harness.account.primaries import Primaries
 from harness.account.primary_changes import PrimaryChanges
 from harness.checkers.replication.failover_promises import Evaluation, disturbs
 from harness.checkers.scope import BUS_LINK_SUFFIX
-from harness.history.events import RolesSeen
 from harness.history.fault_timeline import FaultSpan
 from harness.history.global_invariants import (
     ConfigurationSeen,
@@ -64,7 +64,7 @@ def _may_erase_configuration(fault: FaultSpan, process: str) -> bool:
 
 
 def _start_of_epoch(epoch: int, recorded: Recorded) -> int:
-    roles = (role for event in recorded.events.of(RolesSeen) for role in event.what.changes)
+    roles = Primaries.of(recorded).roles
     return min((each.since for each in roles if each.epoch >= epoch), default=recorded.ended_at)
 
 

@@ -38,8 +38,6 @@ SIMULATED_MARGIN_NS: Final = 500_000_000
 REAL_MARGIN_NS: Final = 2_000_000_000
 LAG_ROUNDING_S: Final = 2  # a replica's lag is counted in whole seconds, once a second
 MAX_HARMLESS_DELAY_MS: Final = 100
-# These faults stop no process, and leave the links alone on which servers detect failures.
-_BACKGROUND_WORK: Final = ("rewrite", "resync", "cut-replication", "defragment")
 
 
 class Evaluation(NamedTuple):
@@ -51,9 +49,10 @@ class Evaluation(NamedTuple):
 
 def disturbs(fault: FaultSpan, node: str | None) -> bool:
     """Return whether a fault can stop or silence a process; any process if `node` is None."""
-    delay_ms = fault.details.get("delay_ms") if fault.facts.built_in == "slow" else None
-    is_short_delay = isinstance(delay_ms, int | float) and delay_ms < MAX_HARMLESS_DELAY_MS
-    if is_short_delay or fault.facts.built_in in _BACKGROUND_WORK or fault.facts.moves_primary:
+    is_harmless = fault.facts.has("only-delays") and (
+        fault.details.get("delay_ms", 0) < MAX_HARMLESS_DELAY_MS
+    )
+    if is_harmless or fault.facts.moves_primary:
         return False
     blocked = _dropped_by(fault)
     named = fault.victims.union(*({each, *cut} for each, cut in blocked.items() if cut))

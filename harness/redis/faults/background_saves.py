@@ -69,7 +69,7 @@ class Rewrite(Definition):
     """Make a node slowly rewrite its append-only file (BGREWRITEAOF) while other faults occur."""
 
     name = "rewrite"
-    tags = frozenset({"momentary"})
+    tags = frozenset({"momentary", "only-delays"})
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"processes"}), in_all=False, widens=True)
     requires = (STARTS, ADMIN_COMMANDS)
     parameters = {"victim": ANY_NODE, "ms": DURATION_PARAMETER}
@@ -100,7 +100,7 @@ class Resync(Definition):
     servers' configuration determines whether it is disk-based, diskless or dual-channel."""
 
     name = "resync"
-    tags = frozenset({"momentary"})
+    tags = frozenset({"momentary", "only-delays"})
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}), in_all=False, widens=True)
     requires = (STARTS, ADMIN_COMMANDS, REPLICAS)
     parameters = {"victim": PRIMARY, "ms": DURATION_PARAMETER}

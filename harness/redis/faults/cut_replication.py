@@ -47,7 +47,7 @@ class CutReplication(Definition):
 
     name = "cut-replication"
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}), in_all=False)
-    tags = frozenset({"lasting"})
+    tags = frozenset({"lasting", "only-delays"})
     requires = (
         STARTS,
         Requirement("an environment with a proxy between the nodes", _check_proxies_nodes),
