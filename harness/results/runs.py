@@ -33,6 +33,7 @@ from harness.history.record import Hashes, Results, RunRecord
 from harness.inputs.files import to_utf8
 from harness.inputs.stored_secrets import require_variables
 from harness.printing import display_path
+from harness.spec import Spec
 
 T = TypeVar("T")
 # The inputs that a minimized run has in its folder, by their fields of `Spec`.
@@ -95,15 +96,17 @@ class Run:
         record = self._read_stored_record()
         if not record.environment.simulated:  # a simulation has its own password
             require_variables(record.password_variables)
-        return msgspec.structs.replace(record, spec=record.spec.with_secrets())
+        return msgspec.structs.replace(record, spec=self._located(record).with_secrets())
 
     def command_to_repeat(self, record: RunRecord) -> str:
         """Return the command that repeats the run from the current directory."""
-        if not record.minimized:
-            return record.command
-        names = {field: getattr(record.spec, field) for field in OWN_FILES}
+        return self._located(record).command() if record.minimized else record.command
+
+    def _located(self, record: RunRecord) -> Spec:
+        """Return a spec in which the files of a minimized run have their present paths."""
+        names = {field: getattr(record.spec, field) for field in OWN_FILES if record.minimized}
         paths = {field: display_path(self.path / name) for field, name in names.items() if name}
-        return msgspec.structs.replace(record.spec, **paths).command()
+        return msgspec.structs.replace(record.spec, **paths)
 
     def _read_stored_record(self) -> RunRecord:
         data = self._read_json(self.test, dict[str, Any], "does not describe a run")

@@ -87,9 +87,9 @@ def test_a_real_run_is_reduced_and_its_command_reproduces_it(tmp_path, monkeypat
     )
     assert run_command(["shrink", str(run.path), "--results", str(tmp_path)]) == 0
     assert "reproduced in 1 of 1 fresh trial" in " ".join(capsys.readouterr().out.split())
-    record = Run(tmp_path / "latest").read_record()
+    record = Run(tmp_path / "latest").read_record_to_repeat()
     assert len(record.operations) == 1
-    assert record.spec.plan in shlex.split(record.command)
+    assert "plan.json" in shlex.split(record.command)
     again = run_one(record.spec, tmp_path / "again")
     assert (again.verdict, again.faults) == (False, ["kill"])
     assert "GEOADD" in again.unused_commands

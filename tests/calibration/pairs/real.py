@@ -11,7 +11,7 @@ from harness.redis.differential import scratch_rounds, triage
 from harness.redis.differential.actions import Action, action
 from harness.redis.differential.rounds import RoundPlan
 from tests.calibration.pairs.variant import fails
-from tests.conftest import ROOT
+from tests.conftest import ROOT, require_server_binary
 from tests.support.managed.service import Failover, managed_service
 from tests.support.scripted_runs import fault
 
@@ -48,7 +48,8 @@ def restart_without_persistence(variant):
 @fails("judged-keys")
 def application_erases_the_evidence(variant):
     restart = fault("kill", 4, 4.1, victim="primary")  # leaves a busy disk time for SAVE
-    return application(variant, "flush_after_restart", restart)
+    binary = str(require_server_binary("redis-6.2"))  # its INFO does not count snapshots
+    return application(variant, "flush_after_restart", restart, binary=binary)
 
 
 @fails("error-replies")
