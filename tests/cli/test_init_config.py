@@ -216,7 +216,7 @@ REMEDIES = {
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize(
     ("faults", "variants"),
-    [(["partition"], ["WAIT 1", "WAIT 2"]), soak(FAULTS, VARIANTS)],
+    [(["partition"], ["WAIT 1", "WAIT 2", "MemoryDB"]), soak(FAULTS, VARIANTS)],
     ids=["sample", "whole"],
 )
 def test_the_table_shows_which_remedy_prevents_which_loss(faults, variants):
