@@ -42,7 +42,7 @@ test-simulated: $(VENV)/installed-test
 # builds, whose use of the CPUs and the disk delays a server's replies past the clients' timeouts.
 test-real: STAGE := real and not (build or soak)
 test-real: $(VENV)/installed-test
-	$(PYTEST) --numprocesses=$$((3 * $(CPUS))) -m '$(STAGE)' $(STAGE_FILES)
+	$(PYTEST) --numprocesses=$$((4 * $(CPUS))) -m '$(STAGE)' $(STAGE_FILES)
 
 # Continues the current round of nightly cases; see tests/support/nightly.py.
 FOR := 30m

@@ -182,7 +182,7 @@ def test_the_regression_test_of_a_servers_bug_passes_on_a_server_without_it(caps
     assert "was promoted with CLUSTER FAILOVER" in (moved / "reproduction.md").read_text()
     assert_each_step_cites(failure, moved, capsys)
     run_command(["replay", str(moved), "--binary", str(valkey)])
-    assert capsys.readouterr().out.startswith("different  no longer fails")
+    assert "\ndifferent  no longer fails" in capsys.readouterr().out
     binary = f"binary={json.dumps(str(valkey))}"
     assert "1 passed" in run_regression_test(moved, f'binary="{redis.name}"', binary)
 

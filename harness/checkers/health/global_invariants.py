@@ -47,7 +47,7 @@ class GlobalInvariants:
             return self._check_observed(reports[-1].what, recorded)
         observed = self._evaluate_failovers(recorded)
         if not any(observed.evaluations.values()):
-            why = "no failover or partition occurred to which a rule applies"
+            why = "not tested: no rule applied to the events of this run"
             evidence = {"evaluations": observed.evaluations}
             return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
         verdict = self._check_observed(observed, recorded)
