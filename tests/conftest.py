@@ -46,6 +46,7 @@ pytest_plugins = (
     "tests.support.nightly_only",
     "tests.support.protocol_cache",
     "tests.support.skip_summary",
+    "tests.support.temporary_folder",
     "tests.support.tiers",
 )
 # The sample application's own tests need the server that `harness run --application` provides.
@@ -118,10 +119,13 @@ def no_variable_is_set() -> Iterator[None]:
 # Tests run in parallel, except within a group. A group shares either machine-wide state, such as
 # the firewall and network namespaces, or an expensive fixture.
 MACHINE = "machine"
+# The Docker engine has its own network namespace. In the group MACHINE, its tests would make that
+# group the longest part of CI.
+DOCKER = "docker"
 XDIST_GROUP_BY_FIXTURE = {
     "namespaces": MACHINE,
-    "running_engine": MACHINE,
     "ssh": MACHINE,
+    "running_engine": DOCKER,
     "built": "built",
     "browser": "browser",
     "running_kubernetes": "kubernetes",
@@ -135,8 +139,12 @@ NEEDS_LOCKSTEP_LIBRARY = pytest.mark.skipif(
 @pytest.hookimpl(tryfirst=True)  # before -m selects tests, and before xdist reads the groups
 def pytest_collection_modifyitems(items: Sequence[pytest.Item]) -> None:
     for item in items:
-        for fixture in XDIST_GROUP_BY_FIXTURE.keys() & set(getattr(item, "fixturenames", ())):
-            item.add_marker(pytest.mark.xdist_group(XDIST_GROUP_BY_FIXTURE[fixture]))
+        for fixture, group in XDIST_GROUP_BY_FIXTURE.items():
+            if fixture not in getattr(item, "fixturenames", ()):
+                continue
+            # xdist would run a test with two groups in a third group, concurrently with both.
+            if not item.get_closest_marker("xdist_group"):
+                item.add_marker(pytest.mark.xdist_group(group))
             item.add_marker("build" if fixture == "built" else "real")
         if item.get_closest_marker("simulated_servers"):
             item.add_marker("system")

@@ -134,3 +134,11 @@ def test_guard_survives_terminal_signals(tmp_path: Path, process: subprocess.Pop
     process.stdin.close()
     process.wait(10)
     assert (tmp_path / "a").exists()
+
+
+def test_tests_do_not_see_the_journals_of_the_machine(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.undo()  # the fixture `own_journals`
+    in_child = "from harness.environments.guard import journal_directory as d; print(d())"
+    printed = subprocess.check_output([sys.executable, "-c", in_child], text=True)
+    assert Path(printed.strip()) == guard.journal_directory()
+    assert guard.journal_directory().parent.name.startswith("harness-tests-")

@@ -20,7 +20,8 @@ from pathlib import Path
 from tests.support.conditions import wait_until
 from tests.support.daemon import Daemon, missing_tool_message
 
-NAMESPACE = f"dockertest{os.getpid()}"  # the pid keeps concurrent test runs apart
+ENGINE_PREFIX = "dockertest"
+NAMESPACE = f"{ENGINE_PREFIX}{os.getpid()}"  # the pid keeps concurrent test runs apart
 POOL, BRIDGE = "10.214.0.0/16", "10.215.0.1/24"
 
 REQUIRED_TOOLS = {

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from harness.environments.guard import journal_directory
+from tests.support.dockerd import ENGINE_PREFIX
 
 GUARD_MODULE = journal_directory.__module__
 
@@ -32,13 +33,11 @@ def snapshot(
     """
     processes = _find_harness_processes(namespaces)
     state: dict[str, object] = {
-        "rules": _command_output("nft", "list", "ruleset"),
         "journals": [text for text in _read_journals() if any(str(f) in text for f in folders)],
         "processes": sorted(text for text in processes.values() if GUARD_MODULE not in text),
         "guards": {pid for pid, text in processes.items() if GUARD_MODULE in text},
         "files": [text for text in _list_paths(folders) if "/data" in text],
         "var tmp": sorted(p.name for p in Path("/var/tmp").glob("harness-run-*")),
-        "uploads": sorted(p.name for p in Path(tempfile.gettempdir()).glob("tmp*.tar*")),
     }
     for name in namespaces:
         state[f"rules of {name}"] = _command_output(
@@ -46,8 +45,12 @@ def snapshot(
         )
         state[f"routing of {name}"] = _command_output("ip", "-n", name, "rule")
         state[f"queues of {name}"] = _command_output("tc", "-n", name, "qdisc")
-    if client is None:  # with Docker, the namespaces and devices belong to the engine
-        state["namespaces"] = sorted(_command_output("ip", "netns", "list").split("\n"))
+    # With Docker, the harness runs in the engine's namespace, while other tests use the machine's.
+    if client is None:
+        state["rules"] = _command_output("nft", "list", "ruleset")
+        state["uploads"] = sorted(p.name for p in Path(tempfile.gettempdir()).glob("tmp*.tar*"))
+        listed = _command_output("ip", "netns", "list").split("\n")
+        state["namespaces"] = sorted(name for name in listed if not name.startswith(ENGINE_PREFIX))
         links = _command_output("ip", "-o", "link").splitlines()
         state["devices"] = sorted(line.split(":")[1].split("@")[0] for line in links)
     else:

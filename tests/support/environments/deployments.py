@@ -8,13 +8,14 @@ from functools import partial
 
 import pytest
 
-from tests.conftest import MACHINE
+from tests.conftest import DOCKER, MACHINE
 from tests.support.environments.compose import start_preloaded_project
 from tests.support.environments.ssh_services import hosts_snapshot, settled_snapshot
 from tests.support.kubernetes.cluster import IMAGE
 from tests.support.leftovers import snapshot
 
 KUBERNETES = "kubernetes"
+GROUPS = {KUBERNETES: KUBERNETES, "docker": DOCKER, "docker-attached": DOCKER}
 
 
 @dataclass
@@ -24,7 +25,7 @@ class Deployment:
     Attributes:
         options: The command-line options that select the environment.
         observe: Returns a snapshot of the resources that a run must restore. None outside the
-            group `machine`, where other tests change these resources concurrently.
+            groups `machine` and `docker`, where other tests change these resources concurrently.
         prefix: A command that wraps the harness, e.g. to enter a network namespace.
         env: Additional environment variables.
     """
@@ -43,7 +44,7 @@ def case(environment: str, *values: object, soak: bool = False, **options):
     """
     marks = [pytest.mark.system if environment == "simulated" else pytest.mark.real]
     if environment not in ("simulated", "local", "external"):
-        marks.append(pytest.mark.xdist_group(KUBERNETES if environment == KUBERNETES else MACHINE))
+        marks.append(pytest.mark.xdist_group(GROUPS.get(environment, MACHINE)))
     if soak:
         marks.append(pytest.mark.soak)
     return pytest.param(environment, *values, marks=marks, **options)
