@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Sequence
+from functools import partial
 from typing import Any, Generic, TypeVar
 
 import redis.exceptions as rx
@@ -15,6 +16,7 @@ from harness.errors import EnvironmentFailed, LoginRefused, NotExecuted
 from harness.redis.client import ConnectFailed, Credentials, RedisConnection, WrongReply, replies
 from harness.redis.client.parsers import rejection_text
 from harness.redis.info import parse_info_fields
+from targets.polling_connections import PollingConnections
 
 POLL_S = 0.02
 # Real servers can take many seconds to converge, and each poll costs CPU time on both sides.
@@ -25,7 +27,8 @@ T = TypeVar("T")
 class ControlPath:
     """Sends administrative commands to nodes, bypassing network faults.
 
-    Each query opens a new connection. With `keep`, one connection per node is reused instead.
+    Each query opens a new connection, except for the polls of simulated servers. With `keep`, one
+    connection per node is reused for all queries.
     Opening a TLS connection takes several round trips, so it may use `tls_timeout_s`.
 
     Attributes:
@@ -53,6 +56,7 @@ class ControlPath:
         self._open_s = tls_timeout_s if credentials.tls else 0
         self.sent: Counter[tuple[str, bytes]] = Counter()
         self._connections: dict[str, RedisConnection] = {}
+        self._polling = PollingConnections(env)
         self._last_errors: dict[str, str] = {}  # Each node's latest error, until a query succeeds.
 
     def connection_to(self, node: str, timeout_s: float = 2.0) -> RedisConnection:
@@ -74,25 +78,15 @@ class ControlPath:
         self, node: str, *commands: Sequence[Any], timeout_s: float = 2.0
     ) -> list[Any]:
         """Pipeline commands to a node. Raises `EnvironmentFailed` on a timeout or error reply."""
-        # Removed while in use, so that concurrent queries never share a connection.
-        connection = self._connections.pop(node, None)
         try:
-            if connection is None or not connection.is_open:
-                connection = self.connection_to(node, max(timeout_s, self._open_s))
-                # A slow handshake or renewal of the password must not look like a dead node.
-                if self._open_s or self._credentials.command:
-                    await connection.open()
-            async with asyncio.timeout(timeout_s):
-                if not connection.is_open:
-                    await connection.open()
-                for name, *_ in commands:
-                    self.sent[node, str(name).encode()] += 1
-                received = await connection.calls(*commands)
-                if error := next((r for r in received if isinstance(r, Exception)), None):
-                    raise error
+            if self._polling.accepts(commands):
+                connect = partial(self.connection_to, node, timeout_s)
+                self._count(node, commands)
+                received = await self._polling.poll(node, connect, commands, timeout_s)
+                _raise_error_reply(received)
+            else:
+                received = await self._send(node, commands, timeout_s)
         except (ConnectFailed, rx.RedisError, OSError, TimeoutError) as e:
-            if connection is not None:
-                await connection.close()
             cause = e.__cause__ if isinstance(e, ConnectFailed) else e
             if isinstance(cause, rx.AuthenticationError):
                 raise LoginRefused.from_error(node, cause) from e
@@ -104,6 +98,33 @@ class ControlPath:
             error_type = NotExecuted if not_executed else EnvironmentFailed
             raise error_type(f"{node} did not answer {commands[0][0]}: {why}") from e
         self._last_errors.pop(node, None)
+        return received
+
+    def _count(self, node: str, commands: Sequence[Sequence[Any]]) -> None:
+        for name, *_ in commands:
+            self.sent[node, str(name).encode()] += 1
+
+    async def _send(
+        self, node: str, commands: Sequence[Sequence[Any]], timeout_s: float
+    ) -> list[Any]:
+        # Removed while in use, so that concurrent queries never share a connection.
+        connection = self._connections.pop(node, None)
+        try:
+            if connection is None or not connection.is_open:
+                connection = self.connection_to(node, max(timeout_s, self._open_s))
+                # A slow handshake or renewal of the password must not look like a dead node.
+                if self._open_s or self._credentials.command:
+                    await connection.open()
+            async with asyncio.timeout(timeout_s):
+                if not connection.is_open:
+                    await connection.open()
+                self._count(node, commands)
+                received = await connection.calls(*commands)
+                _raise_error_reply(received)
+        except (ConnectFailed, rx.RedisError, OSError, TimeoutError):
+            if connection is not None:
+                await connection.close()
+            raise
         unused: RedisConnection | None = connection
         if self._keep:
             unused, self._connections[node] = self._connections.get(node), connection
@@ -232,6 +253,12 @@ class ControlPath:
         connections, self._connections = self._connections, {}  # queries may run meanwhile
         for connection in connections.values():
             await connection.close()
+        await self._polling.close()
+
+
+def _raise_error_reply(received: Sequence[Any]) -> None:
+    if error := next((each for each in received if isinstance(each, Exception)), None):
+        raise error
 
 
 class PolledValue(Generic[T]):

@@ -15,6 +15,7 @@ from harness.account.primaries import Primaries, Role
 from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS, Promotions
 from harness.history.events import LagSeen
 from harness.history.fault_timeline import FaultSpan
+from harness.history.global_invariants import ReplicationObserved
 from harness.history.recorded import Recorded
 
 # The longest time between two polls of the lag, of which an unchanged one is not recorded.
@@ -205,6 +206,18 @@ class PrimaryChanges:
             max(since, min(until, change.earliest) - gap)
             for since, until, lag in samples
             if lag == 0 and since < change.earliest
+        ]
+        # A replica behind a slow link is never seen without lag, but its offset shows what it had.
+        promotions = (
+            seen
+            for each in self._recorded.events.of(ReplicationObserved)
+            for seen in each.what.promotions
+        )
+        times += [
+            min(each.complete_until, change.earliest)
+            for each in promotions
+            if each.followed and (each.followed, each.promoted.node) == (change.old, change.new)
+            if change.earliest <= each.time <= change.latest + gap
         ]
         time = max(times, default=-1)
         # A replica that followed another history in the meantime has replaced its data.

@@ -102,7 +102,7 @@ class SimulatedMachines:
         if "latency" in options.own:
             latency_ns, spread_ns = _parse_latency_ns(options.own["latency"])
         if "jitter" in options.own:
-            jitter_ns = _parse_delay_ns("jitter", options.own["jitter"])
+            jitter_ns = parse_delay_ns("jitter", options.own["jitter"])
         if options.own.keys() & {"latency", "jitter"}:
             _require_tolerable(latency_ns + spread_ns + jitter_ns)
         self.delays = Delays(
@@ -211,8 +211,8 @@ class SimulatedMachines:
 def _parse_latency_ns(text: str) -> tuple[int, int]:
     """Return the start and the width of a range of delays, or of one delay. Raises `UsageError`."""
     first, is_range, last = text.partition("..")
-    low_ns = _parse_delay_ns("latency", first)
-    high_ns = _parse_delay_ns("latency", last) if is_range else low_ns
+    low_ns = parse_delay_ns("latency", first)
+    high_ns = parse_delay_ns("latency", last) if is_range else low_ns
     if high_ns < low_ns:
         raise UsageError(
             f"--env-option latency={text}: put the shorter delay first, as in 1ms..20ms"
@@ -220,7 +220,7 @@ def _parse_latency_ns(text: str) -> tuple[int, int]:
     return low_ns, high_ns - low_ns
 
 
-def _parse_delay_ns(name: str, text: str) -> int:
+def parse_delay_ns(name: str, text: str) -> int:
     """Return the value of an --env-option that is a delay. Raises `UsageError`."""
     return round(parse_duration_s(text, f"--env-option {name}", bare="ms") * NANOS)
 

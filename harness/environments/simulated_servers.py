@@ -11,14 +11,18 @@ import os
 import shutil
 import signal
 from collections.abc import Coroutine, Sequence
+from itertools import permutations
 from pathlib import Path
 from typing import Any, Final, NoReturn
+
+from msgspec.structs import replace
 
 from harness.environments.nodes import CLIENT, port_number
 from harness.environments.processes import count_lines, tail
 from harness.environments.protocol import EnvironmentOptions, Exit, LostPower, ProcessSpec
 from harness.environments.simulated_disks import SimulatedDisks
-from harness.environments.simulated_machines import SimulatedLinks, SimulatedMachines
+from harness.environments.simulated_machines import SimulatedMachines
+from harness.environments.simulated_server_links import TIMING_OPTIONS, ServerLinks, parse_timings
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.observations import LongComputation
 from harness.history.record import EnvironmentInfo, SimulatedBinaries
@@ -35,7 +39,6 @@ from harness.simulation.lockstep.server import SimulatedServer
 from harness.simulation.process import Process
 from harness.simulation.sandbox import outside_sandbox
 from harness.simulation.transport import Transport
-from harness.simulation.world import World
 from harness.spec import SimulatorConfig
 
 # A seed's network is that of one data center: from one rack to neighbouring availability zones.
@@ -44,38 +47,6 @@ JITTER_FACTORS: Final = (0.5, 1, 2, 4)
 PORTS_PER_PROCESS: Final = 100  # the distance between the ports of processes on one machine
 # A shorter computation is not recorded, because no timeout of a run is that short.
 MIN_LONG_COMPUTATION_NS: Final = 50_000_000
-
-
-class ServerLinks(SimulatedLinks):
-    """Links that can also close a connection at a byte; see `CanCloseAtByte`."""
-
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
-        # By server and client: the bytes that may still pass; 0 once the limit has been reached.
-        self._limits: dict[tuple[str, str], int] = {}
-
-    async def close_after(self, limits: Sequence[tuple[str, str, int]]) -> int:
-        reached = 0
-        for server, client, count in limits:
-            reached += self._limits.pop((server, client), None) == 0
-            if count:
-                self._limits[server, client] = count
-        return reached
-
-    def send(self, transport: Transport, data: bytes) -> None:
-        """Write a server's data, or only the part before a limit."""
-        end = transport.end
-        pair = (end.link.source, end.link.sink)
-        remaining = self._limits.get(pair)
-        is_accepted = end.number % 2 == 1
-        if not remaining or not is_accepted or end.gone:
-            transport.write(data)
-            return
-        transport.write(data[:remaining])
-        self._limits[pair] = max(0, remaining - len(data))
-        if len(data) >= remaining:
-            end.send("fin")
-            end.fail(ConnectionResetError())
 
 
 class SimulatedServers(SimulatedMachines, SimulatedDisks):
@@ -87,7 +58,7 @@ class SimulatedServers(SimulatedMachines, SimulatedDisks):
     """
 
     runs_models = False
-    options = {**SimulatedMachines.options, **SimulatedDisks.options}
+    options = {**SimulatedMachines.options, **TIMING_OPTIONS, **SimulatedDisks.options}
 
     def __init__(self, options: EnvironmentOptions) -> None:
         library_path()
@@ -96,7 +67,12 @@ class SimulatedServers(SimulatedMachines, SimulatedDisks):
         self.first_specs = {}
         self.preload()
         self.long_computations: list[LongComputation] = []
-        self._network = self._links = ServerLinks(self.world)
+        self._timings = parse_timings(options.own)
+        self._network = self._links = ServerLinks(
+            self.world, self._timings.stagger_ns, options.seed
+        )
+        self.world.network.backs_off = self._timings.backoff
+        self._delay_replication(self._timings.replication_delay_ns)
         self._hashes: dict[str, str] = {}
         self._servers: dict[str, SimulatedServer] = {}  # those that are alive
         self._shutting_down: set[str] = set()  # the processes that were asked to exit
@@ -111,6 +87,14 @@ class SimulatedServers(SimulatedMachines, SimulatedDisks):
         jitter_ns = round(latency_ns * rng.choice(JITTER_FACTORS))
         return SimulatorConfig(low_ns=latency_ns, high_ns=latency_ns + jitter_ns)
 
+    def _delay_replication(self, limit_ns: int) -> None:
+        """Slow down the links between nodes. The cluster bus has links of its own."""
+        if limit_ns:
+            # A rare slow segment takes up to 17 times as long, which would act as a partition.
+            spread_ns = self.delays.spread_ns + limit_ns
+            slow = replace(self.delays, spread_ns=spread_ns, slow_per_1024=0)
+            self.world.network.own_delays = dict.fromkeys(permutations(self.nodes, 2), slow)
+
     def admit_binary(self, binary: Path, version: str) -> None:
         if not self.given.only_listed:
             self._hashes[check_binary(binary)] = version
@@ -121,6 +105,7 @@ class SimulatedServers(SimulatedMachines, SimulatedDisks):
             latency_ns=self.delays.low_ns,
             jitter_ns=self.delays.high_ns - self.delays.low_ns,
             spread_ns=self.delays.spread_ns,
+            timings=self._timings,
         )
         return EnvironmentInfo(environment=self.name, simulated=True, binaries=binaries)
 
@@ -201,8 +186,10 @@ class SimulatedServers(SimulatedMachines, SimulatedDisks):
             self._shutting_down.discard(process)
 
     async def power_off(self, nodes: Sequence[str]) -> LostPower:
-        for node in nodes:
-            self.world.power_off(self.world.machines[node])
+        victims = [process for process, host in self.processes.items() if host in nodes]
+        async with self._links.fading(victims, self.processes):
+            for node in nodes:
+                self.world.power_off(self.world.machines[node])
         return await super().power_off(nodes)
 
     def _record_exit(self, process: Process, code: int, was_killed: bool) -> None:

@@ -37,6 +37,9 @@ START, STOP = "start-", "stop-"
 
 # In `FaultEnded.effect`: how long after its injection a fault may act, even if it is healed sooner.
 LINGERS_MS = "lingers_ms"
+# In `FaultEnded.effect`: the outcome of an injection that continued in the background. It has
+# `after_ms`, and one of `did`, `skipped` and `error`.
+COMPLETED = "completed"
 
 
 class FaultBegan(msgspec.Struct, frozen=True, kw_only=True):
@@ -48,7 +51,7 @@ class FaultBegan(msgspec.Struct, frozen=True, kw_only=True):
         arguments: The planned parameters of the fault.
         did: The details of the injection, such as the affected node.
         skipped: The reason why the fault was skipped; None if it was not skipped.
-        waited: How long the injection waited for a primary to be elected, in ns.
+        waited: How long the injection waited for an election or a planned failover, in ns.
     """
 
     fault: str
@@ -622,7 +625,27 @@ class Events(list[Event[Any]]):
             (began, ends.get((began.what.fault, began.what.number)) if began.happened else None)
             for began in self.of(FaultBegan)
         )
-        return [(_with_trigger_time(began, end), end) for began, end in pairs]
+        return [_with_completion(_with_trigger_time(began, end), end) for began, end in pairs]
+
+
+def _with_completion(
+    began: Event[FaultBegan], end: Event[FaultEnded] | None
+) -> tuple[Event[FaultBegan], Event[FaultEnded] | None]:
+    """Return a fault's events as if the nemesis had waited for its injection in the background.
+
+    The checks thus treat both forms of a fault alike.
+    """
+    outcome = end.what.effect.get(COMPLETED) if end else None
+    if end is None or not isinstance(outcome, dict) or "after_ms" not in outcome:
+        return began, end
+    ended = (began.ended or began.time) + outcome["after_ms"] * 10**6
+    what = replace(began.what, did=outcome.get("did", {}), skipped=outcome.get("skipped"))
+    began = replace(began, ended=ended, what=what, error=outcome.get("error"))
+    if not began.happened:
+        return began, None
+    effect = {name: value for name, value in end.what.effect.items() if name != COMPLETED}
+    times = {"time": max(end.time, ended), "ended": max(end.ended or 0, ended)}
+    return began, replace(end, what=replace(end.what, effect=effect), **times)
 
 
 def _with_trigger_time(

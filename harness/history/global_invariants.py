@@ -62,11 +62,15 @@ class PromotionSeen(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         promoted: The state in which it took over.
         others: The other nodes with its replication history.
+        followed: The primary of that history, if one was seen at or below the promoted offset.
+        complete_until: When that was last seen, in ns. The replica had all earlier writes.
     """
 
     time: int
     promoted: ReplicaState
     others: list[ReplicaState]
+    followed: str | None = None
+    complete_until: int = 0
 
 
 class ConfigurationSeen(msgspec.Struct, frozen=True, kw_only=True):

@@ -180,6 +180,20 @@ class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
         return bool(saves) and not (any(saves) or has_log or saves_for_replicas)
 
 
+class UnevenTimings(msgspec.Struct, frozen=True, kw_only=True):
+    """The timings with which a hunt leaves replicas at different offsets.
+
+    Attributes:
+        replication_delay_ns: The largest further delay of a link between two nodes.
+        stagger_ns: The time over which a fault reaches the links that it affects.
+        backoff: Whether TCP doubles its wait between retransmissions.
+    """
+
+    replication_delay_ns: int = 0
+    stagger_ns: int = 0
+    backoff: bool = False
+
+
 class SimulatedBinaries(msgspec.Struct, frozen=True, kw_only=True):
     """The real servers that a simulation ran, and the network that it modelled for them.
 
@@ -195,6 +209,7 @@ class SimulatedBinaries(msgspec.Struct, frozen=True, kw_only=True):
     latency_ns: int
     jitter_ns: int
     spread_ns: int = 0
+    timings: UnevenTimings = UnevenTimings()
 
 
 class EnvironmentInfo(msgspec.Struct, frozen=True, kw_only=True):

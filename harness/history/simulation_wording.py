@@ -37,10 +37,13 @@ def describe_model(environment: EnvironmentInfo) -> str | None:
     latency = f"{binaries.latency_ns / 1e6:g}"
     if binaries.spread_ns:
         latency += f" to {(binaries.latency_ns + binaries.spread_ns) / 1e6:g}"
+    replication = ""
+    if delay_ns := binaries.timings.replication_delay_ns:
+        replication = f"up to {delay_ns / 1e6:g} ms more between nodes, "
     return (
         f"{name_simulation(simulated_versions(environment))}, with {FORCED_SETTING}; times are "
         f"modelled, not measured: {latency} ms of network latency, usually up to "
-        f"{binaries.jitter_ns / 1e6:g} ms of jitter, {SYNC_TIME} for each sync"
+        f"{binaries.jitter_ns / 1e6:g} ms of jitter, {replication}{SYNC_TIME} for each sync"
     )
 
 

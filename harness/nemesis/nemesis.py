@@ -14,6 +14,7 @@ from harness.history import events
 from harness.history.events import FaultBegan, FaultEnded
 from harness.history.faults import HEALED_IMMEDIATELY
 from harness.history.operations import Op
+from harness.nemesis.background import BackgroundInjection
 from harness.nemesis.definition import declared_facts
 from harness.nemesis.in_memory import InMemoryFault
 from harness.nemesis.partition import Partition
@@ -64,10 +65,11 @@ class Nemesis:
         kind, name = found
         number, arguments = events.fault_arguments(op)
         timeout_s = getattr(self._faults.get(name), "step_timeout_s", FAULT_TIMEOUT_S)
+        waited = await self._wait_for_background_injections(name)
         try:
             async with asyncio.timeout(timeout_s):
                 what = await (
-                    self._start_fault(name, number, arguments)
+                    self._start_fault(name, number, arguments, waited)
                     if kind is FaultBegan
                     else self._heal_fault(name, number)
                 )
@@ -77,6 +79,16 @@ class Nemesis:
             return op.completed("info", error=self.last_error[: None if is_quote else 300])
         await self.follow_restarts()
         return op.completed("info", value=events.encode_completion(what))
+
+    async def _wait_for_background_injections(self, name: str) -> int:
+        """Wait for the injections that a step of a fault must not overlap; return the ns waited."""
+        pending = [e for _, e in self._injected.values() if isinstance(e, BackgroundInjection)]
+        if not pending or name not in self._faults:
+            return 0
+        began = self._system.env.now()
+        for each in pending:
+            await each.make_way_for(self._faults[name])
+        return self._system.env.now() - began
 
     async def follow_restarts(self) -> None:
         """Clear restarted servers of earlier faults, and let applications connect to them."""
@@ -95,7 +107,9 @@ class Nemesis:
         """Return the faults that a restarted server is known to have loaded, and still has."""
         return [name for name, fault in self._in_memory.items() if fault.is_left_behind]
 
-    async def _start_fault(self, name: str, number: int, arguments: dict[str, Any]) -> FaultBegan:
+    async def _start_fault(
+        self, name: str, number: int, arguments: dict[str, Any], waited_before: int
+    ) -> FaultBegan:
         await self._follow_in_memory_faults()  # a supervisor may have restarted a server
         self._system.injections += 1
         try:
@@ -115,7 +129,9 @@ class Nemesis:
         needs_time = isinstance(fault, Partition) or declared_facts(fault).has("paused")
         if waited and needs_time and not runs_models(self._system.env):
             self._too_short_until[number] = asyncio.get_running_loop().time() + MIN_DELAYED_FAULT_S
-        return FaultBegan(fault=name, number=number, did=injected.did, waited=waited)
+        return FaultBegan(
+            fault=name, number=number, did=injected.did, waited=waited_before + waited
+        )
 
     async def _inject_after_election(
         self, name: str, arguments: dict[str, Any]

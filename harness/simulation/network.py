@@ -26,6 +26,7 @@ from harness.simulation.trace import Trace
 from harness.simulation.transport import Endpoint, Segment, size_of, timed_out
 
 RETRANSMIT_LIMIT_NS = 924 * NANOS  # Linux' tcp_retries2 of 15
+MAX_RETRANSMIT_WAIT_NS = 120 * NANOS  # Linux' TCP_RTO_MAX
 SYN_TRIES = 7  # with timeouts of 1, 2, 4, … s: 127 s in total
 
 
@@ -95,6 +96,10 @@ class SimulatedNetwork:
 
     Attributes:
         port_names: The ports that have links of their own, which can be partitioned separately.
+        own_delays: The delays that replace the common ones, by source and sink. Set them before
+            the links are first used.
+        backs_off: Whether the wait between retransmissions doubles, as on Linux. Otherwise held
+            segments arrive within 200 ms of healing.
     """
 
     def __init__(
@@ -112,13 +117,15 @@ class SimulatedNetwork:
         self._ports: dict[str, int] = {}
         self._cuts: frozenset[tuple[str, str]] = frozenset()
         self.port_names: dict[int, str] = {}
+        self.own_delays: dict[tuple[str, str], Delays] = {}
+        self.backs_off = False
 
     def link(self, source: str, sink: str) -> Link:
         found = self._links.get((source, sink))
         if found is None:
             rng = random.Random(f"{self._seed}/link/{source}>{sink}")
-            text = self._trace.text
-            found = self._links[source, sink] = Link(source, sink, self._delays, rng, text)
+            delays = self.own_delays.get((source, sink), self._delays)
+            found = self._links[source, sink] = Link(source, sink, delays, rng, self._trace.text)
             found.cut = self._is_cut(found)
         return found
 
@@ -282,6 +289,11 @@ class SimulatedNetwork:
 
     # --- faults
 
+    @property
+    def cuts(self) -> frozenset[tuple[str, str]]:
+        """The (source, sink) links that are partitioned."""
+        return self._cuts
+
     def extend_cut(self, flows: Iterable[tuple[str, str]]) -> None:
         """Partition further (source, sink) links, until the next call of `cut`."""
         self.cut([*self._cuts, *flows])
@@ -304,13 +316,27 @@ class SimulatedNetwork:
                     end.acks_held = 0
 
     def _release_held_segments(self, end: Endpoint) -> None:
-        """Send the segments that a partition held back, at a random retransmission time."""
-        held = end.held.copy()
-        if not held:
+        """Send the segments that a partition held back, at the next retransmission."""
+        if not end.held:
             return
+        if not self.backs_off or end.silent_since is None:
+            self._send_held(end, end.link.rng.randrange(RETRANSMIT_NS))
+            return
+        # The segments stay held until then, because another partition or a power failure may
+        # still stop them.
+        end.held[:] = filter(None, end.held)
+        due = _next_retransmission(end.silent_since, self._events.now)
+        self._events.at(due, end.link.source, self._retransmit, end, end.silent_since)
+
+    def _retransmit(self, end: Endpoint, since: int) -> None:
+        is_blocked = end.link.cut or b"" in end.held  # see `silence`
+        if end.silent_since == since and not is_blocked:
+            self._send_held(end, 0)
+
+    def _send_held(self, end: Endpoint, later: int) -> None:
+        held = end.held.copy()
         self.forget_held(end)
         end.silent_since = None
-        later = end.link.rng.randrange(RETRANSMIT_NS)
         for segment in filter(None, held):
             self.split_and_queue(end, segment, later)
 
@@ -391,7 +417,10 @@ class SimulatedNetwork:
         booted = frozenset(names)
         for end in self._live_ends():
             if end.link.receiver in booted and end.peer.gone and end.silent_since is not None:
-                at = self._events.now + end.link.rng.randrange(RETRANSMIT_NS)
+                if self.backs_off:
+                    at = _next_retransmission(end.silent_since, self._events.now)
+                else:
+                    at = self._events.now + end.link.rng.randrange(RETRANSMIT_NS)
                 self._events.at(at, end.link.source, self._reset_stale, end)
 
     def _reset_stale(self, end: Endpoint) -> None:
@@ -542,6 +571,15 @@ class _ConnectAttempt:
                 self._context,
             ),
         )
+
+
+def _next_retransmission(first_sent: int, now: int) -> int:
+    """Return the first retransmission after `now`. They follow after 0.2, 0.6, 1.4, 3.0, … s."""
+    due, wait = first_sent + RETRANSMIT_NS, RETRANSMIT_NS
+    while due <= now:
+        wait = min(2 * wait, MAX_RETRANSMIT_WAIT_NS)
+        due += wait
+    return due
 
 
 def _attach_protocol(end: Endpoint, factory: Callable[[], Any]) -> None:

@@ -313,12 +313,13 @@ class ReplicatedDatabase(RedisDatabase):
         if "INFO" in self.missing_commands:
             return []
         nodes = tuple(self.env.nodes)  # some may join or leave meanwhile
+        asked_at = self.env.now()
         replies = await asyncio.gather(
             *(query_replication_info(self.control, node) for node in nodes)
         )
         before, self._replication = self._replication, dict(zip(nodes, replies, strict=True))
         if self._observer is not None:
-            self._observer.saw_replication(self._replication)
+            self._observer.saw_replication(self._replication, asked_at)
         if self._attached is not None:
             self._attached.compare_polls(before, self._replication)
         for node, info in self._replication.items():

@@ -37,6 +37,14 @@ class _Poll(NamedTuple):
     replies: Mapping[str, Info]
 
 
+class _Offset(NamedTuple):
+    """A primary's offset, which includes every write that it had executed at `time`."""
+
+    node: str
+    time: int
+    offset: int
+
+
 class ReplicationObserver:
     """Collects the records of `ReplicationObserved`. `now` returns the environment's time."""
 
@@ -44,16 +52,22 @@ class ReplicationObserver:
         self._now = now
         self._polls: deque[_Poll] = deque(maxlen=KEPT_POLLS)
         self._last_replies: dict[str, Info] = {}
+        self._offsets: dict[str, list[_Offset]] = {}  # by replication id
         self._promotions: list[PromotionSeen] = []
         self._configurations: list[ConfigurationSeen] = []
         self._views: dict[tuple[str, str], ConfigurationSeen] = {}  # by observer and subject
 
-    def saw_replication(self, replies: Mapping[str, Info]) -> None:
+    def saw_replication(self, replies: Mapping[str, Info], asked_at: int) -> None:
         """Take one poll of INFO REPLICATION. The reply of a silent node is empty."""
         for node, info in replies.items():
             before = self._last_replies.get(node, {})
             if (before.get("role"), info.get("role")) == ("slave", "master"):
                 self._add_promotion(node, before, info)
+            # A primary without replicas and backlog does not advance its offset.
+            if (info.get("role"), info.get("repl_backlog_active")) == ("master", "1"):
+                state = _state(node, info)
+                offsets = self._offsets.setdefault(state.history, [])
+                offsets.append(_Offset(node, asked_at, state.offset))
         self._last_replies |= {node: info for node, info in replies.items() if info}
         self._polls.append(_Poll(self._now(), replies))
 
@@ -69,7 +83,11 @@ class ReplicationObserver:
             for other, info in self._polls[-1].replies.items()
             if other != node and promoted.history in _histories(info)
         ][:RECORDS_PER_EVENT]
-        self._promotions.append(PromotionSeen(time=self._now(), promoted=promoted, others=others))
+        seen = PromotionSeen(time=self._now(), promoted=promoted, others=others)
+        offsets = self._offsets.get(promoted.history, ())
+        if reached := [each for each in offsets if each.offset <= promoted.offset]:
+            seen = replace(seen, followed=reached[-1].node, complete_until=reached[-1].time)
+        self._promotions.append(seen)
 
     def _ahead_ms(self, node: str, promoted: ReplicaState) -> int | None:
         since = None
@@ -103,7 +121,14 @@ class ReplicationObserver:
         self, logs: Mapping[str, str | None], since_begin: Callable[[int], int]
     ) -> Iterator[ReplicationObserved]:
         """Yield at least one event, with the times of the history."""
-        promotions = [replace(each, time=since_begin(each.time)) for each in self._promotions]
+        promotions = [
+            replace(
+                each,
+                time=since_begin(each.time),
+                complete_until=since_begin(each.complete_until),
+            )
+            for each in self._promotions
+        ]
         configurations = [
             replace(each, since=since_begin(each.since), time=since_begin(each.time))
             for each in self._configurations

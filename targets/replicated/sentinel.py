@@ -39,6 +39,7 @@ from harness.redis.client.replies import pairs_to_dict
 from harness.redis.info import parse_info_fields
 from harness.topology import Shard, Topology
 from targets.control import PolledValue, suppress_unless_refused
+from targets.polling_connections import PollingConnections
 from targets.replicated import search_space, simulation
 from targets.replicated.balancer import PROCESS, HAProxyBalancer, LoadBalancerDiscovery
 from targets.replicated.client_discovery import QueryCoalescer, SentinelDiscovery, ServerRotation
@@ -122,6 +123,7 @@ class Sentinel(Vanilla):
         self._epoch = 0  # the newest configuration epoch that any Sentinel reports
         self._reports: dict[str, dict[str, str]] = {}  # each Sentinel's last SENTINEL MASTER reply
         self._processes: StartedProcesses | None = None  # None if attached
+        self._polling_connections = PollingConnections(env)
         self._sentinel_poll = PolledValue(env, self._query_sentinels, POLL_INTERVAL_NS)
         if self.starter is None:
             self._attach_to_sentinels(options)
@@ -396,6 +398,7 @@ class Sentinel(Vanilla):
 
     async def close(self) -> None:
         await self._sentinel_poll.close()
+        await self._polling_connections.close()
         await super().close()
 
     async def _query_sentinel_master(self, sentinel: str) -> dict[str, str] | None:
@@ -415,17 +418,27 @@ class Sentinel(Vanilla):
 
     async def _send_to_sentinel(self, sentinel: str, *command: Any) -> Any:
         """Send a command to a Sentinel and return the reply. Raises `EnvironmentFailed`."""
-        connection = self._open_to_sentinel(sentinel, None)
+        connect, polling = (
+            partial(self._open_to_sentinel, sentinel, None),
+            self._polling_connections,
+        )
         try:
-            async with asyncio.timeout(QUERY_TIMEOUT_S):
-                await connection.open()
-                return await connection.call(*command)
+            if polling.accepts([command]):
+                (reply,) = await polling.poll(sentinel, connect, [command], QUERY_TIMEOUT_S)
+                if isinstance(reply, Exception):
+                    raise reply
+                return reply
+            connection = connect()
+            try:
+                async with asyncio.timeout(QUERY_TIMEOUT_S):
+                    await connection.open()
+                    return await connection.call(*command)
+            finally:
+                await connection.close()
         except (ConnectFailed, rx.RedisError, OSError, TimeoutError) as e:
             had_no_effect = isinstance(e, ConnectFailed | rx.ResponseError)
             error_class = NotExecuted if had_no_effect else EnvironmentFailed
             raise error_class(f"{command[0]} failed on {sentinel}: {e}") from e
-        finally:
-            await connection.close()
 
     def _open_to_sentinel(self, sentinel: str, client_host: str | None) -> RedisConnection:
         """Return a connection to a Sentinel from `client_host`, or from the harness if None."""

@@ -66,6 +66,20 @@ FAILOVER_MODES: Final = (
     Variant(options={"failover": "forced"}),
     Variant(options={"failover": "coordinated"}),
 )
+# The simulator charges nothing for loading a file, so no fault or client would meet a server that
+# is still loading. The delay is in microseconds for each key of a snapshot or command of an AOF.
+LOADING_TIMES: Final = (
+    Variant(percent=40),
+    *(
+        Variant(
+            options={"key-load-delay": delay_us, "loading-process-events-interval-bytes": "1024"},
+            percent=30,
+        )
+        for delay_us in ("500", "2000")
+    ),
+)
+# Other faults then begin and heal while a planned failover is in progress.
+BACKGROUND_FAILOVERS: Final = {"server-failover": {"background": "true"}}
 ONE_SHARD: Final = {"shards": "1"}
 THREE_SHARDS: Final = 6  # nodes
 # Most workloads give five clients one key or group of keys. Four groups reach all three shards.
@@ -176,7 +190,7 @@ def _adapted(
         if each.nemesis != "none" and not (each.exclusive and DIFFERENTIAL in each.workloads)
     ]
     # A replica may wait this long on a dead link, and a run waits for the replica.
-    timeouts = [*timeouts, _one_of("repl-timeout", 3, 10, 30)]
+    timeouts = [*timeouts, _one_of("repl-timeout", 3, 10, 30), LOADING_TIMES]
     names = {name for variants in timeouts for each in variants for name in each.options}
     pinned = {field: {*real.pinned_by.get(field, ()), *names} for field in FIELDS_PINNING_TIMEOUTS}
     for field in FIELDS_PINNING_LENGTH:
@@ -192,6 +206,7 @@ def _adapted(
         variants=[v for v in real.variants if has_io_threads or "io-threads" not in v.options],
         domains={**real.domains, **DOMAINS},
         option_percent=OPTION_PERCENT,
+        fault_parameters={**real.fault_parameters, **BACKGROUND_FAILOVERS},
         partners={},  # a failover that cannot complete costs little, and must be safe too
         dimensions=(LOADS, LENGTHS, *timeouts),
         pinned_by={**real.pinned_by, **pinned},
@@ -259,7 +274,7 @@ def cluster(real: Hunting, *, has_io_threads: bool) -> Hunting:
         dimensions=(topologies, *(loads if each is LOADS else each for each in found.dimensions)),
         settings={**found.settings, "nodes": (9,)},
         fault_parameters={
-            **real.fault_parameters,
+            **found.fault_parameters,
             "move-and-kill": FEW_SLOTS,
             "membership": FEW_SLOTS,
         },

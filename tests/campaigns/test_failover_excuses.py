@@ -18,7 +18,7 @@ from harness.history.global_invariants import (
     ReplicationObserved,
     VoteSeen,
 )
-from harness.history.record import Setting
+from harness.history.record import Setting, SimulatedBinaries, UnevenTimings
 from harness.running.resolution.resolving import workload_of
 from harness.topology import Shard, Topology
 from tests.support.exploration import seeds
@@ -68,6 +68,24 @@ class Story:
 
     def in_sync(self, node, at):
         self.run.event(at, LagSeen(times=[at * MS, (at + 250) * MS], behind={node: [0, 7]}))
+        return self
+
+    def had_all(self, until, promoted_at, followed="n1"):
+        """n2's offset at its promotion shows that it had every write of a primary until a time."""
+        state = ReplicaState(node="n2", role="replica", history="a", offset=9, priority=100)
+        seen = PromotionSeen(time=promoted_at * MS, promoted=state, others=[])
+        return self.observe(
+            promotions=[replace(seen, followed=followed, complete_until=until * MS)]
+        )
+
+    def backing_off(self):
+        binaries = SimulatedBinaries(
+            versions_by_sha256={}, latency_ns=0, jitter_ns=0, timings=UnevenTimings(backoff=True)
+        )
+        record = self.run.record
+        self.run.record = replace(
+            record, environment=replace(record.environment, binaries=binaries)
+        )
         return self
 
     def fault(self, kind, began, healed, **did):
@@ -132,6 +150,15 @@ LOSSES = {
     "the replica had the write": (lambda: Story().in_sync("n2", 10_500).promote(15_000), REPORTED),
     "it was in sync before": (lambda: Story().in_sync("n2", 9_500).promote(15_000), EXCUSED),
     "another replica had it": (lambda: Story().in_sync("n3", 10_500).promote(15_000), EXCUSED),
+    "its offset covers the write": (
+        lambda: Story().had_all(10_100, 15_050).promote(15_000),
+        REPORTED,
+    ),
+    "its offset ends before": (lambda: Story().had_all(9_990, 15_050).promote(15_000), EXCUSED),
+    "its offset is of another primary": (
+        lambda: Story().had_all(10_100, 15_050, "n3").promote(15_000),
+        EXCUSED,
+    ),
     "the replica then restarted": (
         lambda: restart(Story().in_sync("n2", 10_500), 12_000, "n2").promote(15_000),
         EXCUSED,
@@ -172,6 +199,16 @@ LOSSES = {
     "in time under that fault": (lambda: planned().cut(9_000, 14_000, ["n3"], ["n1"]), REPORTED),
     "the old primary was cut off": (lambda: planned().cut(8_000, 9_500), EXCUSED),
     "it was cut off long before": (lambda: planned().cut(8_000, 8_900), REPORTED),
+    "TCP still backed off": (lambda: planned().backing_off().cut(6_000, 7_400), EXCUSED),
+    "TCP had retransmitted": (lambda: planned().backing_off().cut(6_000, 7_300), REPORTED),
+    "an election came in between": (
+        lambda: planned(demoted_after=1_000).promote(11_300, old="n2", new="n3"),
+        EXCUSED,
+    ),
+    "an election came later": (
+        lambda: planned(demoted_after=1_000).promote(11_500, old="n2", new="n3"),
+        REPORTED,
+    ),
     "too briefly for an election": (lambda: voting().cut(9_000, 9_249), REPORTED),
     "just long enough": (lambda: voting().cut(9_000, 9_250), EXCUSED),
     "cut from no voter": (

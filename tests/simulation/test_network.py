@@ -88,6 +88,39 @@ def test_partition_holds_bytes_and_keeps_the_connection() -> None:
     w.run(main())
 
 
+@pytest.mark.parametrize(
+    ("partitions", "arrives_s"),
+    [
+        ([(0, 0.1)], 0.2),
+        ([(0, 1.3)], 1.4),
+        ([(0, 1.5)], 3.0),
+        ([(0, 8)], 12.6),
+        ([(0, 1.5), (2.9, 3.1)], 6.2),  # the second partition stops the retransmission
+        ([(0, 1.5), (2.0, 2.9)], 3.0),
+    ],
+)
+def test_retransmissions_back_off(partitions, arrives_s) -> None:
+    w = world()
+    w.network.backs_off = True
+    accepted: list[Echo] = []
+
+    async def main() -> None:
+        start(w, "a", server(Echo, accepted))
+        await asyncio.sleep(0.1)
+        client = await connect(w)
+        for began, healed in partitions:
+            w.loop.call_later(began, w.cut, [("c1", "a")])
+            w.loop.call_later(healed, w.cut, [])
+        w.loop.call_later(0.001, client.transport.write, b"old,")
+        w.loop.call_later(arrives_s - 0.05, client.transport.write, b"new")
+        await asyncio.sleep(arrives_s - 0.01)
+        assert accepted[0].data == b""
+        await asyncio.sleep(0.03)
+        assert accepted[0].data == b"old,new"
+
+    w.run(main())
+
+
 def test_a_one_way_partition_leaves_the_other_direction_open() -> None:
     w = world()
     accepted: list[Echo] = []

@@ -9,6 +9,7 @@ from msgspec.structs import asdict, replace
 
 from harness.campaigns.hunt.space import pins_thresholds
 from harness.environments.preload.disk_clock_faults import UNSYNCED_OPTION, Preloading
+from harness.environments.protocol import runs_models
 from harness.hunting import Hunting
 from harness.nemesis.disk import SlowDisk
 from harness.nemesis.process import PowerLoss
@@ -23,6 +24,12 @@ POWER_LOSSES = {UNSYNCED_OPTION: ("lost",)}
 # can reach a node through a third node before it arrives directly.
 LATENCIES = ("25us..500us", "100us..5ms", "100us..30ms", "1ms..30ms", "2ms")
 JITTERS = ("50us", "2ms", "10ms")
+# Failover code matters only if the replicas differ, so most runs of real servers make them differ.
+UNEVEN_TIMINGS = {
+    "replication-delay": ("0ms", "100ms", "300ms", "300ms"),
+    "stagger": ("0ms", "100ms", "300ms", "300ms"),
+    "backoff": ("no", "yes", "yes"),
+}
 
 
 def vary_parameters(spec: Spec, parts: RunParts, hunting: Hunting, rng: random.Random) -> Spec:
@@ -44,5 +51,7 @@ def vary_parameters(spec: Spec, parts: RunParts, hunting: Hunting, rng: random.R
         spec = replace(spec, env_options=varied(POWER_LOSSES, spec.env_options))
     if parts.env.simulated and not pins_thresholds(asdict(spec)):
         delays = {"latency": rng.choice(LATENCIES), "jitter": rng.choice(JITTERS)}
+        if not runs_models(parts.env):
+            delays |= {name: rng.choice(values) for name, values in UNEVEN_TIMINGS.items()}
         spec = replace(spec, env_options=delays | spec.env_options)
     return spec

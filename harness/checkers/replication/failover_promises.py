@@ -31,8 +31,10 @@ PAUSING_COMMANDS: Final = (
     "SENTINEL FAILOVER COORDINATED",
 )
 PAUSE_NS: Final = 4_500_000_000  # the servers pause writes for 5 s, and roles are polled
+POLL_NS: Final = 500_000_000  # from a promotion until the poll that shows it has ended
 SUSPICION_NS: Final = 1_000_000_000  # an election may follow a fault that has just ended
-RETRANSMISSION_NS: Final = 250_000_000  # a silence outlasts its fault by about this much
+# A silence outlasts its fault by about this much, unless TCP backs off.
+RETRANSMISSION_NS: Final = 250_000_000
 # The servers' timers run every 100 ms, and bytes in flight still arrive. A real machine may stall.
 SIMULATED_MARGIN_NS: Final = 500_000_000
 REAL_MARGIN_NS: Final = 2_000_000_000
@@ -80,12 +82,17 @@ def loses_no_write(change: Change, recorded: Recorded) -> bool:
     faults, deadline = Faults.of(recorded), change.earliest + PAUSE_NS
     end = max(PrimaryChanges.of(recorded).demoted_at(change, change.old), change.latest)
     until = int(min(end, deadline))
-    recent = faults.possibly_active(change.earliest - SUSPICION_NS, until)
+    if _meets_unplanned_promotion(change, until, recorded):
+        return False
+    earlier = faults.possibly_active(0, until)
+    recent = earlier.where(
+        lambda each: _felt_until(each, recorded) >= change.earliest - SUSPICION_NS
+    )
     if change.command != REPLICATION_FAILOVER and any(
         _may_cause_election(each, change.old, until, recorded) for each in recent
     ):
         return False
-    during = faults.possibly_active(change.earliest, until)
+    during = earlier.where(lambda each: _felt_until(each, recorded) >= change.earliest)
     if end > deadline:  # without a fault, a correct server is not late
         return not during.where(lambda each: disturbs(each, None))
     # A restart, a clock or CLIENT UNPAUSE can end the pause early.
@@ -96,11 +103,40 @@ def loses_no_write(change: Change, recorded: Recorded) -> bool:
     )
 
 
+def _meets_unplanned_promotion(change: Change, until: int, recorded: Recorded) -> bool:
+    """Return whether a shard may have had two primaries for another reason during a failover.
+
+    That needs no fault: with a short timeout, Sentinels depose the primary that they just chose.
+    """
+    changes, primaries = PrimaryChanges.of(recorded), Primaries.of(recorded)
+    for other in changes.changes:
+        is_related = changes.may_share_data(change.old, other.new, until)
+        if other.command in PAUSING_COMMANDS or not is_related or other.latest > until + POLL_NS:
+            continue
+        terms = primaries.reported(other.old, "primary")
+        stale_until = (last for first, last in terms if first <= other.latest)
+        if max([other.latest, *stale_until]) >= change.earliest:
+            return True
+    return False
+
+
+def _felt_until(fault: FaultSpan, recorded: Recorded) -> float:
+    """Return until when a fault may have kept a connection silent.
+
+    If TCP doubles its waits, the next retransmission can take as long again as the fault has.
+    """
+    binaries = recorded.record and recorded.record.environment.binaries
+    drops_segments = fault.facts.has("network-partition", "drops-silently") or _dropped_by(fault)
+    if not (binaries and binaries.timings.backoff and drops_segments):
+        return fault.possibly_until
+    return 2 * fault.possibly_until - fault.began + RETRANSMISSION_NS
+
+
 def _may_cause_election(fault: FaultSpan, old: str | None, until: int, recorded: Recorded) -> bool:
     """Return whether voters may have replaced a primary because of a fault, by a time."""
     settings, found = _settings(recorded), recorded.record and recorded.record.found
     timeout_ms = settings.get("cluster-node-timeout") or settings.get("down-after-milliseconds")
-    silence = min(fault.possibly_until, until) - fault.began + RETRANSMISSION_NS
+    silence = min(_felt_until(fault, recorded), until) - fault.began + RETRANSMISSION_NS
     is_brief = silence < int(timeout_ms or 0) * 10**6 and not fault.facts.has("clock")
     if is_brief or not disturbs(fault, old):
         return False

@@ -36,6 +36,7 @@ from harness.inputs.search_path import python_command
 from harness.nemesis import victims
 from harness.nemesis.attached import ProtectsDeployment
 from harness.nemesis.availability import Requirement, min_nodes, target_has
+from harness.nemesis.background import BackgroundInjection
 from harness.nemesis.definition import (
     ANY_NODE,
     CompletedFault,
@@ -119,7 +120,15 @@ class ServerFailover(Definition):
         ADMIN_COMMANDS,
         REPLICAS,
     )
-    parameters = {"to": NEW_PRIMARY}
+    parameters = {
+        "to": NEW_PRIMARY,
+        "background": Parameter(
+            bool,
+            "whether other faults may begin and heal while the failover is in progress; default "
+            "false, and true in simulated hunts",
+            optional=True,
+        ),
+    }
     records = ("how", "old", "asked_for")
     measures = ("new", "took_ms")
     effective_if = "clients are directed to a different primary"
@@ -134,7 +143,7 @@ class ServerFailover(Definition):
 
     async def inject(
         self, system: System[Environment, TakesCommands], arguments: Arguments
-    ) -> CompletedFault:
+    ) -> CompletedFault | BackgroundInjection:
         target = system.target
         topology = target.topology()
         shard = topology.of_node(arguments["to"]) or victims.shard_of(arguments["to"], system)
@@ -147,7 +156,19 @@ class ServerFailover(Definition):
         if isinstance(system.env, CanStart):
             # A role such as `replica 2` may name a chained replica, which FAILOVER rejects.
             others = [] if arguments["to"] == new else [n for n in candidates if n != new]
-            return await self._planned_failover(system, [new, *others])
+            failover = self._planned_failover(system, [new, *others])
+        else:
+            failover = self._attached_failover(system, shard, new)
+        if not arguments.get("background"):
+            return await failover
+        did = {"how": "in the background", "old": shard.primary}
+        return BackgroundInjection(system, did, failover)
+
+    async def _attached_failover(
+        self, system: System[Environment, TakesCommands], shard: Shard, new: str
+    ) -> CompletedFault:
+        """Fail over a server that the harness did not start."""
+        assert shard.primary is not None
         began = system.env.now()
         how = await self._request_failover(system, shard.primary, new)
         new_primary = await _wait_for_new_primary(system, shard)

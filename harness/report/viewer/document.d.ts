@@ -552,6 +552,21 @@ declare namespace data {
     latency_ns: number;
     jitter_ns: number;
     spread_ns: number;
+    timings: UnevenTimings;
+  }
+
+  /**
+   * The timings with which a hunt leaves replicas at different offsets.
+   *
+   * Attributes:
+   *     replication_delay_ns: The largest further delay of a link between two nodes.
+   *     stagger_ns: The time over which a fault reaches the links that it affects.
+   *     backoff: Whether TCP doubles its wait between retransmissions.
+   */
+  interface UnevenTimings {
+    replication_delay_ns: number;
+    stagger_ns: number;
+    backoff: boolean;
   }
 
   /**

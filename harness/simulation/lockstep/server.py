@@ -138,11 +138,13 @@ class SimulatedServer:
             raise SystemExit(code)
 
     def _wake_at(self, deadline_ns: int) -> None:
-        """Set the timer, unless it fires earlier anyway, which costs only an empty turn."""
-        if deadline_ns < self._deadline_ns:
-            if self._timer is not None:
-                self._timer.cancel()
-            self._deadline_ns = deadline_ns
+        """Move the timer to a deadline. An outdated timer would cost an empty turn."""
+        if deadline_ns == self._deadline_ns:
+            return
+        if self._timer is not None:
+            self._timer.cancel()
+        self._deadline_ns = deadline_ns
+        if deadline_ns != NEVER:
             self._timer = self._world.loop.call_at(deadline_ns / NANOS, self._on_deadline)
 
     # --- the server's socket calls

@@ -21,11 +21,18 @@ def spec_for(binary: Path, **fields) -> Spec:
 
 
 def run_on(
-    binary: Path, folder: Path, *faults: PlannedFault, listeners: Sequence = (), **fields
+    binary: Path,
+    folder: Path,
+    *faults: PlannedFault,
+    listeners: Sequence = (),
+    trace=False,
+    **fields,
 ) -> CheckedRun:
     spec = spec_for(binary, **fields)
     run = plan_run(folder / "results", spec.directory_name)
-    pipeline.execute(spec, run, plan=Plan(faults=faults) if faults else None, listeners=listeners)
+    pipeline.execute(
+        spec, run, plan=Plan(faults=faults) if faults else None, listeners=listeners, trace=trace
+    )
     return pipeline.judge(run)
 
 

@@ -2,6 +2,7 @@
 
 import itertools
 
+import pytest
 from msgspec import json
 
 from harness.history.events import operations
@@ -27,13 +28,32 @@ def events_of(observer, logs=None):
 def test_a_promotion_records_for_how_long_another_replica_was_ahead():
     now = 0
     observer = ReplicationObserver(lambda: now)
-    for now, offset in ((0, 90), (250 * MS, 200), (500 * MS, 200)):  # noqa: B007
-        observer.saw_replication({"n1": {}, "n2": replica(90), "n3": replica(offset)})
+    for now, offset in ((0, 90), (250 * MS, 200), (500 * MS, 200)):
+        observer.saw_replication({"n1": {}, "n2": replica(90), "n3": replica(offset)}, now)
     now = 750 * MS
-    observer.saw_replication({"n1": {}, "n2": PROMOTED, "n3": replica(200)})
+    observer.saw_replication({"n1": {}, "n2": PROMOTED, "n3": replica(200)}, now)
     (seen,) = [each for event in events_of(observer) for each in event.promotions]
     assert (seen.promoted.node, seen.promoted.offset) == ("n2", 100)
     assert [(each.node, each.ahead_ms) for each in seen.others] == [("n3", 500)]
+
+
+@pytest.mark.parametrize(
+    ("backlog", "offsets", "expected"),
+    [
+        ("1", (60, 100, 101), ("n1", 1)),
+        ("1", (101, 120, 140), (None, 0)),
+        ("0", (60, 60, 60), (None, 0)),  # the offset does not advance without a backlog
+    ],
+)
+def test_a_promotion_records_until_when_the_replica_had_every_write(backlog, offsets, expected):
+    observer = ReplicationObserver(lambda: 9)
+    for asked_at, offset in enumerate(offsets):
+        primary = {"role": "master", "master_replid": "a" * 40, "repl_backlog_active": backlog}
+        primary["master_repl_offset"] = str(offset)
+        observer.saw_replication({"n1": primary, "n2": replica(50)}, asked_at)
+    observer.saw_replication({"n1": {}, "n2": PROMOTED}, 3)
+    (seen,) = [each for event in events_of(observer) for each in event.promotions]
+    assert (seen.followed, seen.complete_until) == expected
 
 
 def test_a_reply_that_overlaps_an_earlier_one_is_ignored():
@@ -58,8 +78,8 @@ def test_votes_come_from_the_logs_of_each_release():
 
 def test_a_large_cluster_fits_into_the_lines_of_a_history():
     observer, nodes = ReplicationObserver(lambda: 10**13), [f"node-{n}" for n in range(100)]
-    observer.saw_replication({node: replica(10**12) for node in nodes})
-    observer.saw_replication({nodes[0]: PROMOTED})
+    observer.saw_replication({node: replica(10**12) for node in nodes}, 0)
+    observer.saw_replication({nodes[0]: PROMOTED}, 0)
     for node in nodes:
         observer.saw_configuration(node, "slot 16383", "d" * 40, 10**6, 10**13)
     logs = dict.fromkeys(nodes, f"+vote-for-leader {'c' * 40} 9\n")

@@ -1,0 +1,121 @@
+"""The timings with which hunts leave replicas at different offsets."""
+
+import asyncio
+import random
+
+import pytest
+
+from harness.account.faults import Faults
+from harness.environments.simulated_server_links import ServerLinks, parse_timings
+from harness.errors import UsageError
+from harness.history.events import LagSeen
+from harness.simulation.world import World
+from tests.simulation.real_servers.runs import failed_checks, fault, run_on
+from tests.support.exploration import seeds
+
+NAMES = ("n1", "n2", "n3", "n4")
+
+
+def random_grudge(rng):
+    return {sink: frozenset(rng.sample(NAMES, rng.randrange(4))) - {sink} for sink in NAMES}
+
+
+@pytest.mark.parametrize("seed", seeds(5, 50))
+def test_a_staggered_partition_changes_each_link_once_and_is_whole_when_it_returns(seed):
+    world, rng, states = World(seed), random.Random(seed), []
+    links, cut = ServerLinks(world, 300_000_000, seed), world.cut
+    world.cut = lambda flows: (cut(flows), states.append(world.network.cuts))
+
+    async def main():
+        steps = 0
+        for grudge in (random_grudge(rng) for _ in range(5)):
+            before, began = world.network.cuts, world.loop.time()
+            states.clear()
+            await links.apply(grudge)
+            after = world.network.cuts
+            assert after == {(source, sink) for sink in grudge for source in grudge[sink]}
+            changes = [a ^ b for a, b in zip([before, *states], states, strict=False)]
+            assert sum(map(len, changes)) == len(before ^ after)
+            assert world.loop.time() - began < 0.301
+            steps += len(states)
+        assert steps > 10
+
+    world.run(main())
+
+
+def test_a_fading_machine_leaves_the_partitions_as_they_were():
+    world = World(1)
+    links = ServerLinks(world, 300_000_000, 1)
+
+    async def main():
+        await links.apply({"n3": frozenset({"n2"})})
+        async with links.fading(["n1"], NAMES):
+            assert world.network.cuts >= {("n1", "n2"), ("n1", "n3"), ("n2", "n3")}
+            await asyncio.sleep(0)
+        assert world.network.cuts == {("n2", "n3")}
+
+    world.run(main())
+
+
+@pytest.mark.parametrize("given", [{"backoff": "1"}, {"stagger": "1s"}, {"replication-delay": "x"}])
+def test_an_invalid_timing_is_refused(given):
+    with pytest.raises(UsageError, match=next(iter(given))):
+        parse_timings(given)
+
+
+@pytest.mark.simulated_servers
+def test_replicas_lag_only_with_a_replication_delay(binary, tmp_path):
+    def largest_lag(name, **options):
+        checked = run_on(binary, tmp_path / name, nemesis="none", rate=100, env_options=options)
+        assert checked.results.valid is True
+        events = checked.recorded.events.of(LagSeen)
+        return max(lag or 0 for e in events for lags in e.what.behind.values() for lag in lags)
+
+    assert largest_lag("slow", **{"replication-delay": "400ms"}) > 1000
+    assert largest_lag("plain") < 1000
+
+
+@pytest.mark.simulated_servers
+@pytest.mark.parametrize("background", [True, False])
+def test_a_fault_heals_during_a_planned_failover_only_in_the_background(
+    binary, tmp_path, background
+):
+    """FAILOVER waits for its successor, so it succeeds only if the partition heals meanwhile."""
+    checked = run_on(
+        binary,
+        tmp_path,
+        fault("partition-primary", 0.3, 1.2),
+        fault("server-failover", 0.5, 3, to="n2", background=background),
+        time_limit_s=4,
+    )
+    partition, failover = Faults.of(checked.recorded, with_skipped=True)
+    assert failover.happened == background
+    assert (partition.healed < failover.injected) == background
+    if background:
+        assert (failover.promoted, failover.details["how"]) == ("n2", "FAILOVER")
+        assert failover.confirmed
+    assert not failed_checks(checked)
+
+
+@pytest.mark.simulated_servers
+def test_a_restart_waits_for_a_failover_that_the_harness_directs(binary, tmp_path):
+    checked = run_on(
+        binary,
+        tmp_path,
+        fault("slow", 0.1, 2.5, victim="n2", delay_ms=100),
+        fault("server-failover", 0.5, 3, to="n2", background=True),
+        fault("kill", 0.55, 2.8, victim="n1"),
+        time_limit_s=4,
+    )
+    _, failover, kill = Faults.of(checked.recorded)
+    assert 0.6e9 < failover.injected <= kill.began + 10**6
+    assert not failed_checks(checked)
+
+
+@pytest.mark.simulated_servers
+def test_polls_reuse_their_connections_across_restarts(binary, tmp_path):
+    faults = fault("kill", 1, 2, victim="n2"), fault("power", 3, 4, victim="n3")
+    checked = run_on(binary, tmp_path, *faults, target="sentinel", time_limit_s=6, trace=True)
+    assert checked.results.valid is True
+    trace = next(tmp_path.rglob("trace*")).read_text()
+    assert 0 < trace.count("established operator>") < 100
