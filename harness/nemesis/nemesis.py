@@ -88,7 +88,7 @@ class Nemesis:
         began = self._system.env.now()
         for each in pending:
             await each.make_way_for(self._faults[name])
-        return self._system.env.now() - began
+        return int(self._system.env.now() - began)
 
     async def follow_restarts(self) -> None:
         """Clear restarted servers of earlier faults, and let applications connect to them."""

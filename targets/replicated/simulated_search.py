@@ -223,7 +223,9 @@ def replication(real: Hunting, *, has_io_threads: bool) -> Hunting:
 def sentinel(real: Hunting, *, has_io_threads: bool, has_coordinated_failover: bool) -> Hunting:
     """Return the search space for Sentinel."""
     timeouts = (
-        _one_of("down-after-milliseconds", 500, 1300),
+        # Below 1 s, Sentinels depose each new primary before they have reconnected to it. With slow
+        # replicas that never ends, and its losses would hide all others.
+        _one_of("down-after-milliseconds", 1100, 1300),
         _one_of("failover-timeout", 2000, 3000, 6000),
     )
     scenarios = interleaved(ELECTIONS, PLANNED_FAILOVERS, RESTARTS, SYNCHRONIZATIONS)

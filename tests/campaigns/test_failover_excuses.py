@@ -10,6 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.campaigns.unexpected import unexpected_violations, unjudged_violations
+from harness.checkers.replication.failover_promises import FailoverPromises
 from harness.history.events import LagSeen, NodeRole, Primaries, RolesSeen
 from harness.history.global_invariants import (
     ConfigurationSeen,
@@ -364,6 +365,14 @@ RULES = {
 def test_a_rule_is_broken_only_where_it_applies(name):
     story, rule = RULES[name]
     assert story().broken_rules() == {rule} - {None}
+
+
+@pytest.mark.parametrize(("wrote", "is_broken"), [(True, True), (None, False)])
+def test_only_a_certain_write_shows_that_an_isolated_primary_serves(wrote, is_broken):
+    """The workload `commands` also records expected errors as successful operations."""
+    workload = SimpleNamespace(reads=("read",), wrote=lambda op: wrote)
+    promises = FailoverPromises(isolated(6_400).check().recorded, workload)
+    assert any(each.violation for each in promises.evaluate()) == is_broken
 
 
 def test_a_broken_rule_fails_a_hunt_and_a_gate_but_no_plain_run():

@@ -339,6 +339,11 @@ class LinearizableBank:
             if p.invoke.f == "read" and p.type == "ok" and p.invoke.index >= (start or 0):
                 bank, seen = p.value
                 took_effect[bank] = set(seen.get(TRANSFERS_FIELD, ()))
+        # After a loss, the final read also lacks transfers that had taken effect. Without them, the
+        # counterexample would blame a correct reply from before the loss.
+        for p in recorded.primary_pairs:
+            if not _shown_transfers(p) <= took_effect.get(key_of(p.invoke), set()):
+                took_effect.pop(key_of(p.invoke), None)
         pairs = []
         for p in recorded.primary_pairs:
             bank, request = key_of(p.invoke), transfer_of(p.invoke)
@@ -349,6 +354,15 @@ class LinearizableBank:
         columns = columns_of(pairs, independent=True)
         verdict = check_columns(columns, self._model, lambda: recorded.by_index, recorded=recorded)
         return unknown_unless_write_observed(verdict, columns, self._model)
+
+
+def _shown_transfers(pair: Pair) -> set[int]:
+    """Return the numbers of the transfers that an operation proves to have taken effect."""
+    if pair.type != "ok":
+        return set()
+    if pair.invoke.f == "read":
+        return set(listed_transfers(pair)) if has_transfer_list(pair) else set()
+    return {transfer_of(pair.invoke)[NUMBER_FIELD]} if transfer_of(pair)["amount"] else set()
 
 
 def _as_model_op(op: Op) -> Op:

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from functools import cached_property
 from typing import Final, NamedTuple
 
-from harness.account.attempts import change_test
+from harness.account.attempts import change_test, write_test
 from harness.account.faults import Faults
 from harness.account.lost_writes import known_lost_writes
 from harness.account.primaries import Primaries
@@ -262,8 +262,11 @@ class FailoverPromises:
     @cached_property
     def _writes(self) -> list[Pair]:
         changed, reads = change_test(self._workload), getattr(self._workload, "reads", ())
+        # A write that may have had no effect proves nothing: its reply may be an expected error.
+        wrote = write_test(self._workload) or (lambda op: True)
         return [
             pair
             for pair in self._recorded.primary_pairs
-            if pair.type == "ok" and pair.invoke.f not in reads and changed(pair.outcome)
+            if pair.type == "ok" and pair.invoke.f not in reads
+            if changed(pair.outcome) and wrote(pair.outcome)
         ]

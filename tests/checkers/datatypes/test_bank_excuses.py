@@ -86,6 +86,13 @@ def test_a_refusal_must_rest_on_the_current_balances(amount, seen, expected):
     assert_check(judge(steps), "linearizable", expected)
 
 
+@pytest.mark.parametrize("sees_it", [balances(20, 4, [1, 2]), transfer(20, 3, 1, [5, 15])])
+def test_a_loss_is_not_blamed_on_the_operation_that_saw_an_indeterminate_transfer(sees_it):
+    results = judge([transfer(10, 2, 1, type="info"), sees_it, balances(LAST, 3, [1])])
+    assert_check(results, "linearizable", INVALID, alone=False)
+    assert "read 0: 7, 1: 13" in results.claims["linearizable"].why
+
+
 def test_without_a_final_read_any_indeterminate_transfer_may_have_taken_effect():
     steps = [balances(5, 3, [1]), transfer(10, 2, 1, type="info"), transfer(20, 3, 1, [5, 15])]
     assert_check(judge(steps), "linearizable", VALID, alone=False)
