@@ -24,6 +24,7 @@ class Excuse(StrEnum):
 
     PROCESS_EXIT = "process-exit"
     SLOT_MIGRATION = "slot-migration"
+    MOVED_REPLICA = "moved-replica"
     CLOCK_FAULT = "clock-fault"
     UNSUPPORTED_FAULT = "unsupported-fault"
     NO_LOG = "no-log"
@@ -57,6 +58,7 @@ class _Definition(NamedTuple):
 _DEFINITIONS: Final[dict[str, _Definition]] = {
     Excuse.PROCESS_EXIT: _Definition("after process exits"),
     Excuse.SLOT_MIGRATION: _Definition("after slot migrations"),
+    Excuse.MOVED_REPLICA: _Definition("at replicas that had left the shard"),
     Excuse.CLOCK_FAULT: _Definition("under clock faults"),
     Excuse.UNSUPPORTED_FAULT: _Definition("under this run's faults"),
     Excuse.NO_LOG: _Definition("without a transaction log"),

@@ -50,7 +50,9 @@ def _missing_write(violation: Violation, recorded: Recorded) -> Causes:
         return Causes([])
     first, exposing = ends
     window = loss_window_of(violation, first, exposing, recorded)
-    pair = write_of(violation.value, first, recorded) if window else None
+    # If a delivery was undone, the missing write is the delivery, and not the element's push.
+    is_delivery = first.invoke.f == "pop"
+    pair = first if is_delivery else window and write_of(violation.value, first, recorded)
     if window is None or pair is None or not (holder := window.node or node_of(pair)):
         return Causes([])
     acknowledged = pair.outcome.time if pair.type == "ok" else first.outcome.time

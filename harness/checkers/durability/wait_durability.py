@@ -19,6 +19,7 @@ from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN, freeze
 from harness.history.exemptions import LOST_WRITE, Excuse, Exemption, exempt, with_exemptions
+from harness.history.fault_timeline import FaultSpan
 from harness.history.keyed_values import elements_of, key_of, number_of, payload_of
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
@@ -42,8 +43,9 @@ class WaitDurability:
     Replicas confirm writes in memory, so nothing is guaranteed if a fault stopped a process between
     a write and a read. The same goes for a slot migration, because the replicas of the receiving
     shard get a key later than its primary. WAIT confirms only the replicas of one shard. In
-    another shard, replicas and replaced primaries can lag for any time after a migration. Such
-    reads are evaluated too, but their violations count only if the user names the check.
+    another shard, replicas and replaced primaries can lag for any time after a migration. So can a
+    replica that has left its shard. Such reads are evaluated too, but their violations count only
+    if the user names the check.
     """
 
     def __init__(self, stopping: Container[str], migrating: Container[str] = ()) -> None:
@@ -150,7 +152,10 @@ class _Excuses:
         self, recorded: Recorded, stopping: Container[str], migrating: Container[str]
     ) -> None:
         stops, migrations = [], []
+        absences: dict[str | None, list[tuple[int, int]]] = {}
         for each in Faults.of(recorded).injected():
+            if each.facts.has("reshards") and isinstance(node := each.details.get("node"), str):
+                absences.setdefault(node, []).append((each.index, _index_after(each, recorded)))
             if each.fault in migrating:
                 end = None if each.effect.get("goes_on") else each.healing_index
                 migrations.append((each.index, OPEN if end is None else end))
@@ -159,6 +164,7 @@ class _Excuses:
                 after = bisect_left(recorded.history, each.injected, key=attrgetter("time"))
                 stops.append((each.index, max(each.index, after - 1)))
         self._stops, self._migrations = _Spans(stops), _Spans(migrations)
+        self._absences = {node: _Spans(spans) for node, spans in absences.items()}
         self._members = _ShardMembers(recorded)
 
     def between(self, write: Pair, read: Pair) -> Excuse | None:
@@ -167,12 +173,22 @@ class _Excuses:
             return Excuse.PROCESS_EXIT
         if self._migrations.lie_between(write, read) or self.may_lag(write, read):
             return Excuse.SLOT_MIGRATION
+        absences = self._absences.get(read.outcome.node)
+        if absences and read.outcome.role == "replica" and absences.lie_between(write, read):
+            return Excuse.MOVED_REPLICA
         return None
 
     def may_lag(self, write: Pair, read: Pair) -> bool:
         """Return whether a read's node may have missed an earlier migration of the key."""
         reply = read.outcome
         return reply.index > self._migrations.first and self._members.may_lag(write.outcome, reply)
+
+
+def _index_after(fault: FaultSpan, recorded: Recorded) -> int:
+    """Return the index of the history at which a fault had been healed."""
+    if fault.healed is None:
+        return OPEN
+    return bisect_left(recorded.history, fault.healed, key=attrgetter("time"))
 
 
 class _Miss(NamedTuple):
@@ -211,7 +227,7 @@ class _Comparison:
 
     def exemptions(self) -> tuple[Exemption, ...]:
         found: tuple[Exemption, ...] = ()
-        for excuse in (Excuse.PROCESS_EXIT, Excuse.SLOT_MIGRATION):
+        for excuse in (Excuse.PROCESS_EXIT, Excuse.SLOT_MIGRATION, Excuse.MOVED_REPLICA):
             lost = exempt(excuse, "violated", self._excused_losses[excuse], LOST_WRITE)
             stale = exempt(excuse, "violated", self._excused_stale_reads[excuse], "stale read")
             found += lost + stale or exempt(excuse, "held", self.excused_reads[excuse], "read")

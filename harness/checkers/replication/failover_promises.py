@@ -39,6 +39,8 @@ RETRANSMISSION_NS: Final = 250_000_000
 SIMULATED_MARGIN_NS: Final = 500_000_000
 REAL_MARGIN_NS: Final = 2_000_000_000
 LAG_ROUNDING_S: Final = 2  # a replica's lag is counted in whole seconds, once a second
+# For a workload without the method `wrote`. Its other operations may be scenarios that only failed.
+PLAIN_WRITES: Final = frozenset({"add", "append", "write"})
 MAX_HARMLESS_DELAY_MS: Final = 100
 
 
@@ -214,7 +216,7 @@ class FailoverPromises:
         )
         record = self._recorded.record
         margin = SIMULATED_MARGIN_NS if record and record.environment.simulated else REAL_MARGIN_NS
-        if (deadline := start + bound + margin) >= until:
+        if (deadline := start + bound + margin) >= until or not self._writes:
             return
         late = [
             pair.invoke.time
@@ -263,7 +265,7 @@ class FailoverPromises:
     def _writes(self) -> list[Pair]:
         changed, reads = change_test(self._workload), getattr(self._workload, "reads", ())
         # A write that may have had no effect proves nothing: its reply may be an expected error.
-        wrote = write_test(self._workload) or (lambda op: True)
+        wrote = write_test(self._workload) or (lambda op: op.f in PLAIN_WRITES)
         return [
             pair
             for pair in self._recorded.primary_pairs

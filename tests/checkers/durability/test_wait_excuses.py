@@ -60,6 +60,23 @@ def test_only_a_stop_or_a_migration_between_the_write_and_the_read_excuses(step,
     assert_excused_by(excuse, [step, read(200, None, until=210)])
 
 
+@table(
+    "began, healed, node, role, excuse",
+    {
+        "it was away during the write": (50, 105, "n2", "replica", "moved-replica"),
+        "it left after the write": (150, 160, "n2", "replica", "moved-replica"),
+        "it had returned before": (50, 90, "n2", "replica", None),
+        "it left after the read": (211, 300, "n2", "replica", None),
+        "another replica moved": (50, 105, "n4", "replica", None),
+        "it was promoted without the write": (50, 105, "n2", "primary", None),
+    },
+)
+def test_a_replica_that_left_its_shard_may_lag(began, healed, node, role, excuse):
+    moved = fault("move-replica", began, healed, node=node)
+    steps = [moved, read(200, None, until=210, node="n2", role=role)]
+    assert_excused_by(excuse, steps, STALE if excuse else LOST)
+
+
 def test_a_skipped_kill_excuses_nothing():
     kills = [fault("kill", 150, skipped="no quorum"), fault("kill", 300, 400, node="n2")]
     assert_excused_by(None, [*kills, read(200, None)])
