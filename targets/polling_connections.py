@@ -46,7 +46,7 @@ class PollingConnections:
                 try:
                     return await self._send(process, idle, commands)
                 except (rx.ConnectionError, ConnectionError):
-                    pass  # a restart or CLIENT KILL has ended it, which says nothing about now
+                    pass  # a restart or CLIENT KILL has ended it, but the server may be up
             return await self._send(process, connect(), commands)
 
     async def _send(

@@ -207,25 +207,29 @@ class PrimaryChanges:
             for since, until, lag in samples
             if lag == 0 and since < change.earliest
         ]
-        # A replica behind a slow link is never seen without lag, but its offset shows what it had.
-        promotions = (
-            seen
-            for each in self._recorded.events.of(ReplicationObserved)
-            for seen in each.what.promotions
-        )
-        times += [
-            min(each.complete_until, change.earliest)
-            for each in promotions
-            if each.followed and (each.followed, each.promoted.node) == (change.old, change.new)
-            if change.earliest <= each.time <= change.latest + gap
-        ]
-        time = max(times, default=-1)
+        times.append(self._complete_until(change, gap))
+        time = max(times)
         # A replica that followed another history in the meantime has replaced its data.
         roles = self._primaries.roles_of(change.new)
         histories = {
             r.history for r in roles if r.role and time < r.until and r.since < change.earliest
         }
         return -1 if len(histories) > 1 or self.faults_that_emptied(change, time) else time
+
+    def _complete_until(self, change: Change, gap: int) -> int:
+        """Return until when a promoted replica's offset shows that it had every write, or -1.
+
+        A replica behind a slow link is never seen without lag, so only this shows what it had.
+        """
+        events = self._recorded.events.of(ReplicationObserved)
+        # A poll may miss a promotion, and must not take the node's next promotion for it.
+        again = (e.earliest for e in self.changes if e.new == change.new and e is not change)
+        end = min([change.latest + gap, *(time for time in again if time > change.earliest)])
+        for seen in (each for event in events for each in event.what.promotions):
+            if seen.promoted.node == change.new and change.earliest <= seen.time <= end:
+                is_known = seen.followed is not None and seen.followed == change.old
+                return min(seen.complete_until, change.earliest) if is_known else -1
+        return -1
 
 
 def _requested(fault: FaultSpan) -> Change:

@@ -151,7 +151,8 @@ def contradictions(results: Results, recorded: Recorded) -> list[dict[str, Any]]
 def marks(recorded: Recorded) -> list[Mark]:
     """Return the times at which faults began and partitions were healed, with labels."""
     found = []
-    for event in recorded.events:
+    faults = (event for pair in recorded.events.faults() for event in pair if event is not None)
+    for event in sorted(faults, key=lambda each: each.index):
         what = event.what
         if event.ended is None:
             continue

@@ -52,6 +52,7 @@ class FaultBegan(msgspec.Struct, frozen=True, kw_only=True):
         did: The details of the injection, such as the affected node.
         skipped: The reason why the fault was skipped; None if it was not skipped.
         waited: How long the injection waited for an election or a planned failover, in ns.
+        postponed: The part of `waited` for a planned failover. The healing is postponed as much.
     """
 
     fault: str
@@ -60,6 +61,7 @@ class FaultBegan(msgspec.Struct, frozen=True, kw_only=True):
     did: dict[str, Any] = {}
     skipped: str | None = None
     waited: int = 0
+    postponed: int = 0
 
 
 class FaultEnded(msgspec.Struct, frozen=True, kw_only=True):
@@ -681,7 +683,8 @@ def encode_completion(what: EventPayload) -> Any:
     if isinstance(what, FaultBegan):
         if what.skipped is not None:
             return {"skipped": what.skipped}
-        return {"did": what.did, "waited": what.waited} if what.waited else {"did": what.did}
+        waits = {"waited": what.waited, "postponed": what.postponed}
+        return {"did": what.did} | {name: ns for name, ns in waits.items() if ns}
     if isinstance(what, FaultEnded):
         return {"effective": what.effective, "effect": what.effect}
     return msgspec.to_builtins(what) or None
@@ -707,6 +710,7 @@ class _StoredFaultFields(msgspec.Struct):
     did: dict[str, Any] = {}
     skipped: str | None = None
     waited: int = 0
+    postponed: int = 0
     effective: bool = False
     effect: dict[str, Any] = {}
 
@@ -723,6 +727,11 @@ def fault_of(op: Op) -> tuple[type[FaultBegan] | type[FaultEnded], str] | None:
 def was_skipped(op: Op) -> bool:
     """Return whether a completion reports that its fault was skipped."""
     return isinstance(op.value, dict) and "skipped" in op.value
+
+
+def postponed_ns(op: Op) -> int:
+    """Return how long a completion reports that its fault waited for a planned failover."""
+    return int(op.value.get("postponed", 0)) if isinstance(op.value, dict) else 0
 
 
 def fault_arguments(op: Op) -> tuple[int, dict[str, Any]]:
@@ -768,6 +777,7 @@ def _decode_event(p: Pair) -> EventPayload | None:
                 did=done.did,
                 skipped=done.skipped,
                 waited=done.waited,
+                postponed=done.postponed,
             )
         return FaultEnded(
             fault=name, number=invoked.number, effective=done.effective, effect=done.effect

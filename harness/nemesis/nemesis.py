@@ -130,7 +130,11 @@ class Nemesis:
         if waited and needs_time and not runs_models(self._system.env):
             self._too_short_until[number] = asyncio.get_running_loop().time() + MIN_DELAYED_FAULT_S
         return FaultBegan(
-            fault=name, number=number, did=injected.did, waited=waited_before + waited
+            fault=name,
+            number=number,
+            did=injected.did,
+            waited=waited_before + waited,
+            postponed=waited_before,
         )
 
     async def _inject_after_election(

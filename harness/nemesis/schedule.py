@@ -79,7 +79,10 @@ class FaultSchedule(msgspec.Struct, frozen=True):
         steps = self.steps
         if op.error is not None or events.was_skipped(op):
             steps = tuple(s for s in steps if s.number != self.beginning)
-        return replace(self, steps=steps, beginning=None)
+        began = self.began
+        if postponed := events.postponed_ns(op):
+            began = {**began, self.beginning: began[self.beginning] + postponed}
+        return replace(self, steps=steps, began=began, beginning=None)
 
     def unstarted_faults(self) -> list[tuple[int, PlannedFault]]:
         """Return the faults that have not begun, with their numbers."""

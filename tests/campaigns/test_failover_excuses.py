@@ -156,6 +156,16 @@ LOSSES = {
         REPORTED,
     ),
     "its offset ends before": (lambda: Story().had_all(9_990, 15_050).promote(15_000), EXCUSED),
+    "its offset is of a later promotion": (
+        lambda: (
+            Story()
+            .had_all(10_900, 11_050)
+            .promote(10_100, "SENTINEL FAILOVER")
+            .promote(10_500, "FAILOVER", old="n2", new="n1")
+            .promote(11_000, "FAILOVER")
+        ),
+        EXCUSED,
+    ),
     "its offset is of another primary": (
         lambda: Story().had_all(10_100, 15_050, "n3").promote(15_000),
         EXCUSED,
@@ -201,6 +211,14 @@ LOSSES = {
     "the old primary was cut off": (lambda: planned().cut(8_000, 9_500), EXCUSED),
     "it was cut off long before": (lambda: planned().cut(8_000, 8_900), REPORTED),
     "TCP still backed off": (lambda: planned().backing_off().cut(6_000, 7_400), EXCUSED),
+    "a second partition blocked the retransmission": (
+        lambda: planned().backing_off().cut(3_000, 5_000).cut(6_000, 6_100),
+        EXCUSED,
+    ),
+    "a second partition followed it": (
+        lambda: planned().backing_off().cut(3_000, 5_000).cut(7_300, 7_400),
+        REPORTED,
+    ),
     "TCP had retransmitted": (lambda: planned().backing_off().cut(6_000, 7_300), REPORTED),
     "an election came in between": (
         lambda: planned(demoted_after=1_000).promote(11_300, old="n2", new="n3"),

@@ -125,13 +125,22 @@ def _meets_unplanned_promotion(change: Change, until: int, recorded: Recorded) -
 def _felt_until(fault: FaultSpan, recorded: Recorded) -> float:
     """Return until when a fault may have kept a connection silent.
 
-    If TCP doubles its waits, the next retransmission can take as long again as the fault has.
+    If TCP doubles its waits, the next retransmission can take as long again as the silence has
+    lasted. The silence may have begun with an earlier fault, whose retransmission this one blocked.
     """
     binaries = recorded.record and recorded.record.environment.binaries
-    drops_segments = fault.facts.has("network-partition", "drops-silently") or _dropped_by(fault)
-    if not (binaries and binaries.timings.backoff and drops_segments):
+    if not (binaries and binaries.timings.backoff and _drops_segments(fault)):
         return fault.possibly_until
-    return 2 * fault.possibly_until - fault.began + RETRANSMISSION_NS
+    silent_since, silent_until = 0, -1.0
+    for each in Faults.of(recorded).where(lambda f: f.began <= fault.began and _drops_segments(f)):
+        if each.began > silent_until:
+            silent_since = each.began
+        silent_until = max(silent_until, 2 * each.possibly_until - silent_since + RETRANSMISSION_NS)
+    return 2 * fault.possibly_until - silent_since + RETRANSMISSION_NS
+
+
+def _drops_segments(fault: FaultSpan) -> bool:
+    return fault.facts.has("network-partition", "drops-silently") or bool(_dropped_by(fault))
 
 
 def _may_cause_election(fault: FaultSpan, old: str | None, until: int, recorded: Recorded) -> bool:

@@ -109,6 +109,7 @@ def test_a_restart_waits_for_a_failover_that_the_harness_directs(binary, tmp_pat
     )
     _, failover, kill = Faults.of(checked.recorded)
     assert 0.6e9 < failover.injected <= kill.began + 10**6
+    assert kill.healing - kill.began == pytest.approx(2.25e9, abs=10**7)  # it keeps its duration
     assert not failed_checks(checked)
 
 
