@@ -16,7 +16,16 @@ import redis.exceptions as rx
 from harness.environments.protocol import Environment, runs_models
 from harness.redis.client import RedisConnection
 
-POLLS: Final = frozenset({("INFO",), ("ROLE",), ("CLUSTER", "INFO"), ("SENTINEL", "MASTER")})
+POLLS: Final = frozenset(
+    {
+        ("INFO",),
+        ("ROLE",),
+        ("CLUSTER", "INFO"),
+        ("SENTINEL", "MASTER"),
+        ("SENTINEL", "REPLICAS"),
+        ("SENTINEL", "SENTINELS"),
+    }
+)
 
 
 class PollingConnections:

@@ -7,6 +7,7 @@ linearizability checker handle locks and keys with a TTL.
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Container, Hashable, Iterable, Sequence
 from dataclasses import dataclass
@@ -64,6 +65,8 @@ class ClockErrors:
         measured_spread = _measured_clock_spread(recorded)
         if measured_spread is not None:
             self.usual = min(self.usual, measured_spread + 2 * DEFAULT_CLOCK_ERROR_MS * 1_000_000)
+        binaries = record and record.environment.binaries
+        self._return_trip = binaries.latency_ns + binaries.spread_ns if binaries else 0
         self._faults: list[tuple[int, int, int]] = []  # (start, end, error), all in ns
         for each in _clock_faults(recorded):
             if each.healed is None or "ahead_ms" not in each.effect:
@@ -80,6 +83,13 @@ class ClockErrors:
         All later faults count, because a clock that is set back can make an expired key reappear.
         """
         return self.bound_between(begin, END_OF_TIME)
+
+    def against_client_ms(self) -> int:
+        """Return the bound for a time that a client derives from a reply to TIME.
+
+        That reply is stale by its return trip, which a simulated network may make long.
+        """
+        return math.ceil((self.since(0) + self._return_trip) / 1e6)
 
     def bound_between(self, begin: int, end: int) -> int:
         """Return the error bound in ns for clock readings between two times of the history."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, Protocol
@@ -167,7 +166,7 @@ class LinearizableCommands:
     def _search(self, recorded: Recorded) -> Verdict:
         model = self._model
         self.unexplained, self.unchecked = [], 0
-        model.slack_ms = math.ceil(ClockErrors(recorded).since(0) / 1e6)
+        model.slack_ms = ClockErrors(recorded).against_client_ms()
 
         def expiries(p: Pair) -> Iterator[tuple[Any, int]]:
             args, _, *times = p.invoke.value[1]

@@ -11,7 +11,6 @@ must not consume an element.
 from __future__ import annotations
 
 import contextlib
-import math
 from bisect import bisect_left
 from collections import Counter
 from typing import Any, Final, NamedTuple
@@ -92,7 +91,7 @@ class LinearizableScenarios:
             SlowFsyncIntervals(recorded),
             Findings(recorded),
         )
-        self._model.slack_ms = math.ceil(clocks.since(0) / 1e6)
+        self._model.slack_ms = clocks.against_client_ms()
         is_simulated = recorded.record is not None and recorded.record.environment.runs_models
         run = _SharedRunContext(
             Flushes(recorded),

@@ -44,7 +44,7 @@ from harness.redis.client import Credentials, RedisConnection
 from harness.redis.cluster_nodes import ClusterMember, own_member, parse_cluster_nodes
 from harness.redis.info import parse_info_fields
 from harness.topology import Shard, Topology, split_slots
-from targets.control import suppress_unless_refused
+from targets.control import MAX_POLL_S, POLL_BACKOFF, suppress_unless_refused
 from targets.replicated import search_space
 from targets.replicated.client_discovery import ClusterDiscovery, QueryCoalescer, ServerRotation
 from targets.replicated.cluster.elections import VoteRequests
@@ -465,7 +465,7 @@ class Cluster(Vanilla):
         with suppress_unless_refused():
             await self.control.ask(node, "CLUSTER", "FAILOVER", *options)
         deadline = self.env.now() + int(FAILOVER_TIMEOUT_S * 1e9)
-        repeat_at = self.env.now() + FAILOVER_REPEAT_NS
+        repeat_at, pause_s = self.env.now() + FAILOVER_REPEAT_NS, FAILOVER_POLL_S
         while self.primary_of(node) != node:
             if repeat_at < self.env.now():
                 repeat_at = deadline + FAILOVER_REPEAT_NS  # only once
@@ -475,7 +475,8 @@ class Cluster(Vanilla):
                 raise EnvironmentFailed(
                     f"{node} did not become the primary within {FAILOVER_TIMEOUT_S:.0f} s"
                 )
-            await asyncio.sleep(FAILOVER_POLL_S)
+            await asyncio.sleep(pause_s)
+            pause_s = min(pause_s * POLL_BACKOFF, MAX_POLL_S)  # each poll queries every node
             await self._view.polling.now()
         return {"old": old, "new": node, "how": " ".join(("CLUSTER FAILOVER", *options))}
 

@@ -1,11 +1,13 @@
 """The timings with which hunts leave replicas at different offsets."""
 
 import asyncio
+import math
 import random
 
 import pytest
 
 from harness.account.faults import Faults
+from harness.checkers.datatypes.expiry import ClockErrors
 from harness.environments.simulated_server_links import ServerLinks, parse_timings
 from harness.errors import UsageError
 from harness.history.events import LagSeen
@@ -120,3 +122,13 @@ def test_polls_reuse_their_connections_across_restarts(binary, tmp_path):
     assert checked.results.valid is True
     trace = next(tmp_path.rglob("trace*")).read_text()
     assert 0 < trace.count("established operator>") < 100
+
+
+@pytest.mark.simulated_servers
+def test_a_clients_clock_may_be_stale_by_the_slowest_link(binary, tmp_path):
+    """One client measures the server's clock for all, and its link may be the slowest."""
+    checked = run_on(
+        binary, tmp_path, nemesis="none", nodes=1, env_options={"latency": "1ms..30ms"}
+    )
+    clocks = ClockErrors(checked.recorded)
+    assert clocks.against_client_ms() == math.ceil(clocks.since(0) / 1e6) + 30
