@@ -108,12 +108,21 @@ class PrimaryChanges:
             routed = next((each for each in near if each.new == role.node), None)
             # A primary may be demoted and promoted again between two polls.
             if before.role == "replica" or (routed and before.history != role.history):
-                earliest = min(before.until, role.since) - PROMOTION_DETECTION_DELAY_NS
+                earliest = min(before.until, role.since) - self._poll_delay(role.since)
                 old = routed.old if routed else self._routed_peer(role.node, role.since)
                 # `since` is when the poll began.
                 yield Change(
                     old, role.node, earliest, role.since + PROMOTION_DETECTION_DELAY_NS // 10
                 )
+
+    def _poll_delay(self, time: int) -> int:
+        """Return how long before a poll the previous one may have begun.
+
+        Each poll waits for a silent node until its timeout, and twice in a cluster.
+        """
+        silences = (each for each in self._primaries.roles if each.role is None)
+        was_silent = any(each.since < time <= each.until for each in silences)
+        return PROMOTION_DETECTION_DELAY_NS * (2 if was_silent else 1)
 
     def _routed_peer(self, node: str, time: int) -> str | None:
         routes = (each for each in reversed(self._primaries.routes) if each.since <= time)

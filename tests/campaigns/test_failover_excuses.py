@@ -297,6 +297,15 @@ def test_a_planned_failover_excuses_a_stale_read_only_at_the_old_primary(
     assert story.outcome() == expected
 
 
+@pytest.mark.parametrize(("is_silent", "expected"), [(True, EXCUSED), (False, REPORTED)])
+def test_a_silent_node_delays_the_poll_that_shows_a_promotion(is_silent, expected):
+    story = Story().promote(13_000)
+    story.run.operation(11_500, "read", [0, None], [0, ELEMENTS], served_by="n2")
+    if is_silent:
+        story.roles.insert(3, NodeRole(since=10_500 * MS, node="n1", role=None))
+    assert story.outcome() == expected
+
+
 def test_an_expected_loss_names_its_failover():
     warnings = Story().promote(11_000).check().results.warnings
     assert any("the automatic failover from n1 to n2 at 11.1" in each for each in warnings)

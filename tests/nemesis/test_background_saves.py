@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from pathlib import Path
 from typing import Any
@@ -12,7 +13,7 @@ import pytest
 
 from harness.history.events import LINGERS_MS
 from harness.history.faults import ENDED_AFTER_MS, OBSERVED_MS
-from harness.nemesis.protocol import Effect
+from harness.nemesis.protocol import Effect, Skipped
 from harness.nemesis.system import System
 from harness.redis.faults.background_saves import Resync, Rewrite
 from harness.running.building.assembly import assemble
@@ -120,3 +121,18 @@ def test_workloads_that_see_all_keys_get_no_filler_keys(
 ) -> None:
     spec = Spec(target="redis", workload=workload, nemesis=fault.name)
     assert assemble(spec, tmp_path).system.filler_prefix == prefix
+
+
+def test_only_a_rewrite_is_injected_into_a_node_that_has_been_demoted(fault: Any) -> None:
+    server = Server(100)
+    ask = server.ask
+
+    async def as_replica(node: str, name: str, *arguments: Any) -> Any:
+        assert name != "DEBUG"
+        reply = await ask(node, name, *arguments)
+        return f"{reply}\r\nrole:slave" if name == "INFO" else reply
+
+    server.ask = as_replica
+    with pytest.raises(Skipped) if fault is Resync else contextlib.nullcontext():
+        assert effect_of(fault, server, None).effective
+    assert server.delays[-1] == 0

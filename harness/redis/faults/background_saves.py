@@ -116,6 +116,9 @@ class Resync(Definition):
         timeout_ns = RESYNC_START_TIMEOUT_NS + await _sync_delay_s(system, node) * 10**9
         async with _slow_background_saves(system, node, arguments["ms"], timeout_ns) as delay:
             before = status = await delay.refresh()
+            # The topology may be outdated, and a replica would keep a changed ID for good.
+            if status.is_replica:
+                raise Skipped(f"{node} is not a primary")
             # With a new replication ID, the disconnected replicas cannot resynchronize partially.
             await send_admin_command(system, node, "DEBUG", "CHANGE-REPL-ID")
             await send_admin_command(system, node, "CLIENT", "KILL", "TYPE", "replica")
@@ -163,6 +166,7 @@ class _Status(NamedTuple):
     forks: int | None
     rewrite: _Child | None
     save: _Child | None
+    is_replica: bool
 
     def has_forked_since(self, earlier: _Status) -> bool:
         return self.save is not None if self.forks is None else self.forks != earlier.forks
@@ -178,6 +182,7 @@ async def _query_status(system: SystemWithCommands, node: str) -> _Status:
         forks=child.fork,
         rewrite=child if info.get("aof_rewrite_in_progress") == "1" else None,
         save=child if info.get("rdb_bgsave_in_progress") == "1" else None,
+        is_replica=info.get("role") == "slave",
     )
 
 
