@@ -43,7 +43,7 @@ def test_a_definition_is_complete(name: str) -> None:
     assert fault.takes.__annotations__.keys() == fault.parameters.keys() >= set(fault.waits)
     details = {field: EXAMPLE_DETAILS.get(field, 7) for field in fault.records}
     assert not describe_fault_action(name, details).what.startswith("the fault ")
-    is_momentary = "return CompletedFault(" in inspect.getsource(fault.inject)
+    is_momentary = "CompletedFault" in inspect.getsource(fault.inject)
     assert ("momentary" in fault.tags) == (is_momentary or "lingers_ms" in fault.measures)
     # A fault that waits for a trigger records further fields when the trigger fires.
     if "deferred" not in fault.tags:

@@ -18,6 +18,8 @@ from targets.control import ControlPath
 class SingleNodeEnvironment:
     """An environment whose only node is always running."""
 
+    simulated = False
+
     def __init__(self, address: Address) -> None:
         self._address = address
 

@@ -33,7 +33,7 @@ class ScriptedCluster:
 
     def __init__(self) -> None:
         self._known = KnownTopology(Topology((Shard(nodes=("n1", "n2"), primary=None),)))
-        env = SimpleNamespace(nodes=("n1", "n2"), now=lambda: 0)
+        env = SimpleNamespace(nodes=("n1", "n2"), now=lambda: 0, simulated=False)
         self.view = ClusterView(env, Credentials(), self._known)
         self._replies: dict[str, str] = {}
 

@@ -24,7 +24,7 @@ class Server(ControlPath):
     """Returns a fixed reply to each command, as a control path and as a client's connection."""
 
     def __init__(self, replies: dict[str, Any]) -> None:
-        super().__init__(SimpleNamespace(), Credentials())
+        super().__init__(SimpleNamespace(simulated=False), Credentials())
         self._replies = {"INFO": "# Server\r\n", "GET": "1"} | replies
 
     async def calls(self, *commands: Any) -> list[Any]:
