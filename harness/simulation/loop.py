@@ -15,6 +15,7 @@ Modelled on FoundationDB's Flow, turmoil, madsim, and the Python packages simloo
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import gc
 import os
 import socket
@@ -35,6 +36,7 @@ from harness.simulation.process import PROCESS, Process
 GC_GROWTH_FACTOR: Final = 2  # collect garbage before a run if memory has grown by this factor
 FULL_GC_EVERY: Final = 16  # only every nth collection is a full one, because those are slow
 _ASYNCIO = os.path.dirname(asyncio.__file__)
+MAX_CLOSE_ATTEMPTS: Final = 100  # for one coroutine, which may ignore GeneratorExit forever
 
 
 class SimulationEscape(RuntimeError):
@@ -248,11 +250,13 @@ class SimulatedLoop(asyncio.BaseEventLoop):
             coroutine = task.get_coro()
             process = getattr(task, "process", None)
             context = Context() if process is None else process.context
-            try:
-                context.run(coroutine.close)
-            # the task's `finally` blocks may fail after the simulation has ended
-            except BaseException:
-                continue
+            # A `finally` block that awaits suspends the coroutine again. The garbage collector
+            # would run the remaining blocks at any later time, and print their errors.
+            for _ in range(MAX_CLOSE_ATTEMPTS):
+                # the task's `finally` blocks may fail after the simulation has ended
+                with contextlib.suppress(BaseException):
+                    context.run(coroutine.close)
+                    break
         self.events.end()
 
     # --- the interface that asyncio uses
