@@ -65,7 +65,9 @@ class ServerLinks(SimulatedLinks):
         await self._change_cuts({(source, sink) for sink in grudge for source in grudge[sink]})
 
     @asynccontextmanager
-    async def fading(self, processes: Collection[str], peers: Iterable[str]) -> AsyncIterator[None]:
+    async def isolating(
+        self, processes: Collection[str], peers: Iterable[str]
+    ) -> AsyncIterator[None]:
         """Silence processes at a different moment for each peer, for the duration of the block."""
         if not self._stagger_ns:
             yield

@@ -187,7 +187,7 @@ class SimulatedServers(SimulatedMachines, SimulatedDisks):
 
     async def power_off(self, nodes: Sequence[str]) -> LostPower:
         victims = [process for process, host in self.processes.items() if host in nodes]
-        async with self._links.fading(victims, self.processes):
+        async with self._links.isolating(victims, self.processes):
             for node in nodes:
                 self.world.power_off(self.world.machines[node])
         return await super().power_off(nodes)

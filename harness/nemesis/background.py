@@ -42,11 +42,11 @@ class BackgroundInjection:
     async def heal(self) -> Effect:
         return await self._task
 
-    async def make_way_for(self, fault: Fault) -> None:
+    async def wait_if_conflicting(self, fault: Fault) -> None:
         """Wait for the injection, unless a step of `fault` may overlap it.
 
         The harness acts as one operator, who does not reconfigure servers in the middle of a
-        failover. Without elections, it also tells each restarted node its role.
+        failover. Without elections, it also assigns each restarted node its role.
         """
         traits, target = fault.traits, self._system.target
         reconfigures = traits.administrative or traits.moves_primary or traits.moves_slots

@@ -87,7 +87,7 @@ class Nemesis:
             return 0
         began = self._system.env.now()
         for each in pending:
-            await each.make_way_for(self._faults[name])
+            await each.wait_if_conflicting(self._faults[name])
         return int(self._system.env.now() - began)
 
     async def follow_restarts(self) -> None:

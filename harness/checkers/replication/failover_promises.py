@@ -88,13 +88,13 @@ def loses_no_write(change: Change, recorded: Recorded) -> bool:
         return False
     earlier = faults.possibly_active(0, until)
     recent = earlier.where(
-        lambda each: _felt_until(each, recorded) >= change.earliest - SUSPICION_NS
+        lambda each: _silence_end(each, recorded) >= change.earliest - SUSPICION_NS
     )
     if change.command != REPLICATION_FAILOVER and any(
         _may_cause_election(each, change.old, until, recorded) for each in recent
     ):
         return False
-    during = earlier.where(lambda each: _felt_until(each, recorded) >= change.earliest)
+    during = earlier.where(lambda each: _silence_end(each, recorded) >= change.earliest)
     if end > deadline:  # without a fault, a correct server is not late
         return not during.where(lambda each: disturbs(each, None))
     # A restart, a clock or CLIENT UNPAUSE can end the pause early.
@@ -122,7 +122,7 @@ def _meets_unplanned_promotion(change: Change, until: int, recorded: Recorded) -
     return False
 
 
-def _felt_until(fault: FaultSpan, recorded: Recorded) -> float:
+def _silence_end(fault: FaultSpan, recorded: Recorded) -> float:
     """Return until when a fault may have kept a connection silent.
 
     If TCP doubles its waits, the next retransmission can take as long again as the silence has
@@ -147,7 +147,7 @@ def _may_cause_election(fault: FaultSpan, old: str | None, until: int, recorded:
     """Return whether voters may have replaced a primary because of a fault, by a time."""
     settings, found = _settings(recorded), recorded.record and recorded.record.found
     timeout_ms = settings.get("cluster-node-timeout") or settings.get("down-after-milliseconds")
-    silence = min(_felt_until(fault, recorded), until) - fault.began + RETRANSMISSION_NS
+    silence = min(_silence_end(fault, recorded), until) - fault.began + RETRANSMISSION_NS
     is_brief = silence < int(timeout_ms or 0) * 10**6 and not fault.facts.has("clock")
     if is_brief or not disturbs(fault, old):
         return False

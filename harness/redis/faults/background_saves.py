@@ -116,7 +116,7 @@ class Resync(Definition):
         timeout_ns = RESYNC_START_TIMEOUT_NS + await _sync_delay_s(system, node) * 10**9
         async with _slow_background_saves(system, node, arguments["ms"], timeout_ns) as delay:
             before = status = await delay.refresh()
-            # The topology may be outdated, and a replica would keep a changed ID for good.
+            # The topology may be outdated, and a replica would keep a changed ID permanently.
             if status.is_replica:
                 raise Skipped(f"{node} is not a primary")
             # With a new replication ID, the disconnected replicas cannot resynchronize partially.

@@ -45,13 +45,13 @@ def test_a_staggered_partition_changes_each_link_once_and_is_whole_when_it_retur
     world.run(main())
 
 
-def test_a_fading_machine_leaves_the_partitions_as_they_were():
+def test_isolating_a_machine_leaves_the_partitions_as_they_were():
     world = World(1)
     links = ServerLinks(world, 300_000_000, 1)
 
     async def main():
         await links.apply({"n3": frozenset({"n2"})})
-        async with links.fading(["n1"], NAMES):
+        async with links.isolating(["n1"], NAMES):
             assert world.network.cuts >= {("n1", "n2"), ("n1", "n3"), ("n2", "n3")}
             await asyncio.sleep(0)
         assert world.network.cuts == {("n2", "n3")}
