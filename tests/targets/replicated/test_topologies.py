@@ -19,7 +19,7 @@ from harness.history.record import Plan, PlannedFault, Results
 from harness.history.recorded import Recorded
 from harness.results import Run
 from harness.spec import Spec
-from harness.topology import slot_of
+from harness.topology import SLOTS, slot_of
 from tests.conftest import require_server_binary, skip_unless_available
 from tests.support import external_servers
 from tests.support.exploration import soak
@@ -278,16 +278,20 @@ def test_failover_of_external_sentinels_is_followed(nothing_left: Path) -> None:
         assert results.claims[claim].valid is True, results.claims[claim].why
 
 
+def run_whose_first_set_is_in(shard_index: int, folder: Path) -> Run:
+    """Choose the shard of the first key, among three. Keys contain the name of the run's folder."""
+    names = (f"run{number}" for number in range(100))
+    return Run(
+        folder / next(n for n in names if slot_of(f"harness:{n}:s0") * 3 // SLOTS == shard_index)
+    )
+
+
 @pytest.mark.real
 def test_failover_of_an_external_cluster_is_followed(nothing_left: Path) -> None:
     """One node address is enough, and the run leaves no data in the cluster."""
     # The clients use their first key until after the failover, and are redirected only if that key
-    # is in the shard that fails over. The key contains the name of the run's folder, so choose a
-    # suitable name.
-    names = (f"run{number}" for number in range(100))
-    planned_run = Run(
-        nothing_left / next(n for n in names if slot_of(f"harness:{n}:s0") < 16384 // 3)
-    )
+    # is in the shard that fails over.
+    planned_run = run_whose_first_set_is_in(0, nothing_left)
     failover = PlannedFault(
         at_s=1.5, fault="server-failover", arguments={"to": "replica 1 of s1"}, until_s=4
     )
@@ -319,6 +323,8 @@ def wait_until(condition: Callable[[], object], failure: str) -> None:
 @pytest.mark.real
 def test_replica_of_an_external_cluster_may_change_its_shard(nothing_left: Path) -> None:
     """Redis moves replicas to primaries that have none. Here the moved replica is then promoted."""
+    # The shard that the replica leaves has no other, so a key there could not be compared.
+    planned_run = run_whose_first_set_is_in(1, nothing_left)
     with external_servers.cluster(nothing_left, require_server_binary("redis-7.0")) as ports:
         other, mover = ports[1], ports[3]
 
@@ -341,16 +347,18 @@ def test_replica_of_an_external_cluster_may_change_its_shard(nothing_left: Path)
 
         with ThreadPoolExecutor() as pool:
             changed = pool.submit(change)
-            results, _ = run_and_check(
-                nothing_left,
+            spec = Spec(
                 workload="set",
                 target="cluster",
                 time_limit_s=5,
                 rate=100,
+                seed=1,
                 environment="external",
                 addresses=addresses(ports[4:5]),
             )
+            pipeline.execute(spec, planned_run)
             changed.result()
+    results = pipeline.judge(planned_run).results
     assert results.valid is True, results.why
     for claim in ("copies", "slots"):
         assert results.claims[claim].valid is True, results.claims[claim].why
