@@ -7,20 +7,17 @@ lacked, and those that the old primary accepted afterwards. Times are in ns.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import pairwise
 from typing import Final, NamedTuple
 
 from harness.account.faults import Faults
 from harness.account.primaries import Primaries, Role
 from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS, Promotions
-from harness.history.events import LagSeen
+from harness.account.replica_lag import ReplicaLag
 from harness.history.fault_timeline import FaultSpan
 from harness.history.global_invariants import ReplicationObserved
+from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
 
-# The longest time between two polls of the lag, of which an unchanged one is not recorded.
-SIMULATED_POLL_GAP_NS: Final = 1_500_000_000
-REAL_POLL_GAP_NS: Final = 5_000_000_000
 LATE_PROMOTION_NS: Final = 10_000_000_000  # a request that timed out may still be executed
 ROUTING_DELAY_NS: Final = (
     3_000_000_000  # from a promotion until clients are sent to the new primary
@@ -118,16 +115,37 @@ class PrimaryChanges:
     def _poll_delay(self, time: int) -> int:
         """Return how long before a poll the previous one may have begun.
 
-        Each poll waits for a silent node until its timeout, and twice in a cluster.
+        Each poll waits for a silent node until its timeout. The usual delay covers that, except in
+        a cluster, whose polls send two queries. A dead simulated process refuses both at once,
+        whereas a real machine may be unreachable.
         """
+        record = self._recorded.record
+        if record is None or not _is_cluster(record):
+            return PROMOTION_DETECTION_DELAY_NS
         silences = (each for each in self._primaries.roles if each.role is None)
-        was_silent = any(each.since < time <= each.until for each in silences)
-        return PROMOTION_DETECTION_DELAY_NS * (2 if was_silent else 1)
+        silent = {each.node for each in silences if each.since < time <= each.until}
+        if record.environment.simulated:
+            recent = self._faults.possibly_active(time - 2 * PROMOTION_DETECTION_DELAY_NS, time)
+            silent = {node for node in silent if not _was_only_killed(recent.on(node), time)}
+        return PROMOTION_DETECTION_DELAY_NS * (2 if silent else 1)
 
     def _routed_peer(self, node: str, time: int) -> str | None:
         routes = (each for each in reversed(self._primaries.routes) if each.since <= time)
         peers = (each.node for each in routes if each.node not in (None, node))
         return next((each for each in peers if self.may_share_data(node, each, time)), None)
+
+    def are_in_different_shards(self, change: Change, other: Change, time: int) -> bool:
+        """Return whether two promotions before a time certainly were in different shards."""
+        shards, others = self._routed_shards(change), self._routed_shards(other)
+        if shards and others and shards.isdisjoint(others):
+            return True
+        return not self.may_share_data(change.old, other.new, time)
+
+    def _routed_shards(self, change: Change) -> set[str]:
+        """Return the shards whose clients a promotion sent to the new primary."""
+        routes = self._primaries.routes_to(change.new) if change.new else ()
+        latest = change.latest + ROUTING_DELAY_NS
+        return {each.shard for each in routes if change.earliest <= each.since <= latest}
 
     def may_share_data(self, node: str | None, other: str | None, time: int) -> bool:
         """Return False if two nodes have been in different shards until a time."""
@@ -207,17 +225,11 @@ class PrimaryChanges:
 
     def _in_sync_at(self, change: Change) -> int:
         """Return when the promoted replica last had all its primary's data for good, or -1."""
-        record = self._recorded.record
-        is_simulated = record is not None and record.environment.simulated
-        gap = SIMULATED_POLL_GAP_NS if is_simulated else REAL_POLL_GAP_NS
-        samples = self._recorded.derived(_lag_samples).get(change.new or "", [])
-        times = [
-            max(since, min(until, change.earliest) - gap)
-            for since, until, lag in samples
-            if lag == 0 and since < change.earliest
-        ]
-        times.append(self._complete_until(change, gap))
-        time = max(times)
+        lag = ReplicaLag.of(self._recorded)
+        time = max(
+            lag.last_in_sync(change.new, change.earliest),
+            self._complete_until(change, lag.poll_gap),
+        )
         # A replica that followed another history in the meantime has replaced its data.
         roles = self._primaries.roles_of(change.new)
         histories = {
@@ -241,6 +253,17 @@ class PrimaryChanges:
         return -1
 
 
+def _is_cluster(record: RunRecord) -> bool:
+    has_shards = record.found is not None and len(record.found.shards) > 1
+    return has_shards or "cluster-node-timeout" in record.target.common_settings
+
+
+def _was_only_killed(faults: Faults, time: int) -> bool:
+    """Return whether a node's faults had killed it by a time, and did nothing else to it."""
+    kills = faults.tagged("down").where(lambda each: not each.facts.has("cuts-power", "hands-over"))
+    return len(kills) == len(faults) and bool(kills.certainly_active(time))
+
+
 def _requested(fault: FaultSpan) -> Change:
     new = fault.promoted or fault.effect.get("new")
     latest = fault.injected + (0 if new and fault.happened else LATE_PROMOTION_NS)
@@ -251,16 +274,3 @@ def _is(requested: Change, seen: Change) -> bool:
     """Return whether an observed promotion is the one that a fault requested."""
     overlaps = requested.earliest <= seen.latest and seen.earliest <= requested.latest
     return overlaps and requested.new == seen.new
-
-
-def _lag_samples(recorded: Recorded) -> dict[str, list[tuple[int, int, int | None]]]:
-    """Return, by replica, the start, the end and the lag of each interval with a constant lag."""
-    events = [each.what for each in recorded.events.of(LagSeen)]
-    times = [time for each in events for time in each.times]
-    ends = dict(pairwise(times))
-    samples: dict[str, list[tuple[int, int, int | None]]] = {}
-    for event in events:
-        for node, lags in event.behind.items():
-            found = ((t, ends.get(t, t), lag) for t, lag in zip(event.times, lags, strict=True))
-            samples.setdefault(node, []).extend(found)
-    return samples

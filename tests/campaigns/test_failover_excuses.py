@@ -57,10 +57,10 @@ class Story:
         self.roles[0] = replace(self.roles[0], role="primary")
         self.observed = {} if simulated else None
 
-    def promote(self, at, how=None, *, old="n1", new="n2", demoted_after=100):
+    def promote(self, at, how=None, *, old="n1", new="n2", demoted_after=100, shard="s0"):
         if how is not None:
             self.run.fault("server-failover", at, at + 50, how=how, old=old, new=new)
-        self.routes.append(((at + 20) * MS, "s0", new))
+        self.routes.append(((at + 20) * MS, shard, new))
         self.roles += [
             NodeRole(since=(at + 20) * MS, node=new, role="primary", history=new),
             NodeRole(since=(at + demoted_after) * MS, node=old, role="replica", history=new),
@@ -299,12 +299,24 @@ def test_a_planned_failover_excuses_a_stale_read_only_at_the_old_primary(
     assert story.outcome() == expected
 
 
-@pytest.mark.parametrize(("is_silent", "expected"), [(True, EXCUSED), (False, REPORTED)])
-def test_a_silent_node_delays_the_poll_that_shows_a_promotion(is_silent, expected):
-    story = Story().promote(13_000)
+@pytest.mark.parametrize(
+    ("fault", "options", "expected"),
+    [
+        ("pause", {"shards": CLUSTER}, EXCUSED),
+        ("pause", {"settings": {"cluster-node-timeout": "500"}}, EXCUSED),
+        ("pause", {}, REPORTED),
+        (None, {"shards": CLUSTER}, REPORTED),
+        ("kill", {"shards": CLUSTER}, REPORTED),
+        ("kill", {"shards": CLUSTER, "simulated": False}, EXCUSED),
+        ("power", {"shards": CLUSTER}, EXCUSED),
+    ],
+)
+def test_a_silent_cluster_node_delays_the_poll_that_shows_a_promotion(fault, options, expected):
+    story = Story(**options).promote(13_000)
     story.run.operation(11_500, "read", [0, None], [0, ELEMENTS], served_by="n2")
-    if is_silent:
-        story.roles.insert(3, NodeRole(since=10_500 * MS, node="n1", role=None))
+    if fault:
+        story.fault(fault, 10_400, 14_000, node="n3")
+        story.roles.insert(3, NodeRole(since=10_500 * MS, node="n3", role=None))
     assert story.outcome() == expected
 
 
@@ -347,11 +359,20 @@ def election(how=None, settings=None, **rival):
     return story.promote(20_000, how).observe(promotions=[seen])
 
 
+def resharded_with_election(shard, old, new):
+    """A planned failover of s0 loses a write while a replica is elected, long after a migration."""
+    story = planned(shards=CLUSTER, demoted_after=1_000).fault("move-slots", 200, 300)
+    story.roles += [NodeRole(since=0, node="n5", role="replica", history="b")]
+    return story.promote(10_500, old=old, new=new, shard=shard)
+
+
 IN_CLUSTER = {"cluster-node-timeout": "500"}
 RULES = {
     "a planned failover loses": (planned, "planned-failover"),
     "it loses nothing": (lambda: planned(is_lost=False), None),
     "an automatic failover loses": (lambda: Story().promote(11_000), None),
+    "another shard elects": (lambda: resharded_with_election("s1", "n4", "n5"), "planned-failover"),
+    "its own shard elects": (lambda: resharded_with_election("s0", "n2", "n3"), None),
     "past 1.5 timeouts": (lambda: isolated(6_400), "isolated-primary"),
     "within the margin": (lambda: isolated(6_600), None),
     "with a majority": (lambda: isolated(1_000, side=["n1", "n4"]), None),

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from harness.account.faults import Faults
 from harness.account.primaries import Primaries
+from harness.account.replica_lag import ReplicaLag
 from harness.checkers.durability.ledger import Ledger
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
@@ -44,8 +45,8 @@ class WaitDurability:
     a write and a read. The same goes for a slot migration, because the replicas of the receiving
     shard get a key later than its primary. WAIT confirms only the replicas of one shard. In
     another shard, replicas and replaced primaries can lag for any time after a migration. So can a
-    replica that has left its shard. Such reads are evaluated too, but their violations count only
-    if the user names the check.
+    replica that has left its shard, until it is seen to have caught up. Such reads are evaluated
+    too, but their violations count only if the user names the check.
     """
 
     def __init__(self, stopping: Container[str], migrating: Container[str] = ()) -> None:
@@ -145,6 +146,28 @@ class _Spans:
         return begun > 0 and self._ends[begun - 1] >= write.invoke.index
 
 
+class _Absence(NamedTuple):
+    """The time that a replica spent in another shard.
+
+    Attributes:
+        caught_up_by: When it certainly had its shard's data again, in ns; inf if that is unknown.
+    """
+
+    indices: _Spans
+    caught_up_by: float
+
+    @classmethod
+    def of(cls, node: str, fault: FaultSpan, recorded: Recorded) -> _Absence:
+        if fault.healed is None:
+            return cls(_Spans([(fault.index, OPEN)]), float("inf"))
+        end = bisect_left(recorded.history, fault.healed, key=attrgetter("time"))
+        caught_up_by = ReplicaLag.of(recorded).caught_up_by(node, fault.healed)
+        return cls(_Spans([(fault.index, end)]), caught_up_by)
+
+    def explains(self, write: Pair, read: Pair) -> bool:
+        return read.invoke.time <= self.caught_up_by and self.indices.lie_between(write, read)
+
+
 class _Excuses:
     """The process stops and slot migrations, across which WAIT guarantees nothing."""
 
@@ -152,10 +175,10 @@ class _Excuses:
         self, recorded: Recorded, stopping: Container[str], migrating: Container[str]
     ) -> None:
         stops, migrations = [], []
-        absences: dict[str | None, list[tuple[int, int]]] = {}
+        self._absences: dict[str | None, list[_Absence]] = {}
         for each in Faults.of(recorded).injected():
             if each.facts.has("reshards") and isinstance(node := each.details.get("node"), str):
-                absences.setdefault(node, []).append((each.index, _index_after(each, recorded)))
+                self._absences.setdefault(node, []).append(_Absence.of(node, each, recorded))
             if each.fault in migrating:
                 end = None if each.effect.get("goes_on") else each.healing_index
                 migrations.append((each.index, OPEN if end is None else end))
@@ -164,7 +187,6 @@ class _Excuses:
                 after = bisect_left(recorded.history, each.injected, key=attrgetter("time"))
                 stops.append((each.index, max(each.index, after - 1)))
         self._stops, self._migrations = _Spans(stops), _Spans(migrations)
-        self._absences = {node: _Spans(spans) for node, spans in absences.items()}
         self._members = _ShardMembers(recorded)
 
     def between(self, write: Pair, read: Pair) -> Excuse | None:
@@ -173,8 +195,8 @@ class _Excuses:
             return Excuse.PROCESS_EXIT
         if self._migrations.lie_between(write, read) or self.may_lag(write, read):
             return Excuse.SLOT_MIGRATION
-        absences = self._absences.get(read.outcome.node)
-        if absences and read.outcome.role == "replica" and absences.lie_between(write, read):
+        absences = self._absences.get(read.outcome.node, ())
+        if read.outcome.role == "replica" and any(each.explains(write, read) for each in absences):
             return Excuse.MOVED_REPLICA
         return None
 
@@ -182,13 +204,6 @@ class _Excuses:
         """Return whether a read's node may have missed an earlier migration of the key."""
         reply = read.outcome
         return reply.index > self._migrations.first and self._members.may_lag(write.outcome, reply)
-
-
-def _index_after(fault: FaultSpan, recorded: Recorded) -> int:
-    """Return the index of the history at which a fault had been healed."""
-    if fault.healed is None:
-        return OPEN
-    return bisect_left(recorded.history, fault.healed, key=attrgetter("time"))
 
 
 class _Miss(NamedTuple):

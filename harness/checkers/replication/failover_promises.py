@@ -112,7 +112,7 @@ def _meets_unplanned_promotion(change: Change, until: int, recorded: Recorded) -
     """
     changes, primaries = PrimaryChanges.of(recorded), Primaries.of(recorded)
     for other in changes.changes:
-        is_related = changes.may_share_data(change.old, other.new, until)
+        is_related = not changes.are_in_different_shards(change, other, until)
         if other.command in PAUSING_COMMANDS or not is_related or other.latest > until + POLL_NS:
             continue
         terms = primaries.reported(other.old, "primary")

@@ -2,14 +2,17 @@
 
 import pytest
 
+from harness.history.events import LagSeen
 from harness.history.record import DiscoveredServers
 from harness.topology import Shard
+from tests.support.history_builders import MS
 from tests.support.judged_runs import UNKNOWN, VALID
 from tests.support.short_runs import (
     NOT_REQUIRED,
     ShortRun,
     assert_check,
     call,
+    event,
     exemptions_of,
     fault,
     final,
@@ -74,6 +77,24 @@ def test_only_a_stop_or_a_migration_between_the_write_and_the_read_excuses(step,
 def test_a_replica_that_left_its_shard_may_lag(began, healed, node, role, excuse):
     moved = fault("move-replica", began, healed, node=node)
     steps = [moved, read(200, None, until=210, node="n2", role=role)]
+    assert_excused_by(excuse, steps, STALE if excuse else LOST)
+
+
+@table(
+    "polled_at, lag, read_at, excuse",
+    {
+        "it had caught up": (170, 0, 5_171, None),
+        "that poll may not have ended": (170, 0, 5_170, "moved-replica"),
+        "it was still behind": (170, 7, 5_171, "moved-replica"),
+        "it had caught up with the other shard": (155, 0, 5_171, "moved-replica"),
+    },
+)
+def test_a_replica_that_returned_may_lag_until_it_has_caught_up(polled_at, lag, read_at, excuse):
+    steps = [
+        fault("move-replica", 150, 160, node="n2"),
+        event(6_000, LagSeen(times=[polled_at * MS], behind={"n2": [lag]})),
+        read(read_at, None, node="n2", role="replica"),
+    ]
     assert_excused_by(excuse, steps, STALE if excuse else LOST)
 
 
