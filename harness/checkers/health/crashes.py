@@ -59,7 +59,6 @@ _UNRECORDED_CAUSE: Final = "an unrecorded cause"
 _CLOCK_ERROR_SIGNALS: Final = ("SIGABRT", "SIGFPE", _UNRECORDED_CAUSE)
 _OUT_OF_MEMORY: Final = "Out Of Memory allocating"
 ENVIRONMENTS_WITHOUT_LOGS: Final = ("external", "ssh-service")
-# The reasons for an unknown verdict that releases up to 0.4 recorded for a missing log.
 UNEXPLAINED_CORRUPTION = TYPES["unexplained-corruption"]
 UNDETECTED_CORRUPTION = TYPES["undetected-corruption"]
 INVARIANT_BROKEN = TYPES["invariant-broken"]
