@@ -136,7 +136,8 @@ def test_a_compose_project_is_tested_without_changing_it(engine: Engine, tmp_pat
     assert result.effects("partition-one-way") >= 1
     assert result.effects("kill") >= 1
     assert differences(before, snapshot(client=client)) == {}
-    result = run(*failover[2:-2], *lossy_failover(tmp_path))
+    # The final read of a set shows the loss. In so short a run, `wait` may overwrite all evidence.
+    result = run(*plain[2:], "--workload", "set", *lossy_failover(tmp_path))
     assert result.code == 1, result.out + result.err
     assert "(shop-redis-1)" in (result.folder / "test.json").read_text()
     assert differences(before, snapshot(client=client)) == {}

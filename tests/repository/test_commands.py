@@ -308,6 +308,9 @@ def run_shell_block(reader: PageRunner, block: Block, *, in_full: bool) -> bool:
             lossy = expected == "invalid" if expected else may_be_invalid(command)
             assert code in ((0, 1, 2) if lossy else (0, 2)), failure
             assert printed_verdict(reader.output), failure
+        elif code == 1 and in_full and command.startswith("harness hunt --target cluster"):
+            # Minutes of random faults expose the bugs of released servers; see the track record.
+            assert re.search(r"^failed .*^again .*^report ", reader.output, re.M | re.S), failure
         elif command.startswith(("harness hunt", "harness matrix")):
             # On real servers, the random faults of a hunt may have no effect within a second.
             assert code in ((0, 2) if "hunt --target redis " in f"{command} " else (0,)), failure
