@@ -14,6 +14,8 @@ LOST_RACE: Final = "another element was there first"
 NOT_SENT: Final = "not sent"  # begins the error of an operation that the workload skipped
 # The variant of a transaction that contains an invalid command on purpose, and the expected error.
 EXEC_ABORT: Final = "EXECABORT"
+# The variant of a pop whose destination sometimes has the wrong type on purpose.
+_MOVING_POP: Final = "BLMOVE"
 # The errors of PostgreSQL, and the documented error for users' clients.
 _OTHER_CONFLICTS: Final = ("could not serialize access", "deadlock detected", "conflict")
 _REDIRECTIONS: Final = ("MOVED ", "ASK ", "REDIRECT ")
@@ -46,4 +48,6 @@ def is_routine_failure(op: Op) -> bool:
         return True
     if op.how == EXEC_ABORT:
         return op.error.startswith(EXEC_ABORT)
+    if op.how == _MOVING_POP and op.error.startswith("WRONGTYPE"):
+        return True
     return op.error.startswith(NOT_SENT)

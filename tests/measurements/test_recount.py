@@ -2,9 +2,10 @@
 
 import pytest
 
+from harness.registry import names
 from tests.measurements.recount import Recount
 from tests.measurements.runs import text_of
-from tests.support.exploration import seeds, soak
+from tests.support.exploration import seeds, soak, soak_except
 from tests.support.scripted_runs import fault, simulate
 
 SECONDS = 12
@@ -65,14 +66,23 @@ def test_the_figures_agree_with_a_recount(target, workload, seed, tmp_path):
     assert run.results.tested.writes_at_risk == len(recount.at_risk()) <= len(recount.acknowledged)
 
 
+SIMULATED_WORKLOADS = sorted(
+    set(names("harness.workloads")) - {"application", "blocking", "differential"}
+)
+
+
 @pytest.mark.parametrize(
-    "workload",
-    ["register", "list-append", *map(soak, ["set", "lock", "queue", "bank", "counter", "log"])],
+    "workload", soak_except(SIMULATED_WORKLOADS, "register", "list-append", "queue")
 )
 @pytest.mark.parametrize("rate", [5, 200])
 def test_a_healthy_run_is_fully_available(workload, rate, tmp_path):
+    """Some workloads provoke errors on purpose, and some only write."""
     run = run_on("memorydb", workload, tmp_path, rate=rate, time_limit_s=600 / rate, seed=1)
-    assert text_of(run, "Availability") == "100% for reads; 100% for writes"
+    reads = "" if workload in ("dialogues", "lock", "messages") else "100% for reads; "
+    shown = text_of(run, "Availability")
+    if workload == "dialogues":  # a dialogue may block on purpose, which shows as a long wait
+        shown = shown.partition(" (")[0]
+    assert shown == f"{reads}100% for writes"
     assert "Longest outage" not in [each.label for each in run.results.principal]
 
 
