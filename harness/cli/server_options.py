@@ -130,8 +130,10 @@ SENTINEL_USER_OPTION = click.option(
 def _export_sentinel_password(context: click.Context, _: object, password: str | None) -> None:
     """Put the password into the environment until the command ends."""
     if password is not None:
-        before = {SENTINEL_PASSWORD_VARIABLE: os.environ.get(SENTINEL_PASSWORD_VARIABLE, "")}
-        context.call_on_close(lambda: os.environ.update(before))
+        if (before := os.environ.get(SENTINEL_PASSWORD_VARIABLE)) is None:
+            context.call_on_close(lambda: os.environ.pop(SENTINEL_PASSWORD_VARIABLE, None))
+        else:
+            context.call_on_close(lambda: os.environ.update({SENTINEL_PASSWORD_VARIABLE: before}))
         os.environ[SENTINEL_PASSWORD_VARIABLE] = password
 
 
