@@ -128,6 +128,17 @@ def _unavailable_s(scenario, outages, requests, succeeded):
     return least, sum(each.length for each in gaps)
 
 
+def _brief_s(scenario, share):
+    """Return the most time that the clients of stale primaries spend in brief outages.
+
+    Such a primary loses its clients' writes, and refuses their next ones when it is demoted.
+    """
+    splits = [each.stops - each.resumes for each in scenario.incidents if each.stops > each.resumes]
+    if share == "read_available":
+        return 0
+    return sum(splits) if share == "kept_write_available" else len(splits) * scenario.interval
+
+
 def availability(cluster, run):
     scenario, evidence = cluster.scenario, run.results.claims["availability"].evidence
     incidents = scenario.incidents
@@ -145,9 +156,7 @@ def availability(cluster, run):
         assert least - rounding_s <= reported_s <= most + rounding_s, name
         if scenario.pacing == "steady":
             true_s = sum(min(each.until, scenario.duration) - each.since for each in spans)
-            # While two primaries acknowledge, the stale one's clients see brief outages.
-            split_s = sum(max(0, each.stops - each.resumes) for each in incidents)
-            error_s, brief_s = len(spans) * _resolution_s(scenario), split_s * ("kept" in name)
+            error_s, brief_s = len(spans) * _resolution_s(scenario), _brief_s(scenario, name)
             assert true_s - error_s <= reported_s <= true_s + brief_s + error_s, name
         if least:
             yield name
@@ -169,8 +178,11 @@ def inferred_availability(cluster, run):
     shown = re.search(r"([\d.]+)% for writes", text)
     assert 0 <= round(100 * share - float(shown[1]), 6) < 0.1  # rounded down
     if evidence.get("may_include_lost_writes"):
-        # Only a stopped primary, or clients that pause, can leave the account in doubt.
-        assert scenario.pacing != "steady" or any(each.fault != "partition" for each in incidents)
+        # Only a stopped primary, clients that pause, or a third primary can leave the account in
+        # doubt. Without polled roles, the third may have inherited the data of the first.
+        primaries = {each.node for each in incidents} | {each.successor for each in incidents}
+        has_stopped = any(each.fault != "partition" for each in incidents)
+        assert scenario.pacing != "steady" or has_stopped or len(primaries - {None}) == 3
         is_linearizable = run.results.claims["linearizable"].valid is True
         assert ("may include lost writes" in text) is not is_linearizable
         yield "doubt ended by linearizability" if is_linearizable else "upper bound"
@@ -178,7 +190,9 @@ def inferred_availability(cluster, run):
     assert least - rounding_s <= reported_s
     if scenario.pacing == "steady":
         true_s = sum(min(each.until, scenario.duration) - each.since for each in spans)
-        assert abs(reported_s - true_s) <= len(spans) * _resolution_s(scenario)
+        error_s = len(spans) * _resolution_s(scenario)
+        brief_s = _brief_s(scenario, "kept_write_available")
+        assert true_s - error_s <= reported_s <= true_s + brief_s + error_s
     yield from (f"inferred share: {each.kind}" for each in incidents)
 
 
