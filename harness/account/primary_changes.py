@@ -18,6 +18,10 @@ from harness.history.global_invariants import ReplicationObserved
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
 
+# A poll waits 1 s for a silent node's INFO, and in a cluster 0.5 s more for CLUSTER NODES. The next
+# poll begins 0.25 s later. The remaining 0.25 s is a margin.
+SLOW_POLL_NS: Final = 1_500_000_000
+SLOW_CLUSTER_POLL_NS: Final = 2_000_000_000
 LATE_PROMOTION_NS: Final = 10_000_000_000  # a request that timed out may still be executed
 ROUTING_DELAY_NS: Final = (
     3_000_000_000  # from a promotion until clients are sent to the new primary
@@ -115,19 +119,18 @@ class PrimaryChanges:
     def _poll_delay(self, time: int) -> int:
         """Return how long before a poll the previous one may have begun.
 
-        Each poll waits for a silent node until its timeout. The usual delay covers that, except in
-        a cluster, whose polls send two queries. A dead simulated process refuses both at once,
-        whereas a real machine may be unreachable.
+        Each poll waits for a silent node until its timeout. A dead simulated process refuses the
+        connection at once, whereas a real machine may be unreachable.
         """
         record = self._recorded.record
-        if record is None or not _is_cluster(record):
-            return PROMOTION_DETECTION_DELAY_NS
         silences = (each for each in self._primaries.roles if each.role is None)
         silent = {each.node for each in silences if each.since < time <= each.until}
-        if record.environment.simulated:
-            recent = self._faults.possibly_active(time - 2 * PROMOTION_DETECTION_DELAY_NS, time)
+        if record is not None and record.environment.simulated:
+            recent = self._faults.possibly_active(time - SLOW_CLUSTER_POLL_NS, time)
             silent = {node for node in silent if not _was_only_killed(recent.on(node), time)}
-        return PROMOTION_DETECTION_DELAY_NS * (2 if silent else 1)
+        if not silent:
+            return PROMOTION_DETECTION_DELAY_NS
+        return SLOW_CLUSTER_POLL_NS if record and _is_cluster(record) else SLOW_POLL_NS
 
     def _routed_peer(self, node: str, time: int) -> str | None:
         routes = (each for each in reversed(self._primaries.routes) if each.since <= time)
@@ -135,7 +138,10 @@ class PrimaryChanges:
         return next((each for each in peers if self.may_share_data(node, each, time)), None)
 
     def are_in_different_shards(self, change: Change, other: Change, time: int) -> bool:
-        """Return whether two promotions before a time certainly were in different shards."""
+        """Return whether two promotions certainly were in different shards.
+
+        Slots and nodes that moved after `time` are ignored.
+        """
         shards, others = self._routed_shards(change), self._routed_shards(other)
         if shards and others and shards.isdisjoint(others):
             return True

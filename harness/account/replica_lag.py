@@ -41,7 +41,7 @@ class ReplicaLag:
         return recorded.derived(cls)
 
     def last_in_sync(self, node: str | None, before: int) -> int:
-        """Return the last time before another at which a replica certainly had no lag, or -1."""
+        """Return the last time up to `before` at which a replica certainly had no lag, or -1."""
         times = (
             max(since, min(until, before) - self.poll_gap)
             for since, until in self._in_sync.get(node, ())

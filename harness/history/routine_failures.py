@@ -14,7 +14,8 @@ LOST_RACE: Final = "another element was there first"
 NOT_SENT: Final = "not sent"  # begins the error of an operation that the workload skipped
 # The variant of a transaction that contains an invalid command on purpose, and the expected error.
 EXEC_ABORT: Final = "EXECABORT"
-# The variant of a pop whose destination sometimes has the wrong type on purpose.
+# The variant of a pop whose destination sometimes has the wrong type on purpose. A server that
+# replies WRONGTYPE has executed the command, so the reply never shows an outage.
 _MOVING_POP: Final = "BLMOVE"
 # The errors of PostgreSQL, and the documented error for users' clients.
 _OTHER_CONFLICTS: Final = ("could not serialize access", "deadlock detected", "conflict")

@@ -55,6 +55,8 @@ class Story:
         self.routes = [(0, each.name, each.primary) for each in found]
         self.roles = [NodeRole(since=0, node=node, role="replica", history="a") for node in NODES]
         self.roles[0] = replace(self.roles[0], role="primary")
+        if "n5" in self.run.record.nodes:
+            self.roles.append(NodeRole(since=0, node="n5", role="replica", history="b"))
         self.observed = {} if simulated else None
 
     def promote(self, at, how=None, *, old="n1", new="n2", demoted_after=100, shard="s0"):
@@ -176,6 +178,14 @@ LOSSES = {
     ),
     "slots then moved": (
         lambda: Story().in_sync("n2", 10_500).fault("move-slots", 12_000, 12_100).promote(15_000),
+        EXCUSED,
+    ),
+    "another shard's election after slots moved": (
+        lambda: (
+            planned(shards=CLUSTER, at=10_010)
+            .fault("move-slots", 10_200, 10_300)
+            .promote(10_400, old="n4", new="n5", shard="s1")
+        ),
         EXCUSED,
     ),
     "in another shard": (
@@ -300,20 +310,24 @@ def test_a_planned_failover_excuses_a_stale_read_only_at_the_old_primary(
 
 
 @pytest.mark.parametrize(
-    ("fault", "options", "expected"),
+    ("fault", "options", "delay_ms"),
     [
-        ("pause", {"shards": CLUSTER}, EXCUSED),
-        ("pause", {"settings": {"cluster-node-timeout": "500"}}, EXCUSED),
-        ("pause", {}, REPORTED),
-        (None, {"shards": CLUSTER}, REPORTED),
-        ("kill", {"shards": CLUSTER}, REPORTED),
-        ("kill", {"shards": CLUSTER, "simulated": False}, EXCUSED),
-        ("power", {"shards": CLUSTER}, EXCUSED),
+        (None, {}, 1_000),
+        ("pause", {}, 1_500),
+        ("pause", {"shards": CLUSTER}, 2_000),
+        ("pause", {"settings": {"cluster-node-timeout": "500"}}, 2_000),
+        ("kill", {"shards": CLUSTER}, 1_000),
+        ("kill", {"shards": CLUSTER, "simulated": False}, 2_000),
+        ("power", {"shards": CLUSTER}, 2_000),
     ],
 )
-def test_a_silent_cluster_node_delays_the_poll_that_shows_a_promotion(fault, options, expected):
+@pytest.mark.parametrize(("margin_ms", "expected"), [(50, EXCUSED), (-50, REPORTED)])
+def test_a_silent_node_delays_the_poll_that_shows_a_promotion(
+    fault, options, delay_ms, margin_ms, expected
+):
     story = Story(**options).promote(13_000)
-    story.run.operation(11_500, "read", [0, None], [0, ELEMENTS], served_by="n2")
+    read_at = 13_020 - delay_ms + margin_ms
+    story.run.operation(read_at, "read", [0, None], [0, ELEMENTS], served_by="n2")
     if fault:
         story.fault(fault, 10_400, 14_000, node="n3")
         story.roles.insert(3, NodeRole(since=10_500 * MS, node="n3", role=None))
@@ -362,7 +376,6 @@ def election(how=None, settings=None, **rival):
 def resharded_with_election(shard, old, new):
     """A planned failover of s0 loses a write while a replica is elected, long after a migration."""
     story = planned(shards=CLUSTER, demoted_after=1_000).fault("move-slots", 200, 300)
-    story.roles += [NodeRole(since=0, node="n5", role="replica", history="b")]
     return story.promote(10_500, old=old, new=new, shard=shard)
 
 

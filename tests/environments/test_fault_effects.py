@@ -174,7 +174,10 @@ def test_each_fault_that_is_listed_has_an_effect(deployment: Deployment, tmp_pat
 def test_redis_loses_writes_when_a_partitioned_replica_is_promoted_despite_wait(
     deployment: Deployment, tmp_path: Path
 ) -> None:
-    """The final read of a set shows the loss. A register may be overwritten before any read."""
+    """Clients read unconfirmed elements that the final read lacks.
+
+    With registers, clients could overwrite the lost values before any read.
+    """
     options = "--workload", "set", "--write-concern", "wait=1", "--consistency", "linearizable"
     result = run_in(deployment, tmp_path, *options, *lossy_failover(tmp_path))
     assert result.code == 1, result.out + result.err

@@ -178,8 +178,8 @@ def inferred_availability(cluster, run):
     shown = re.search(r"([\d.]+)% for writes", text)
     assert 0 <= round(100 * share - float(shown[1]), 6) < 0.1  # rounded down
     if evidence.get("may_include_lost_writes"):
-        # Only a stopped primary, clients that pause, or a third primary can leave the account in
-        # doubt. Without polled roles, the third may have inherited the data of the first.
+        # Only a stopped primary, clients that pause, or a third primary can make the share an upper
+        # bound. Without polled roles, the third may have inherited the data of the first.
         primaries = {each.node for each in incidents} | {each.successor for each in incidents}
         has_stopped = any(each.fault != "partition" for each in incidents)
         assert scenario.pacing != "steady" or has_stopped or len(primaries - {None}) == 3

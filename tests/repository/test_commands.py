@@ -279,6 +279,16 @@ def printed_verdict(output: str) -> str | None:
     return None
 
 
+def has_only_bugs_of_redis(output: str) -> bool:
+    """Return whether each failure of a hunt is in the track record of released servers.
+
+    Hunts do not recognize the slot that loses its owner (redis 12564).
+    """
+    groups = re.findall(r"^failed  .*?^again ", output, re.MULTILINE | re.DOTALL)
+    known = "\nmatches ", "slots: owner unknown to a node"
+    return bool(groups) and all(any(text in group for text in known) for group in groups)
+
+
 def run_shell_block(reader: PageRunner, block: Block, *, in_full: bool) -> bool:
     """Run a shell block. Return whether its runs were long enough to check their results."""
     verdicts = " ".join(block.values("verdicts")).split()
@@ -309,8 +319,7 @@ def run_shell_block(reader: PageRunner, block: Block, *, in_full: bool) -> bool:
             assert code in ((0, 1, 2) if lossy else (0, 2)), failure
             assert printed_verdict(reader.output), failure
         elif code == 1 and in_full and command.startswith("harness hunt --target cluster"):
-            # Minutes of random faults expose the bugs of released servers; see the track record.
-            assert re.search(r"^failed .*^again .*^report ", reader.output, re.M | re.S), failure
+            assert has_only_bugs_of_redis(reader.output), failure
         elif command.startswith(("harness hunt", "harness matrix")):
             # On real servers, the random faults of a hunt may have no effect within a second.
             assert code in ((0, 2) if "hunt --target redis " in f"{command} " else (0,)), failure

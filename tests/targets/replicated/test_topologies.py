@@ -323,7 +323,7 @@ def wait_until(condition: Callable[[], object], failure: str) -> None:
 @pytest.mark.real
 def test_replica_of_an_external_cluster_may_change_its_shard(nothing_left: Path) -> None:
     """Redis moves replicas to primaries that have none. Here the moved replica is then promoted."""
-    # The shard that the replica leaves has no other, so a key there could not be compared.
+    # The shard that the replica leaves has no other replica, so its keys cannot be compared.
     planned_run = run_whose_first_set_is_in(1, nothing_left)
     with external_servers.cluster(nothing_left, require_server_binary("redis-7.0")) as ports:
         other, mover = ports[1], ports[3]
