@@ -79,11 +79,16 @@ def test_a_healthy_run_is_fully_available(workload, rate, tmp_path):
     """Some workloads provoke errors on purpose, and some only write."""
     run = run_on("memorydb", workload, tmp_path, rate=rate, time_limit_s=600 / rate, seed=1)
     reads = "" if workload in ("dialogues", "lock", "messages") else "100% for reads; "
-    shown = text_of(run, "Availability")
-    if workload == "dialogues":  # a dialogue may block on purpose, which shows as a long wait
-        shown = shown.partition(" (")[0]
-    assert shown == f"{reads}100% for writes"
+    assert text_of(run, "Availability") == f"{reads}100% for writes"
     assert "Longest outage" not in [each.label for each in run.results.principal]
+
+
+def test_dialogues_show_the_outage_of_a_paused_server(tmp_path):
+    """Their deliberate waits must not hide a real one."""
+    pause = fault("pause", 1, 7, victim="n1")
+    run = run_on("memorydb", "dialogues", tmp_path, pause, nodes=1, time_limit_s=8, rate=50, seed=1)
+    share = run.results.claims["availability"].evidence["write_available"]
+    assert 1 / 8 <= share <= 2 / 8  # the resumed server first needs a new lease
 
 
 @pytest.mark.simulated_servers
