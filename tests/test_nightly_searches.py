@@ -36,4 +36,5 @@ def test_the_unit_tests_pass_with_other_versions_of_the_dependencies(tmp_path, v
     # The inner session must not inherit the seed, options or make variables of this one.
     outer = ("HARNESS_SEED", "PYTEST_", "MAKE")
     variables = {name: value for name, value in os.environ.items() if not name.startswith(outer)}
+    variables["SKBUILD_BUILD_DIR"] = f"{tmp_path}/build"  # both cases may compile at the same time
     subprocess.run(["make", "test", *settings], cwd=ROOT, env=variables, check=True)
