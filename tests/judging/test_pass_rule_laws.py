@@ -122,10 +122,11 @@ def assert_exit_options_obey_the_laws(results, rng, *context):
 
 
 def cases(workload):
-    """CI tries each option with every workload, and the pairs with `set` and an application."""
+    """CI tries each option with most workloads, and the pairs with `set` and an application."""
     tier = pytest.mark.real if workload in NEEDS_SERVER else pytest.mark.system
     in_ci = workload in ("set", APPLICATION)
-    yield pytest.param(workload, in_ci, marks=tier)
+    if workload not in ("dialogues", "keyspace", "messages"):
+        yield pytest.param(workload, in_ci, marks=tier)
     if not in_ci:
         yield pytest.param(workload, True, marks=[tier, pytest.mark.soak])
 

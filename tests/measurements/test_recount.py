@@ -1,11 +1,13 @@
 """The headline figures of simulated runs agree with a plain recount of their histories."""
 
+import itertools
+
 import pytest
 
 from harness.registry import names
 from tests.measurements.recount import Recount
 from tests.measurements.runs import text_of
-from tests.support.exploration import seeds, soak, soak_except
+from tests.support.exploration import seeds, soak
 from tests.support.scripted_runs import fault, simulate
 
 SECONDS = 12
@@ -69,12 +71,16 @@ def test_the_figures_agree_with_a_recount(target, workload, seed, tmp_path):
 SIMULATED_WORKLOADS = sorted(
     set(names("harness.workloads")) - {"application", "blocking", "differential"}
 )
+HEALTHY_RUNS_IN_CI = (5, "register"), (200, "register"), (200, "list-append"), (200, "queue")
 
 
 @pytest.mark.parametrize(
-    "workload", soak_except(SIMULATED_WORKLOADS, "register", "list-append", "queue")
+    ("rate", "workload"),
+    [
+        case if case in HEALTHY_RUNS_IN_CI else soak(*case)
+        for case in itertools.product((5, 200), SIMULATED_WORKLOADS)
+    ],
 )
-@pytest.mark.parametrize("rate", [5, 200])
 def test_a_healthy_run_is_fully_available(workload, rate, tmp_path):
     """Some workloads provoke errors on purpose, and some only write."""
     run = run_on("memorydb", workload, tmp_path, rate=rate, time_limit_s=600 / rate, seed=1)
