@@ -16,7 +16,7 @@ NOT_SENT: Final = "not sent"  # begins the error of an operation that the worklo
 EXEC_ABORT: Final = "EXECABORT"
 # The variant of a pop whose destination sometimes has the wrong type on purpose. A server that
 # replies WRONGTYPE has executed the command, so the reply never shows an outage.
-_MOVING_POP: Final = "BLMOVE"
+_BLMOVE: Final = "BLMOVE"
 # The errors of PostgreSQL, and the documented error for users' clients.
 _OTHER_CONFLICTS: Final = ("could not serialize access", "deadlock detected", "conflict")
 _REDIRECTIONS: Final = ("MOVED ", "ASK ", "REDIRECT ")
@@ -49,6 +49,6 @@ def is_routine_failure(op: Op) -> bool:
         return True
     if op.how == EXEC_ABORT:
         return op.error.startswith(EXEC_ABORT)
-    if op.how == _MOVING_POP and op.error.startswith("WRONGTYPE"):
+    if op.how == _BLMOVE and op.error.startswith("WRONGTYPE"):
         return True
     return op.error.startswith(NOT_SENT)

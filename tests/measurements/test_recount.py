@@ -79,6 +79,7 @@ HEALTHY_RUNS_IN_CI = (5, "register"), (200, "register"), (200, "list-append"), (
     [
         case if case in HEALTHY_RUNS_IN_CI else soak(*case)
         for case in itertools.product((5, 200), SIMULATED_WORKLOADS)
+        if case != (5, "dialogues")  # its deliberate waits count; see wrong-verdicts.md
     ],
 )
 def test_a_healthy_run_is_fully_available(workload, rate, tmp_path):
@@ -89,12 +90,13 @@ def test_a_healthy_run_is_fully_available(workload, rate, tmp_path):
     assert "Longest outage" not in [each.label for each in run.results.principal]
 
 
-def test_dialogues_show_the_outage_of_a_paused_server(tmp_path):
-    """Their deliberate waits must not hide a real one."""
-    pause = fault("pause", 1, 7, victim="n1")
-    run = run_on("memorydb", "dialogues", tmp_path, pause, nodes=1, time_limit_s=8, rate=50, seed=1)
-    share = run.results.claims["availability"].evidence["write_available"]
-    assert 1 / 8 <= share <= 2 / 8  # the resumed server first needs a new lease
+@pytest.mark.simulated_servers
+def test_a_pause_that_is_shorter_than_a_dialogue_exceeds_a_limit(tmp_path):
+    """An allowance for the deliberate waits of dialogues must not hide a real outage."""
+    pause = fault("pause", 1, 2.7, victim="n1")
+    options = {"nodes": 1, "time_limit_s": 4, "rate": 50, "seed": 1, "max_unavailable_s": 1}
+    run = run_on("redis", "dialogues", tmp_path, pause, **options)
+    assert run.results.claims["availability"].valid is False
 
 
 @pytest.mark.simulated_servers

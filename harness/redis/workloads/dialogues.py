@@ -102,8 +102,6 @@ class Dialogues(UsesCommands):
         "availability": "Availability",
     }
     minimum: Mapping[str, int] = {"dialogue": 10}
-    # A scenario sleeps and blocks on purpose. An outage shows as scenarios without any reply.
-    waits_s: Mapping[str, float] = {"dialogue": MAX_SCENARIO_S}
     least_timeout_s = MAX_SCENARIO_S + 0.5
     required_commands = f"GET SET DEL TYPE TIME {TRANSACTION}"
     optional_commands = {
