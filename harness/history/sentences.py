@@ -159,6 +159,14 @@ def format_share(share: float) -> str:
     return f"{100 * rounded_share(share):g}%"
 
 
+def format_whole_percent(share: float) -> str:
+    """Format a share such as `47%`. Only 0 and 1 become `0%` and `100%`."""
+    percent = 100 * share
+    return (
+        "under 1%" if 0 < percent < 1 else "over 99%" if 99 < percent < 100 else f"{percent:.0f}%"
+    )
+
+
 def format_count(count: int, noun: str, plural: str = "") -> str:
     """Format a count with its noun, such as `1 key` or `2,500 keys`.
 

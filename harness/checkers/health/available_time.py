@@ -18,7 +18,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history import remedies
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count, format_share
+from harness.history.sentences import format_count, format_share, format_whole_percent
 from harness.spec import Spec
 
 # A run that was available for a smaller share of its time gets a warning.
@@ -57,8 +57,11 @@ def measure_available_time(
         **_shares(recorded, operations, lost, changed),
     }
     why = f"available {describe_shares(evidence)}"
+    if periods := [(f.began, end) for f, end in Faults.of(recorded).injected().with_ends()]:
+        evidence["fault_share"] = round(1 - operations.share_outside(periods), 4)
     if windows and count_driver_errors(recorded).may_explain_outages:
         why += ", with outages that the driver program may have caused"
+    why += fault_share_suffix(evidence)
     if delays := [each["ms"] for each in recoveries if each["ms"] is not None]:
         why += (
             f"; after a fault was healed, it took at most {max(delays):,.0f} ms until an operation "
@@ -174,6 +177,13 @@ def describe_shares(evidence: Mapping[str, Any], separator: str = ", ") -> str:
     if seconds := evidence.get("locked_out_s"):
         parts.append(f"not observed for {seconds:.1f} s, in which the login was refused")
     return separator.join(parts)
+
+
+def fault_share_suffix(evidence: Mapping[str, Any]) -> str:
+    """Return a suffix such as `; faults filled 69% of the run`; "" for a run without faults."""
+    if (share := evidence.get("fault_share")) is None:
+        return ""
+    return f"; faults filled {format_whole_percent(share)} of the run"
 
 
 def _wait_notes(evidence: Mapping[str, Any], kind: str, share: float) -> Iterator[str]:
