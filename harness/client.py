@@ -86,6 +86,10 @@ class WriteConcern(Protocol):
     def least_timeout_s(self) -> float:
         """The shortest client timeout that lets the server confirm a write."""
 
+    @property
+    def sufficient_timeout_s(self) -> float:
+        """The client timeout that also suffices for a server that syncs only periodically."""
+
     async def require_server_support(self, connection: Any, /) -> None:
         """Raise `UsageError` if the server does not support this write concern."""
 

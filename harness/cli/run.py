@@ -310,7 +310,8 @@ def require_single_value(
     type=Time(),
     default=None,
     help="Client timeout for each operation. The outcome of an operation that times out is "
-    "unknown.  [default: random for each client, 0.25s to 5s]",
+    "unknown.  [default: random for each client, 0.25s to 5s, and long enough for "
+    "--write-concern]",
 )
 @click.option(
     "--clients",

@@ -44,6 +44,7 @@ from harness.random_streams import stream
 from harness.registry import load
 from harness.running.building.assembly import RunParts, assemble
 from harness.running.building.plan import incompatible
+from harness.running.resolution.rules import has_short_timeout
 from harness.simulation.lockstep.process import library_path
 from harness.spec import ALL, NONE, Spec
 
@@ -178,6 +179,8 @@ class SpecGenerator:
                     continue
                 spec, parts = self._with_time_for_all_faults(spec)
                 if not self._space.fixed.keys() & {"nemesis", "plan"} and _has_futile_fault(parts):
+                    continue
+                if "timeout_s" not in self._space.fixed and has_short_timeout(spec, parts.concern):
                     continue
             except UnknownName:
                 raise  # no other choice can correct a name

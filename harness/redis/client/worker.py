@@ -94,7 +94,9 @@ class RedisWorker(Worker):
         self._redirecting = False
         self._apply: Apply = workload.apply
         if isinstance(options.concern, WriteConcern):
-            self._apply = with_write_concern(self._apply, options.concern, workload.reads)
+            self._apply = with_write_concern(
+                self._apply, options.concern, workload.reads, options.timeout_s
+            )
         self._framer: Framer | None = None
         if options.framing is not None:
             env = getattr(database, "env", None)  # a target of an earlier release need not store it

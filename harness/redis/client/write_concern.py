@@ -17,7 +17,10 @@ from harness.redis.client.connection import RedisConnection
 Apply = Callable[[RedisConnection, Op], Awaitable[Op]]
 
 WAIT_MS: Final = 500
-MIN_TIMEOUT_S: Final = WAIT_MS / 1000 + 0.2  # so that WAIT returns before the client times out
+# With `appendfsync everysec`, a replica syncs within one second, and reports that within another.
+AOF_WAIT_MS: Final = 2500
+REPLY_MARGIN_MS: Final = 200  # so that the command returns before the client times out
+MIN_TIMEOUT_S: Final = (WAIT_MS + REPLY_MARGIN_MS) / 1000
 
 
 class WriteConcern(msgspec.Struct, frozen=True, kw_only=True):
@@ -36,15 +39,21 @@ class WriteConcern(msgspec.Struct, frozen=True, kw_only=True):
     def least_timeout_s(self) -> float:
         return MIN_TIMEOUT_S
 
-    def command(self) -> tuple[str | int, ...]:
+    @property
+    def sufficient_timeout_s(self) -> float:
+        return MIN_TIMEOUT_S if self.local is None else (AOF_WAIT_MS + REPLY_MARGIN_MS) / 1000
+
+    def command(self, timeout_s: float | None = None) -> tuple[str | int, ...]:
+        """Return the command. A short client timeout, `timeout_s`, shortens the wait of WAITAOF."""
         if self.local is None:
             return "WAIT", self.replicas, WAIT_MS
-        return "WAITAOF", self.local, self.replicas, WAIT_MS
+        allowed_ms = AOF_WAIT_MS if timeout_s is None else round(1000 * timeout_s) - REPLY_MARGIN_MS
+        return "WAITAOF", self.local, self.replicas, max(WAIT_MS, min(AOF_WAIT_MS, allowed_ms))
 
     async def require_server_support(self, connection: RedisConnection) -> None:
         """Raise `UsageError` if the server rejects the WAIT or WAITAOF command."""
         try:
-            await connection.call(*self.command())
+            await connection.call(*self.command(MIN_TIMEOUT_S))
         except rx.ResponseError as e:
             name = str(self.command()[0]).lower()
             raise UsageError(
@@ -68,7 +77,9 @@ def parse_concern(text: str) -> WriteConcern | None:
     return WriteConcern(replicas=int(replica_aofs), local=int(local))
 
 
-def with_write_concern(apply: Apply, concern: WriteConcern, reads: frozenset[str]) -> Apply:
+def with_write_concern(
+    apply: Apply, concern: WriteConcern, reads: frozenset[str], timeout_s: float | None = None
+) -> Apply:
     """Wrap `apply` to send WAIT or WAITAOF after each successful operation that may have written.
 
     With too few acknowledgements the outcome is `info`, because the write was executed but may be
@@ -76,7 +87,10 @@ def with_write_concern(apply: Apply, concern: WriteConcern, reads: frozenset[str
 
     Args:
         reads: The kinds of operation that cannot write.
+        timeout_s: The client's timeout for each operation.
     """
+    command = concern.command(timeout_s)
+    name = str(command[0])
 
     async def apply_and_wait(connection: RedisConnection, op: Op) -> Op:
         done = await apply(connection, op)
@@ -84,9 +98,8 @@ def with_write_concern(apply: Apply, concern: WriteConcern, reads: frozenset[str
             return done
         if done.created_state:  # an unconfirmed operation has created it nevertheless
             op = op.completed(op.type, created_state=done.created_state)
-        name = str(concern.command()[0])
         try:
-            reply = await connection.call(*concern.command())
+            reply = await connection.call(*command)
         except rx.RedisError as e:  # the write was executed, so this is never `fail`
             await connection.close()
             return op.completed("info", error=f"{name}: {e}"[:160])

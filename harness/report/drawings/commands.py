@@ -96,7 +96,7 @@ class CommandLabels:
         concern = workload.options.concern
         if not exchanges or not concern or pair.invoke.f in workload.reads:
             return exchanges
-        name, *arguments = map(str, concern.command())
+        name, *arguments = map(str, concern.command(workload.options.timeout_s))
         wait, error = " ".join([name, *arguments]), (pair.done and pair.done.error) or ""
         if pair.type == "ok":
             return [*exchanges, Exchange(wait, "confirmed")]

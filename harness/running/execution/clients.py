@@ -129,7 +129,8 @@ class WorkerFactory:
         spec, concern = self._parts.spec, self._parts.concern
         if spec.timeout_s is not None:
             return spec.timeout_s
-        minimum = self._parts.workload.least_timeout_s + (concern.least_timeout_s if concern else 0)
+        minimum = self._parts.workload.least_timeout_s
+        minimum += concern.sufficient_timeout_s if concern else 0
         chosen = stream(spec.seed, f"timeout/{worker}").choice(TIMEOUTS_S)
         return max(minimum, spec.min_default_timeout_s, chosen)
 

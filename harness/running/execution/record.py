@@ -19,6 +19,7 @@ from harness.running.building.assembly import key_prefix
 from harness.running.context import RunContext
 from harness.running.execution.compatibility import compatibility_of
 from harness.running.resolution.resolving import AROUND_HOLD_S, configured_hold_s
+from harness.running.resolution.rules import has_short_timeout
 from harness.workloads.base import Scripted
 
 # A name for which no target declares a guarantee of its own.
@@ -36,7 +37,7 @@ def build_run_record(run: RunContext, *, started: bool = False) -> RunRecord:
     sooner = target.features.sooner
     loss_warning = data_loss_warning(run)
     info, servers = target.describe(), compatibility_of(run)
-    if warning := _short_faults_warning(run):
+    for warning in filter(None, (_short_faults_warning(run), _short_timeout_warning(run))):
         info = msgspec.structs.replace(info, warnings=[*info.warnings, warning])
     return RunRecord(
         spec=spec,
@@ -90,6 +91,16 @@ def _short_faults_warning(run: RunContext) -> str | None:
     return (
         "the faults may end before the configured timeouts expire; pass "
         f"--hold {needed_s:g} --time-limit {needed_s + AROUND_HOLD_S:g}"
+    )
+
+
+def _short_timeout_warning(run: RunContext) -> str | None:
+    """Return a warning if --timeout may end the wait for a write concern before the next fsync."""
+    if not run.concern or run.spec.is_recorded or not has_short_timeout(run.spec, run.concern):
+        return None
+    return (
+        f"with --timeout {run.spec.timeout_s:g}, a write may stay unconfirmed unless the server "
+        f"syncs every write at once; pass --timeout {run.concern.sufficient_timeout_s:g} or more"
     )
 
 

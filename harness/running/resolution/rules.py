@@ -74,6 +74,11 @@ def check_timeout(spec: Spec, concern: WriteConcern | None) -> None:
         )
 
 
+def has_short_timeout(spec: Spec, concern: WriteConcern | None) -> bool:
+    """Return whether --timeout may expire before a healthy server confirms a write."""
+    return bool(concern and spec.timeout_s and spec.timeout_s < concern.sufficient_timeout_s)
+
+
 def check_tls_files(spec: Spec) -> None:
     if spec.tls_key is not None and spec.tls_cert is None:
         raise UsageError("--tls-key requires the key's certificate: pass it with --tls-cert")

@@ -11,6 +11,9 @@ import redis.exceptions as rx
 from harness.errors import UsageError
 from harness.history import Op
 from harness.redis.client import parse_concern, with_write_concern
+from harness.running.resolution.resolving import resolve
+from harness.running.resolution.rules import has_short_timeout
+from harness.spec import Spec
 
 
 class FakeWaitConnection:
@@ -63,6 +66,24 @@ def test_a_write_with_too_few_acknowledgements_is_indeterminate(
     assert done.type == type
     assert done.value == ([0, [7, True]] if type == "ok" else [0, 7])
     assert len(connection.sent) == 1
+
+
+@pytest.mark.parametrize(
+    ("concern", "timeout_s", "wait_ms"),
+    [
+        ("wait=1", None, 500),
+        ("wait=1", 5, 500),
+        ("waitaof=1,0", None, 2500),
+        ("waitaof=0,1", 5, 2500),
+        ("waitaof=1,0", 1.5, 1300),
+        ("waitaof=1,0", 0.7, 500),
+    ],
+)
+def test_the_wait_fits_an_accepted_timeout(concern: str, timeout_s: Any, wait_ms: int) -> None:
+    resolved = resolve(Spec(write_concern=concern, timeout_s=timeout_s))
+    assert resolved.concern.command(timeout_s)[-1] == wait_ms
+    is_shortened = concern.startswith("waitaof") and wait_ms < 2500
+    assert has_short_timeout(resolved.spec, resolved.concern) == is_shortened
 
 
 def test_reads_do_not_wait() -> None:
