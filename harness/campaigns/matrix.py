@@ -7,6 +7,7 @@ old folders in place.
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import json
 import os
@@ -165,6 +166,20 @@ class Cell(NamedTuple):
         commands = read_fault_commands(given, path if path.is_file() else None)
         return bool(Spec(fault_commands=commands).requested_failovers)
 
+    @property
+    def simulates_binary(self) -> bool:
+        """Whether the run executes a real server in the simulator."""
+        from harness.db import TARGETS, features_of
+        from harness.registry import load
+
+        with contextlib.suppress(UsageError):  # the run itself reports an unknown target
+            return self.is_simulated and features_of(load(TARGETS, self.target)).runs_binary
+        return False
+
+    @property
+    def is_simulated(self) -> bool:
+        return self._option("--env") == "simulated"
+
     def _system_and_workload(self) -> tuple[str, str]:
         """Return the names to show. A described cluster replaces the target."""
         if file := self._option("--database"):
@@ -212,6 +227,27 @@ class Cell(NamedTuple):
         return python_command(
             "harness", "run", "--json", "--results", str(results), *self.arguments
         )
+
+
+def with_common_network(cells: Sequence[Cell]) -> list[Cell]:
+    """Give each simulated Python model the network of the real servers that it is compared with.
+
+    The two kinds of target have different default delays. The delays become options, so that a
+    run's own command line repeats it. The user's options follow them, and therefore win.
+    """
+    real = {(cell.workload, cell.faults) for cell in cells if cell.simulates_binary}
+    if not real:
+        return list(cells)
+    from harness.environments.simulated_servers import default_delays_ns
+
+    result = []
+    for cell in cells:
+        delays = []
+        if (cell.workload, cell.faults) in real and cell.is_simulated and not cell.simulates_binary:
+            pairs = zip(("latency", "jitter"), default_delays_ns(cell.seed), strict=True)
+            delays = [f"--env-option={name}={ns / 1e6:g}ms" for name, ns in pairs]
+        result.append(cell._replace(options=(*delays, *cell.options)))
+    return result
 
 
 class CellResult(NamedTuple):
@@ -329,7 +365,7 @@ def run_matrix(
     A result is stored before it is yielded. `on_start` receives the index of a run in `state.cells`
     when that run starts. `on_stderr` receives the stderr lines of local runs, in their threads.
     """
-    cells, completed = state.cells, state.completed(folder)
+    cells, completed = with_common_network(state.cells), state.completed(folder)
     state.write(folder)
     errors: list[Entry] = []
     # Discard the earlier errors, because the runs that had them are about to be repeated.

@@ -49,6 +49,13 @@ PORTS_PER_PROCESS: Final = 100  # the distance between the ports of processes on
 MIN_LONG_COMPUTATION_NS: Final = 50_000_000
 
 
+def default_delays_ns(seed: int) -> tuple[int, int]:
+    """Return the latency and the jitter that a seed chooses for the network of real servers."""
+    rng = stream(seed, "latency")
+    latency_ns = rng.choice(LATENCIES_NS)
+    return latency_ns, round(latency_ns * rng.choice(JITTER_FACTORS))
+
+
 class SimulatedServers(SimulatedMachines, SimulatedDisks):
     """Runs unmodified server binaries in lock step with the simulation's virtual time.
 
@@ -82,9 +89,7 @@ class SimulatedServers(SimulatedMachines, SimulatedDisks):
         self.world.on_log = lambda process, text: self.abort(process.name, text)
 
     def _default_config(self, seed: int) -> SimulatorConfig:
-        rng = stream(seed, "latency")
-        latency_ns = rng.choice(LATENCIES_NS)
-        jitter_ns = round(latency_ns * rng.choice(JITTER_FACTORS))
+        latency_ns, jitter_ns = default_delays_ns(seed)
         return SimulatorConfig(low_ns=latency_ns, high_ns=latency_ns + jitter_ns)
 
     def _delay_replication(self, limit_ns: int) -> None:
