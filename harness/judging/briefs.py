@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from harness.checkers.health.available_time import may_include_lost_writes
+from harness.checkers.health.available_time import fault_share_suffix, may_include_lost_writes
 from harness.checkers.health.outage_figures import format_bounds
 from harness.checkers.verdict import Checker, Verdict
 from harness.history.sentences import format_count, format_share, join_with_and
@@ -69,7 +69,8 @@ def _availability(check: Verdict, checks: Checks) -> str:
         share = evidence.get("kept_write_available", evidence["write_available"])
         bound = "at most " if may_include_lost_writes(checks) else ""
         parts.append(f"{bound}{format_share(share)} for writes")
-    return ", ".join(parts) or f"{format_share(evidence['available'])} of the time"
+    shares = ", ".join(parts) or f"{format_share(evidence['available'])} of the time"
+    return shares + fault_share_suffix(evidence)
 
 
 def _longest_outage(check: Verdict, checks: Checks) -> str:

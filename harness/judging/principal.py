@@ -14,16 +14,24 @@ from typing import Final
 from msgspec.structs import replace
 
 from harness.checkers.consistency.checker import implied_models
-from harness.checkers.health.available_time import describe_shares, with_settled_shares
+from harness.checkers.health.available_time import (
+    describe_shares,
+    fault_share_suffix,
+    with_settled_shares,
+)
 from harness.checkers.health.longest_outage import longest_outage_results
 from harness.checkers.health.performance import latency_quantiles
 from harness.checkers.health.recovery_times import recovery_results
 from harness.checkers.replication.sessions import AGGREGATE_SOURCES, LINEARIZABLE
-from harness.checkers.replication.staleness import backwards_clause, describe_missed_writes
+from harness.checkers.replication.staleness import (
+    backwards_clause,
+    describe_missed_writes,
+    lag_clause,
+)
 from harness.history.exemptions import exemption_clauses
 from harness.history.recorded import Recorded
 from harness.history.results import PrincipalResult, Results, Verdict
-from harness.history.sentences import format_count, format_ms
+from harness.history.sentences import format_count, format_ms, format_whole_percent
 from harness.history.simulation_wording import MODELLED_MARK
 from harness.verdicts import UNKNOWN, Valid, worst
 from harness.violations.titles import title
@@ -170,15 +178,12 @@ def _claimed_model(check: Verdict) -> str:
 
 
 def _staleness(check: Verdict) -> str:
-    # Earlier releases did not count the reads that missed only lost writes.
-    nodes = [{"missed": n["stale"], "missed_ms": n["ms"], **n} for n in check.evidence.values()]
+    # Earlier releases counted neither the reads that missed only lost writes, nor backward reads.
+    nodes = [{"missed": n["stale"], "lag_ms": n["ms"], **n} for n in check.evidence.values()]
     stale, reads = (sum(node[count] for node in nodes) for count in ("missed", "reads"))
-    percent = 100 * stale / reads
-    share = "under 1" if percent < 1 else "over 99" if 99 < percent < 100 else f"{percent:.0f}"
-    longest = format_ms(max(node["missed_ms"]["max"] for node in nodes), math.floor)
-    text = (
-        f"{share}% stale, the worst by at least {longest}" if stale else f"none of {reads:,} stale"
-    )
+    share = format_whole_percent(stale / reads)
+    lag = lag_clause(max(node["lag_ms"]["max"] for node in nodes))
+    text = f"{share} stale; {lag}" if stale else f"none of {reads:,} stale"
     clauses = [text, backwards_clause(check.evidence), *describe_missed_writes(check.evidence)]
     return "; ".join(filter(None, clauses))
 
@@ -221,7 +226,8 @@ def _lost_updates(check: Verdict) -> str:
 
 def _availability(check: Verdict) -> str:
     share = describe_shares(check.evidence, "; ")  # tables begin a new line at a semicolon
-    return share if check.valid else f"{share}, with an outage above the limit"
+    limit = "" if check.valid else ", with an outage above the limit"
+    return share + limit + fault_share_suffix(check.evidence)
 
 
 def _sessions(check: Verdict) -> str:

@@ -8,13 +8,14 @@ from pathlib import Path
 from statistics import mode
 from typing import Final, NamedTuple
 
+from harness.checkers.health.available_time import fault_share_suffix
 from harness.checkers.health.longest_outage import LONGEST_OUTAGE
 from harness.errors import HarnessError
 from harness.history.fault_table import facts_of
 from harness.history.reasons import Reason
 from harness.history.record import Results, RunRecord
 from harness.history.results import PrincipalResult, Scope, Verdict
-from harness.history.sentences import join_with_and
+from harness.history.sentences import format_whole_percent, join_with_and
 from harness.history.simulation_wording import describe_assumed_times
 from harness.judging.principal import LOSS_WINDOW, loss_window
 from harness.report.run_labels import label_of, label_with_verdict, tone_of
@@ -110,7 +111,9 @@ class Column(NamedTuple):
             return found.brief
         counts_writes = not {"loss", "availability"}.isdisjoint(found.checks)
         if self.has_write_concern and counts_writes:
-            return found.text + CONFIRMED_MARK
+            is_share = "availability" in found.checks
+            suffix = fault_share_suffix(self.checks["availability"].evidence) if is_share else ""
+            return found.text.removesuffix(suffix) + CONFIRMED_MARK + suffix
         return found.text
 
     def anchor_of(self, check: str) -> str:
@@ -215,7 +218,18 @@ def _compare(title: str, found: Sequence[Entry], folder: Path, *, is_named: bool
     remarks += dict.fromkeys(filter(None, map(describe_assumed_times, records.values())))
     if any(each.run.variant for each in columns):  # only variants are meant to share a schedule
         remarks += _unequal_schedules(all_runs)
-    return Comparison(title, columns, remarks, tests_configuration)
+    compared = Comparison(title, columns, remarks, tests_configuration)
+    if compared.has_variant_rows:  # a row has no room for the whole result on availability
+        return compared._replace(remarks=[*remarks, *_fault_shares(columns)])
+    return compared
+
+
+def _fault_shares(columns: Sequence[Column]) -> Iterator[str]:
+    """Yield a remark on how much of the runs the faults filled."""
+    shares = sorted(each.run.fault_share for each in columns if each.run.fault_share is not None)
+    if shares:
+        ends = dict.fromkeys(map(format_whole_percent, (shares[0], shares[-1])))
+        yield f"Faults filled {' to '.join(ends)} of each run."
 
 
 def _read_column(name: str, run: Entry, folder: Path) -> Column:
@@ -343,6 +357,12 @@ def fairness_remarks(
         yield (
             f"With the persistence settings of {join_with_and(volatile)}, a killed node can also "
             "lose writes."
+        )
+    randomized = [name for name, record in records.items() if record.spec.world is not None]
+    if randomized and len(randomized) < len(records):
+        yield (
+            "With --nemesis all, the seed also chooses the bandwidth, the share of slow segments "
+            f"and the mix of operations, but only for {join_with_and(randomized)}."
         )
     for name, record in records.items():
         if record.spec.bug is not None:

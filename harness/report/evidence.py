@@ -45,6 +45,7 @@ LABELS: Final = {
     "dialogues": "scenarios",
     "doubled": "duplicated",
     "doubled_sample": "sample of duplicates",
+    "fault_share": "fraction of time with a fault",
     "heard": "messages received",
     "holds": "satisfied",
     "index": "history index",

@@ -24,6 +24,7 @@ FIGURES = (
     ("ops/s", "ops_per_s", "{:.0f}"),
     ("p99 ms", "p99_ms", "{:.1f}"),
     ("available", "shown_available", "{:.1%}"),
+    ("under faults", "fault_share", "{:.0%}"),
     ("lost", "lost", "{}"),
 )
 NO_VERDICT = {"running": "without a verdict", "error": "did not run"}
@@ -73,6 +74,11 @@ class Test(NamedTuple):
     def shown_available(self) -> float | None:
         """The name under which `FIGURES` reads the availability of a test or of a run."""
         return self.available
+
+    @property
+    def fault_share(self) -> float | None:
+        """The median share of a run that faults filled."""
+        return _median([run.fault_share for run in self.runs])
 
     @property
     def faults(self) -> str:
@@ -350,9 +356,8 @@ def _application_regressed(old: Test, new: Test) -> bool:
 
 def table(found: Sequence[Entry]) -> list[str]:
     """Return a table of tests as lines of text."""
-    rows: list[tuple[str, ...]] = [
-        ("test", "passed", "valid", "ops/s", "p99 ms", "available", "writes lost", "application")
-    ]
+    figures = "ops/s", "p99 ms", "available", "under faults", "writes lost"
+    rows: list[tuple[str, ...]] = [("test", "passed", "valid", *figures, "application")]
     for test in tests(found):
         rows.append(
             (
@@ -362,6 +367,7 @@ def table(found: Sequence[Entry]) -> list[str]:
                 _format_optional(test.ops_per_s, "{:.0f}"),
                 _format_optional(test.p99_ms, "{:.0f}"),
                 _format_optional(test.available, "{:.1%}"),
+                _format_optional(test.fault_share, "{:.0%}"),
                 _format_optional(test.lost, "{}"),
                 test.application,
             )

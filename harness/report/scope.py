@@ -107,17 +107,16 @@ def _describe_failovers(tested: Scope, results: Results | None) -> Iterator[str]
             "the count is unverified, because the servers report no identity"
         )
     elif tested.failovers:
+        failovers = format_count(len(tested.failovers), "failover")
         # Earlier releases stored only each failover's count, and those counts may overlap.
-        count = len(tested.failovers)
-        at_risk = tested.writes_at_risk or max(f.at_risk for f in tested.failovers)
-        if not at_risk and results is not None and results.valid is False:
-            # A custom workload can lose writes that the count misses.
-            yield f"{format_count(count, 'failover')} occurred"
-            return
-        no_loss = results is not None and _found_no_loss(results)
-        writes = format_count(at_risk, "acknowledged write")
-        exposed = f"at least {writes}" if at_risk else "no known acknowledged write"
-        outcome = ", and no loss was found" if at_risk and no_loss else ""
-        yield f"{format_count(count, 'failover')} put {exposed} at risk of loss{outcome}"
+        if checked := tested.writes_at_risk or max(f.at_risk for f in tested.failovers):
+            bound = "at least " if tested.failovers[1:] and not tested.writes_at_risk else ""
+            writes = format_count(checked, "acknowledged write")
+            outcome = ", and no loss was found" if results and _found_no_loss(results) else ""
+            yield f"checked {bound}{writes} made around {failovers}{outcome}"
+        elif results is not None and results.valid is False:
+            yield f"{failovers} occurred"  # a custom workload can lose writes that the count misses
+        else:
+            yield f"no acknowledged write is known to have been checked around {failovers}"
     elif tested.failovers is not None and tested.faults and not tested.leaderless:
         yield "no failover occurred"

@@ -45,6 +45,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
         p99_ms: The p99 latency of the slowest kind of operation.
         available: The fraction of time in which some operation succeeded.
         write_available: The fraction in which writes succeeded that are not known to be lost.
+        fault_share: The fraction of time that faults filled; None without faults.
         lost: The number of acknowledged writes that were lost.
         lost_s: The largest loss, in seconds of writes.
         faults: The faults actually injected, if they are fewer than `nemesis` names.
@@ -102,6 +103,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
     has_failed_gate: bool = False
     simulated_versions: list[str] = []
     findings: list[ConfigFinding] = []
+    fault_share: float | None = None
 
     @property
     def is_repaired(self) -> bool:
@@ -183,6 +185,7 @@ class _EvidenceFields(msgspec.Struct):
     available: float | None = None
     write_available: float | None = None
     kept_write_available: float | None = None
+    fault_share: float | None = None
     losses: list[_LossFields] = []
     terms: list[_TermFields] = []
     code: int | None = None
@@ -316,7 +319,11 @@ def _with_pass_rule(summary: Entry, results: Results, applied: AppliedRule) -> E
         exit_code=results.exit_code,
         failed_by_rule=failed,
         untested_checks=results.untested_checks,
-        tested_checks=[name for name, check in results.claims.items() if check.occasions],
+        tested_checks=[
+            name
+            for name, check in results.claims.items()
+            if check.occasions and not check.is_untested
+        ],
         label=conclusion.label,
         tone=conclusion.tone,
         outcome=conclusion.outcome,
@@ -375,6 +382,7 @@ def _with_results(summary: Entry, results: _ResultFields) -> Entry:
         write_available=availability.write_available
         if availability.kept_write_available is None
         else availability.kept_write_available,
+        fault_share=availability.fault_share,
         lost=_count_lost_writes(claims, loss),
         lost_s=max((each.seconds or 0.0 for each in loss.losses), default=None),
     )

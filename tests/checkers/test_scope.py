@@ -306,7 +306,7 @@ def test_max_loss_is_untested_if_no_failover_put_writes_at_risk() -> None:
     assert not list(untested(replace(run, failovers=[change, at_risk]), bounded))
     assert not list(untested(replace(run, failovers=[change]), make_run_record()))
     assert (
-        "1 failover put no known acknowledged write at risk"
+        "no acknowledged write is known to have been checked around 1 failover"
         in lines(replace(run, failovers=[change]))[-1]
     )
 

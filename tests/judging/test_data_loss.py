@@ -66,10 +66,11 @@ def test_an_expected_loss_names_the_options_that_accept_it(lossy: Results) -> No
 def test_tolerated_loss_is_still_reported(tmp_path: Path) -> None:
     results = run_with_failover(tmp_path, max_loss_s=5)
     assert results.valid is True
-    assert lines(results.tested, results)[-1].endswith("at risk of loss")
+    assert lines(results.tested, results)[-1].endswith("writes made around 1 failover")
 
 
 def test_a_valid_run_reports_that_no_write_at_risk_was_lost(lossy: Results) -> None:
     clean = Results(valid=True, why="", expect="valid", claims={})
-    assert lines(lossy.tested, clean)[-1].endswith("at risk of loss, and no loss was found")
-    assert lines(lossy.tested, lossy)[-1].endswith("at risk of loss")
+    checked = f"checked {lossy.tested.writes_at_risk:,} acknowledged writes made around 1 failover"
+    assert lines(lossy.tested, clean)[-1].endswith(f"{checked}, and no loss was found")
+    assert lines(lossy.tested, lossy)[-1].endswith(checked)

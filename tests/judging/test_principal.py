@@ -61,7 +61,8 @@ def test_outcomes_are_distinct_whatever_the_evidence(evidence) -> None:
 
 def test_rounding_hides_no_stale_read_and_no_outage() -> None:
     nodes = {"n2": {"stale": 1, "reads": 5000, "ms": {"max": 1800}}}
-    assert describe("staleness", True, nodes) == "under 1% stale, the worst by at least 1.8 s"
+    lag = "worst lag behind retained writes at least 1.8 s"
+    assert describe("staleness", True, nodes) == f"under 1% stale; {lag}"
     assert describe("availability", True, {"available": 0.9999}) == "99.9% of the time"
 
 
@@ -130,7 +131,7 @@ def test_the_plot_peaks_where_the_partition_ends(folder) -> None:
     assert max(peak for own in plot.replicas.values() for _, peak in own) == pytest.approx(100)
     bucket, _ = max(plot.replicas["n2"], key=lambda point: point[1])
     assert 1.2 < bucket / plot.buckets * checked.recorded.ended_at / 1e9 < 1.8
-    assert f"by at least {plot.top}" in checked.results.principal[1].text
+    assert f"retained writes at least {plot.top}" in checked.results.principal[1].text
 
 
 @pytest.mark.system

@@ -85,7 +85,7 @@ def staleness(cluster, run):
     reads = [each for each in reads if each.kind == "node-read"]
     evidence = {node: counts for node, counts in evidence.items() if counts["reads"]}
     assert evidence.keys() == {each.node for each in reads}
-    ages_ms = []
+    ages_ms, lags_ms = [], []
     for node, reported in evidence.items():
         own = [each for each in reads if each.node == node]
         ages = [1000 * max([0, *(each.began - w.ended for w in each.missed)]) for each in own]
@@ -94,14 +94,18 @@ def staleness(cluster, run):
         ages = [0 if each.backwards else age for each, age in zip(own, ages, strict=True)]
         assert reported["lag_ms"]["max"] <= 1000 * scenario.lag[node]
         assert reported["lag_ms"]["max"] == pytest.approx(max(ages), abs=0.002)
+        lags_ms += ages
         assert reported["lagging"] == sum(map(bool, ages))
         assert reported["backwards"] == sum(each.backwards for each in own)
         ages = [max([0, *(r.began - w.ended for w in (*r.missed, *r.missed_lost))]) for r in own]
         assert reported["missed"] == sum(map(bool, ages))
         ages_ms += [1000 * age for age in ages]
     if (percent := 100 * sum(map(bool, ages_ms)) / len(ages_ms)) >= 1:
-        pattern = rf"\b{percent:.0f}% stale, .* at least {{}}"
-        _assert_states(text_of(run, "Replica reads"), pattern, max(ages_ms))
+        text, share = text_of(run, "Replica reads"), rf"\b{percent:.0f}% stale"
+        if any(lags_ms):
+            _assert_states(text, f"{share}; worst lag [a-z ]* at least {{}}", max(lags_ms))
+        else:
+            _assert_states(text, f"{share}; no lag")
         yield "staleness"
 
 

@@ -38,7 +38,7 @@ def store(root: Path, name: str, *, lost=0, valid=None, seed=1, loss=None, **evi
     )
     evidence |= {"lost": lost, "acknowledged": 9000}
     evidence |= {"losses": [{"writes": lost, "seconds": 12.34}]} if lost else {}
-    shares = {"write_available": 1.0, "kept_write_available": 0.1759}
+    shares = {"write_available": 1.0, "kept_write_available": 0.1759, "fault_share": 0.69}
     checks = {
         "loss": Verdict(valid=loss or not lost, why="", evidence=evidence),
         "linearizable": Verdict(valid=loss or not lost, why=""),
@@ -84,6 +84,7 @@ def test_each_variant_has_a_row_in_every_output(tmp_path, capsys, monkeypatch) -
     for output in (text, *((tmp_path / name).read_text() for name in ("summary.md", "index.html"))):
         assert "3,068 lost" in output
         assert "An unconfirmed write" in output
+        assert "Faults filled 69% of each run." in output
         assert (NAMES[3] in output) == (output is text)
     assert len(overview.tests(entries(tmp_path))) == 4
     assert overview.grid(entries(tmp_path)).targets == sorted(NAMES)

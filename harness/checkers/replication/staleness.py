@@ -54,6 +54,11 @@ class ReadStaleness(NamedTuple):
     missed: Sequence[MissedWrite] = ()
 
     @property
+    def lag_ms(self) -> float:
+        """The replica's lag behind retained writes; 0 for a read that went backwards."""
+        return 0.0 if self.backwards else self.ms
+
+    @property
     def missed_ms(self) -> float:
         """The age of the oldest missed write."""
         return age_ms(self.time, self.missed)
@@ -143,6 +148,13 @@ def _backward_reads(recorded: Recorded, last: LastStates) -> Iterator[tuple[int,
                 shown -= lacking - last[key][1]
 
 
+def lag_clause(lag_ms: float) -> str:
+    """Describe the worst lag that stale reads showed, which is a lower bound."""
+    if not lag_ms:
+        return "no lag behind retained writes was observed"
+    return f"worst lag behind retained writes at least {format_ms(lag_ms, math.floor)}"
+
+
 def backwards_clause(evidence: Mapping[str, Any]) -> str:
     """Describe the backward reads in the evidence of `Staleness`; "" if there are none."""
     count = sum(node.get("backwards", 0) for node in evidence.values())
@@ -188,9 +200,9 @@ class Staleness:
     """Measures how many replica reads missed an acknowledged append, and by how much.
 
     The staleness of a read runs from the acknowledgement of the first append that the read misses
-    to the read's invocation, which is a lower bound. Messages count every such read. The fields on
-    lag leave out what lag cannot explain: appends that are absent at the end, and reads that lack a
-    value that their node had already returned.
+    to the read's invocation, which is a lower bound. Messages count every such read, but the only
+    age that they state is the lag. It leaves out appends that are absent at the end, and reads that
+    lack a value that their node had already returned, whose ages grow with the length of the run.
     """
 
     _measure = staticmethod(measure_staleness)
@@ -216,9 +228,10 @@ class Staleness:
         stale = [read for read in reads if read.missed]
         why = f"{len(stale):,} of {len(reads):,} replica reads were stale"
         if stale:
-            worst = max(stale, key=lambda read: (read.missed_ms, len(read.missed)))
-            why += f", the worst by at least {format_ms(worst.missed_ms, math.floor)} and "
-            why += f"{format_count(len(worst.missed), 'write')} (on {worst.node})"
+            worst = max(stale, key=lambda read: (read.lag_ms, read.versions))
+            why += f"; {lag_clause(worst.lag_ms)}"
+            if worst.lag_ms:
+                why += f" ({format_count(worst.versions, 'write')}, on {worst.node})"
         clauses = [why, backwards_clause(evidence), *describe_missed_writes(evidence)]
         return Verdict(
             valid=True, judged=False, evidence=evidence, why="; ".join(filter(None, clauses))

@@ -1365,9 +1365,10 @@ declare namespace data {
    * The staleness of replica reads, on the time axis of the summary timeline.
    *
    * Attributes:
-   *     top: The greatest staleness, which is the top of every replica's scale.
+   *     top: The greatest lag behind retained writes, which is the top of every replica's scale.
    *     buckets: The number of equal intervals into which the run is divided.
-   *     replicas: By node, each interval with a read and its greatest staleness in percent of `top`.
+   *     replicas: By node, each interval with a read and its greatest lag in percent of `top`. The
+   *         percentage is 0 only if every read was current.
    */
   interface StalenessPlot {
     top: string;

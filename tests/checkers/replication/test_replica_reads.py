@@ -288,10 +288,27 @@ def test_reads_that_go_backwards_are_reported_apart_from_lag() -> None:
     assert (found["stale"], found["ms"]["max"]) == (3, 899)
     assert (found["lagging"], found["lag_ms"]["max"]) == (1, 2)
     (result,) = summarize({"staleness": ""}, {"staleness": verdict})
-    assert (
-        result.text
-        == f"75% stale, the worst by at least 899 ms; {backwards}; no missed write was lost"
-    )
+    lag = "worst lag behind retained writes at least 2 ms"
+    assert result.text == f"75% stale; {lag}; {backwards}; no missed write was lost"
+    assert f"{lag} (1 write, on n2)" in verdict.why
+
+
+@pytest.mark.parametrize("end_ms", [1000, 60_000])
+@pytest.mark.parametrize(
+    ("seen", "lag"),
+    [
+        ([], "worst lag behind retained writes at least 20 ms"),
+        ([2], "no lag behind retained writes was observed"),
+    ],
+)
+def test_the_age_of_a_lost_write_is_not_lag(seen: list[int], lag: str, end_ms: int) -> None:
+    rows = append(1, 1, 0, MS), append(2, 1, 9 * MS, 10 * MS), read("n2", seen, 30 * MS)
+    late = read("n2", [2], end_ms * MS), read(None, [2], (end_ms + 1) * MS)
+    verdict = Staleness().check(history(*rows, *late))
+    (result,) = summarize({"staleness": ""}, {"staleness": verdict})
+    assert result.text.startswith(f"100% stale; {lag}; 1 of ")
+    assert lag in verdict.why
+    assert verdict.evidence["n2"]["missed_ms"]["max"] == end_ms - 1
 
 
 def test_a_rollback_counts_once_and_hides_no_later_lag() -> None:
