@@ -146,6 +146,7 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
         primary_changes: The number of promotions that were judged by the target's design.
         is_unjudged: The design may allow the run's violations, but their cause is unclear.
         rules: How often each global invariant was evaluated.
+        unreached_limits: The limits, such as `--max-loss`, that the run could not have exceeded.
     """
 
     spec: Spec
@@ -173,6 +174,7 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     primary_changes: int = 0
     is_unjudged: bool = False
     rules: dict[str, int] = {}
+    unreached_limits: list[str] = []
 
     @property
     def is_inconclusive(self) -> bool:
@@ -274,6 +276,7 @@ def outcome_of(judged: CheckedRun, fixed: Collection[str] | None = None) -> RunS
         primary_changes=count_judged_changes(judged),
         is_unjudged=is_invalid and not found and bool(unjudged_violations(judged)),
         rules={} if rules is None else rules.evidence.get("evaluations", {}),
+        unreached_limits=[each.option for each in results.unreached_limits],
         sweep=next((e.what.sweep for e in judged.recorded.events.of(RoundsCompared)), None),
     )
 

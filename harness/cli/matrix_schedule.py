@@ -7,7 +7,7 @@ from statistics import median_high
 from typing import Final, NamedTuple
 
 import click
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from harness.campaigns.hunt.space import DRY_RUN_FOLDER
 from harness.campaigns.matrix import Cell, Matrix
@@ -15,7 +15,7 @@ from harness.cli import run
 from harness.errors import UsageError
 from harness.inputs.deployment_options import Place
 from harness.running.building.assembly import assemble
-from harness.running.resolution.resolving import resolve
+from harness.running.resolution.resolving import follows_limits, resolve
 from harness.spec import Spec
 
 # Building the parts of a run in any other environment may contact its machines.
@@ -25,10 +25,15 @@ LENGTH_FLAGS: Final = ("--time-limit=", "--for=", "--rest=")
 
 
 class _Schedule(NamedTuple):
-    """A test's default of --hold, if it has one, and the durations of its planned faults."""
+    """A test's default of --hold, if it has one, and the durations of its planned faults.
+
+    Attributes:
+        follows_limits: The limits set the durations, and only survivable faults may last long.
+    """
 
     hold_s: float
     durations_s: tuple[float, ...] = ()
+    follows_limits: bool = False
 
 
 def with_common_schedule(tests: Sequence[Matrix], *, is_remote: bool) -> list[Matrix]:
@@ -44,7 +49,8 @@ def with_common_schedule(tests: Sequence[Matrix], *, is_remote: bool) -> list[Ma
         except UsageError as e:
             where = f"the variant {cell.variant!r} of {cell.target}" if cell.variant else cell.name
             raise UsageError(f"{where}: {e}") from e
-        if not any(each.partition("=")[0] in SCHEDULE_FLAGS for each in cell.options):
+        has_flag = any(each.partition("=")[0] in SCHEDULE_FLAGS for each in cell.options)
+        if not has_flag and not schedule.follows_limits:
             length = sorted(each for each in cell.options if each.startswith(LENGTH_FLAGS))
             groups.setdefault((cell.workload, cell.nemesis, *length), {})[index] = schedule
     result = list(tests)
@@ -68,10 +74,11 @@ def _schedule(cell: Cell, *, is_remote: bool) -> _Schedule:
         run.read_durations(given)
     fields = {*Spec.__struct_fields__, *Place.__struct_fields__}
     spec = run.make_spec(**{name: given[name] for name in given.keys() & fields})
+    schedule = _Schedule(spec.hold_s or 0, follows_limits=follows_limits(asdict(spec)))
     if is_remote:  # only the workers need the servers and programs
-        return _Schedule(spec.hold_s or 0)
+        return schedule
     if spec.environment not in OFFLINE_ENVIRONMENTS:
         resolve(spec, password)
-        return _Schedule(spec.hold_s or 0)
+        return schedule
     faults = assemble(spec, DRY_RUN_FOLDER, password=password).plan.faults
-    return _Schedule(spec.hold_s or 0, tuple(each.until_s - each.at_s for each in faults))
+    return schedule._replace(durations_s=tuple(each.until_s - each.at_s for each in faults))

@@ -257,7 +257,8 @@ def require_single_value(
     type=Time(),
     default="30s",
     help="How long to run the workload and faults. Setup, recovery and checking take additional "
-    "time.  [default: 30s; up to 10min with --application; longer if --hold needs it]",
+    "time.  [default: 30s; up to 10min with --application; longer if --hold, --max-loss or "
+    "--max-unavailable needs it]",
 )
 @click.option(
     "--interval",
@@ -272,7 +273,8 @@ def require_single_value(
     "hold_s",
     type=Time(),
     help="Minimum time for which the faults of a cycle stay in effect.  [default: long enough for "
-    "a failover; with --config, longer than the configured timeouts]",
+    "a failover; with --config, longer than the configured timeouts; one fault outlasts "
+    "--max-loss and --max-unavailable]",
 )
 @click.option(
     "--overtime",
@@ -289,7 +291,7 @@ def require_single_value(
     default=None,
     help="Mean fault-free time before each cycle. With 0, the next fault can hit before the "
     "database has recovered, for example while a replica still lags.  "
-    "[default: same as --interval]",
+    "[default: same as --interval, or twice --max-loss]",
 )
 @click.option(
     "--client-processes",
@@ -673,12 +675,18 @@ def read_application(given: dict[str, Any]) -> None:
 
 def read_durations(given: dict[str, Any]) -> None:
     """Set the defaults of --hold and --time-limit in the parameters `given`, in place."""
-    if any(given[name] for name in ("hold_s", "config", "sentinel_config")):
+    names = ("hold_s", "config", "sentinel_config", "max_loss_s", "max_unavailable_s")
+    if any(given[name] for name in names):
+        from harness.running.building.limit_plan import time_limit_for_limits
         from harness.running.resolution.resolving import default_durations
 
         source = click.get_current_context().get_parameter_source("time_limit_s")
+        may_lengthen = source is ParameterSource.DEFAULT
         fields = given | {"options": parse_options(given["options"])}
-        given.update(default_durations(fields, may_lengthen=source is ParameterSource.DEFAULT))
+        durations = default_durations(fields, may_lengthen=may_lengthen)
+        if may_lengthen:
+            durations["time_limit_s"] = time_limit_for_limits(fields | durations)
+        given.update(durations)
 
 
 def read_faults(given: dict[str, Any]) -> None:

@@ -41,6 +41,25 @@ class StrictResult(msgspec.Struct, frozen=True, kw_only=True):
         )
 
 
+class UnreachedLimit(msgspec.Struct, frozen=True, kw_only=True):
+    """A limit that a check passed, although the run's schedule did not let it be exceeded.
+
+    Attributes:
+        option: The limit, such as `--max-loss`.
+        why: What kept the run within the limit.
+        remedy: An instruction that would test the limit, such as `pass --rest 10s`.
+    """
+
+    option: str
+    why: str
+    remedy: str
+
+    @property
+    def summary(self) -> str:
+        """A clause that can end a headline."""
+        return f"{self.option} was {NOT_TESTED} ({self.remedy})"
+
+
 class Verdict(msgspec.Struct, kw_only=True):
     """The result of one check.
 
@@ -61,6 +80,7 @@ class Verdict(msgspec.Struct, kw_only=True):
         occasion: The kind of event that the check is about, such as `automatic failover`; empty if
             it is about none.
         occasions: How many of those events the run saw; None if they were not counted.
+        unreached_limit: The check's limit, if the run could not have exceeded it.
         brief: A short statement of a passed check's result; empty if `why` must serve.
         transcript: The faults, commands and replies of a failed check's first counterexample.
     """
@@ -77,17 +97,20 @@ class Verdict(msgspec.Struct, kw_only=True):
     exemptions: tuple[Exemption, ...] = ()
     occasion: str = ""
     occasions: int | None = None
+    unreached_limit: UnreachedLimit | None = None
     brief: str = ""
     transcript: tuple[str, ...] = ()
 
     @property
     def is_untested(self) -> bool:
-        """Whether the check found nothing only because its occasion never arose."""
-        return self.valid is True and self.occasions == 0
+        """Whether the check found nothing only because it lacked its occasion or enough time."""
+        return self.valid is True and (self.occasions == 0 or self.unreached_limit is not None)
 
     @property
     def untested_clause(self) -> str:
-        """The words in which every output says that the occasion never arose."""
+        """The words in which every output says that the check was not tested."""
+        if (limit := self.unreached_limit) is not None:
+            return f"{NOT_TESTED}: {limit.why}; to test {limit.option}, {limit.remedy}"
         return f"{NOT_TESTED}: the run saw no {self.occasion}"
 
     @property
@@ -353,8 +376,14 @@ class Results(msgspec.Struct, kw_only=True):
 
     @property
     def untested_checks(self) -> list[str]:
-        """The ids of the checks whose occasion never arose."""
+        """The ids of the checks that were not tested."""
         return [name for name, check in self.claims.items() if check.is_untested]
+
+    @property
+    def unreached_limits(self) -> list[UnreachedLimit]:
+        """The limits that the run could not have exceeded."""
+        limits = (check.unreached_limit for check in self.claims.values() if check.is_untested)
+        return [each for each in limits if each is not None]
 
     def with_gate(self, checks: Sequence[str]) -> Results:
         """Return a copy in which only these checks decide the exit code, if there are any."""

@@ -99,7 +99,10 @@ def with_headlines(results: Results, recorded: Recorded) -> Results:
     The run gets a headline, and so does each check that failed, and each required check whose
     verdict is unknown.
     """
-    results = replace(results, untested=[each.value for each in limits(results, recorded.record)])
+    # A limit that the user set, and that the run could not reach, matters more than any other gap.
+    untested = [each.summary for each in results.unreached_limits]
+    untested += [each.value for each in limits(results, recorded.record)]
+    results = replace(results, untested=untested)
     claims = dict(results.claims)
     headlines: dict[str, str] = {}
     found = violations(results, recorded)

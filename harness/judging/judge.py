@@ -40,6 +40,7 @@ from harness.judging.repairs import discount_repairs
 from harness.judging.requirements import apply_requests, resolve_requirements
 from harness.judging.restarts import restart_explains, settings_allow_loss
 from harness.judging.selection import checkers_of_workload, common_checkers
+from harness.judging.unreached_limits import with_unreached_limits
 from harness.judging.violations import violations
 from harness.violations.checks import tolerates_data_loss
 from harness.violations.titles import title
@@ -107,6 +108,7 @@ def judge(
     observed = excuse_long_computations(observed, checkers.all, recorded)
     observed = discount_repairs(observed, record.target.findings, own, recorded)
     claims = _apply_excuses_and_requests(observed, checkers, requirements, recorded, record)
+    claims = with_unreached_limits(claims, checkers.all, workload, recorded, record)
     decision = _decide(claims, checkers, recorded, record)
 
     # Word. No later step changes the database's verdict.

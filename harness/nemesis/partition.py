@@ -685,6 +685,16 @@ def _resolve_grudge(
     return grudges.expand(named, system.env.processes)
 
 
+def planned_grudge(
+    system: System[Any, Any], kind: str, grudge: Grudge, topology: Topology
+) -> Grudge:
+    """Resolve a grudge for an assumed topology, before any process has started."""
+    if SHAPES[kind].isolates_log_leader:  # the log's replicas are alike, so any may stand in
+        for roles in _log_roles_by_shard(system).values():
+            grudge = grudges.rename(grudge, dict(zip(roles, system.azs, strict=True)))
+    return _resolve_grudge(system, kind, grudge, topology)
+
+
 def _is_effective_and_tolerated(
     system: System[Any, Any], kind: str, grudge: Grudge, topology: Topology, chance: DrawContext
 ) -> bool:
@@ -693,10 +703,7 @@ def _is_effective_and_tolerated(
     If a fault that is planned to overlap the partition changes the primary, the grudge must block
     replication from a primary to one of its replicas.
     """
-    if SHAPES[kind].isolates_log_leader:  # the log's replicas are alike, so any may stand in
-        for roles in _log_roles_by_shard(system).values():
-            grudge = grudges.rename(grudge, dict(zip(roles, system.azs, strict=True)))
-    resolved = _resolve_grudge(system, kind, grudge, topology)
+    resolved = planned_grudge(system, kind, grudge, topology)
     blocked = grudges.blocked_links(resolved)
     if chance.primary_moves and kind not in ("client", "bus") and not system.azs:
         streams = ((s.primary, replica) for s in topology.shards for replica in s.replicas)

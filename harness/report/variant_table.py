@@ -110,6 +110,10 @@ def _notes_on_hazards(compared: Sequence[Comparison]) -> Iterator[str]:
         for column in table.columns:
             if column.missing_hazard:
                 names.setdefault(column.missing_hazard, []).append(column.quoted_name)
+            for check in column.checks.values():
+                if check.is_untested and (limit := check.unreached_limit) is not None:
+                    subject = f'{limit.option} of {column.quoted_name} in "{table.title}"'
+                    yield f"Not tested: {subject}, because {limit.why}; {limit.remedy}."
         for reason, variants in names.items():
             yield f'Not tested in "{table.title}": {join_with_and(variants)}, because {reason}.'
 

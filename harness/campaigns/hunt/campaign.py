@@ -126,6 +126,7 @@ class HuntState(msgspec.Struct, kw_only=True):
         simulated_server: The name and version of the real server, if it ran in the simulator.
         primary_changes: The number of promotions that were judged by the target's design.
         unjudged: The number of invalid runs with a loss whose cause could not be established.
+        unreached_limits: The number of runs that could not have exceeded each limit, by option.
     """
 
     format: int = FORMAT
@@ -156,6 +157,17 @@ class HuntState(msgspec.Struct, kw_only=True):
     simulated_server: str = ""
     primary_changes: int = 0
     unjudged: int = 0
+    unreached_limits: dict[str, int] = {}
+
+    @property
+    def untested(self) -> list[str]:
+        """The sentences on what the simulator or the runs' schedules left untested."""
+        gaps = [self.asked.simulation_gap] if self.asked.unsimulated else []
+        return gaps + [
+            f"{option} was not tested in {format_count(runs, 'run')}, whose faults were too short "
+            "or too frequent; increase --interval, --rest and --time-limit"
+            for option, runs in self.unreached_limits.items()
+        ]
 
     @property
     def judgement(self) -> str:
@@ -568,6 +580,9 @@ class Hunt:
         state.avoided = dict(Counter(state.avoided) + Counter(avoided_in(outcome.spec)))
         state.unexercised.record(outcome, self._generator.choices_in(outcome.spec))
         self._durations[entry.number] = outcome.wall_s or outcome.spec.time_limit_s
+        state.unreached_limits = dict(
+            Counter(state.unreached_limits) + Counter(outcome.unreached_limits)
+        )
         if outcome.is_inconclusive:
             reason = unknown_reason(outcome)
             if outcome.unknown_cause:

@@ -24,6 +24,7 @@ from harness.nemesis.definition import variant_of
 from harness.nemesis.protocol import Fault
 from harness.registry import load, names
 from harness.running.building.assembly import RunParts, assemble
+from harness.running.building.limit_plan import WITHOUT_LIMITS
 from harness.running.building.plan import WIDENING_DIVISOR
 from harness.running.resolution.resolving import WORKLOADS, default_durations, protocols_of
 from harness.spec import ALL, APPLICATION, DEFAULT_WORKLOAD, NONE, Spec
@@ -194,7 +195,7 @@ class SearchSpace:
         if self.time_scale is None:
             merged = _default_timing(nemesis) | merged
             # Only the user's own --interval keeps faults from outlasting configured timeouts.
-            asked = merged | {"interval_s": fixed.get("interval_s")}
+            asked = merged | {"interval_s": fixed.get("interval_s")} | WITHOUT_LIMITS
             merged |= default_durations(asked, may_lengthen="time_limit_s" not in fixed)
         else:
             faults = [self.faults.get(name) for name in nemesis.split(",")]

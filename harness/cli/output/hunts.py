@@ -216,7 +216,7 @@ def _print_cost_and_gaps(state: HuntState) -> None:
     ]
     _print_rows("sweep", [state.sweep_summary] if state.sweep else [])
     _print_rows("untried", unused)
-    _print_rows("untested", [state.asked.simulation_gap] if state.asked.unsimulated else [])
+    _print_rows("untested", state.untested)
     _print_rows("hint", [SIMULATION_HINT] if could_simulate_binaries(state.asked.spec) else [])
     _print_rows("refused", list(state.refused.values()))
     _print_known_bugs(state)

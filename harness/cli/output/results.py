@@ -460,14 +460,16 @@ def _describe_outcome(run: _CheckedRun) -> str:
     """Return the outcome and the failovers, and the headline unless the run is simply valid."""
     summary = run.summary
     text = "; ".join(filter(None, [summary.short_outcome, summary.failovers]))
+    unreached = [each.summary for each in run.results.unreached_limits]
     if summary.label == "valid" and not summary.check and not accepted_losses(run.results):
-        return text
+        return "; ".join([text, *unreached])
     if (
         summary.verdict == "valid"
         and summary.untested[:1] == [summary.failovers]
         and not summary.check
     ):
         text = summary.outcome  # the headline ends with that limit
+    text += "".join(f"; {each}" for each in unreached if each not in summary.headline)
     return f"{text}. {summary.headline}"
 
 
@@ -544,6 +546,8 @@ def _json_check(check: Verdict) -> dict[str, Any]:
         fields |= {"of_application": True, "guide": guide_of(check) or None}
     if check.occasion:
         fields |= {"occasion": check.occasion, "occasions": check.occasions}
+    if check.unreached_limit is not None:
+        fields["unreached_limit"] = msgspec.structs.asdict(check.unreached_limit)
     if check.valid == UNKNOWN:
         fields["reasons"] = [str(each) for each in check.reasons]
     if check.basis:

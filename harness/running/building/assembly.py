@@ -42,6 +42,7 @@ from harness.inputs.unknown_names import UnknownName
 from harness.nemesis.protocol import Fault
 from harness.nemesis.system import System
 from harness.running.building.endpoint_kind import name_endpoint
+from harness.running.building.limit_plan import plan_for_limits
 from harness.running.building.plan import (
     check_operations,
     complete_plan,
@@ -206,7 +207,13 @@ def build(
         filler_prefix=None if workload.sees_all_keys else f"{prefix}filler:",
     )
     if fixed_faults is None:
-        full_plan = generate_plan(spec, system, list(resolved.faults.values()), workload.depends_on)
+        named = list(resolved.faults.values())
+        full_plan = plan_for_limits(
+            spec,
+            system,
+            named,
+            lambda each: generate_plan(each, system, named, workload.depends_on),
+        )
     else:
         full_plan = complete_plan(fixed_faults, spec, system, resolved.faults, where)
     if plan is not None and plan.written_victims is not None:

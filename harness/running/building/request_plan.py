@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from harness.history.limit_durations import MARGIN
 from harness.history.record import Plan, PlannedFault
 from harness.nemesis.protocol import Arguments, DrawContext, Fault
 from harness.nemesis.system import System
@@ -15,7 +16,6 @@ from harness.running.building.fault_arguments import plan_arguments
 from harness.spec import Spec
 
 MIN_TRAFFIC_S, MAX_LEAD_S = 5.0, 60.0
-LOSS_MARGIN: Final = 1.5  # a loss can exceed --max-loss only if the clients have written for longer
 NOMINAL_S: Final = 0.01  # the planned duration of a request; the provider decides the real one
 
 
@@ -25,7 +25,7 @@ def traffic_before_s(spec: Spec) -> float:
         return spec.rest_s
     runs_once = spec.application is not None and spec.repeat_s is None
     share_s = 0 if runs_once else min(spec.time_limit_s / 3, MAX_LEAD_S)
-    return max(MIN_TRAFFIC_S, share_s, LOSS_MARGIN * (spec.max_loss_s or 0))
+    return max(MIN_TRAFFIC_S, share_s, MARGIN * (spec.max_loss_s or 0))
 
 
 def traffic_after_s(spec: Spec) -> float:

@@ -108,6 +108,14 @@ def configured_hold_s(fields: Mapping[str, Any]) -> float:
     return hold_s(TargetOptions(options=fields["options"], **files)) if hold_s else 0
 
 
+def follows_limits(fields: Mapping[str, Any]) -> bool:
+    """Return whether --max-loss or --max-unavailable sets the default timing of a spec's faults."""
+    has_limit = fields.get("max_loss_s") or fields.get("max_unavailable_s")
+    has_own_schedule = any(map(fields.get, ("storm", "plan", "interval_s", "application")))
+    is_generated = fields["nemesis"] != NONE and fields["workload"] != APPLICATION
+    return bool(has_limit) and is_generated and not has_own_schedule
+
+
 def default_durations(fields: Mapping[str, Any], *, may_lengthen: bool) -> dict[str, float]:
     """Return the `hold_s` and `time_limit_s` that suit a spec's fields, if faults are held.
 
@@ -120,6 +128,8 @@ def default_durations(fields: Mapping[str, Any], *, may_lengthen: bool) -> dict[
         return {}
     if may_lengthen:
         limit_s = max(limit_s, hold_s + AROUND_HOLD_S)
+    if fields.get("hold_s") is None and follows_limits(fields):
+        return {"time_limit_s": limit_s}  # the planner must see that the user passed no --hold
     fits = hold_s < (fields.get("repeat_s") or limit_s)
     return {"hold_s": hold_s, "time_limit_s": limit_s} if fits else {}
 

@@ -1,0 +1,81 @@
+"""The longest loss windows that a run's schedule allowed. Times are in ns.
+
+A restart or a failover can lose only the writes since the primary last started, and a partition
+only those that the primary accepted while it was cut off.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Literal, NamedTuple
+
+from harness.account.faults import Faults
+from harness.account.primaries import Failover, Primaries
+from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS
+from harness.history.fault_timeline import FaultSpan
+from harness.history.recorded import Recorded
+
+
+class Exposure(NamedTuple):
+    """The period whose writes on one node an event could have lost.
+
+    Attributes:
+        set_by: The option that determines the length of the period.
+    """
+
+    node: str
+    since: int
+    until: int
+    set_by: Literal["rest", "hold", "interval"]
+
+
+def loss_exposures(recorded: Recorded) -> list[Exposure]:
+    """Return an exposure for each restart of a primary, and for each failover."""
+    failovers = (_of_failover(each, recorded) for each in Primaries.of(recorded).failovers)
+    return [*_of_restarts(recorded), *filter(None, failovers)]
+
+
+def _restarts(recorded: Recorded) -> Faults:
+    return Faults.of(recorded).effective().where(lambda each: not each.facts.keeps_memory)
+
+
+def _of_restarts(recorded: Recorded) -> Iterator[Exposure]:
+    primaries = Primaries.of(recorded)
+    has_primaries = any(primaries.terms.values())
+    for fault in _restarts(recorded):
+        for node in sorted(fault.victims):
+            terms = primaries.terms.values()
+            is_primary = any(_primary_at(each, fault.began) == node for each in terms)
+            if is_primary or not has_primaries:
+                since = _accepting_since(node, fault.began, recorded)
+                yield Exposure(node, since, fault.injected, "rest")
+
+
+def _primary_at(terms: list[tuple[int, str]], time: int) -> str | None:
+    return next((node for since, node in reversed(terms) if since <= time), None)
+
+
+def _accepting_since(node: str, time: int, recorded: Recorded) -> int:
+    """Return when a node last started or was promoted, before a time."""
+    starts = [_restarted_at(each) for each in _restarts(recorded).on(node) if each.began < time]
+    promotions = [each.time for each in Primaries.of(recorded).failovers if each.new == node]
+    return max((each for each in (*starts, *promotions) if each <= time), default=0)
+
+
+def _restarted_at(fault: FaultSpan) -> int:
+    return fault.healing if fault.facts.has("down") and fault.healing else fault.injected
+
+
+def _of_failover(failover: Failover, recorded: Recorded) -> Exposure | None:
+    """Return None for the replacement of a stopped primary, whose restart has the exposure."""
+    old, time = failover.old, failover.time
+    active = Faults.of(recorded).effective()
+    active = active.possibly_active(time - PROMOTION_DETECTION_DELAY_NS, time)
+    for fault in active:
+        if old in fault.details.get("grudge", {}).get(failover.new, ()):
+            if active.where(lambda each: each.facts.moves_primary):
+                return Exposure(old, fault.injected, time, "interval")
+            return Exposure(old, fault.injected, fault.healing or recorded.ended_at, "hold")
+    if active.on(old).tagged("kills"):
+        return None
+    return Exposure(old, _accepting_since(old, time - 1, recorded), time, "rest")

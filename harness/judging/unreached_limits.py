@@ -1,0 +1,179 @@
+"""Marks --max-loss and --max-unavailable as not tested if the run's own schedule kept them.
+
+An outage that ends when the harness heals its fault, or a loss that reaches back to the harness's
+previous restart, measures the schedule and not the database. One outage or loss window that the
+database limited by itself is a test. The check stays valid either way.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from harness.account.faults import Faults
+from harness.account.loss_exposures import Exposure, loss_exposures
+from harness.account.loss_windows import LossWindows
+from harness.account.lost_writes import known_lost_writes
+from harness.account.outages import MIN_OUTAGE_NS, RESOLUTION_NS, Outage
+from harness.account.primaries import Primaries
+from harness.account.service import POLL_DELAY_NS, reconnects_at_once
+from harness.checkers.health.availability import Availability
+from harness.checkers.verdict import Checker, Verdict
+from harness.history.fault_timeline import FaultSpan
+from harness.history.limit_durations import MARGIN, LimitDurations, longest_cycle_s
+from harness.history.operations import Pair
+from harness.history.record import RunRecord
+from harness.history.recorded import Recorded
+from harness.history.results import UnreachedLimit
+from harness.spec import Spec
+from harness.workloads.base import Workload
+
+# What a schedule without options must change instead, by the option that a generated one has.
+_WITHOUT_OPTION: Final = {
+    "hold": "keep a fault in effect for {:g} s",
+    "rest": "let the primary run for {:g} s before a fault",
+    "interval": "wait {:g} s between the partition and the failover",
+}
+
+
+def with_unreached_limits(
+    checks: Mapping[str, Verdict],
+    checkers: Mapping[str, Checker],
+    workload: Workload,
+    recorded: Recorded,
+    record: RunRecord,
+) -> dict[str, Verdict]:
+    """Return the checks, of which those that passed a limit without testing it say so first."""
+    spec, found = record.spec, dict(checks)
+    unreached: dict[str, UnreachedLimit | None] = {}
+    availability = checkers.get("availability")
+    has_passed = "availability" in checks and checks["availability"].valid is True
+    if spec.max_unavailable_s and has_passed and isinstance(availability, Availability):
+        outages = [each for _, each in availability.write_outages(recorded).of_database()]
+        unreached["availability"] = _of_downtime(spec.max_unavailable_s, outages, recorded, spec)
+    name = "kept-writes" if spec.is_recorded else "loss"
+    if spec.max_loss_s and name in checks and checks[name].valid is True:
+        unreached[name] = _of_loss(spec.max_loss_s, checks[name], workload, recorded, record)
+    for name, limit in unreached.items():
+        if limit is not None:
+            why = checks[name].why.removeprefix(f"{checks[name].untested_clause}; ")
+            check = found[name] = replace(checks[name], unreached_limit=limit)
+            check.why = f"{check.untested_clause}; {why}"
+    return found
+
+
+def _ended_by_healing(recorded: Recorded) -> Faults:
+    """Select the faults that stay in effect until the harness heals them."""
+
+    def lasts(fault: FaultSpan) -> bool:
+        is_brief = fault.facts.has("momentary", "replaced") or reconnects_at_once(fault)
+        return fault.healing is not None and not is_brief and not fault.is_request
+
+    return Faults.of(recorded).injected().where(lasts)
+
+
+def _duration(fault: FaultSpan) -> int:
+    return (fault.healing or fault.injected) - fault.injected
+
+
+def _of_downtime(
+    limit_s: float, outages: Sequence[Outage], recorded: Recorded, spec: Spec
+) -> UnreachedLimit | None:
+    faults, failovers = _ended_by_healing(recorded), Primaries.of(recorded).failovers
+    if not faults:
+        return None
+    delays = []  # from each fault that ended an outage to the start of that outage
+    for outage in outages:
+        since, until = outage.window
+        healed = [f for f in faults.possibly_active(since, until) if (f.healing or 0) <= until]
+        if healed and outage.observed >= RESOLUTION_NS:
+            delays.append(max(0, since - max(each.injected for each in healed)))
+        elif not healed and (
+            outage.observed >= MIN_OUTAGE_NS
+            or any(since <= each.time <= until + POLL_DELAY_NS for each in failovers)
+        ):
+            return None  # the database ended this outage by itself
+    longest_s = max(map(_duration, faults)) / 1e9
+    if not delays and longest_s > limit_s:
+        return None  # the database kept working under a fault that outlasted the limit
+    hold_s = math.ceil(MARGIN * limit_s + math.floor(max(delays, default=0) / 1e9))
+    return UnreachedLimit(
+        option="--max-unavailable",
+        why=(
+            "every outage ended when the harness healed a fault"
+            if delays
+            else f"no fault lasted longer than {longest_s:.1f} s"
+        ),
+        remedy=f"{_remedy('hold', hold_s, spec)}, if another node can take over",
+    )
+
+
+def _of_loss(
+    limit_s: float, check: Verdict, workload: Workload, recorded: Recorded, record: RunRecord
+) -> UnreachedLimit | None:
+    spec, needed = record.spec, LimitDurations.of(limit_s, None)
+    if check.is_untested:  # the run saw no failover or restart
+        failover_s = record.asked.failover_timeout_ms / 1000 if record.asked else 0
+        partitions = _ended_by_healing(recorded).tagged("network-partition")
+        hold_s = math.ceil(max(needed.hold_s, 3 * failover_s))
+        is_short = partitions and max(map(_duration, partitions)) < hold_s * 1e9
+        remedy = "add a fault that restarts or replaces the primary"
+        if failover_s and is_short:
+            remedy = _remedy("hold", hold_s, spec)
+        why = f"the run saw no {check.occasion}"
+        return UnreachedLimit(option="--max-loss", why=why, remedy=remedy)
+    exposures = loss_exposures(recorded)
+    longest = max(exposures, key=lambda each: each.until - each.since, default=None)
+    if longest is None or longest.until - longest.since > limit_s * 1e9:
+        return None
+    lost = known_lost_writes(recorded, workload)
+    if lost is not None and any(_database_limited(e, lost, workload, recorded) for e in exposures):
+        return None
+    length_s = (longest.until - longest.since) / 1e9
+    seconds = needed.hold_s if longest.set_by == "hold" else needed.rest_s
+    return UnreachedLimit(
+        option="--max-loss",
+        why=f"the faults allowed a loss window of at most {length_s:.1f} s",
+        remedy=_remedy(longest.set_by, math.ceil(seconds), spec),
+    )
+
+
+def _database_limited(
+    exposure: Exposure, lost: Sequence[Pair], workload: Workload, recorded: Recorded
+) -> bool:
+    """Return whether the database retained, or stopped accepting, some of the exposed writes."""
+    node, since, until = exposure.node, exposure.since, exposure.until
+    # A request that was in flight at either end proves nothing.
+    during = recorded.table.between("began", since + RESOLUTION_NS).between("ended", high=until)
+    writes = during.where(
+        lambda p: p.type == "ok" and p.outcome.node == node and p.invoke.f not in workload.reads
+    )
+    lost_indices = {each.invoke.index for each in lost}
+    if any(index not in lost_indices for index in writes.column("call")):
+        return True
+    if not writes:  # an idle client shows nothing, but refusals and unconfirmed writes do
+        return bool(during.where(lambda p: p.type != "ok" and p.invoke.f not in workload.reads))
+    window = LossWindows.of(recorded).measure(list(writes), None)
+    end = min(writes.column("ended")) + window.seconds * 1e9
+    return window.is_complete and end < until - POLL_DELAY_NS
+
+
+def _remedy(option: str, seconds: float, spec: Spec) -> str:
+    """Return the change that would reach a limit, as an instruction."""
+    if spec.plan is not None or spec.is_background or spec.storm:
+        return _WITHOUT_OPTION[option].format(seconds)
+    rest_s, hold_s = spec.rest_s or 0, spec.hold_s or 0
+    if option == "hold":
+        hold_s = seconds
+    elif option == "rest":
+        rest_s = seconds
+    else:  # the partition and the failover each follow one interval
+        rest_s = (seconds if spec.rest_s is None else rest_s) + seconds
+    length_s = math.ceil(longest_cycle_s(rest_s=rest_s, hold_s=hold_s))
+    text = f"pass --{option} {seconds:g}s"
+    if length_s > (spec.repeat_s or spec.time_limit_s):
+        text += f" --{'time-limit' if spec.application is None else 'for'} {length_s}s"
+    return text
