@@ -8,12 +8,15 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple, Protocol, runtime_checkable
 
 from harness.account.intervals import Window
+from harness.history.columns import OPEN
 from harness.history.operations import Op
 from harness.history.recorded import Recorded
 from harness.history.table import OperationTable
 
 PROMPT_NS: Final = 10**9  # a client that pauses for longer than this may be idle
 _TOGETHER_NS: Final = 50_000_000
+# Returns the longest time for which an invocation waits on purpose; see `wait_test`.
+WaitOf = Callable[[Op], int]
 
 
 class Attempt(NamedTuple):
@@ -70,11 +73,13 @@ class Attempts(NamedTuple):
         successes: In order of completion.
         failures: In order of invocation.
         backoffs: `Attempt.backoff` by the end of the attempt, where it is set.
+        invoked: By its due time, when a success was invoked that outlasted its deliberate wait.
     """
 
     successes: Times
     failures: Times
     backoffs: dict[int, int]
+    invoked: Mapping[int, int] = {}
 
     @classmethod
     def of(cls, attempts: Iterable[Attempt]) -> Attempts:
@@ -89,21 +94,22 @@ class Attempts(NamedTuple):
 
     @classmethod
     def of_table(
-        cls, table: OperationTable, recorded: Recorded, waits_s: Mapping[str, float]
+        cls, table: OperationTable, recorded: Recorded, wait_of: WaitOf | None
     ) -> Attempts:
         """Return operations as attempts. An operation that a replica served counts as failed.
 
-        `waits_s` is the longest intended wait by variant or kind, before which no result is due.
+        No result is due before the end of an operation's deliberate wait.
         """
         by_success = table.groups(lambda p: p.type == "ok" and recorded.on_primary(p))
         ok = by_success.get(True, table[:0]).sorted_by("ended")
         failed = by_success.get(False, table[:0]).sorted_by("began")
-        failed = _without_early_timeouts(failed, waits_s)
-        return cls(
-            Times(_due_times(ok, waits_s), ok.column("ended")),
-            Times(failed.column("began"), failed.column("ended")),
-            {},
-        )
+        began, ended = ok.column("began"), ok.column("ended")
+        due, invoked = array("q", began.tobytes()), {}
+        for at, wait_ns in deliberate_waits(ok, wait_of).items():
+            due[at] = min(ended[at], began[at] + wait_ns)
+            if due[at] < ended[at]:
+                invoked[due[at]] = began[at]
+        return cls(Times(due, ended), _failure_times(failed, wait_of), {}, invoked)
 
     @property
     def is_empty(self) -> bool:
@@ -176,29 +182,65 @@ def change_test(workload: object) -> Callable[[Op], bool]:
     return lambda op: may_have_written(op, wrote) and not only_reads(op)
 
 
-def intended_wait_ns(op: Op, waits_s: Mapping[str, float]) -> int:
-    return round(1e9 * waits_s.get(op.how or "", waits_s.get(op.f, 0)))
+def known_write_test(workload: object) -> Callable[[Op], bool | None]:
+    """Return a test for whether a success changed data, which is None where nothing shows it."""
+    wrote, changed = write_test(workload), change_test(workload)
+    kinds = getattr(workload, "always_writes", ())
+
+    def test(op: Op) -> bool | None:
+        result = wrote(op) if wrote else None
+        if result is None and op.f in kinds:
+            result = True
+        return result and changed(op)
+
+    return test
 
 
-def _without_early_timeouts(failed: OperationTable, waits_s: Mapping[str, float]) -> OperationTable:
-    """Omit the operations that timed out before their result was due."""
-    waits, numbers = failed.encode(
-        lambda p: intended_wait_ns(p.invoke, waits_s) if p.done and p.done.error == "timeout" else 0
-    )
-    if not any(waits):
-        return failed
-    rows = zip(failed.rows, failed.column("began"), failed.column("ended"), numbers, strict=True)
-    due = (row for row, a, b, n in rows if not waits[n] or b - a > waits[n] + _TOGETHER_NS)
-    return OperationTable(failed.source, memoryview(array("q", due)))
+def wait_test(workload: object) -> WaitOf | None:
+    """Return a workload's optional method `intended_wait_s`, with its result in ns."""
+    waits_s = getattr(workload, "waits_s", None)  # the undocumented form of earlier releases
+    declared = getattr(workload, "intended_wait_s", None)
+    if not (waits_s or declared):
+        return None
+
+    def wait_of(op: Op) -> int:
+        seconds = waits_s.get(op.how or "", waits_s.get(op.f, 0)) if waits_s else 0
+        try:
+            seconds = max(seconds, declared(op) if declared else 0)
+        except (LookupError, TypeError, ValueError):
+            return 0  # a subclass added an operation that the inherited method cannot decode
+        return round(min(1e9 * seconds, OPEN // 2))
+
+    return wait_of
 
 
-def _due_times(table: OperationTable, waits_s: Mapping[str, float]) -> Sequence[int]:
-    """Return when each operation began, or when its intended wait was over."""
-    if not waits_s:
-        return table.column("began")
-    waits, numbers = table.encode(lambda p: intended_wait_ns(p.invoke, waits_s))
-    rows = zip(table.column("began"), table.column("ended"), numbers, strict=True)
-    return array("q", (a if b - a < _TOGETHER_NS else min(b, a + waits[n]) for a, b, n in rows))
+def deliberate_waits(table: OperationTable, wait_of: WaitOf | None) -> dict[int, int]:
+    """Return the declared waits by position in the table. Only slow operations are decoded."""
+    if wait_of is None:
+        return {}
+    times = enumerate(zip(table.column("began"), table.column("ended"), strict=True))
+    slow = [at for at, (began, ended) in times if ended - began >= _TOGETHER_NS]
+    return {at: wait_ns for at in slow if (wait_ns := wait_of(table[at].invoke))}
+
+
+def _failure_times(failed: OperationTable, wait_of: WaitOf | None) -> Times:
+    """Omit the timeouts before a result was due, and begin each refusal after its wait.
+
+    Any other indeterminate operation may have been dropped at once, so it keeps its interval.
+    """
+    times = Times(failed.column("began"), failed.column("ended"))
+    if not (waits := deliberate_waits(failed, wait_of)):
+        return times
+    rows = dict(enumerate(zip(*times, strict=True)))
+    for at, wait_ns in waits.items():
+        (began, ended), done = rows[at], failed[at].done
+        if done and done.error == "timeout":
+            if ended - began <= wait_ns + _TOGETHER_NS:
+                del rows[at]
+        elif done and done.type == "fail":
+            rows[at] = min(ended, began + wait_ns), ended
+    ordered = sorted(rows.values())
+    return Times([began for began, _ in ordered], [ended for _, ended in ordered])
 
 
 def _without_misleading_reads(attempts: Sequence[Attempt]) -> Iterator[Attempt]:

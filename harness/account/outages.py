@@ -178,7 +178,9 @@ class OutageFinder:
             groups = list(self._split(self._misses(attempts, gap), gap))
             for group in groups:
                 backoff = max(attempts.backoffs.get(each.ended, 0) for each in group)
-                found.append(self._measure(group, gap, backoff, is_last=group is groups[-1]))
+                invoked = min(attempts.invoked.get(each.began, OPEN) for each in group)
+                is_last = group is groups[-1]
+                found.append(self._measure(group, gap, backoff, invoked, is_last=is_last))
         return [each for each in found if not self._is_lockout(each)]
 
     def _is_lockout(self, outage: Outage) -> bool:
@@ -260,8 +262,9 @@ class OutageFinder:
         return any(a <= until and since <= b for a, b in self.state.refusing)
 
     def _measure(
-        self, misses: Sequence[_Miss], gap: _Gap, backoff: int, *, is_last: bool
+        self, misses: Sequence[_Miss], gap: _Gap, backoff: int, invoked: int, *, is_last: bool
     ) -> Outage:
+        """Return an outage's bounds. It may have begun during a deliberate wait since `invoked`."""
         since, ended = misses[0].began, max(each.ended for each in misses)
         slow = [each.ended - each.began for each in misses if each.is_slow_success]
         # The first request may have been in flight when the outage began. The last request may have
@@ -277,7 +280,7 @@ class OutageFinder:
         waited = max(slow, default=0) if self.clients in ("steady", "shard") else ended - since
         proven = max(at_least, waited)
 
-        earliest = min(first, self._earliest_start(misses, gap))
+        earliest = min(first, self._earliest_start(misses, gap), max(invoked, gap.since))
         latest = self._latest_end(misses, gap, until, is_last=is_last)
         closed = gap.until if gap.is_closed else latest
         backoff = max([backoff, *(b.began - a.ended for a, b in pairwise(misses))])

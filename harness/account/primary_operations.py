@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from array import array
 from bisect import bisect_left
-from collections.abc import Callable, Collection, Container, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Sequence
 from dataclasses import replace
+from functools import cache
+from itertools import takewhile
 
-from harness.account.attempts import Attempt, Attempts, intended_wait_ns
+from harness.account.attempts import Attempt, Attempts, WaitOf, deliberate_waits
 from harness.account.doomed_writes import DoomedPeriod
 from harness.account.intervals import Window, long_gaps, uncovered_share
 from harness.account.outages import MIN_OUTAGE_NS, RESOLUTION_NS, Downtime, OutageFinder
@@ -27,6 +30,7 @@ from harness.history.table import OperationTable, aspect_of
 
 # Some reads are sent as a write command that changes nothing. These errors spare all other reads.
 _WRITE_REFUSALS = ("MISCONF", "NOREPLICAS", "OOM")
+PartsOf = Callable[[Pair], Sequence[Pair]]
 
 
 class PrimaryOperations:
@@ -36,6 +40,8 @@ class PrimaryOperations:
         with_final: All such operations. The other tables exclude the final operations.
         refused_as_writes: The number of reads that `reads` omits, because they were sent as write
             commands and refused for that reason.
+        shows_writes: Whether the workload can tell which successes wrote. If not, all successes
+            count, so that only the lower bounds of write outages hold.
     """
 
     def __init__(
@@ -43,19 +49,20 @@ class PrimaryOperations:
         recorded: Recorded,
         reads: Collection[str],
         keys_of: Callable[[Op], Sequence[str]],
-        primary_part: Callable[[Pair], Pair | None] | None,
-        wrote: Callable[[Op], bool | None] | None,
-        waits_s: Mapping[str, float],
+        parts_of: PartsOf | None,
+        wrote: Callable[[Op], bool | None],
+        wait_of: WaitOf | None,
         locked_out: Sequence[Window] = (),
     ) -> None:
-        self._waits_s = waits_s
+        self._wait_of = wait_of
         self._recorded, self._keys_of, self._wrote = recorded, keys_of, wrote
         table = recorded.table.where(
             lambda p: p.invoke.node is None and not is_routine_failure(p.done or p.invoke)
         )
-        if primary_part is not None:
-            parts = (primary_part(p) if recorded.on_primary(p) else p for p in table)
-            table = OperationTable.of([part for part in parts if part is not None])
+        if parts_of is not None:
+            table = OperationTable.of(
+                [part for p in table for part in (parts_of(p) if recorded.on_primary(p) else [p])]
+            )
         self.with_final, final = table, recorded.final_index
         self.all = table if final is None else table.between("call", high=final)
         by_is_read = self.all.groups(lambda p: p.invoke.f in reads)
@@ -65,6 +72,10 @@ class PrimaryOperations:
         )
         self.refused_as_writes = len(all_reads) - len(self.reads)
         self.writes = by_is_read.get(False, table[:0])
+        ok = self.writes.succeeded()
+        self.shows_writes = any(wrote(p.outcome) for p in ok) or all(
+            wrote(p.outcome) is not None for p in ok
+        )
         settled = (e.ended for e in recorded.events.of(Settled) if e.error is None)
         self._finder = OutageFinder(
             clients="steady",
@@ -76,7 +87,11 @@ class PrimaryOperations:
         )
 
     def attempts(self, table: OperationTable) -> Attempts:
-        return Attempts.of_table(self._without_conflicts(table), self._recorded, self._waits_s)
+        return Attempts.of_table(self._without_conflicts(table), self._recorded, self._wait_of)
+
+    def count_waits(self) -> int:
+        """Return the number of writes whose deliberate wait was long enough to be deducted."""
+        return len(deliberate_waits(self.writes, self._wait_of))
 
     def _without_conflicts(
         self, table: OperationTable, is_harmless: Callable[[Op], bool] = is_conflict
@@ -91,7 +106,7 @@ class PrimaryOperations:
             inside = conflicts.between("ended", since).between("began", high=until)
             latencies = zip(inside, inside.column("began"), inside.column("ended"), strict=True)
             if len(inside) >= CONFLICTS_IN_OUTAGE or any(
-                ended - began >= intended_wait_ns(p.invoke, self._waits_s) + MIN_OUTAGE_NS
+                ended - began >= (self._wait_of(p.invoke) if self._wait_of else 0) + MIN_OUTAGE_NS
                 for p, began, ended in latencies
             ):
                 parts.append(inside.rows)
@@ -117,35 +132,47 @@ class PrimaryOperations:
         return WriteOutages(self._recorded, replace(finder, slow_ns=slow_ns), everything, by_shard)
 
     def _without_no_ops(self, writes: OperationTable) -> OperationTable:
-        """Omit the successes around a failure that changed nothing, and so end no write outage.
+        """Omit the successes near a failed or slow write that are not known to have written.
 
         A server that refuses writes still completes a compare-and-set that finds another value.
         That shows only in the value, so just the neighbours of a sample of failures are decoded.
         """
-        wrote, failed = self._wrote, writes.where(lambda p: p.type != "ok").sorted_by("began")
-        if wrote is None or not failed:
+        if not self.shows_writes:
             return writes
+        failed = writes.where(lambda p: p.type != "ok").sorted_by("began")
         ok = writes.succeeded().sorted_by("ended")
-        ended, failures = ok.column("ended"), failed.column("began")
-        parts, start, at = [failed.rows], 0, 0
+        began, ended, failures = ok.column("began"), ok.column("ended"), failed.column("began")
+        omitted, at = set[int](), 0
+
+        @cache
+        def wrote(row: int) -> bool:
+            return bool(self._wrote(ok[row].outcome))
+
         while at < len(failures):
             first = end = bisect_left(ended, failures[at])
-            while first > start and wrote(ok[first - 1].outcome) is False:
+            while first > 0 and not wrote(first - 1):
                 first -= 1
-            while end < len(ok) and wrote(ok[end].outcome) is False:
+            while end < len(ok) and not wrote(end):
                 end += 1
-            parts.append(ok.rows[start:first])
-            start = end
+            omitted.update(range(first, end))
             at = bisect_left(failures, ended[end] + RESOLUTION_NS if end < len(ok) else OPEN)
-        rows = memoryview(b"".join([*parts, ok.rows[start:]])).cast("q")
-        return OperationTable(writes.source, rows)
+        if ok and ok.latencies()[-1] > RESOLUTION_NS:
+            for slow, (since, until) in enumerate(zip(began, ended, strict=True)):
+                if until - since > RESOLUTION_NS and wrote(slow):
+                    rows = range(bisect_left(ended, since), bisect_left(ended, until))
+                    passed = takewhile(lambda row: not wrote(row), rows)
+                    omitted.update(r for r in passed if ended[r] - began[r] <= RESOLUTION_NS)
+        if not omitted:
+            return writes
+        kept = array("q", (row for at, row in enumerate(ok.rows) if at not in omitted))
+        return OperationTable(writes.source, memoryview(b"".join([failed.rows, kept])).cast("q"))
 
     def discarded(self, periods: Sequence[DoomedPeriod]) -> set[int]:
         """Return the invocation indices of the successes in the periods whose writes are lost.
 
         These include the operations that changed nothing, which would otherwise hide the period.
         """
-        calls, wrote = set[int](), self._wrote or (lambda op: None)
+        calls, wrote = set[int](), self._wrote
         by_node = self.writes.succeeded().groups(lambda p: p.outcome.node) if periods else {}
         for node, since, until in periods:
             own = by_node.get(node, self.writes[:0])
@@ -163,7 +190,7 @@ class PrimaryOperations:
         finder = self._finder
         if shard:
             finder = replace(finder, clients="shard", state=ServiceState.of(self._recorded, shard))
-        return finder.downtime(Attempts.of_table(table, self._recorded, self._waits_s))
+        return finder.downtime(Attempts.of_table(table, self._recorded, self._wait_of))
 
     def write_downtime(self, writes: OperationTable, shard: str = "") -> Downtime:
         return self.downtime(self._without_no_ops(writes), shard)

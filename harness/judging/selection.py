@@ -4,7 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from harness.account.attempts import ReportsAttempts, change_test, write_test
+from harness.account.attempts import (
+    ReportsAttempts,
+    change_test,
+    known_write_test,
+    wait_test,
+    write_test,
+)
 from harness.account.lost_writes import known_lost_writes
 from harness.checkers.coverage import Coverage
 from harness.checkers.datatypes.expiry import WithoutClockTolerance, has_clock_faults
@@ -86,17 +92,19 @@ def _generic_checkers(
     empty_shards = EmptyShardFaults(recorded, workload.reads)
     has_parts = getattr(workload.primary_part, "__func__", None) is not Workload.primary_part
     has_loss = spec.max_loss_s is not None and bool(known_lost_writes(recorded, workload))
+    wait_of, timed_requests = wait_test(workload), getattr(workload, "timed_requests", None)
     availability = Availability(
         spec.max_unavailable_s,
         workload.reads,
         workload.keys_of,
         steady=not spec.is_recorded,
         primary_part=workload.primary_part if has_parts else None,
+        timed_requests=timed_requests,
         attempts=workload.write_attempts if isinstance(workload, ReportsAttempts) else None,
         lost_writes=lambda run: known_lost_writes(run, workload),
-        wrote=write_test(workload),
+        wrote=known_write_test(workload),
         changed=change_test(workload),
-        waits_s=getattr(workload, "waits_s", None),
+        wait_of=wait_of,
     )
     outages_of = None if spec.is_recorded else availability.write_outages
     recovers = Recovers(spec.max_recovery_s, write_test(workload), workload.reads, outages_of)
@@ -133,7 +141,9 @@ def _generic_checkers(
             ],
         ),
         "availability": availability,
-        "performance": Performance(spec.max_p99_s, workload.reads, workload.keys_of),
+        "performance": Performance(
+            spec.max_p99_s, workload.reads, workload.keys_of, wait_of, timed_requests
+        ),
         "application": ExitCode(spec.repeat_s),
     }
     present = {name for name, has in features_of_run(workload, recorded, record).items() if has}

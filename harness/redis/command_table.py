@@ -8,6 +8,7 @@ the facts that COMMAND does not report. Names are in upper case, such as `GET` o
 from __future__ import annotations
 
 import contextlib
+import math
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
@@ -35,6 +36,28 @@ REMOVALS: Final = frozenset(
      "XDEL", "XTRIM", "ZPOPMAX", "ZPOPMIN", "ZREM", "ZREMRANGEBYLEX", "ZREMRANGEBYRANK",
      "ZREMRANGEBYSCORE"}
 )  # fmt: skip
+# Commands that always change something unless they return an error.
+_ALWAYS_WRITE: Final = frozenset(
+    {"APPEND", "DECR", "DECRBY", "GETSET", "HINCRBY", "HINCRBYFLOAT", "HMSET", "HSET", "INCR",
+     "INCRBY", "INCRBYFLOAT", "LPUSH", "LSET", "MSET", "PSETEX", "RPUSH", "SETEX"}
+)  # fmt: skip
+# Commands that have changed something if they return a positive number.
+_COUNT_CHANGES: Final = frozenset(
+    {"COPY", "DEL", "EXPIRE", "EXPIREAT", "GEOADD", "HDEL", "HSETNX", "LINSERT", "LPUSHX", "LREM",
+     "MSETNX", "PERSIST", "PEXPIRE", "PEXPIREAT", "PFADD", "RENAMENX", "RPUSHX", "SADD",
+     "SDIFFSTORE", "SETNX", "SINTERSTORE", "SREM", "SUNIONSTORE", "UNLINK", "XACK", "XDEL", "XTRIM",
+     "ZADD", "ZDIFFSTORE", "ZINTERSTORE", "ZRANGESTORE", "ZREM", "ZREMRANGEBYLEX",
+     "ZREMRANGEBYRANK", "ZREMRANGEBYSCORE", "ZUNIONSTORE"}
+)  # fmt: skip
+# Commands that have changed something unless their reply is nil or empty.
+_RETURN_CHANGES: Final = frozenset(
+    {"GETDEL", "LMOVE", "LMPOP", "LPOP", "RPOP", "RPOPLPUSH", "SPOP", "XADD", "ZMPOP", "ZPOPMAX",
+     "ZPOPMIN"}
+)  # fmt: skip
+# The errors of a server that refuses writes, and still serves reads.
+WRITE_REFUSALS: Final = ("EXECABORT", "MISCONF", "NOREPLICAS", "OOM", "READONLY")
+# A server notices a timeout on its next timer tick, which is at most this late with `hz 10`.
+SERVER_TIMER_S: Final = 0.1
 # The positions of the fields in commands that access only a part of a hash.
 HASH_FIELDS: Final[Mapping[str, slice]] = {
     **dict.fromkeys(("HSET", "HMSET", "HSETNX", "HINCRBY", "HINCRBYFLOAT"), slice(2, None, 2)),
@@ -177,6 +200,44 @@ def timeout_position(args: Sequence[object]) -> int | None:
     return at % size if abs(at) < size else None
 
 
+def blocking_time_ns(args: Sequence[Any]) -> float:
+    """Return how long a command may wait for data: 0 if it never waits, or infinity."""
+    name = str(args[0]).upper()
+    if name not in _WAITING_FOR_DATA or (at := timeout_position(args)) is None:
+        return 0
+    try:
+        timeout_ns = float(args[at]) * (1e9 if name in BLOCKING_POPS else 1e6)
+    except (TypeError, ValueError):  # a server refuses such a timeout
+        return 0
+    return math.inf if timeout_ns == 0 else timeout_ns if timeout_ns > 0 else 0
+
+
+def blocking_wait_s(args: Sequence[Any]) -> float:
+    """Return the longest time for which a healthy server may let a command wait for data."""
+    return ns / 1e9 + SERVER_TIMER_S if (ns := blocking_time_ns(args)) else 0.0
+
+
+def changed_data(args: Sequence[Any], reply: Any) -> bool | None:
+    """Return whether a reply, in a history's form, shows a write; None if it shows nothing."""
+    name = _upper(args[0])
+    match reply:
+        case [["error", _]]:
+            return None  # a script may have written before it failed
+    if name in _ALWAYS_WRITE or (name == "SET" and (len(args) == 3 or _is_plain_ok(args, reply))):
+        return True
+    if name in _COUNT_CHANGES and type(reply) is int and reply > 0:
+        return True
+    if name in _RETURN_CHANGES:
+        return reply not in (None, [], ())
+    is_no_op = name in (*REMOVALS, *BLOCKING_POPS) and reply in (0, None)
+    return False if is_no_op or not COMMANDS.find(args).may_write else None
+
+
+def _is_plain_ok(args: Sequence[Any], reply: Any) -> bool:
+    """Return whether SET replied OK, as opposed to returning the old value `OK`."""
+    return reply == "OK" and "GET" not in map(_upper, args[3:])
+
+
 def _upper(argument: object) -> str:
     return (argument.decode("latin-1") if isinstance(argument, bytes) else str(argument)).upper()
 
@@ -227,3 +288,4 @@ def _bundled() -> CommandTable:
 
 
 COMMANDS: Final = _bundled()
+_WAITING_FOR_DATA: Final = {name for name in COMMANDS.named("blocking") if COMMANDS[name].keys}

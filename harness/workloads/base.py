@@ -136,12 +136,22 @@ class Workload:
     A subclass of a built-in workload reaches the binding with `super()`. The deprecated form
     `Set.claims(self)` is redirected to the binding by `harness.compat.direct_calls`.
 
+    Three optional methods serve --max-unavailable and --max-p99:
+
+    - `wrote(completion)` returns whether a success changed data, or None if that is not known.
+    - `intended_wait_s(invocation)` returns the longest time for which an operation waits on
+      purpose, such as the timeout of a blocking command.
+    - `timed_requests(pair)` splits a scenario into its writes to the primary, which are then
+      measured instead.
+
     Attributes:
         name: The workload's name, under which `Database.clients` lists its client.
         principal: The two or three results that the workload exists for, as a label for each
             check's id. Checks with the same label form one result, and checks that a run lacks are
             left out. The default is the first three checks of `claims`.
         reads: The kinds of operation that never write, so that any error means `fail`.
+        always_writes: The kinds of operation whose success shows a write, unless `wrote` denies it.
+            Only an operation that is known to have written ends a write outage.
         minimum: The successful operations of each kind that a valid verdict requires.
         depends_on: The kinds of disturbance, such as `links` or `disks`, that can affect the
             checks, besides those that can affect the database.
@@ -163,6 +173,7 @@ class Workload:
     name = ""
     principal: Mapping[str, str] = {}
     reads: frozenset[str] = frozenset()
+    always_writes: frozenset[str] = frozenset()
     minimum: Mapping[str, int] = {}
     depends_on: frozenset[Disturbance] = frozenset()
     least_timeout_s = 0.0

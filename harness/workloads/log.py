@@ -93,6 +93,7 @@ class Log(KeyedWorkload):
     principal: Mapping[str, str] = {"log": "Log records", "copies": "Replicas"}
     any_key = True
     reads = frozenset({"poll", "read"})
+    always_writes = frozenset({"append"})
     minimum: Mapping[str, int] = {"append": 20, "poll": 10}
     results: Results = {
         "append": (tuple[int, int | None], "[value, its position or None]"),

@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from harness.account.attempts import may_have_written
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
@@ -157,6 +158,11 @@ class Register(Workload):
         if model := self.options.weaker_model:
             return register_claims(model)
         return {"linearizable": Linearizable(CasRegister())}
+
+    def wrote(self, op: Op) -> bool | None:
+        if op.f == "write":
+            return True
+        return may_have_written(op, None) if op.f.startswith("cas") else None
 
     def follow_up(self, write: Op) -> Op | None:
         key, value = write.value

@@ -74,6 +74,7 @@ class Set(RelaxableWorkload):
         "linearizable": "Reads and additions",
     }
     reads = frozenset({"read", "contains"})
+    always_writes = frozenset({"add"})
     minimum: Mapping[str, int] = {"add": 20, "read": 5}
     independent_keys = any_key = True
     results: Results = {

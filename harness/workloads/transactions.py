@@ -137,6 +137,7 @@ class TransactionWorkload(Workload):
         "loss": "Lost writes",
     }
     reads = frozenset({"read"})
+    always_writes = frozenset({"txn"})  # apart from those that `only_reads` identifies
     minimum: Mapping[str, int] = {"read": 5, "txn": 20}
     independent_keys = any_key = True
     weaker_models = tuple(LEVELS)

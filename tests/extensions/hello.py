@@ -9,6 +9,7 @@ class Hello(harness.Workload):
 
     name = "hello"
     reads = frozenset({"read"})  # these operations never write, so any error means `fail`
+    always_writes = frozenset({"write"})  # their successes end a write outage
     minimum = {"read": 20, "write": 20}  # with fewer successes, the verdict is unknown
 
     def generator(self) -> harness.Generator:

@@ -21,6 +21,7 @@ class Tickets(harness.Workload):
     """Takes ticket numbers with INCR."""
 
     name = "tickets"
+    always_writes = frozenset({"take"})
     minimum = {"take": 20}
 
     def generator(self) -> harness.Generator:

@@ -79,7 +79,6 @@ HEALTHY_RUNS_IN_CI = (5, "register"), (200, "register"), (200, "list-append"), (
     [
         case if case in HEALTHY_RUNS_IN_CI else soak(*case)
         for case in itertools.product((5, 200), SIMULATED_WORKLOADS)
-        if case != (5, "dialogues")  # its deliberate waits count; see wrong-verdicts.md
     ],
 )
 def test_a_healthy_run_is_fully_available(workload, rate, tmp_path):

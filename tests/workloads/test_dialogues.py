@@ -267,7 +267,7 @@ def test_dialogues_are_valid_on_a_real_server(tmp_path: Path, any_server: Path) 
 @pytest.mark.system
 def test_replies_of_replicas_do_not_hide_an_outage(tmp_path: Path) -> None:
     """No primary can hold a lease while every node is partitioned from the log."""
-    steps = [["r", [["GET", KEY]], AWAIT_REPLY], ["a", [["GET", KEY]], AWAIT_REPLY]]
+    steps = [["r", [["GET", KEY]], AWAIT_REPLY], ["a", [["SET", KEY, "v"]], AWAIT_REPLY]]
     # A scenario's number selects the replica that it reads from. These numbers avoid the former
     # primary, which closes connections.
     dialogues = [operation(0.1 * n, 0, "dialogue", [3 * n + 1, steps]) for n in range(1, 14)]
@@ -284,7 +284,8 @@ def test_replies_of_replicas_do_not_hide_an_outage(tmp_path: Path) -> None:
     pairs = done.recorded.pairs
     assert all(pair.type == "ok" for pair in pairs)
     parts = [Dialogues.primary_part(pair).type for pair in pairs]
-    assert parts == ["ok"] * 3 + ["fail"] * 10
+    assert parts[:2] == ["ok", "info"]  # the second write waits for the log
+    assert "ok" not in parts[2:]
     verdict = done.results.claims["availability"]
     assert verdict.valid is False, verdict.why
     assert verdict.evidence["window_count"] == 1

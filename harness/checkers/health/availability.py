@@ -4,24 +4,32 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_right
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
 
+from harness.account.attempts import WaitOf
 from harness.account.faults import Faults
 from harness.account.intervals import Window, merged
 from harness.account.outages import MIN_OUTAGE_NS, RESOLUTION_NS
-from harness.account.primary_operations import PrimaryOperations
+from harness.account.primary_operations import PartsOf, PrimaryOperations
 from harness.account.write_outages import AttemptsOf, WriteOutages
 from harness.checkers.health.available_time import measure_available_time
 from harness.checkers.health.hidden_outages import could_hide_outage
 from harness.checkers.health.longest_outage import explain_longest
 from harness.checkers.health.outage_figures import describe_longest, listed_outages, longest_bounds
 from harness.checkers.health.outage_limit import NO_OUTAGE, check_limit
-from harness.checkers.verdict import Verdict
+from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.observations import ACCESS, LOGIN, BlindSpot
 from harness.history.operations import Op, Pair
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
+from harness.history.sentences import format_count
+
+_CANNOT_TELL = (
+    "no operation is known to have written, so --max-unavailable could not be checked: list the "
+    "workload's writes in `always_writes`, or define its method `wrote`"
+)
 
 
 class Availability:
@@ -35,12 +43,13 @@ class Availability:
         steady: Whether clients send operations continuously. If not, as with an application that
             may be idle, the share of available time cannot be measured.
         primary_part: Returns the part of an operation that the primary served; see `Workload`.
+        timed_requests: Returns the requests of a scenario, which replace its `primary_part`.
         attempts: Returns the attempts to write, if they differ from the operations. The clients are
             then not steady, and the limit also applies to each caller and connection.
         lost_writes: Returns the acknowledged writes that were lost, or None if they are not known.
         wrote: Returns whether a successful operation changed anything; None if that is not known.
         changed: Like `wrote`, but also False for a read-only transaction; see `change_test`.
-        waits_s: How long operations may wait on purpose, by their variant (`how`) or kind.
+        wait_of: Returns how long an operation may wait on purpose; see `wait_test`.
     """
 
     def __init__(
@@ -51,10 +60,11 @@ class Availability:
         *,
         steady: bool = True,
         primary_part: Callable[[Pair], Pair | None] | None = None,
+        timed_requests: PartsOf | None = None,
         attempts: AttemptsOf | None = None,
         lost_writes: Callable[[Recorded], Sequence[Pair] | None] = lambda recorded: None,
-        wrote: Callable[[Op], bool | None] | None = None,
-        waits_s: Mapping[str, float] | None = None,
+        wrote: Callable[[Op], bool | None] = lambda op: True,
+        wait_of: WaitOf | None = None,
         changed: Callable[[Op], bool] = lambda op: True,
     ) -> None:
         self._max_outage_s = max_outage_s
@@ -62,11 +72,13 @@ class Availability:
         self._keys_of = keys_of
         self._steady = steady and attempts is None
         self._attempts = attempts
-        self._primary_part = primary_part
+        self._parts_of = timed_requests
+        if timed_requests is None and primary_part is not None:
+            self._parts_of = lambda pair: [part] if (part := primary_part(pair)) else []
         self._lost_writes = lost_writes
         self._wrote = wrote
         self._changed = changed
-        self._waits_s = waits_s or {}
+        self._wait_of = wait_of
         self._limit_ns = math.inf if max_outage_s is None else max_outage_s * 1e9
 
     def could_hide(self, spot: BlindSpot, recorded: Recorded) -> bool:
@@ -85,6 +97,8 @@ class Availability:
             verdict = Verdict(valid=True, judged=False, why=describe_longest(writes) or NO_OUTAGE)
         else:
             verdict = check_limit(writes, self._max_outage_s, recorded, steady=self._steady)
+            if operations is not None:
+                verdict = _qualified(verdict, operations)
         valid, clauses = verdict.valid, [verdict.why]
         evidence = {
             **verdict.evidence,
@@ -129,9 +143,9 @@ class Availability:
             recorded,
             self._reads,
             self._keys_of,
-            self._primary_part,
+            self._parts_of,
             self._wrote,
-            self._waits_s,
+            self._wait_of,
             locked_out,
         )
 
@@ -147,6 +161,17 @@ class Availability:
             return WriteOutages.of(recorded, self._attempts, slow_ns)
         operations = operations or self._operations(recorded, locked_out)
         return operations.write_outages(slow_ns, steady=self._steady)
+
+
+def _qualified(verdict: Verdict, operations: PrimaryOperations) -> Verdict:
+    """Count the waits that a limit excused, and let it pass only if writes can be recognized."""
+    if verdict.valid is True and not operations.shows_writes:
+        reasons = (Reason.INSUFFICIENT_EVIDENCE,)
+        return replace(verdict, valid=UNKNOWN, why=_CANNOT_TELL, reasons=reasons)
+    if count := operations.count_waits():
+        why = f"{verdict.why}; the deliberate waits of {format_count(count, 'write')} are no outage"
+        return replace(verdict, why=why, evidence={**verdict.evidence, "deliberate_waits": count})
+    return verdict
 
 
 def _longest_silent_gap(writes: WriteOutages, recorded: Recorded) -> int:

@@ -25,6 +25,7 @@ from harness.spec import Spec
 LOW_AVAILABILITY_SHARE: Final = 0.5
 MAX_STORED_RECOVERIES: Final = 50
 _UNCERTAIN: Final = "may_include_lost_writes"  # the field is absent unless it is true
+_WRITES_UNKNOWN: Final = "writes_not_recognized"  # likewise
 # `acknowledged` is linearizability of the writes that a write concern confirmed.
 _EXCLUDE_LOSS: Final = ("linearizable", "acknowledged")
 
@@ -96,7 +97,9 @@ def _shares(
         add_share_without_waits("read_available_without_waits", downtime)
     if operations.refused_as_writes:
         shares["reads_refused_as_writes"] = operations.refused_as_writes
-    if operations.writes:
+    if not operations.shows_writes:
+        shares[_WRITES_UNKNOWN] = True
+    elif operations.writes:
         downtime = operations.write_downtime(operations.writes)
         shares["write_available"] = share(downtime)
         if lost is None:
@@ -117,7 +120,7 @@ def _shares(
         name: share(operations.downtime(own, name)) for name, own in shards.items() if name
     }:
         shares["by_shard"] = named
-    shards = operations.by_shard(operations.writes)
+    shards = operations.by_shard(operations.writes) if operations.shows_writes else {}
     if named := {n: share(operations.write_downtime(own, n)) for n, own in shards.items() if n}:
         shares["write_available_by_shard"] = named
     return shares
@@ -174,6 +177,8 @@ def describe_shares(evidence: Mapping[str, Any], separator: str = ", ") -> str:
             notes.append(f"{format_share(shards[worst])} in {worst}")
         parts.append(_with_notes(f"{format_share(retained)} for writes", notes))
     parts = parts or [f"{format_share(evidence['available'])} of the time"]
+    if _WRITES_UNKNOWN in evidence:
+        parts.append("not measured for writes, because no operation is known to have written")
     if seconds := evidence.get("locked_out_s"):
         parts.append(f"not observed for {seconds:.1f} s, in which the login was refused")
     return separator.join(parts)

@@ -7,6 +7,8 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
+from harness.account.attempts import WaitOf
+from harness.account.primary_operations import PartsOf
 from harness.account.read_contention import ReadContention
 from harness.checkers.health.driver_errors import count_driver_errors
 from harness.checkers.health.stalls import Stalls
@@ -15,6 +17,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Op, Pair
 from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
+from harness.history.sentences import format_count
 from harness.history.table import OperationTable
 
 NS_PER_S: Final = 10**9
@@ -26,8 +29,10 @@ class Performance:
     """Measures the latency of successful operations, and the throughput in the planned duration.
 
     If `max_p99_s` is set, the p99 latency of every kind of operation must not exceed it. That
-    figure includes operations that timed out. With a workload's `reads` and `keys_of`, the
-    primary's reads are also measured separately for keys with and without a write in flight.
+    figure includes operations that timed out, and excludes the deliberate waits that `wait_of`
+    declares. For a scenario, it covers the `timed_requests`. With a workload's `reads` and
+    `keys_of`, the primary's reads are also measured separately for keys with and without a write in
+    flight.
     """
 
     def __init__(
@@ -35,7 +40,11 @@ class Performance:
         max_p99_s: float | None = None,
         reads: frozenset[str] = frozenset(),
         keys_of: Callable[[Op], Sequence[str]] = lambda op: (),
+        wait_of: WaitOf | None = None,
+        timed_requests: PartsOf | None = None,
     ) -> None:
+        self._wait_of = wait_of or (lambda op: 0)
+        self._parts_of = timed_requests or (lambda pair: [pair])
         self._reads, self._keys_of = reads, keys_of
         self._max_p99_s = max_p99_s
 
@@ -56,7 +65,7 @@ class Performance:
         # The history of a large application recording keeps only a sample of the operations, so
         # scale the rate up to include the rest.
         rate *= 1 + sum(omitted_operations(recorded).values()) / len(pairs)
-        evidence = {
+        evidence: dict[str, Any] = {
             "ops_per_s": round(rate, 1),
             "seconds": round(seconds, 3),
             "latency_ms": {f: latency_quantiles(by_f[f]) for f in sorted(by_f)},
@@ -71,7 +80,7 @@ class Performance:
         why = f"{rate:,.0f} operations per second over {seconds:.0f} s"
         if self._max_p99_s is None:
             return Verdict(valid=True, judged=False, evidence=evidence, why=why)
-        waited = _wait_times_ms(recorded)
+        waited, deliberate = self._wait_times_ms(recorded)
         if not waited:
             return Verdict(
                 valid=UNKNOWN,
@@ -81,6 +90,10 @@ class Performance:
             )
         slowest = {f: quantiles(v)["p99"] for f, v in waited.items()}
         f = max(slowest, key=slowest.__getitem__)
+        evidence["limited_p99_ms"], omitted = dict(sorted(slowest.items())), ""
+        if deliberate:
+            evidence["deliberate_waits"] = deliberate
+            omitted = f"; without the deliberate waits of {format_count(deliberate, 'operation')}"
         why = f"the highest p99 latency of any kind of operation was {slowest[f]:g} ms ({f})"
         limit_ms = self._max_p99_s * 1000
         if slowest[f] > limit_ms:
@@ -88,13 +101,34 @@ class Performance:
                 f"the p99 latency of {f} operations was at least {slowest[f]:g} ms, but --max-p99 "
                 f"allows {limit_ms:g} ms"
             )
-            unstalled = _wait_times_ms(recorded, Stalls(recorded))
+            unstalled, _ = self._wait_times_ms(recorded, Stalls(recorded))
             if all(quantiles(each)["p99"] <= limit_ms for each in unstalled.values()):
                 why = f"the machine was overloaded, and stalls of the harness explain this: {why}"
                 return Verdict(
-                    valid=UNKNOWN, evidence=evidence, why=why, reasons=(Reason.OVERLOAD,)
+                    valid=UNKNOWN, evidence=evidence, why=why + omitted, reasons=(Reason.OVERLOAD,)
                 )
-        return Verdict(valid=slowest[f] <= limit_ms, evidence=evidence, why=why)
+        return Verdict(valid=slowest[f] <= limit_ms, evidence=evidence, why=why + omitted)
+
+    def _wait_times_ms(
+        self, recorded: Recorded, without: Stalls | None = None
+    ) -> tuple[dict[str, list[float]], int]:
+        """Return how long results were overdue, in ms by kind, and the number of deliberate waits.
+
+        An indeterminate operation counts until its timeout, or until the end of the run. The stalls
+        in `without` are subtracted.
+        """
+        found: dict[str, list[float]] = {}
+        executed, deliberate = recorded.table.where(lambda p: p.type != "fail"), 0
+        for group in executed.groups(lambda p: p.invoke.f).values():
+            for pair in _undelayed(group):
+                deliberate += self._wait_of(pair.invoke) > 0
+                for p in self._parts_of(pair):
+                    until = recorded.ended_at if p.done is None else p.done.time
+                    due = min(until, p.invoke.time + self._wait_of(p.invoke))
+                    until -= without.within(due, until) if without else 0
+                    if p.type != "fail":
+                        found.setdefault(p.invoke.f, []).append((until - due) / 1e6)
+        return found, deliberate
 
 
 def rate_warning(recorded: Recorded, rate: float) -> str | None:
@@ -119,22 +153,6 @@ def rate_warning(recorded: Recorded, rate: float) -> str | None:
         f"--rate {rate:g} was not reached: the harness sent at most {peak_rate:,.0f} operations "
         f"per second, {cause}"
     )
-
-
-def _wait_times_ms(recorded: Recorded, without: Stalls | None = None) -> dict[str, list[float]]:
-    """Return the time that clients waited, in ms, by kind of operation.
-
-    An indeterminate operation counts until its timeout, or until the end of the run. The stalls in
-    `without` are subtracted.
-    """
-    found: dict[str, list[float]] = {}
-    executed = recorded.table.where(lambda p: p.type != "fail")
-    for group in executed.groups(lambda p: p.invoke.f).values():
-        for p in _undelayed(group):
-            until = recorded.ended_at if p.done is None else p.done.time
-            until -= without.within(p.invoke.time, until) if without else 0
-            found.setdefault(p.invoke.f, []).append((until - p.invoke.time) / 1e6)
-    return found
 
 
 def series(pairs: Sequence[Pair], buckets: int = 200) -> dict[str, Any]:

@@ -44,6 +44,7 @@ from harness.redis.checkers.callers import CallerOutages, driver_attempts
 from harness.redis.checkers.client_cache import FreshCache
 from harness.redis.checkers.driver import AtMostOnceChecker
 from harness.redis.client import Form, RedisConnection
+from harness.redis.command_table import blocking_wait_s
 from harness.redis.drivers import command_of
 from harness.redis.drivers.calls import CACHE, COMMANDS, REPEATABLE
 from harness.redis.drivers.phase import run_driver_phase
@@ -161,6 +162,9 @@ class Application(UsesCommands):
     def write_attempts(self, recorded: Recorded, /) -> Sequence[Attempt]:
         """Return the attempts from which the check `availability` finds outages."""
         return application_attempts(recorded, self.keys_of)
+
+    def intended_wait_s(self, op: Op, /) -> float:
+        return blocking_wait_s(recorded_commands.command_of(op).args)
 
     def claims_of_database(self) -> dict[str, Checker]:
         """Return the checks of the database, as opposed to the client. They share one analysis."""

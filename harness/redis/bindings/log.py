@@ -10,6 +10,7 @@ from harness.history.operations import Op, Pair
 from harness.redis.bindings.queue import has_command
 from harness.redis.bindings.stream_entries import FIELD, parse_entries, parse_stream_reply
 from harness.redis.client import RedisConnection, WrongReply, replies, with_role
+from harness.redis.command_table import SERVER_TIMER_S
 from harness.redis.requirements import UsesCommands
 from harness.workloads.log import Log, records_of
 
@@ -41,6 +42,9 @@ class RedisLog(Log, UsesCommands):
         values = [value for _, value in records_of(pair.outcome)] if is_ok else []
         return [Exchange(f"XRANGE {key} - +" if f == "read" else poll, values)]
 
+    def intended_wait_s(self, op: Op, /) -> float:
+        return BLOCK_MS / 1000 + SERVER_TIMER_S if op.f == "poll" and _blocks(op) else 0.0
+
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         key, argument = op.value
         (name,), values = self.keys_of(op), self.options.values
@@ -54,12 +58,16 @@ class RedisLog(Log, UsesCommands):
         if op.f == "read":
             command, parse, arguments = "XRANGE", parse_entries, [name, "-", "+"]
         else:
-            block = ["BLOCK", str(BLOCK_MS)] if key % 2 else []
+            block = ["BLOCK", str(BLOCK_MS)] if _blocks(op) else []
             command, parse = "XREAD", parse_stream_reply
             arguments = ["COUNT", str(POLL_COUNT), *block, "STREAMS", name, id]
         reply, role = await with_role(connection, command, *arguments)
         records = [[_position(command, id), value] for id, value in parse(values, command, reply)]
         return op.completed("ok", value=[key, records], role=role)
+
+
+def _blocks(poll: Op) -> bool:
+    return bool(poll.value[0] % 2)
 
 
 def _entry_id(position: int | None) -> str:

@@ -41,6 +41,7 @@ from harness.redis.client import (
     with_role,
 )
 from harness.redis.client.support import missing_on
+from harness.redis.command_table import SERVER_TIMER_S
 from harness.redis.requirements import TRANSACTION, UsesCommands
 from harness.workloads.base import WorkloadOptions, final_reads, results_by_variant
 from harness.workloads.keyed import element_of
@@ -89,7 +90,6 @@ class RedisQueue(Queue, UsesCommands):
     """
 
     reads = Queue.reads | {"kept", "waiting"}
-    waits_s: Mapping[str, float] = {"pop": POP_TIMEOUT_S}
     forms: Mapping[str, Form] = {"EXEC": "exec", ABORTED: "exec", "EVAL": "plain-script"}
     append_action = "RPUSH"
     required_commands = "RPUSH LRANGE LPOP"
@@ -147,6 +147,11 @@ class RedisQueue(Queue, UsesCommands):
     def _blocks(self) -> bool:
         """Return whether pops wait for an element."""
         return self.options.concern is None and self.has("BLPOP")
+
+    def intended_wait_s(self, op: Op, /) -> float:
+        """Pops block, and so does the operation `next` of a stream."""
+        blocks = op.f == "next" or (op.f == "pop" and self._blocks())
+        return POP_TIMEOUT_S + SERVER_TIMER_S if blocks else 0.0
 
     async def _probe_client_list(self, connection: RedisConnection) -> None:
         """Detect whether CLIENT LIST is available."""

@@ -110,7 +110,6 @@ class RedisTransactions(TransactionWorkload, UsesCommands):
     """Sends transactions to Redis, for the workloads `rw-register` and `list-append`."""
 
     reads = frozenset({"read", "mget"})
-    waits_s = WATCH_HOLD_S
     blind: frozenset[str] = frozenset()
     protected: frozenset[str] = frozenset()
     forms: Mapping[str, Form] = {
@@ -281,8 +280,7 @@ class RedisTransactions(TransactionWorkload, UsesCommands):
                 connection, private_key, commands, is_durable=is_durable
             ), None
         # The pause leaves time for the node to lose its role between MULTI and EXEC.
-        written = [value for kind, _, value in steps if kind != "r"]
-        slow = op.f == "txn" and written[-1] % SLOW_ONE_IN == 0
+        slow = _pauses_before_exec(op)
         pause_s, error_index, name = (
             PAUSE_S if slow else 0.0,
             None,
@@ -338,6 +336,9 @@ class RedisTransactions(TransactionWorkload, UsesCommands):
     def wrote(self, op: Op) -> bool:
         return op.f in ("txn", "script", "watched")
 
+    def intended_wait_s(self, op: Op, /) -> float:
+        return PAUSE_S if _pauses_before_exec(op) else WATCH_HOLD_S.get(op.how or "", 0.0)
+
     def had_effect(self, recorded: Recorded, /) -> Mapping[str, int]:
         """Count the successful transactions by kind and variant."""
         variants = [
@@ -379,3 +380,10 @@ async def _is_read_only(connection: RedisConnection) -> bool:
         return info.get("slave_read_only") != "0"
     except rx.ResponseError:
         return False  # INFO is not permitted
+
+
+def _pauses_before_exec(op: Op) -> bool:
+    if op.f != "txn" or op.how == IN_PIPELINE:
+        return False
+    written: list[int] = [value for kind, _, value in op.value[1] if kind != "r"]
+    return written[-1] % SLOW_ONE_IN == 0

@@ -23,13 +23,21 @@ from harness.errors import UsageError, error_reason
 from harness.generators import AnyOf, Context, Generator, On, Step, invocation
 from harness.history.operations import Op, Pair
 from harness.redis.blocking.acknowledgement import execute_acknowledgement
-from harness.redis.blocking.generator import PAUSING, TEMPLATE_COMMANDS, Features, ScenarioGenerator
+from harness.redis.blocking.generator import (
+    PAUSING,
+    TEMPLATE_COMMANDS,
+    WAIT_MS,
+    Features,
+    ScenarioGenerator,
+)
 from harness.redis.blocking.linger import IDLE_POLLS, LingerExecutor
 from harness.redis.blocking.migration import SlotMigration
 from harness.redis.blocking.records import (
     KEYS,
     POLL_S,
     STUCK_POLLS,
+    TIMEOUT_SLACK_MS,
+    TTL_MS,
     Acknowledgement,
     Linger,
     Migration,
@@ -43,6 +51,7 @@ from harness.redis.blocking.wakeup_checker import Wakeups
 from harness.redis.client import ConnectFailed, RedisConnection
 from harness.redis.client.parsers import rejection_text
 from harness.redis.client.version import query_version
+from harness.redis.command_table import SERVER_TIMER_S
 from harness.redis.generation.values import chance
 from harness.redis.info import is_cluster_enabled
 from harness.redis.known_bugs import FLUSH_MISSES_WATCHERS
@@ -96,6 +105,8 @@ class Blocking(UsesCommands):
         "wakeups": "Wake-ups of waiting clients",
         "redirections": "Redirections",
     }
+    # These scenarios are indeterminate if the server refuses any of their writes.
+    always_writes = frozenset({"wakeup", "acknowledgement", "migration"})
     minimum: Mapping[str, int] = {"wakeup": 10}
     least_timeout_s = (IDLE_POLLS + STUCK_POLLS) * POLL_S + 1.3
     required_commands = f"{WATCHING} INFO TIME EVAL DUMP CLIENT|LIST CLIENT|UNBLOCK"
@@ -179,6 +190,18 @@ class Blocking(UsesCommands):
     def primary_part(self, pair: Pair, /) -> Pair | None:
         """Leave out lingering clients, which wait on purpose, and succeed even on a replica."""
         return None if pair.invoke.f == "linger" else pair
+
+    def intended_wait_s(self, op: Op, /) -> float:
+        if op.f == "linger":
+            return (IDLE_POLLS + STUCK_POLLS) * POLL_S
+        if op.f == "acknowledgement":
+            return WAIT_MS / 1000 + SERVER_TIMER_S
+        if op.f != "wakeup":
+            return 0.0
+        wakeup = msgspec.convert(Numbered(*op.value).record, Wakeup)
+        change_ms = (TTL_MS if wakeup.expiring else 0) + wakeup.delay_ms
+        timeouts_ms = [w.timeout_ms + TIMEOUT_SLACK_MS for w in wakeup.waiters if w.timeout_ms]
+        return max(0, change_ms, *timeouts_ms) / 1000
 
     def _prefix(self, op: Op) -> str:
         return f"{self.options.prefix}{{b{Numbered(*op.value).number}}}"

@@ -20,6 +20,7 @@ from harness.history.recorded import Recorded
 from harness.history.results import POSSIBLE_LABEL
 from harness.history.sentences import format_count
 from harness.redis.checkers.driver import calls_of
+from harness.redis.command_table import WRITE_REFUSALS
 
 SLOW_CALL_NS: Final = MIN_OUTAGE_NS  # a call that takes this long counts as an interruption
 # A caller is stuck if it still fails this long after the database recovered. A few failures prove
@@ -57,13 +58,36 @@ def driver_attempts(recorded: Recorded) -> list[Attempt]:
             max(call.called, started),
             ended,
             _succeeded(call),
-            call.command[3 if call.command[0] == "EVAL" else 1],
+            _key_of(call),
             caller=call.caller,
         )
-        for call in calls
+        for call in _without_no_ops_after_refusals(calls)
         if call.command[0] not in READS
         and (ended := until if call.returned is None else call.returned) >= started
     ]
+
+
+def _key_of(call: DriverCall) -> str:
+    return call.command[3 if call.command[0] == "EVAL" else 1]
+
+
+def _without_no_ops_after_refusals(calls: Sequence[DriverCall]) -> list[DriverCall]:
+    """Omit the scripts that changed nothing, from a refused write until the key's next write.
+
+    A server that refuses writes still reports that a lock is held, or that a queue is empty.
+    """
+    refused, omitted = set[str](), set[int]()
+    for at, call in sorted(enumerate(calls), key=lambda each: each[1].returned or OPEN):
+        if call.command[0] in READS:
+            continue
+        if any(code in (call.error or "") for code in WRITE_REFUSALS):
+            refused.add(_key_of(call))
+        elif _succeeded(call) and _key_of(call) in refused:
+            if call.command[0] == "EVAL" and not call.value:
+                omitted.add(at)
+            else:
+                refused.remove(_key_of(call))
+    return [call for at, call in enumerate(calls) if at not in omitted]
 
 
 class Outage(NamedTuple):

@@ -10,7 +10,7 @@ import contextlib
 import re
 from collections.abc import Iterator, Sequence
 from contextvars import ContextVar
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, NamedTuple
 
 import hiredis
 
@@ -98,6 +98,13 @@ class _TreeParser:
         return reply
 
 
+class Wait(NamedTuple):
+    """A wait for replies, in seconds on the event loop's clock."""
+
+    seconds: float = 0.0
+    began: float = 0.0
+
+
 class Pipeline:
     """Connects on first use, and again after `close`. All methods raise `Interrupted`.
 
@@ -122,6 +129,7 @@ class Pipeline:
         self._missing, self._text, self._typed = missing, text, typed
         self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
         self._parser: Any = None
+        self.longest_wait = Wait()
 
     def another(self, *, text: bool = False, typed: bool = False) -> Pipeline:
         """Return a second connection to the same server."""
@@ -217,6 +225,8 @@ class Pipeline:
             raise Interrupted("the connection was closed")
         reader, parser, tail = self._streams[0], self._parser, b""
         replies: list[Any] = []
+        now = asyncio.get_running_loop().time
+        began = now()
         try:
             while len(replies) < count:
                 if (reply := parser.gets()) is not _INCOMPLETE:
@@ -243,6 +253,7 @@ class Pipeline:
         finally:
             if len(replies) < count:
                 self.close()
+        self.longest_wait = max(self.longest_wait, Wait(now() - began, began))
         return replies
 
     async def _read_unless_stalled(self, reader: asyncio.StreamReader) -> bytes:

@@ -12,7 +12,7 @@ from typing import Any, Final
 from harness.redis.differential.actions import QUIET, Action
 from harness.redis.differential.checker import AFTER_INTERRUPTION, NODE_FILES
 from harness.redis.differential.comparisons import ComparisonOutcome, Excuses, QuietPoint
-from harness.redis.differential.connection import Interrupted, Pipeline
+from harness.redis.differential.connection import Interrupted, Pipeline, Wait
 from harness.redis.differential.node import MARKER, Node
 from harness.redis.differential.node_files import compare_files, silenced
 from harness.redis.differential.rounds import RESET, RoundPlan, Source
@@ -109,6 +109,13 @@ class ShardRounds:
             return self._node(name)
         self._nodes[name].marker = self._prefix + MARKER
         return self._nodes[name]
+
+    def take_longest_wait(self, shard: Shard) -> Wait:
+        """Return the longest wait for the primary's replies since the previous call."""
+        primary = self._node(shard.primary)
+        longest = max(primary.writer.longest_wait, primary.admin.longest_wait)
+        primary.writer.longest_wait = primary.admin.longest_wait = Wait()
+        return longest
 
     async def write(self, shard: Shard) -> int:
         """Send a batch, and return the number of its commands. Raises `Interrupted`."""

@@ -5,11 +5,13 @@ This module connects the rounds of the comparison to the phases and the history 
 
 from __future__ import annotations
 
+import asyncio
 import random
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, Literal
 
+from msgspec.structs import replace
 from redis.exceptions import OutOfMemoryError
 
 from harness.checkers.verdict import Checker
@@ -18,11 +20,11 @@ from harness.environments.protocol import CanStart, runs_models
 from harness.errors import UsageError
 from harness.generators import Delay, Generator, On, Repeat
 from harness.history.differential_events import AVOID_OPTION, REPLIES, SWEEP_OPTION
-from harness.history.operations import Op
+from harness.history.operations import Op, Pair
 from harness.redis.binaries import resolve_executable
 from harness.redis.client import RedisConnection
 from harness.redis.differential.checker import CHECKS, NoMismatches
-from harness.redis.differential.connection import Interrupted
+from harness.redis.differential.connection import Interrupted, Wait
 from harness.redis.differential.generation import query_grammar
 from harness.redis.differential.rounds import Source, parse_triggers
 from harness.redis.differential.session import Session
@@ -40,13 +42,18 @@ BATCH_INTERVAL_NS: Final = 25_000_000
 # Without faults, the CPU time is better spent on the scratch servers, which have more comparisons.
 FAULT_FREE_INTERVAL_NS: Final = 100_000_000
 DATABASES: Final = 3
+# The allowance for a batch's pipeline, which contains DEBUG SLEEP and blocking commands.
+BATCH_WAIT_S: Final = 0.25
+MARKER_WRITE, OUT_OF_MEMORY = "marker", "OOM"  # values of `Op.how`
 
 
 class Differential(UsesCommands):
     """Sends random write commands, and compares the primary with its replicas and its files.
 
     One operation is a batch on one shard. Its value is [marker key, shard], and its completion has
-    the number of commands in place of the shard. Commands are recorded only for a mismatch.
+    the number of commands in place of the shard. Two intervals follow, in ns relative to the
+    completion: the write of the marker, and the slowest other request to the primary. Commands are
+    recorded only for a mismatch.
     """
 
     name = "differential"
@@ -56,6 +63,7 @@ class Differential(UsesCommands):
         "execution": "Command execution",
         "semantics": "Results of commands",
     }
+    always_writes = frozenset({"batch"})
     minimum: Mapping[str, int] = {"batch": 5}
     tunables: Mapping[str, Tunable] = {
         AVOID_OPTION: Tunable(str, "commands or events, separated by commas"),
@@ -167,16 +175,49 @@ class Differential(UsesCommands):
             return op.completed("fail", error="the shard has no slots")
         rounds = self._session.rounds_on(shard)
         rounds.marker(shard)  # a replayed plan bypasses the generator
+        now = asyncio.get_running_loop().time
         try:
+            rounds.take_longest_wait(shard)
             count = await rounds.write(shard)
             # This write takes a client's route, so it measures availability.
+            sent = now()
             reply = await _set_in(connection, rounds.database, marker, op.index)
+            write = Wait(now() - sent, sent)
             await rounds.compare(shard)
+            waits = write, rounds.take_longest_wait(shard)
         except Interrupted as e:
             return op.completed("info", error=f"{e!s:.160}")
         if isinstance(reply, Exception) and not isinstance(reply, OutOfMemoryError):
             raise reply
-        return op.completed("ok", value=[marker, count])
+        spans = [[round((t - now()) * 1e9) for t in (w.began, w.began + w.seconds)] for w in waits]
+        how = OUT_OF_MEMORY if isinstance(reply, Exception) else None
+        return op.completed("ok", value=[marker, count, *spans], how=how)
+
+    def intended_wait_s(self, op: Op, /) -> float:
+        return 0.0 if op.how == MARKER_WRITE else BATCH_WAIT_S
+
+    def timed_requests(self, pair: Pair, /) -> list[Pair]:
+        """Return the write of a batch's marker, and any other request that was slow.
+
+        The rest of a batch's time belongs to the harness, which generates and compares data.
+        """
+        if pair.done is None or pair.type != "ok" or len(pair.done.value) == 2:
+            return [pair]
+        invoke, done = pair.invoke, pair.done
+        if done.how == OUT_OF_MEMORY:
+            done = done.completed("fail", error=OUT_OF_MEMORY)
+        write, slowest = (
+            Pair(
+                replace(invoke, time=done.time + since, how=how),
+                replace(done, time=done.time + until),
+            )
+            for (since, until), how in zip(done.value[2:], (MARKER_WRITE, None), strict=True)
+        )
+        since, until = done.value[3]
+        return [write, slowest] if until - since > BATCH_WAIT_S * 1e9 else [write]
+
+    def primary_part(self, pair: Pair, /) -> Pair | None:
+        return self.timed_requests(pair)[0]
 
     def claims(self) -> dict[str, Checker]:
         return {name: NoMismatches(comparisons) for name, comparisons in CHECKS.items()}

@@ -65,6 +65,11 @@ def generate_watched(
     return [WATCH, key, first, list(change)]
 
 
+def expiry_wait_s(steps: Sequence[Any]) -> float:
+    """Return the longest time for which a WATCH scenario waits for its key to expire."""
+    return (SHORT_TTL_MS + max(EXPIRY_DELAYS_MS)) / 1000 if steps[2][0] == "PEXPIRE" else 0.0
+
+
 async def send_watched(
     connection: RedisConnection, steps: Sequence[Any], encode: Callable[[Word], bytes]
 ) -> tuple[list[Any], str | None]:

@@ -48,6 +48,7 @@ from harness.redis.client import (
     with_roles,
 )
 from harness.redis.client.support import is_declared_definite, is_missing
+from harness.redis.command_table import blocking_wait_s, changed_data
 from harness.redis.generation.values import STRING_KINDS, chance, pick
 from harness.redis.requirements import WATCHING, UsesCommands
 from harness.redis.workloads.command_generator import (
@@ -59,7 +60,12 @@ from harness.redis.workloads.command_generator import (
     OutcomeCounts,
 )
 from harness.redis.workloads.command_values import KEYS_PER_KIND
-from harness.redis.workloads.command_watch import NOT_EXECUTED_CODES, generate_watched, send_watched
+from harness.redis.workloads.command_watch import (
+    NOT_EXECUTED_CODES,
+    expiry_wait_s,
+    generate_watched,
+    send_watched,
+)
 from harness.redis.workloads.server_info import (
     expected_commands,
     loop_ms,
@@ -111,11 +117,6 @@ SCRIPTS = (
     COPY_SCRIPT,
     "return redis.call('EXISTS', KEYS[1], ARGV[1])",
 )
-# Commands that always change something unless they return an error.
-ALWAYS_WRITE = frozenset(
-    {"APPEND", "DECR", "DECRBY", "GETSET", "HINCRBY", "HINCRBYFLOAT", "HMSET", "HSET", "INCR",
-     "INCRBY", "INCRBYFLOAT", "LPUSH", "MSET", "PSETEX", "RPUSH", "SETEX"}
-)  # fmt: skip
 
 
 class RandomCommands(msgspec.Struct, frozen=True):
@@ -538,8 +539,11 @@ class CommandsWorkload(KeyedWorkload, UsesCommands):
         args, reply = generated_command_of(op)
         if op.f in ("read", "watched"):
             return False if op.f == "read" else None
-        always = args[0] in ALWAYS_WRITE or (args[0] == "SET" and len(args) == 3)
-        return True if always and not isinstance(reply, list | tuple) else None
+        return changed_data(args, reply) or None
+
+    def intended_wait_s(self, op: Op, /) -> float:
+        args = payload_of(op)[0]
+        return expiry_wait_s(args) if op.f == "watched" else blocking_wait_s(args)
 
 
 @lru_cache

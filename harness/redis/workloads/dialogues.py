@@ -29,14 +29,11 @@ from harness.history.dialogues import (
     OTHER_SLOT_KEY,
     PAUSE,
     REFUSED,
-    REPLICA,
-    STRANGER,
     Step,
     StepResult,
     Transcript,
     Words,
     steps_of,
-    transcript_of,
 )
 from harness.history.keyed_values import key_of
 from harness.history.operations import Op, Pair
@@ -57,6 +54,7 @@ from harness.redis.workloads.scenario_generator import (
     ScenarioGenerator,
     generators_by_group,
 )
+from harness.redis.workloads.scenario_requests import REQUEST, WROTE, write_requests
 from harness.redis.workloads.server_info import expected_commands, model_of, query_server
 from harness.topology import slot_of
 from harness.workloads.base import WorkloadOptions
@@ -276,30 +274,23 @@ class Dialogues(UsesCommands):
             )
             yield replace(step_result, reply=None if step.name == "ROLE" else wrapped)
 
+    timed_requests = staticmethod(write_requests)
+
     @staticmethod
     def primary_part(pair: Pair) -> Pair | None:
-        """Return a scenario's outcome counting only the primary's replies.
+        """Return a scenario's last request that wrote or failed; None if there is none."""
+        decisive = (p for p in write_requests(pair) if p.type != "ok" or p.outcome.how == WROTE)
+        return max(decisive, key=lambda p: p.done.time if p.done else 0, default=None)
 
-        The result succeeds at the primary's last reply with data, and fails if there was none. The
-        recorded outcome, in contrast, is `ok` even if only a replica replied. Returns None if no
-        step addresses the primary.
-        """
-        steps, others = steps_of(pair.invoke.value), (REPLICA, STRANGER, PAUSE, MOVE)
-        if all(step.line in others for step in steps):
-            return None
-        if pair.done is None or pair.type != "ok":
-            return pair
-        transcript = transcript_of(pair.done.value)
-        times_us = [
-            step_result.answered
-            for step, step_result in zip(steps, transcript.heard, strict=True)
-            if step_result is not None and step_result.answered is not None
-            if step.line not in others and _is_data_reply(step, step_result.reply)
-        ]
-        if transcript.demoted or not times_us:
-            return Pair(pair.invoke, pair.done.completed("fail"))
-        time = pair.done.time - max(0, transcript.took - max(times_us)) * 1000
-        return Pair(pair.invoke, replace(pair.done, time=max(time, pair.invoke.time)))
+    def wrote(self, op: Op) -> bool | None:
+        """Only a single request shows a write, because a scenario's completion lacks its steps."""
+        return True if op.how == WROTE else None
+
+    def intended_wait_s(self, op: Op, /) -> float:
+        """Return a scenario's pauses. A single request begins when its reply is due."""
+        if op.how == REQUEST:
+            return 0.0
+        return sum(max(0, step.then_ms) for step in steps_of(op.value)) / 1000
 
     def effects(self, op: Op) -> list[tuple[str, ...]]:
         """Return no writes to look for in the transaction log, which is audited only as a whole."""

@@ -116,6 +116,8 @@ class MessagesOfChannels(KeyedWorkload, UsesCommands):
         "availability": "Availability",
     }
     reads = frozenset({"listen", "read"})
+    # A server that refuses writes still delivers a plain message.
+    always_writes = frozenset({"publish-exec", "publish-script"})
     forms: Mapping[str, Form] = {
         "publish-exec": "exec",
         "publish-script": "plain-script",
@@ -178,6 +180,9 @@ class MessagesOfChannels(KeyedWorkload, UsesCommands):
             "messages": MessageDelivery(logged="log" in self.options.promises),
             **log_claims(self, self.options),
         }
+
+    def intended_wait_s(self, op: Op, /) -> float:
+        return number_of(op) / 1000 if op.f == "listen" else 0.0
 
     def _name_prefix(self, key: int) -> str:
         return f"{self.options.prefix}{{m{key}}}"

@@ -29,6 +29,7 @@ from harness.redis.bindings import log_claims, write_variants
 from harness.redis.bindings.write_variants import send_write
 from harness.redis.client import Form, RedisConnection, WrongReply, replies, with_role
 from harness.redis.client.write_concern import MIN_TIMEOUT_S, WAIT_MS
+from harness.redis.command_table import SERVER_TIMER_S
 from harness.redis.requirements import UsesCommands
 from harness.workloads.base import WorkloadOptions
 from harness.workloads.keyed import KeyedWorkload
@@ -161,6 +162,11 @@ class Wait(KeyedWorkload, UsesCommands):
 
     def wrote(self, op: Op) -> bool:
         return op.f == "write"
+
+    def intended_wait_s(self, op: Op, /) -> float:
+        """A WAIT for one replica too many times out on purpose."""
+        is_extra = op.f == "write" and op.value[1] % EXTRA_REPLICA_EVERY == EXTRA_REPLICA_EVERY - 1
+        return SHORT_WAIT_MS / 1000 + SERVER_TIMER_S if is_extra else 0.0
 
     def effects(self, op: Op) -> list[tuple[str, ...]]:
         return self._log_effects(op) if op.f == "write" else []

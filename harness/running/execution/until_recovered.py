@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from harness.account.attempts import write_test
+from harness.account.attempts import known_write_test
 from harness.generators import NANOS, PENDING, Context, Generator, Later, Step
 from harness.history.operations import Op, Pair, is_client_error
 from harness.history.routine_failures import CONFLICTS_IN_OUTAGE, is_conflict, is_routine_failure
@@ -45,7 +45,7 @@ class OpenOutages:
     def __init__(self, workload: Workload, topology: Callable[[], Topology | None]) -> None:
         self._workload, self._topology = workload, topology
         # A server that refuses writes still completes an operation that changes nothing.
-        self._wrote = write_test(workload)
+        self._wrote, self._shows_writes = known_write_test(workload), False
         self._shards: dict[str, _ShardWrites] = {}
         self._in_flight: dict[int | str, tuple[int, Op, _ShardWrites]] = {}  # by process
         self._count = 0
@@ -64,7 +64,9 @@ class OpenOutages:
             if (part := self._workload.primary_part(Pair(invoke, op))) is None:
                 return
             if part.type == "ok":
-                if self._wrote is None or self._wrote(part.outcome) is not False:
+                wrote = self._wrote(part.outcome)
+                self._shows_writes |= bool(wrote)
+                if wrote or (wrote is None and not self._shows_writes):
                     shard.succeeded, self.has_written = max(shard.succeeded, number), True
                     shard.conflicts = 0
             elif is_conflict(op) and shard.conflicts + 1 < CONFLICTS_IN_OUTAGE:

@@ -116,9 +116,34 @@ def test_idle_time_after_one_failure_without_a_fault_is_available() -> None:
 @pytest.mark.parametrize(("took", "valid"), [(1010, True), (1700, False)])
 def test_only_the_time_beyond_an_intended_wait_is_an_outage(took: int, valid: bool) -> None:
     run = overlapping([write(0, 1), write(100, 100 + took), write(2000, 2001)])
-    assert Availability(0.5, waits_s={"write": 1}).check(run).valid is valid
+    assert Availability(0.5, wait_of=lambda op: 10**9).check(run).valid is valid
     run = overlapping([write(0, 1), write(100, 100 + took, "info")._replace(error="timeout")])
-    assert Availability(0.5, waits_s={"write": 1}).check(run).valid == (valid or UNKNOWN)
+    assert Availability(0.5, wait_of=lambda op: 10**9).check(run).valid == (valid or UNKNOWN)
+
+
+def test_an_outage_that_outlasts_a_deliberate_wait_may_have_begun_in_it() -> None:
+    run = overlapping([write(0, 1), write(100, 1400), write(2000, 2001)])
+    assert Availability(0.5, wait_of=lambda op: 10**9).check(run).valid == UNKNOWN
+    verdict = Availability(1.5, wait_of=lambda op: 10**9).check(run)
+    assert (verdict.valid, verdict.evidence["deliberate_waits"]) == (True, 1)
+
+
+@pytest.mark.parametrize(
+    "outage", [failing(*range(100, 2000, 100)), [write(100, 2000)]], ids=["refused", "slow"]
+)
+@pytest.mark.parametrize("wrote", [False, None])
+def test_only_a_known_write_ends_an_outage(outage: list[Row], wrote: bool | None) -> None:
+    others = [write(at, at + 1)._replace(f="script") for at in range(150, 1900, 100)]
+    run = overlapping([write(0, 1), *outage, *others, write(2100, 2101)])
+    assert Availability(1.0, wrote=lambda op: op.f == "write" or wrote).check(run).valid is False
+
+
+@pytest.mark.parametrize(("failures", "valid"), [((), UNKNOWN), ((100, 1900), False)])
+def test_a_workload_that_cannot_tell_has_no_share_for_writes(failures, valid) -> None:
+    run = overlapping([write(0, 1), *failing(*failures), write(2100, 2101)])
+    verdict = Availability(1.0, wrote=lambda op: None).check(run)
+    assert verdict.valid == valid
+    assert "write_available" not in verdict.evidence
 
 
 def test_longest_outage_s_includes_waits_that_are_too_short_to_list() -> None:

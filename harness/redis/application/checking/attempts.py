@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from harness.account.attempts import PROMPT_NS, Attempt
 from harness.account.outages import MIN_OUTAGE_NS
@@ -15,9 +14,8 @@ from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.recorded_commands import command_of
 from harness.redis.application.checking.formatting import connection_of
-from harness.redis.command_table import BLOCKING_POPS, COMMANDS, timeout_position
+from harness.redis.command_table import SCRIPTS, WRITE_REFUSALS, blocking_time_ns, changed_data
 
-_WAITING_FOR_DATA: Final = {name for name in COMMANDS.named("blocking") if COMMANDS[name].keys}
 # Errors that a client handles by sending the command again, possibly on another connection.
 _ROUTINE_ERRORS: Final = ("MOVED", "ASK", "NOSCRIPT")
 # A period of failures becomes attempts of this length, so that a success inside it ends only the
@@ -29,7 +27,7 @@ def application_attempts(
     recorded: Recorded, keys_of: Callable[[Op], Sequence[str]] = lambda op: ()
 ) -> list[Attempt]:
     """Return the application's writes, and the failed attempts that reached no server."""
-    writes = list(sent_writes(recorded, keys_of))
+    writes = list(_without_unproven_recoveries(list(sent_writes(recorded, keys_of))))
     last_success = max((each.began for _, each in writes if each.ok), default=0)
     state, has_summary = ServiceState.of(recorded), bool(recorded.events.of(ClientActivity))
 
@@ -81,16 +79,46 @@ def _shows_state_of_connection(pair: Pair) -> bool:
     return not (pair.done.error or "").startswith(_ROUTINE_ERRORS)
 
 
-def blocking_time_ns(args: Sequence[Any]) -> float:
-    """Return how long a command may wait for data: 0 if it never waits, or infinity."""
-    name = str(args[0]).upper()
-    if name not in _WAITING_FOR_DATA or (at := timeout_position(args)) is None:
-        return 0
-    try:
-        timeout_ns = float(args[at]) * (1e9 if name in BLOCKING_POPS else 1e6)
-    except (TypeError, ValueError):  # a server refuses such a timeout
-        return 0
-    return math.inf if timeout_ns == 0 else timeout_ns if timeout_ns > 0 else 0
+def _without_unproven_recoveries(
+    writes: Sequence[tuple[Pair, Attempt]],
+) -> Iterator[tuple[Pair, Attempt]]:
+    """Omit the successes of a node that has refused writes, until a success shows a write.
+
+    Such a node still runs a script that only reads, or deletes a missing key. If neither the reply
+    nor the offsets show the effect of a command, it counts only if the node had refused it before.
+    """
+    has_offsets = any(_advanced_offset(pair.outcome) for pair, _ in writes)
+    refused: dict[str | None, set[str]] = {}  # the commands and scripts, by node
+    omitted = set()
+    for pair, attempt in sorted(writes, key=lambda each: each[1].ended):
+        if (done := pair.done) is None:
+            continue
+        if not attempt.ok:
+            if any(code in (done.error or "") for code in WRITE_REFUSALS):
+                refused.setdefault(done.node, set()).add(_signature(pair))
+        elif done.node in refused:
+            effects = {changed_data(*each) for each in command_of(done).results}
+            wrote = True if True in effects else None if None in effects else False
+            if wrote is None and has_offsets:
+                wrote = _advanced_offset(done)
+            if wrote or (wrote is None and _signature(pair) in refused[done.node]):
+                del refused[done.node]
+            else:
+                omitted.add(pair.invoke.index)
+    return (each for each in writes if each[0].invoke.index not in omitted)
+
+
+def _advanced_offset(done: Op) -> bool | None:
+    """Return whether the replication offset grew during a write; None if it was not measured."""
+    if (at := done.position) is None or at.before is None or at.after is None:
+        return None
+    return at.after > at.before
+
+
+def _signature(pair: Pair) -> str:
+    """Return the names of an operation's commands, including the text or hash of its scripts."""
+    commands = command_of(pair.invoke).commands
+    return str([args[: 2 if str(args[0]).upper() in SCRIPTS else 1] for args in commands])
 
 
 def _failure_periods(recorded: Recorded) -> Iterator[Attempt]:

@@ -25,7 +25,8 @@ from harness.history.operations import History, Op
 from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.judging.blind_spots import apply_blind_spots
-from harness.redis.application.checking.attempts import application_attempts, blocking_time_ns
+from harness.redis.application.checking.attempts import application_attempts
+from harness.redis.command_table import blocking_time_ns
 from tests.support.exploration import seeds
 from tests.support.history_builders import MS
 
