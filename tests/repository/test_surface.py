@@ -35,6 +35,7 @@ RELEASES = {
     "eff13469": "3a9982bf6a09",
     "02fa604a": "cf7d1e0ed8bc",
     "0c0fb45c": "edc6fe9bb706",
+    "9d3ae770": "2b1d4af343b1",
 }
 
 

@@ -7,6 +7,7 @@ Each sample is a folder with a run, and with the run's exit code in the file `ex
 
 from __future__ import annotations
 
+import json
 import shlex
 import sys
 import tempfile
@@ -20,6 +21,19 @@ INPUT_FILES = {
     "restart.json": '[{"at_s": 1, "fault": "kill", "arguments": {"victim": "n1"}, "until_s": 1.5}]',
     "drop.json": '[{"at_s": 1, "until_s": 2, "fault": "command", "arguments": '
     '{"action": "drop-reply", "command": "incr", "percent": 50, "delay_ms": 10}}]',
+    "background.json": '[{"at_s": 0.5, "until_s": 3, "fault": "server-failover", "arguments": '
+    '{"background": true}}, {"at_s": 0.501, "until_s": 1.5, "fault": "kill", "arguments": '
+    '{"victim": "n3"}}]',
+    "failovers.json": json.dumps(
+        [
+            {"at_s": at_s, "until_s": until_s, "fault": "server-failover", "arguments": {"to": to}}
+            for at_s, until_s, to in ((0.2, 0.7, "n2"), (0.8, 1.3, "n1"), (1.4, 1.9, "n2"))
+        ]
+    ),
+    "after-snapshot.json": '[{"at_s": 2, "fault": "kill", "arguments": {"victim": "n1"}, '
+    '"until_s": 2.5}]',
+    "compose.yml": "services:\n  redis:\n    image: redis:7\n"
+    "    command: redis-server --save 1 1\n",
     "redis.conf": "appendonly yes\nappendfsync always\n",
     "lossy.conf": "appendonly no\nport 7000\n",
     "retry.sh": "for i in $(seq 30); do\n"
@@ -68,10 +82,24 @@ SAMPLES_SINCE_0_7 = {
     "config-findings": f"{RESTART} --config lossy.conf",
     "secret": f"{APPLICATION} --application-variable API_TOKEN=sample-token",
 }
+SIMULATED_REDIS = "--env simulated --target redis --workload set --rate 40 --concurrency 4"
+SIMULATED_RESTART = f"{SIMULATED_REDIS} --nodes 1 --time-limit 3 --plan restart.json"
+SAMPLES_SINCE_0_8 = {
+    "compose-snapshots": f"{APPLICATION} --plan after-snapshot.json --config compose.yml",
+    "postponed-fault": f"{SIMULATED_REDIS} --time-limit 4 --plan background.json "
+    "--env-option replication-delay=300ms",
+    # With this seed, Redis 7.0 reuses the votes of an earlier failover. Only the gate fails.
+    "gate-invariants": "--env simulated --target cluster --nodes 3 --workload set --rate 200 "
+    "--option shards=1 --option cluster-node-timeout=1000 --env-option latency=2ms "
+    "--time-limit 2.5 --plan failovers.json --gate global-invariants --seed 0",
+    "max-loss-restart": f"{SIMULATED_RESTART} --max-loss 5s",
+    "max-unavailable-met": f"{SIMULATED_RESTART} --option appendonly=yes --max-unavailable 10s",
+}
 SAMPLES_BY_RELEASE = {
     "eff13469": SAMPLES,
     "02fa604a": SAMPLES | SAMPLES_SINCE_0_6,
     "0c0fb45c": SAMPLES | SAMPLES_SINCE_0_6 | SAMPLES_SINCE_0_7,
+    "9d3ae770": SAMPLES | SAMPLES_SINCE_0_6 | SAMPLES_SINCE_0_7 | SAMPLES_SINCE_0_8,
 }
 
 

@@ -48,6 +48,7 @@ WORKLOADS = {
     "eff13469": (*SECOND_RELEASE_WORKLOADS, "messages", "dialogues", "log"),
     "02fa604a": (*SECOND_RELEASE_WORKLOADS, "messages", "dialogues", "log"),
     "0c0fb45c": (*SECOND_RELEASE_WORKLOADS, "messages", "dialogues", "log"),
+    "9d3ae770": (*SECOND_RELEASE_WORKLOADS, "messages", "dialogues", "log"),
 }
 # These releases have a fault-free sample of every workload. Later ones write the same format.
 FIRST_OF_A_FORMAT = ("d120ed1", "8f14c01")
@@ -76,12 +77,27 @@ REAL_RUNS = {
         # The model of another version makes the replies differ.
         ("--workload", "differential", "--answers-as", "redis-6.2", "--time-limit", "1"),
     ),
+    "9d3ae770": (
+        ("--target", "etcd", "--nemesis", "compact,kill", "--time-limit", "6"),
+        ("--target", "redis", "--workload", "register", "--time-limit", "2"),
+        ("--target", "redis", "--workload", "blocking", "--time-limit", "3"),
+    ),
 }
 # Simulated runs that record the events which a release introduced.
 SIMULATED_RUNS = {
     "0c0fb45c": (
         ("--target", "redis", "--workload", "set", "--nemesis", "partition,failover"),
         ("--target", "memorydb", "--nemesis", "buggify", "--bug", "one-az-is-enough"),
+    ),
+    "9d3ae770": (
+        ("--target", "redis", "--workload", "set", "--nemesis", "partition,failover"),
+        ("--target", "memorydb", "--nemesis", "buggify", "--bug", "one-az-is-enough"),
+        (  # records votes, epochs, and a promotion among replicas at different offsets
+            *("--target", "sentinel", "--workload", "set"),
+            *("--nemesis", "server-failover:background=true"),
+            *("--env-option", "replication-delay=300ms", "--env-option", "stagger=100ms"),
+            *("--env-option", "backoff=yes"),
+        ),
     ),
 }
 SMALL_RUN_OPTIONS = ("--rate", "60", "--concurrency", "4", "--seed", "1")

@@ -33,7 +33,16 @@ from harness.environments.ports import PortReservations
 from tests.stored import SAFE_EXTRACT_OPTIONS, strip_owner_and_mtime
 
 HERE = Path(__file__).parent
-RELEASES = ("d120ed1", "8f14c01", "c9740fa9", "f63831ef", "eff13469", "02fa604a", "0c0fb45c")
+RELEASES = (
+    "d120ed1",
+    "8f14c01",
+    "c9740fa9",
+    "f63831ef",
+    "eff13469",
+    "02fa604a",
+    "0c0fb45c",
+    "9d3ae770",
+)
 AZS = ("az1", "az2", "az3")
 SNAPSHOT_INTERVAL = 40  # entries between snapshots
 LIBRARY = "#!lua name=stored\nredis.register_function('answer', function() return 42 end)"

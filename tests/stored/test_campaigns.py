@@ -11,10 +11,11 @@ from harness.campaigns.selftest import Selftest
 from harness.cli import run_command
 from harness.results import Run
 from harness.results.listing import entries
+from tests.support.exploration import soak
 from tests.support.runs.archives import unpack_archive
 
 
-@pytest.fixture(params=["0c0fb45c"])
+@pytest.fixture(params=[soak("0c0fb45c"), "9d3ae770"])
 def results(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     archive = Path(__file__).with_name(f"campaigns-{request.param}.tar.xz")
     return unpack_archive(archive, tmp_path) / "results"

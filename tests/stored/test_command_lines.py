@@ -21,6 +21,7 @@ COMMAND_LINE_COUNTS = {
     "eff13469": 162,
     "02fa604a": 145,
     "0c0fb45c": 149,
+    "9d3ae770": 151,
 }
 SWARM = "run --target memorydb --env simulated --workload transactions --nemesis all --seed 7"
 

@@ -13,11 +13,14 @@ from harness.campaigns.hunt.campaign import STATE
 from harness.cli import run_command
 from harness.results import Run
 from tests.stored import SAFE_EXTRACT_OPTIONS
+from tests.support.exploration import soak
 
 pytestmark = pytest.mark.system
 
 
-@pytest.fixture(params=["c9740fa9", "f63831ef", "eff13469", "02fa604a", "0c0fb45c"])
+@pytest.fixture(
+    params=["c9740fa9", "f63831ef", "eff13469", "02fa604a", soak("0c0fb45c"), "9d3ae770"]
+)
 def hunt(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     with tarfile.open(Path(__file__).with_name(f"hunt-{request.param}.tar.xz")) as archive:
         archive.extractall(tmp_path, **SAFE_EXTRACT_OPTIONS)

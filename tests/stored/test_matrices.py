@@ -12,9 +12,11 @@ from harness.cli import run_command
 from harness.report.pairing import pair_tests
 from harness.results.listing import entries
 from tests.stored.make_matrix import TABLES
+from tests.support.exploration import soak, soak_except
 from tests.support.runs.archives import unpack_archive
 
-RELEASES = ("eff13469", "02fa604a", "0c0fb45c")
+RELEASES = ("eff13469", "02fa604a", "0c0fb45c", "9d3ae770")
+RELEASES_IN_CI = ("eff13469", "02fa604a", RELEASES[-1])
 
 
 def unpack_matrix(release: str, into: Path) -> Path:
@@ -32,7 +34,13 @@ def assert_every_test_is_paired(before: Path, after: Path) -> None:
         assert sorted(run.seed for run in old.runs) == sorted(run.seed for run in new.runs)
 
 
-@pytest.mark.parametrize(("first", "second"), list(itertools.permutations(RELEASES, 2)))
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        pair if set(pair) <= set(RELEASES_IN_CI) else soak(*pair)
+        for pair in itertools.permutations(RELEASES, 2)
+    ],
+)
 def test_stored_matrices_have_the_same_tests(first: str, second: str, tmp_path: Path) -> None:
     before, after = (unpack_matrix(release, tmp_path / release) for release in (first, second))
     assert_every_test_is_paired(before, after)
@@ -52,7 +60,7 @@ def test_stored_matrices_have_the_same_tests_as_a_new_one(
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", soak_except(RELEASES, *RELEASES_IN_CI))
 def test_a_resumed_matrix_repeats_only_its_missing_run(release: str, tmp_path: Path) -> None:
     folder = unpack_matrix(release, tmp_path)
     removed, *kept = entries(folder)

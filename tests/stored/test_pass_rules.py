@@ -11,16 +11,41 @@ from harness import pipeline
 from harness.judging.baseline import Gate, read_baseline
 from harness.report.run_summary import summarize
 from harness.results import Run
-from tests.stored.make_pass_rules import SAMPLES_BY_RELEASE, SAMPLES_SINCE_0_7
+from tests.stored.make_pass_rules import (
+    SAMPLES,
+    SAMPLES_BY_RELEASE,
+    SAMPLES_SINCE_0_6,
+    SAMPLES_SINCE_0_7,
+    SAMPLES_SINCE_0_8,
+)
 from tests.support.exploration import soak
 from tests.support.runs.archives import unpack_archive
 
 pytestmark = pytest.mark.slow
 
-# Release 0.7 stores the other samples like 0.6 does, so only `make nightly` rechecks them.
-CHANGED_IN_0_7 = ("baseline", "gate-baseline", "allow-unknown", *SAMPLES_SINCE_0_7)
+# A release stores most samples like an earlier or later one does. `make nightly` rechecks those.
+SAMPLES_IN_CI = {
+    "eff13469": SAMPLES,
+    "02fa604a": (
+        *SAMPLES_SINCE_0_6,
+        "max-loss-met",
+        "max-loss-exceeded",
+        "may-lose",
+        "must-keep",
+        "warning",
+        "fail-on",
+    ),
+    "0c0fb45c": (),
+    "9d3ae770": (
+        "baseline",
+        "gate-baseline",
+        "allow-unknown",
+        *SAMPLES_SINCE_0_7,
+        *SAMPLES_SINCE_0_8,
+    ),
+}
 CASES = [
-    soak(release, name) if release == "0c0fb45c" and name not in CHANGED_IN_0_7 else (release, name)
+    (release, name) if name in SAMPLES_IN_CI[release] else soak(release, name)
     for release, names in SAMPLES_BY_RELEASE.items()
     for name in names
 ]
@@ -53,10 +78,11 @@ def test_a_run_keeps_its_verdicts_and_exit_code(release: str, name: str, release
         assert gate.outcome(checked.record.spec, results).code == expected
 
 
-def test_a_stored_pass_rule_gives_the_summary_its_exit_code(releases: Path) -> None:
+@pytest.mark.parametrize("release", [soak("0c0fb45c"), "9d3ae770"])
+def test_a_stored_pass_rule_gives_the_summary_its_exit_code(release: str, releases: Path) -> None:
     """From 0.7 on, a run stores the effect of --baseline and --allow-unknown."""
-    samples = releases / "0c0fb45c"
-    for name in SAMPLES_BY_RELEASE["0c0fb45c"]:
+    samples = releases / release
+    for name in SAMPLES_BY_RELEASE[release]:
         run = Run(next(samples.glob(f"{name}/*/*Z")))
         expected = int((samples / name / "exit-code").read_text())
         assert summarize(run.read_record(), run.read_results()).code == expected, name

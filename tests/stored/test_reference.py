@@ -22,13 +22,15 @@ from targets.memorydb_py.log.store import Meta, Store
 from targets.memorydb_py.snapshots.object_store import ShardObjectStore
 from tests.stored import LARGE_SAMPLES, NO_LARGE_SAMPLES, SAFE_EXTRACT_OPTIONS
 from tests.stored.reference_data import AZS, RELEASES, digests, unpack_release_data
-from tests.support.exploration import seeds, soak
+from tests.support.exploration import seeds, soak, soak_except
 from tests.support.memorydb.crashing_disk import Crash, CrashingDisk, write_files_durably
 from tests.targets.memorydb_py.logs import Logs
 from tests.targets.memorydb_py.memory_store import MemoryStore
 from tests.targets.memorydb_py.shards import SHORT, Shards
 
 LARGE_ARCHIVE = LARGE_SAMPLES / "memorydb-data-d120ed1.tar.xz"
+# The first release of each format, and the latest release. `make nightly` tests the others.
+RELEASES_IN_CI = ("d120ed1", "8f14c01", "c9740fa9", "f63831ef", RELEASES[-1])
 
 
 def read_files(folder: Path) -> dict[str, bytes]:
@@ -74,7 +76,8 @@ class PreloadedShard(Shards):
 @pytest.mark.parametrize(
     ("release", "state"),
     [
-        *((release, "trimmed") for release in RELEASES),  # snapshots and a log
+        *((release, "trimmed") for release in RELEASES_IN_CI),  # snapshots and a log
+        *(soak(release, "trimmed") for release in RELEASES if release not in RELEASES_IN_CI),
         (RELEASES[0], "whole"),
         *(soak(release, "whole") for release in RELEASES[1:]),
     ],
@@ -114,7 +117,7 @@ def test_data_of_an_earlier_release_loads_completely(
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("release", RELEASES[2:])
+@pytest.mark.parametrize("release", soak_except(RELEASES[2:], *RELEASES_IN_CI[2:]))
 def test_functions_are_restored_from_a_released_snapshot(release: str, tmp_path: Path) -> None:
     folder = unpack_release_data(release, tmp_path) / "functions"
     assert not any(b"register_function" in file.read_bytes() for file in folder.glob("az?/*"))
@@ -184,7 +187,7 @@ async def crash_at_every_step(host: Any, files: Mapping[str, bytes], *, power: b
 @pytest.mark.slow
 @pytest.mark.parametrize("power", [soak(False), True])
 @pytest.mark.parametrize("state", [soak("whole"), "trimmed"])
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", soak_except(RELEASES, *RELEASES_IN_CI))
 def test_a_crash_after_any_step_of_opening_loses_nothing(
     release: str, state: str, power: bool, tmp_path: Path
 ) -> None:

@@ -103,7 +103,9 @@ def recheck_and_compare_verdicts(
 def is_nightly_only_sample(name: str) -> bool:
     """Return whether another stored run has the same workload and the same kinds of events."""
     release, test, _ = name.split("/")
-    if release == "0c0fb45c":  # these workloads record the same events as in 0.6
+    if release == "0c0fb45c":  # 0.8 has each of these runs, except that of `differential`
+        return "differential" not in test
+    if release == "9d3ae770":  # these workloads record the same events as in 0.6
         return test.startswith("redis-model") and not re.search("model-(register|set)-", test)
     fault_free = test.endswith("-none") and not re.search("commands|set", test)
     return release in FIRST_OF_A_FORMAT and fault_free
@@ -177,8 +179,9 @@ def test_the_faults_of_a_stored_run_can_be_injected_again(
         if spec.target == "redis-model" and spec.workload in ("messages", "dialogues"):
             assert run.read_results().valid is not True, name  # which is why they are refused
             spec = spec.changed(workload="register")
-        if (spec.target, spec.environment) == ("redis", "simulated"):
-            spec = spec.changed(environment="local")  # unit tests find only a stub of the server
+        if spec.target in ("redis", "sentinel") and spec.environment == "simulated":
+            # Unit tests find only a stub of the server, which cannot be simulated.
+            spec = spec.changed(environment="local", env_options={})
         plan = assemble(spec, tmp_path, plan=Plan(faults=tuple(record.plan))).plan
         began = Recorded(read_history(run.history)[0]).events.of(FaultBegan)
         assert len(plan.faults) >= sum(event.happened for event in began), name
