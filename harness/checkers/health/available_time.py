@@ -215,9 +215,11 @@ def low_availability_warning(
     """
     evidence = verdict.evidence
     if of_writes := "write_available" in evidence:
-        # Clients that wait test as little as clients that fail.
+        # Clients that wait test as little as clients that fail, unless the user asked for the wait.
         waits = evidence.get("kept_write_available", evidence["write_available"])
         waits -= evidence.get("write_available_without_waits", waits)
+        if spec is not None and spec.write_concern.startswith("waitaof"):
+            waits = 0
         shares = {
             "": evidence["write_available"] - waits,
             **evidence.get("write_available_by_shard", {}),

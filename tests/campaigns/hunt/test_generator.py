@@ -313,3 +313,12 @@ def test_real_hunts_vary_the_parameters_that_the_user_has_not_set() -> None:
 @pytest.mark.slow
 def test_simulated_hunts_keep_the_default_parameters() -> None:
     assert not any(spec.workload_options or spec.env_options for spec in sample_specs("memorydb"))
+
+
+def test_a_random_timeout_lets_waitaof_wait_for_the_next_fsync(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("harness.campaigns.hunt.generator.SETTING_PERCENT", 50)
+    fixed = {"write_concern": "waitaof=1,0", "workload": "set", "nemesis": "kill"}
+    timeouts = {spec.timeout_s for spec in generate_specs("redis-model", 20, **fixed)}
+    assert timeouts - {None} == {3.0}
