@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shlex
 from pathlib import Path
 from typing import Any
@@ -68,5 +69,8 @@ def test_documented_command_lines_keep_their_meaning(
             resolve_command_line(shlex.split(line)),
         )
         for before, now in zip(expected.pop("specs", ()), today.get("specs", ()), strict=True):
+            if re.search("--max-(loss|unavailable)", line) and "--time-limit" not in line:
+                # Since 0.9, the default time limit grows until the run can exceed these limits.
+                assert before.pop("time_limit_s") <= now["time_limit_s"], line
             assert {field: now[field] for field in before} == before, line
         assert {flag: today[flag] for flag in expected} == expected, line
