@@ -80,10 +80,11 @@ def recheck_and_compare_verdicts(
     tested = msgspec.to_builtins(rechecked.results.tested)
     assert tested.keys() >= (stored.get("tested") or {}).keys(), "released fields of `tested`"
     claims = json.loads(msgspec.json.encode(rechecked.results.claims))
-    # Earlier releases reported the wait for a dropped request as an outage. If that was a run's
-    # only outage, the list of windows is now empty, and its items' fields are absent.
-    if claims.get("availability", {}).get("evidence", {}).get("windows") == []:
-        fields = {each for each in fields if "availability.evidence.windows." not in each}
+    # Earlier releases reported a deliberate wait, or the wait for a dropped request, as an outage.
+    # If a run had no other outage, these lists are empty, and their items' fields are absent.
+    for name in ("windows", "write_outages"):
+        if claims.get("availability", {}).get("evidence", {}).get(name) == []:
+            fields = {each for each in fields if f"availability.evidence.{name}." not in each}
     # Runs of d120ed1 have no format number. For the fields that were removed since that release,
     # see [gone] in surface.txt.
     if json.loads(run.test.read_text()).get("format"):

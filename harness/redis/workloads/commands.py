@@ -542,7 +542,7 @@ class CommandsWorkload(KeyedWorkload, UsesCommands):
         return changed_data(args, reply) or None
 
     def intended_wait_s(self, op: Op, /) -> float:
-        args = payload_of(op)[0]
+        _, (args, *_) = op.value
         return expiry_wait_s(args) if op.f == "watched" else blocking_wait_s(args)
 
 

@@ -245,3 +245,13 @@ def test_an_outage_that_is_open_when_the_clients_stop_passes_no_limit(steady, st
     assert (verdict.valid, verdict.reasons) == ("unknown", ("not-recovered",))
     assert verdict.evidence["longest_outage_s"] == 2
     assert verdict.evidence["longest_outage_at_most_s"] is None
+
+
+@pytest.mark.parametrize(
+    ("command", "valid"), [("EVAL script 1 k", False), ("LPOP k", False), ("INCR other", True)]
+)
+def test_after_a_refusal_only_a_known_write_ends_the_outage(command: str, valid: bool) -> None:
+    times = range(1000, 12_000, 500)
+    refused = [Sent(at, at + 1, "fail", connection=at, error="OOM no memory") for at in times]
+    served = [Sent(at + 100, at + 101, command=command) for at in times]
+    assert check([Sent(0, 1), *refused, *served, Sent(12_000, 12_001)]).valid is valid
