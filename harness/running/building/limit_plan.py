@@ -26,7 +26,6 @@ from harness.history.limit_durations import (
 )
 from harness.history.record import Plan, PlannedFault
 from harness.inputs.fault_parameters import is_failover_request, parse_nemesis
-from harness.nemesis import catalogue
 from harness.nemesis.definition import variant_of
 from harness.nemesis.protocol import Arguments, DrawContext, Fault
 from harness.nemesis.selection import select_available_faults
@@ -34,7 +33,7 @@ from harness.nemesis.system import System
 from harness.random_streams import stream
 from harness.running.building.fault_arguments import plan_arguments
 from harness.running.building.survivable_faults import Survival, only_disables
-from harness.running.resolution.resolving import default_durations, follows_limits
+from harness.running.resolution.resolving import default_durations, follows_limits, named_faults
 from harness.spec import ALL, Spec
 
 MAX_DEFAULT_TIME_LIMIT_S: Final = 300.0
@@ -57,7 +56,7 @@ def time_limit_for_limits(fields: Mapping[str, Any]) -> float:
         length_s = max(length_s, 2 * cycle_s if needed.rest_s else 0)
     if fields["hold_s"] is None and needed.hold_s >= STEPS_S and fields["nodes"] != 1:
         names = parse_nemesis(fields["nemesis"])[0]
-        held = sum(map(only_disables, catalogue.parse_nemesis_option(names, commands)))
+        held = sum(map(only_disables, named_faults(Spec(nemesis=names, fault_commands=commands))))
         if held := min(held, 1) if names == ALL else held:
             lead_s = MARGIN * (fields["max_loss_s"] or 0)
             length_s += lead_s + held * needed.hold_s + (held - 1) * RECOVERY_S
