@@ -25,6 +25,7 @@ from harness.history.routine_failures import NOT_SENT
 from harness.redis.bindings import log_claims, transaction_scripts
 from harness.redis.bindings.transaction_commands import (
     ABORTED,
+    BLOCK_TIMEOUT_S,
     DISCARDED,
     FORBIDDEN_VALUES,
     IN_PIPELINE,
@@ -43,6 +44,7 @@ from harness.redis.bindings.transaction_commands import (
 from harness.redis.checkers.watch_aborts import JustifiedAborts
 from harness.redis.client import Form, RedisConnection, replies, unwatched_transaction, with_role
 from harness.redis.client.connection import state_created_by
+from harness.redis.command_table import SERVER_TIMER_S
 from harness.redis.info import parse_info_fields
 from harness.redis.requirements import TRANSACTION, UsesCommands
 from harness.workloads.base import WorkloadOptions
@@ -337,6 +339,8 @@ class RedisTransactions(TransactionWorkload, UsesCommands):
         return op.f in ("txn", "script", "watched")
 
     def intended_wait_s(self, op: Op, /) -> float:
+        if op.how == IN_PIPELINE:
+            return float(BLOCK_TIMEOUT_S) + SERVER_TIMER_S
         return PAUSE_S if _pauses_before_exec(op) else WATCH_HOLD_S.get(op.how or "", 0.0)
 
     def had_effect(self, recorded: Recorded, /) -> Mapping[str, int]:
@@ -383,7 +387,7 @@ async def _is_read_only(connection: RedisConnection) -> bool:
 
 
 def _pauses_before_exec(op: Op) -> bool:
-    if op.f != "txn" or op.how == IN_PIPELINE:
+    if op.f != "txn":
         return False
     written: list[int] = [value for kind, _, value in op.value[1] if kind != "r"]
     return written[-1] % SLOW_ONE_IN == 0

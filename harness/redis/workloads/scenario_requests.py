@@ -32,6 +32,8 @@ from harness.redis.command_table import COMMANDS, blocking_wait_s, changed_data
 # `Op.how` of a request's invocation, and of its completion if the reply shows a write.
 REQUEST, WROTE = "request", "request that wrote"
 _NOT_THE_PRIMARY: Final = (REPLICA, STRANGER, PAUSE, MOVE)
+# A dialogue may end without awaiting its last replies, which shows no outage.
+_MIN_SILENCE_US: Final = 100_000
 
 
 def write_requests(pair: Pair) -> list[Pair]:
@@ -57,12 +59,12 @@ def write_requests(pair: Pair) -> list[Pair]:
         ]
         hangs_up = any(step.name == HANG_UP for step, _ in sent)
         for commands, replies, due_us, result in _executions(sent, transcript.took):
-            if not any(map(_must_accept, commands)):
+            if not _must_accept(commands):
                 continue
             ended_us = transcript.took if result.answered is None else result.answered
             end = replace(done, time=origin + ended_us * 1000, value=None)
             if result.answered is None:
-                if hangs_up or due_us >= ended_us:
+                if hangs_up or ended_us - due_us < _MIN_SILENCE_US:
                     continue
                 end = end.completed("info", error="no reply")
             elif any(error_in(reply) == REFUSED for reply in replies):
@@ -99,7 +101,9 @@ def _executions(
             yield commands, [result.reply], due, result
 
 
-def _must_accept(args: Words) -> bool:
-    """Return whether a command is a write that a healthy primary does not refuse."""
-    facts = COMMANDS.get(COMMANDS.name_of(args))
-    return facts is not None and facts.may_write and OTHER_SLOT_KEY not in args
+def _must_accept(commands: Sequence[Words]) -> bool:
+    """Return whether a request is a write that a healthy primary does not refuse."""
+    if any(OTHER_SLOT_KEY in args for args in commands):
+        return False
+    facts = (COMMANDS.get(COMMANDS.name_of(args)) for args in commands)
+    return any(each is not None and each.may_write for each in facts)
