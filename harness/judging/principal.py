@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import contextlib
 import math
+from array import array
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Final
 
 from msgspec.structs import replace
 
+from harness.account.attempts import deliberate_waits, wait_test
 from harness.checkers.consistency.checker import implied_models
 from harness.checkers.health.available_time import (
     describe_shares,
@@ -33,6 +35,7 @@ from harness.history.recorded import Recorded
 from harness.history.results import PrincipalResult, Results, Verdict
 from harness.history.sentences import format_count, format_ms, format_whole_percent
 from harness.history.simulation_wording import MODELLED_MARK
+from harness.history.table import OperationTable
 from harness.verdicts import UNKNOWN, Valid, worst
 from harness.violations.titles import title
 from harness.workloads.base import Workload
@@ -75,7 +78,7 @@ def with_principal_results(
         ],
         measurements=[
             *summarize(others, checks),
-            *_latencies(recorded, workload.reads),
+            *_latencies(recorded, workload),
             *_read_latencies_by_contention(checks),
         ],
     )
@@ -262,17 +265,28 @@ _PHRASES: Final[Mapping[str, Callable[[Verdict], str]]] = {
 }
 
 
-def _latencies(recorded: Recorded, reads: Collection[str]) -> Iterator[PrincipalResult]:
+def _latencies(recorded: Recorded, workload: Workload) -> Iterator[PrincipalResult]:
     """Yield the latency of the primary's successful reads, and of its other operations.
 
-    Each row counts the operations that it omits, because a timeout is the worst latency.
+    Each row counts the operations that it omits: a timeout is the worst latency, and a deliberate
+    wait is none.
     """
-    by_is_read = recorded.primary_table.groups(lambda p: p.invoke.f in reads)
+    by_is_read = recorded.primary_table.groups(lambda p: p.invoke.f in workload.reads)
     for label, is_read in ((READ_LATENCY, True), (WRITE_LATENCY, False)):
-        if is_read in by_is_read and (succeeded := by_is_read[is_read].succeeded()):
-            row = _latency_row(label, latency_quantiles(succeeded))
+        if is_read not in by_is_read:
+            continue
+        prompt = succeeded = by_is_read[is_read].succeeded()
+        if waits := deliberate_waits(succeeded, wait_test(workload)):
+            rows = array("q", (row for at, row in enumerate(succeeded.rows) if at not in waits))
+            prompt = OperationTable(succeeded.source, memoryview(rows))
+        if prompt:
+            row = _latency_row(label, latency_quantiles(prompt))
             if omitted := len(by_is_read[is_read]) - len(succeeded):
                 row = replace(row, text=f"{row.text}; without {omitted:,} that did not succeed")
+            if waits:
+                row = replace(
+                    row, text=f"{row.text}; without {len(waits):,} that waited on purpose"
+                )
             yield row
 
 
