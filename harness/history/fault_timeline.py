@@ -137,6 +137,15 @@ class FaultSpan(msgspec.Struct, frozen=True, kw_only=True):
         lists = (each if isinstance(each, list) else [each] for each in named)
         return {name for names in lists for name in names if isinstance(name, str)}
 
+    @property
+    def blocked_links(self) -> set[tuple[str, str]]:
+        """The directed links that the fault blocked, as (sender, receiver).
+
+        An end whose name has a suffix, such as that of a cluster's bus, stands for only that port.
+        """
+        grudge = self.details.get("grudge", {})
+        return {(sender, receiver) for receiver, senders in grudge.items() for sender in senders}
+
     def overlaps(self, begin: int, end: int) -> bool:
         """Return whether the fault overlaps an interval between its injection and its healing."""
         return self.began <= end and (self.healed is None or self.healed >= begin)
