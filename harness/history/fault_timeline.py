@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 from msgspec.structs import replace
@@ -14,6 +14,13 @@ from harness.history.sentences import FaultSentence, describe_fault_action
 
 if TYPE_CHECKING:
     from harness.history.events import Events
+
+BUS_LINK_SUFFIX: Final = "/bus"  # suffix of the endpoints of a cluster bus link
+
+
+def process_at(end: str) -> str:
+    """Return the process at an end of a client or bus link: `n1` for both `n1` and `n1/bus`."""
+    return end.removesuffix(BUS_LINK_SUFFIX)
 
 
 class FaultSpan(msgspec.Struct, frozen=True, kw_only=True):
@@ -145,6 +152,11 @@ class FaultSpan(msgspec.Struct, frozen=True, kw_only=True):
         """
         grudge = self.details.get("grudge", {})
         return {(sender, receiver) for receiver, senders in grudge.items() for sender in senders}
+
+    @property
+    def blocked_process_links(self) -> set[tuple[str, str]]:
+        """Like `blocked_links`, but a cluster's bus link counts as a link between its processes."""
+        return {(process_at(one), process_at(other)) for one, other in self.blocked_links}
 
     def overlaps(self, begin: int, end: int) -> bool:
         """Return whether the fault overlaps an interval between its injection and its healing."""
