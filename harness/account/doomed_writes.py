@@ -141,7 +141,7 @@ def _partitioned_since(recorded: Recorded, failover: Failover, promoted_at: int)
     partitions = merged(
         fault.certain
         for fault in Faults.of(recorded)
-        if fault.certain and failover.old in fault.details.get("grudge", {}).get(failover.new, ())
+        if fault.certain and (failover.old, failover.new) in fault.blocked_links
     )
     return next((since for since, until in partitions if since <= promoted_at <= until), None)
 

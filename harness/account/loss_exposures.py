@@ -72,7 +72,7 @@ def _of_failover(failover: Failover, recorded: Recorded) -> Exposure | None:
     active = Faults.of(recorded).effective()
     active = active.possibly_active(time - PROMOTION_DETECTION_DELAY_NS, time)
     for fault in active:
-        if old in fault.details.get("grudge", {}).get(failover.new, ()):
+        if (old, failover.new) in fault.blocked_links:
             if active.where(lambda each: each.facts.moves_primary):
                 return Exposure(old, fault.injected, time, "interval")
             return Exposure(old, fault.injected, fault.healing or recorded.ended_at, "hold")

@@ -80,11 +80,9 @@ def _isolations(recorded: Recorded, node: str) -> Iterator[tuple[int, int]]:
     found = recorded.record.found if recorded.record else None
     nodes = {each for shard in (found.shards if found else ()) for each in shard.nodes}
     for fault in Faults.of(recorded).effective():
-        grudge = fault.details.get("grudge", {})
+        links = fault.blocked_links
         # This shape leaves the Sentinels or log replicas, and so the quorum, with the other nodes.
-        peers = nodes.union(grudge) if fault.details.get("kind") == "pair" else nodes
-        cut = {
-            each for each in peers if each in grudge.get(node, ()) or node in grudge.get(each, ())
-        }
+        peers = nodes.union(*links) if fault.details.get("kind") == "pair" else nodes
+        cut = {each for each in peers if (each, node) in links or (node, each) in links}
         if cut and 2 * len(cut) >= len(peers):
             yield fault.injected, fault.healed or recorded.ended_at

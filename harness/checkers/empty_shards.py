@@ -8,9 +8,8 @@ from __future__ import annotations
 from collections.abc import Container, Iterator, Set
 
 from harness.account.faults import Faults
-from harness.checkers.scope import BUS_LINK_SUFFIX
 from harness.history import remedies
-from harness.history.fault_timeline import FaultSpan
+from harness.history.fault_timeline import FaultSpan, process_at
 from harness.history.recorded import Recorded
 from harness.history.sentences import join_with_and
 
@@ -68,11 +67,10 @@ class EmptyShardFaults:
 
     def _partitioned(self, fault: FaultSpan, empty: Set[str]) -> set[str]:
         """Return the partitioned processes, except those that lost only a few `empty` nodes."""
-        found = set()
-        for end, others in fault.details.get("grudge", {}).items():
-            process = end.removesuffix(BUS_LINK_SUFFIX)
-            peers = {each.removesuffix(BUS_LINK_SUFFIX) for each in others}
+        found, links = set(), fault.blocked_links
+        for end in {receiver for _, receiver in links}:
+            peers = {process_at(sender) for sender, receiver in links if receiver == end}
             lost_shards = sum(not peers.isdisjoint(shard.nodes) for shard in self._shards)
             is_bystander = peers <= empty and 2 * lost_shards < len(self._shards)
-            found |= peers if is_bystander else {process}
+            found |= peers if is_bystander else {process_at(end)}
         return found

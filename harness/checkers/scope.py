@@ -24,7 +24,7 @@ from harness.checkers.durability.write_risk import RiskWindow, WriteTimes, failo
 from harness.history import remedies
 from harness.history.application_events import TrafficSeen
 from harness.history.events import ReplicasCompared, SlotsSeen
-from harness.history.fault_timeline import FaultSpan
+from harness.history.fault_timeline import BUS_LINK_SUFFIX, FaultSpan
 from harness.history.observations import FAULT_EFFECTS, BlindSpot
 from harness.history.operations import Op, Pair
 from harness.history.record import FailoverRecord, FaultCoverage, NodeCoverage, RunRecord, Scope
@@ -32,7 +32,6 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import describe_direct_link, format_count, join_with_and
 from harness.history.table import OperationTable, aspect_of
 
-BUS_LINK_SUFFIX: Final = "/bus"  # suffix of the endpoints of a cluster bus link
 CLIENTS: Final = "clients"
 CLIENT_HOST: Final = re.compile(r"c\d+")
 MAX_BYPASS_REASONS = 3

@@ -13,7 +13,6 @@ from harness.account.faults import Faults
 from harness.account.primaries import Primaries
 from harness.account.primary_changes import PrimaryChanges
 from harness.checkers.replication.failover_promises import Evaluation, disturbs
-from harness.checkers.scope import BUS_LINK_SUFFIX
 from harness.history.fault_timeline import FaultSpan
 from harness.history.global_invariants import (
     ConfigurationSeen,
@@ -125,7 +124,6 @@ def _candidates(promotion: PromotionSeen, recorded: Recorded) -> Iterator[Evalua
 
 def _affects_only(fault: FaultSpan, node: str | None) -> bool:
     """Return whether a fault hits no other process than `node`, and blocks only its links."""
-    grudge = fault.details.get("grudge", {})
-    links = [(one, other) for one, cut in grudge.items() for other in cut]
-    is_own = all(node in (each.removesuffix(BUS_LINK_SUFFIX) for each in link) for link in links)
+    links = fault.blocked_process_links
+    is_own = all(node in link for link in links)
     return is_own and fault.victims <= {node} and bool(links or fault.victims)

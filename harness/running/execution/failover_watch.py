@@ -11,11 +11,11 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from harness.checkers.scope import BUS_LINK_SUFFIX
 from harness.db import Database, describe_error
 from harness.environments.pods import ManagesPods
 from harness.errors import EnvironmentFailed
 from harness.history.elections import Excuse, FailoverAwaited, FailoverPolicy, FailoverStatus
+from harness.history.fault_timeline import process_at
 from harness.history.observations import MONITORS, BlindSpot
 from harness.nemesis.grudges import blocked_links
 from harness.nemesis.system import System
@@ -208,7 +208,7 @@ class FailoverWatch:
         system, recently = self._system, self._now() - policy.timing.cooldown_ms * 10**6
         passive = {m for m in policy.monitors if self._paused_at.get(m, recently) > recently}
         blocked = {
-            (a.removesuffix(BUS_LINK_SUFFIX), b.removesuffix(BUS_LINK_SUFFIX))
+            (process_at(a), process_at(b))
             for a, b in blocked_links(system.grudge() if system.cuts_nodes else {})
         }
         stopped = system.down | system.paused | system.wiped
