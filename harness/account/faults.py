@@ -120,6 +120,22 @@ class Faults:
         return merged(periods)
 
 
+def is_automatic_failover(
+    time: int, faults: Iterable[FaultSpan], still_down: Iterable[FaultSpan] = ()
+) -> bool:
+    """Return whether a failover at a time occurred during a fault, without the harness's request.
+
+    An election after healing began proves nothing, because it may have needed the old primary.
+
+    Args:
+        still_down: Faults that count as active although their healing has begun.
+    """
+    active = [f for f in faults if f.began <= time and (f.healing is None or time <= f.healing)]
+    active += still_down
+    # A provider may serve a request by failing the primary, which does test automatic failover.
+    return bool(active) and not any(f.facts.moves_primary and not f.is_request for f in active)
+
+
 def _planned(recorded: Recorded) -> Faults:
     return Faults(planned_faults(recorded.events, facts_in(recorded.record)), recorded.ended_at)
 

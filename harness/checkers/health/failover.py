@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from harness.account.faults import Faults
+from harness.account.faults import Faults, is_automatic_failover
 from harness.account.primaries import Failover, Primaries
 from harness.account.primary_outages import PrimaryOutage, monitors_reason, primary_outages
 from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS
@@ -263,22 +263,16 @@ def _is_sampled(facts: FaultFacts) -> bool:
 
 
 def _automatic_failovers(recorded: Recorded) -> Iterator[Failover]:
-    """Yield the replacements of a primary during a fault, without a request from the harness.
+    """Yield the automatic failovers. In a run without faults, every failover is automatic.
 
-    An election after healing proves nothing, because it may have needed the old primary. Healing
-    only waits for a pod, so an election counts for as long as the pod is seen to be down.
+    Healing only waits for a pod, so an election counts for as long as the pod is seen to be down.
     """
     faults = Faults.of(recorded).injected()
-    # A provider may serve a request by failing the primary, which does test automatic failover.
-    manual = faults.where(lambda each: each.facts.moves_primary and not each.is_request).names()
     waits = [event.what for event in recorded.events.of(FailoverAwaited) if not event.what.excused]
     for failover in Primaries.of(recorded).failovers:
         old, time = failover.old, failover.time
-        active = {
-            f.fault for f in faults if f.began <= time and (f.healing is None or time <= f.healing)
-        }
         earliest = time - PROMOTION_DETECTION_DELAY_NS
-        if any(w.primary == old and w.since <= time and earliest <= w.until for w in waits):
-            active |= faults.tagged("replaced").possibly_active(time).names()
-        if (active or not faults) and not active & manual:
+        is_down = any(w.primary == old and w.since <= time and earliest <= w.until for w in waits)
+        still_down = faults.tagged("replaced").possibly_active(time) if is_down else ()
+        if not faults or is_automatic_failover(time, faults, still_down):
             yield failover

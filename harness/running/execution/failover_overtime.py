@@ -6,15 +6,19 @@ healthy database. Only the user's kinds of fault and their fixed arguments are u
 
 from __future__ import annotations
 
-import math
 import random
 from collections.abc import Iterator
 from itertools import pairwise
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
+from harness.account.faults import is_automatic_failover
 from harness.checkers.health.failover import OVERDUE_FACTOR
 from harness.history import events
 from harness.history.elections import FailoverTiming
+from harness.history.fault_timeline import FaultSpan
+from harness.history.faults import FaultFacts
 from harness.history.operations import Op
 from harness.nemesis.definition import declared_facts
 from harness.nemesis.protocol import Arguments, DrawContext, Fault
@@ -48,18 +52,20 @@ class FailoverGoal:
 
     def __init__(self, run: RunContext) -> None:
         self._run = run
-        self._manual = {fault.name for fault in run.faults if fault.traits.moves_primary}
-        self._faults: dict[int, tuple[str, int, float]] = {}  # by number: kind, start and end
+        self._facts = {fault.name: declared_facts(fault) for fault in run.faults}
+        self._faults: dict[int, FaultSpan] = {}  # by number, from the invocations so far
 
     def update(self, op: Op) -> None:
         if op.type != "invoke" or (found := events.fault_of(op)) is None:
             return
         number, _ = events.fault_arguments(op)
-        if found[0] is events.FaultBegan:
-            self._faults[number] = found[1], op.time, math.inf
+        event, kind = found
+        if event is events.FaultBegan:
+            facts = self._facts.get(kind, FaultFacts())
+            span = FaultSpan(fault=kind, facts=facts, began=op.time, injected=op.time)
+            self._faults[number] = span
         elif number in self._faults:
-            kind, since, _ = self._faults[number]
-            self._faults[number] = kind, since, op.time
+            self._faults[number] = replace(self._faults[number], healing=op.time)
 
     @property
     def is_reached(self) -> bool:
@@ -68,11 +74,8 @@ class FailoverGoal:
             if node is not None:
                 terms.setdefault(shard, []).append((time, node))
         changes = (pair for own in terms.values() for pair in pairwise(own))
-        return any(self._is_automatic(time) for (_, old), (time, new) in changes if old != new)
-
-    def _is_automatic(self, time: int) -> bool:
-        active = {kind for kind, since, until in self._faults.values() if since <= time <= until}
-        return bool(active) and active.isdisjoint(self._manual)
+        times = (time for (_, old), (time, new) in changes if old != new)
+        return any(is_automatic_failover(time, self._faults.values()) for time in times)
 
     def attempts(self, rng: random.Random) -> Iterator[Attempt]:
         """Yield ever longer faults until the goal is reached; none if no fault can reach it."""
