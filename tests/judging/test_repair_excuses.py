@@ -80,6 +80,20 @@ def test_a_known_difference_withholds_the_passes_that_it_concerns(
     assert is_decided or "compose.yml:3" in results.why
 
 
+@pytest.mark.parametrize(
+    ("faults", "code"),
+    [([], VALID), (["pause", "pause"], VALID), (["pause", "kill"], UNKNOWN)],
+    ids=["no fault", "only pauses", "one restart"],
+)
+def test_a_disk_in_memory_matters_once_any_fault_restarts_a_process(faults, code):
+    run = replicated_run()
+    for number, fault in enumerate(faults, 1):
+        run.fault(fault, 1000 * number, 1000 * number + 500, node="n2")
+    disk = ConfigFinding(kind=Kind.MEMORY_DISK, origin="a.yml:3", text="", effect=Effect.UNDECIDED)
+    change(run, "target", findings=[disk])
+    assert run.judge().exit_code == code
+
+
 @pytest.mark.parametrize(("faults", "is_checked"), [(["mine"], False), (["mine", "kill"], True)])
 def test_failovers_that_a_provider_performs_on_request_are_not_checked(faults, is_checked):
     run = replicated_run(fault_commands={"mine": "request=a"})
