@@ -38,6 +38,7 @@ from harness.history.elections import (
 from harness.history.events import Digests, EventPayload, LogEntry, NodeRole
 from harness.history.global_invariants import InvariantsObserved
 from harness.history.record import Promise, TargetInfo
+from harness.history.replication_polls import ReplicationReply
 from harness.host import Address
 from harness.inputs.credentials import Credentials
 from harness.inputs.description import Description
@@ -684,6 +685,13 @@ class Probes:
             NodeRole(since=0, node=node, role="primary" if node in leaders else None)
             for node in self.run.env.nodes
         ]
+
+    def replication_replies(self) -> Sequence[ReplicationReply]:
+        """Return the ids and offsets that `roles` last saw, on the environment's clock.
+
+        They show which promotion or restart lost a write. Without them, only candidates are named.
+        """
+        return ()
 
     async def lag(self) -> Mapping[str, int]:
         """Return how far each replica is behind its primary. Polled right after `roles`."""

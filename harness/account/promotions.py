@@ -25,20 +25,6 @@ class _TermStart(NamedTuple):
     after: int
 
 
-class _Return(NamedTuple):
-    """A node that reported the role primary after a silence, without beginning a term.
-
-    Attributes:
-        since, until: The interval in which it reported that role, in ns.
-        is_second: Another node was and remained the primary (split brain).
-    """
-
-    node: str
-    since: int
-    until: int
-    is_second: bool
-
-
 class Promotions:
     """The times at which nodes became primary.
 
@@ -47,8 +33,7 @@ class Promotions:
     """
 
     def __init__(self, recorded: Recorded) -> None:
-        self._returns = list(_returns_without_promotion(recorded))
-        ignored = {(each.since, each.node) for each in self._returns}
+        ignored = set(_returns_without_promotion(recorded))
         self._term_starts = sorted(_term_starts(recorded, ignored))
         found = None if recorded.record is None else recorded.record.found
         self._shards = [] if found is None else [set(shard.nodes) for shard in found.shards]
@@ -61,14 +46,6 @@ class Promotions:
     def term_count_at(self, node: str, time: int) -> int:
         """Return how many terms as primary a node had begun by `time`."""
         return bisect_right([each.since for each in self._term_starts if each.node == node], time)
-
-    def second_primary_since(self, node: str | None, time: int) -> int | None:
-        """Return when a node returned as a second primary, if it still was one at `time`."""
-        for each in self._returns:
-            earliest = each.since - PROMOTION_DETECTION_DELAY_NS
-            if each.is_second and each.node == node and earliest <= time <= each.until:
-                return each.since
-        return None
 
     def after(self, node: str, begin: int, end: int) -> tuple[int, str] | None:
         """Return (time seen, new primary) for the first promotion in an interval, or None.
@@ -108,14 +85,6 @@ class Promotions:
         last = next((e for e in reversed(begun) if shard is None or e.node in shard), None)
         return None if last is None or last.node == node else (last.since, last.node)
 
-    def successor(self, node: str, time: int) -> tuple[int, str] | None:
-        """Return (time seen, new primary) for the promotion that ended a node's last term.
-
-        Returns None unless the node had been the primary, and had been replaced by `time`.
-        """
-        own = [each.since for each in self._term_starts if each.node == node and each.since <= time]
-        return self.after(node, own[-1], time) if own and self.other_primary(node, time) else None
-
 
 def terms_of_primaries(recorded: Recorded) -> list[tuple[int, str, str | None]]:
     """Return (start time, shard, primary) for all terms, in time order.
@@ -138,8 +107,8 @@ def terms_of_primaries(recorded: Recorded) -> list[tuple[int, str, str | None]]:
     return sorted([*seen, *restarts], key=lambda change: change[0])
 
 
-def _returns_without_promotion(recorded: Recorded) -> Iterator[_Return]:
-    """Yield the reports of the role primary that follow a silence, but prove no new term."""
+def _returns_without_promotion(recorded: Recorded) -> Iterator[tuple[int, str]]:
+    """Yield (time, node) for the reports of the role primary after a silence that begin no term."""
     changes = Primaries.of(recorded).roles
     shards = recorded.record.found.shards if recorded.record and recorded.record.found else []
     shard_of = {node: shard.name for shard in shards for node in shard.nodes}
@@ -165,7 +134,7 @@ def _returns_without_promotion(recorded: Recorded) -> Iterator[_Return]:
         named_at, named = max((term for term in terms if term[0] <= since), default=(0, ""))
         has_rival = named != node and named in replies and replies[named].role == "primary"
         if has_rival and not _is_routed_to(node, terms, since, until):
-            yield _Return(node, since, until, is_second=True)
+            yield since, node  # a second primary
             continue
         # Redis changes its replication id when it restarts or is promoted.
         is_unchanged = before and before.role == "primary" and before.history == change.history
@@ -173,7 +142,7 @@ def _returns_without_promotion(recorded: Recorded) -> Iterator[_Return]:
         known_at = named_at if is_late else silent_since - PROMOTION_DETECTION_DELAY_NS
         is_same_term = is_late or (is_unchanged and change.history)
         if is_same_term and not _may_have_been_killed(recorded, node, known_at, since):
-            yield _Return(node, since, until, is_second=False)
+            yield since, node
 
 
 def _is_routed_to(node: str, terms: Terms, begin: int, end: int) -> bool:

@@ -40,15 +40,6 @@ class ReplicaLag:
     def of(cls, recorded: Recorded) -> ReplicaLag:
         return recorded.derived(cls)
 
-    def last_in_sync(self, node: str | None, before: int) -> int:
-        """Return the last time up to `before` at which a replica certainly had no lag, or -1."""
-        times = (
-            max(since, min(until, before) - self.poll_gap)
-            for since, until in self._in_sync.get(node, ())
-            if since < before
-        )
-        return max(times, default=-1)
-
     def caught_up_by(self, node: str | None, after: float) -> float:
         """Return by when a replica had certainly received what its primary had at a time, or inf.
 

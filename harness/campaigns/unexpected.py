@@ -4,22 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from msgspec.structs import replace
-
-from harness.account.faults import Faults
-from harness.account.primary_changes import Change, PrimaryChanges, Restart
+from harness.account.primary_changes import PrimaryChanges
 from harness.checkers.health.global_invariants import OBSERVER_CHECK
 from harness.checkers.replication.failover_promises import FailoverPromises
-from harness.history.recorded import Recorded
-from harness.history.results import Results
-from harness.hunting import Hunting, RunFacts, hunt_config_of
-from harness.judging.attribution import Causes, causes_of, is_ruled_out
+from harness.history.results import Design, Results
+from harness.hunting import hunt_config_of
+from harness.judging.attribution import attribute
 from harness.judging.failures import failures
-from harness.judging.restarts import restart_explains
 from harness.judging.violations import Violation
 from harness.pipeline import CheckedRun
-from harness.spec import FLAGS, NONE
-from harness.verdicts import UNKNOWN, Valid
+from harness.spec import FLAGS
 
 
 def requested_checks(results: Results, fixed: Collection[str] | None) -> set[str]:
@@ -42,18 +36,15 @@ def unexpected_violations(
     """
     requested = requested_checks(judged.results, fixed)
     found = failures(judged.results, judged.recorded)
-    return [each for each in found if each.claim in requested or not is_by_design(each, judged)]
-
-
-def is_by_design(violation: Violation, judged: CheckedRun) -> bool:
-    """Return whether the target's design allows a violation, or may allow it."""
-    return judge_by_design(violation, judged) is not False
+    return [
+        each for each in found if each.claim in requested or design_of(each, judged) is Design.BUG
+    ]
 
 
 def unjudged_violations(judged: CheckedRun) -> list[Violation]:
     """Return the violations whose cause may be an event that excuses them, or one that does not."""
     found = failures(judged.results, judged.recorded)
-    return [each for each in found if judge_by_design(each, judged) == UNKNOWN]
+    return [each for each in found if design_of(each, judged) is Design.UNDECIDED]
 
 
 def count_judged_changes(judged: CheckedRun) -> int:
@@ -64,76 +55,13 @@ def count_judged_changes(judged: CheckedRun) -> int:
     return sum(each.new is not None for each in PrimaryChanges.of(judged.recorded).changes)
 
 
-def judge_by_design(violation: Violation, judged: CheckedRun) -> Valid:
-    """Return whether the target's design allows a violation; unknown if its cause is unclear."""
-    if violation.claim == OBSERVER_CHECK:
-        return False  # its rules already allow for the faults
-    results, spec = judged.results, judged.record.spec
-    hunting = hunt_config_of(spec.target, spec.program)
-    of_run, of_event = (
-        replace(hunting, weaknesses=[w for w in hunting.weaknesses if w.per_event is per_event])
-        for per_event in (False, True)
-    )
-    failovers = (results.tested.failovers if results.tested else None) or ()
-    lost = violation.rank == "lost"
-    run = RunFacts(
-        spec=spec,
-        injections=[(each.fault, each.details) for each in Faults.of(judged.recorded)],
-        failovers=[(each.old, each.new) for each in failovers],
-        # Other violations, such as a wrong total, can appear long after the loss that caused them.
-        restart_involved=not lost or restart_explains(violation, judged.recorded),
-        settings=judged.record.target.common_settings,
-    )
-    if of_run.excuses(violation.claim, run, lost=lost):
-        return True
-    return bool(of_event.weaknesses) and _judge_by_events(violation, of_event, run, judged)
-
-
-def _judge_by_events(
-    violation: Violation, hunting: Hunting, run: RunFacts, judged: CheckedRun
-) -> Valid:
-    recorded, lost = judged.recorded, violation.rank == "lost"
-    if lost and OBSERVER_CHECK not in judged.results.claims and _breaks_a_promise(judged):
-        return False  # a check lists only a sample of the lost writes
-    causes = causes_of(violation, recorded)
-    allowed = [
-        hunting.excuses(violation.claim, _facts_of(event, causes, run, recorded), lost=lost)
-        and not (isinstance(event, Change) and is_ruled_out(violation, event, recorded))
-        for event in causes.events
-    ]
-    if not any(allowed) or not lost:
-        return any(allowed)
-    # Most writes are lost in the first promotion that follows them, if they are lost at all.
-    is_first_allowed = next(
-        is_allowed
-        for event, is_allowed in zip(causes.events, allowed, strict=True)
-        if is_allowed or isinstance(event, Change)
-    )
-    return is_first_allowed or UNKNOWN
-
-
-def _breaks_a_promise(judged: CheckedRun) -> bool:
-    promises = FailoverPromises(judged.recorded, judged.workload)
-    return any(each.violation for each in promises.evaluate())
-
-
-def _facts_of(
-    event: Change | Restart, causes: Causes, run: RunFacts, recorded: Recorded
-) -> RunFacts:
-    """Return the facts of a run in which only this event and its preconditions had occurred."""
-    spec = run.spec if causes.is_confirmed else replace(run.spec, write_concern=NONE)
-    since = 0 if causes.write is None else causes.write.sent
-    if isinstance(event, Change):
-        faults = PrimaryChanges.of(recorded).faults_that_emptied(event, since)
-        injections = [(each.fault, each.details) for each in faults]
-        failovers = [(event.old or "", event.new or "")]
-        return replace(
-            run, spec=spec, injections=injections, failovers=failovers, restart_involved=False
-        )
-    earlier = Faults.of(recorded).possibly_active(0, event.latest)
-    changed = earlier.where(
-        lambda f: f.facts.keeps_memory and f.facts.has("reconfigures", "reshards")
-    )
-    injections = [(each.fault, each.details) for each in changed]
-    injections.append((event.fault.fault, {**event.fault.details, "was_primary": True}))
-    return replace(run, spec=spec, injections=injections, failovers=[], restart_involved=True)
+def design_of(violation: Violation, judged: CheckedRun) -> Design:
+    """Return what the target's design says about a violation."""
+    design = attribute(violation, judged.results, judged.recorded).design
+    # A check lists only a sample of the lost writes. In real time, no rule reports the others.
+    is_sample = violation.rank == "lost" and OBSERVER_CHECK not in judged.results.claims
+    if is_sample and design is not Design.BUG and count_judged_changes(judged):
+        promises = FailoverPromises(judged.recorded, judged.workload)
+        if any(each.violation for each in promises.evaluate()):
+            return Design.BUG
+    return design

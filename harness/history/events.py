@@ -31,6 +31,7 @@ from harness.history.observations import BlindSpot, LongComputation, ServiceExam
 from harness.history.operations import NEMESIS, Op, Pair
 from harness.history.redundancy import RedundancySeen
 from harness.history.replica_samples import ReplicasSampled
+from harness.history.replication_polls import ReplicationPolled
 from harness.history.session_continuity import SessionContinuity
 
 START, STOP = "start-", "stop-"
@@ -557,6 +558,7 @@ RunEventPayload = (
     | SlotsRepaired
     | Primaries
     | RolesSeen
+    | ReplicationPolled
     | LagSeen
     | ClocksSeen
     | Doubt

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Container, Sequence
+from enum import StrEnum
 from typing import Any, Final
 
 import msgspec
@@ -251,6 +252,32 @@ class ViolationRecord(msgspec.Struct, frozen=True, kw_only=True):
     basis: Basis | None = None
 
 
+class Design(StrEnum):
+    """What a target's design says about a violation. Only an allowed one may be called expected."""
+
+    ALLOWED = "allowed"
+    BUG = "bug"
+    UNDECIDED = "undecided"
+
+
+class CauseRecord(msgspec.Struct, frozen=True, kw_only=True):
+    """The cause of a run's lost or missed writes.
+
+    It describes the most severe violation, unless the design allows that one but not another loss.
+
+    Attributes:
+        design: `allowed`, `bug`, or `undecided` if the candidates disagree. Limits are ignored.
+        events: The promotions, restarts and migrations that can have caused the violation.
+        is_measured: Whether the servers' replication ids and offsets identify a single event.
+        by_failover: Whether every candidate is a failover, or the return of a second primary.
+    """
+
+    design: Design
+    events: list[str] = []
+    is_measured: bool = False
+    by_failover: bool = False
+
+
 class ApplicationResult(msgspec.Struct, kw_only=True):
     """The result of an application or a client library, as opposed to the database's verdict.
 
@@ -322,6 +349,8 @@ class Results(msgspec.Struct, kw_only=True):
         bug_hits: A lower bound on how often the bug enabled by --bug was triggered; None if there
             is no such bug or the count is unknown.
         by_settings: The target's persistence settings may explain the most severe violation.
+        cause: What lost the writes of an invalid run; None if it lost or missed no write, and in
+            earlier releases.
         tested: The run's coverage; None if no run was checked, and in earlier releases.
         headline: The verdict in a short sentence, followed by the application's result if there is
             one; None in earlier releases.
@@ -363,6 +392,12 @@ class Results(msgspec.Struct, kw_only=True):
     requirements: Requirements | None = None
     error_code: int | None = None
     simulation: str | None = None
+    cause: CauseRecord | None = None
+
+    @property
+    def is_expected(self) -> bool:
+        """Whether the target's design allows the run's lost or missed writes."""
+        return self.cause is not None and self.cause.design is Design.ALLOWED
 
     @property
     def gate(self) -> tuple[str, ...]:

@@ -1,8 +1,8 @@
-"""Finds the fault or promotion that most likely explains a violation.
+"""Words what preceded a violation, for its headline.
 
-A fault or a promotion is named in the run's summary only if it falls within the counterexample, and
-a fault not if it hit only uninvolved nodes. That does not prove causation. The preferred
-explanation is a promotion, then a killed node, then any other fault, such as a partition.
+The cause of a missing write comes from `missing_writes`. Otherwise a promotion or a fault is named
+only if it falls within the counterexample, and a fault not if it hit only uninvolved nodes. That
+does not prove causation. A promotion is preferred, then a killed node, then any other fault.
 """
 
 from __future__ import annotations
@@ -13,7 +13,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from harness.account.faults import Faults
-from harness.account.primaries import Primaries
+from harness.account.loss_causes import Event
+from harness.account.primary_changes import Change, PrimaryChanges
 from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS, Promotions
 from harness.checkers.stale_or_lost import detail_values
 from harness.history.fault_timeline import FaultSpan
@@ -31,16 +32,6 @@ class Cause(NamedTuple):
     clause: str
     time: int
     promoted: str | None = None
-
-
-class _Promotion(NamedTuple):
-    """A node began a term as primary, which the harness saw at `time`, in ns."""
-
-    time: int
-    node: str
-
-    def as_cause(self) -> Cause:
-        return Cause(f"after {self.node} was promoted", self.time, promoted=self.node)
 
 
 def likely_cause(
@@ -76,17 +67,17 @@ def likely_cause(
         or ((each.is_request or each.facts.has("lasting")) and each.overlaps(begin, end))
         if not nodes or not _hit_only_bystanders(each, nodes, end, recorded)
     ]
-    if (
-        not timed
-        and acked_by is not None
-        and (found := _explaining_promotion(recorded, begin, end, acked_by, exposed_by, span))
-    ):
-        # An election that follows a crash of both nodes is only a consequence of that crash.
-        for each in candidates:
-            hit = each.details.get("nodes", ()) if each.facts.has("kills") else ()
-            if each.began <= found.time and {acked_by, exposed_by} <= {*hit}:
-                return _describe_fault(each, begin, end)
-        return found
+    if not timed and acked_by is not None:
+        changes = PrimaryChanges.of(recorded)
+        promotions = [
+            each
+            for each in changes.changes
+            if begin < each.latest and each.new and changes.may_share_data(acked_by, each.new, end)
+            # The harness sees a promotion late, so the new primary may reply before that.
+            if each.latest <= span[1] or (each.new == exposed_by and each.earliest < end)
+        ]
+        if any(each.new != acked_by for each in promotions):
+            return describe_events(promotions, begin, recorded)
     preferred: list[Tag] = ["clock", "kills"] if timed else ["kills"]
     for tag in (*preferred, None):
         tagged = [each for each in candidates if tag is None or each.facts.has(tag)]
@@ -95,7 +86,26 @@ def likely_cause(
     return None
 
 
-def shard_peers(recorded: Recorded, nodes: Sequence[str]) -> set[str]:
+def describe_events(events: Sequence[Event], since: int, recorded: Recorded) -> Cause:
+    """Return the cause of a missing write, or the number of candidates, as a clause.
+
+    `since` is the time of the write, after which a restart can have emptied a promoted replica.
+    """
+    first = events[0]
+    if events[1:]:
+        has_failover = any(isinstance(each, Change) for each in events)
+        kinds = "failovers or restarts" if has_failover else "restarts"
+        return Cause(f"after {len(events)} {kinds} of the primary", first.time)
+    if not isinstance(first, Change):
+        return Cause(f"after {first.fault.label}", first.time)
+    promoted = f"{first.new} was promoted" if first.new else "a failover was requested"
+    for fault in PrimaryChanges.of(recorded).faults_that_emptied(first, since):
+        if first.new in fault.victims and fault.facts.has("kills") and fault.began < first.time:
+            return Cause(f"after {fault.label} and {promoted}", first.time)
+    return Cause(f"after {promoted}", first.time, promoted=first.new)
+
+
+def _shard_peers(recorded: Recorded, nodes: Sequence[str]) -> set[str]:
     """Return the nodes that can exchange data with any of `nodes`; an empty set if unknown."""
     found = recorded.record and recorded.record.found
     shards = [set(shard.nodes) for shard in found.shards] if found else []
@@ -108,16 +118,15 @@ def _hit_only_bystanders(
     fault: FaultSpan, nodes: Sequence[str], end: int, recorded: Recorded
 ) -> bool:
     """Return whether a fault hit only other shards, or replicas that are not among `nodes`."""
-    grudge = fault.details.get("grudge", {})
-    hit = fault.victims.union(*({node, *cut} for node, cut in grudge.items() if cut))
+    hit = fault.victims.union(*fault.blocked_links)
     # The effect of a fault on any other process, such as a Sentinel or a log replica, is unknown.
     if not hit or recorded.record is None or not hit <= {*recorded.record.nodes} - {*nodes}:
         return False
-    hit &= shard_peers(recorded, nodes) or hit
-    return not any(may_have_been_primary(recorded, node, fault.began, end) for node in hit)
+    hit &= _shard_peers(recorded, nodes) or hit
+    return not any(_may_have_been_primary(recorded, node, fault.began, end) for node in hit)
 
 
-def may_have_been_primary(recorded: Recorded, node: str, begin: int, end: int) -> bool:
+def _may_have_been_primary(recorded: Recorded, node: str, begin: int, end: int) -> bool:
     """Return False if other nodes were the primary of a node's shard throughout an interval."""
     promotions = Promotions.of(recorded)
     return promotions.other_primary(node, begin) is None or any(
@@ -135,118 +144,13 @@ def fault_behind_failover(recorded: Recorded, old: str, new: str, time: int) -> 
     for each in Faults.of(recorded).injected():
         if not each.effective or each.promoted or not each.overlaps(earliest, time):
             continue
-        grudge = each.details.get("grudge", {})
-        if each.facts.has("network-partition") and old in grudge.get(new, ()):
+        if each.facts.has("network-partition") and (old, new) in each.blocked_links:
             return replace(each, wording=f"{old} was partitioned from {new}")
         # Every partition lists the primaries of its time, even if it blocks none of their links.
-        if old in grudge or old in detail_values({**each.details, "primaries": None}):
+        is_cut_off = any(old == receiver for _, receiver in each.blocked_links)
+        if is_cut_off or old in detail_values({**each.details, "primaries": None}):
             return each
     return None
-
-
-def _explaining_promotion(
-    recorded: Recorded,
-    begin: int,
-    end: int,
-    acked_by: str,
-    exposed_by: str | None,
-    span: tuple[int, int],
-) -> Cause | None:
-    """Return the promotion or restart of a primary that falls within a counterexample, if any.
-
-    The arguments are those of `likely_cause`. The first of these explanations that applies is used:
-
-    1. The node that exposed the violation had returned as a second primary.
-    2. The node that acknowledged the write had already been replaced at `begin`.
-    3. Terms as primary began between `begin` and `end`.
-    4. The node that exposed the violation had already been replaced at `begin`.
-    """
-    promotions = Promotions.of(recorded)
-    returned_at = promotions.second_primary_since(exposed_by, end)
-    if returned_at is not None and exposed_by != acked_by:
-        return Cause(f"after {exposed_by} returned as a second primary", returned_at)
-    if replacement := _promotion_replacing(promotions, acked_by, begin, not_before=span[0]):
-        return replacement.as_cause()
-    new_terms = _new_terms(promotions, begin, end, acked_by, exposed_by, not_after=span[1])
-    if _is_one_primary_seen_repeatedly(recorded, begin):
-        new_terms = new_terms[:1]
-    if new_terms:
-        return _describe_new_terms(promotions, new_terms, begin, acked_by)
-    if replacement := _promotion_replacing(promotions, exposed_by, begin, not_before=span[0]):
-        return replacement.as_cause()
-    return None
-
-
-def _promotion_replacing(
-    promotions: Promotions, old: str | None, time: int, *, not_before: int
-) -> _Promotion | None:
-    """Return the promotion that had replaced the former primary `old` by `time`, if any.
-
-    A promotion before `not_before`, the start of the counterexample, is too old to explain it.
-    """
-    if old is None or not promotions.term_count_at(old, time):
-        return None
-    found = promotions.other_primary(old, time)
-    if found is None:
-        return None
-    promotion = _Promotion(*found)
-    return promotion if promotion.time >= not_before else None
-
-
-def _new_terms(
-    promotions: Promotions,
-    begin: int,
-    end: int,
-    acked_by: str,
-    exposed_by: str | None,
-    *,
-    not_after: int,
-) -> list[_Promotion]:
-    """Return the promotions and restarts of primaries in the shard of `acked_by` in an interval.
-
-    The harness sees a promotion late, which has two consequences. A term of `acked_by` that is seen
-    just after `begin` is the term in which it acknowledged the write, so it is not new. A term that
-    is seen after `not_after`, the end of the counterexample, counts only if a reply of the new
-    primary proves that it had begun.
-    """
-    terms = []
-    for seen_at, node in promotions.between(acked_by, begin, end):
-        was_already_primary = node == acked_by and seen_at <= begin + PROMOTION_DETECTION_DELAY_NS
-        began_in_time = seen_at <= not_after or node == exposed_by
-        if began_in_time and not was_already_primary:
-            terms.append(_Promotion(seen_at, node))
-    return terms
-
-
-def _is_one_primary_seen_repeatedly(recorded: Recorded, begin: int) -> bool:
-    """Return whether the terms after `begin` are one promotion that was seen several times.
-
-    That is so if all later routes lead to one server, and either that server has several node
-    names, or a failover moved a node name from one server to another.
-    """
-    primaries = Primaries.of(recorded)
-    routes = [each for each in primaries.routes if each.node and each.server and begin < each.since]
-    servers, names = {each.server for each in routes}, {each.node for each in routes}
-    name_moved = any(each.old == each.new and begin < each.time for each in primaries.failovers)
-    return len(servers) == 1 and (name_moved or len(names) > 1)
-
-
-def _describe_new_terms(
-    promotions: Promotions, terms: Sequence[_Promotion], begin: int, acked_by: str
-) -> Cause | None:
-    """Return one or more terms that began after `begin` as a cause.
-
-    Several terms are only counted, because the history does not show which caused the violation.
-    A single restart of `acked_by` gives None: the fault behind it is the more informative cause.
-    """
-    first = terms[0]
-    if len(terms) == 1:
-        return None if first.node == acked_by else first.as_cause()
-    was_replaced = promotions.other_primary(acked_by, begin) is not None or any(
-        each.node != acked_by for each in terms
-    )
-    kinds = "failovers or restarts" if was_replaced else "restarts"
-    return Cause(f"after {len(terms)} {kinds} of the primary", first.time)
 
 
 def _most_relevant_fault(faults: Sequence[FaultSpan], begin: int, node: str | None) -> FaultSpan:

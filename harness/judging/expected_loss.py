@@ -6,23 +6,85 @@ import math
 from collections.abc import Iterator
 from typing import Final
 
-from harness.account.primary_changes import Change, MissingWrite
+from msgspec.structs import replace
+
+from harness.account.primary_changes import Change
 from harness.checkers.replication.failover_promises import PAUSING_COMMANDS
 from harness.history.record import Results, RunRecord
 from harness.history.recorded import Recorded
 from harness.history.remedies import LOSS_LIMIT, Purpose
-from harness.history.results import ViolationRecord
-from harness.judging.attribution import causes_of, is_ruled_out
+from harness.history.results import CauseRecord, Design, ViolationRecord
+from harness.history.sentences import join_with_and
+from harness.judging.attribution import Attribution, attribute
 from harness.judging.violations import violations
 from harness.violations import type_of
 
+MAX_CANDIDATES: Final = 3  # in a sentence
 _STALE_READS: Final = frozenset({"stale-read", "element-stale-read", "counter-stale-read"})
 
 
-def expected_loss_warnings(
-    results: Results, record: RunRecord, *, fenced: bool, recorded: Recorded | None = None
-) -> Iterator[str]:
-    """Yield a warning that says whether the failure of an invalid run is expected, if known.
+def with_cause(results: Results, record: RunRecord, recorded: Recorded) -> Results:
+    """Return the results with the cause of their lost writes, and a warning that names it."""
+    found = violations(results, recorded) if results.valid is False else []
+    if not found or (found[0].rank != "lost" and found[0].id not in _STALE_READS):
+        return results
+    spec = replace(record.spec, max_loss_s=None, must_keep=())
+    worst, chosen = found[0], attribute(found[0], results, recorded, spec)
+    # Advice to tolerate an allowed loss would also hide another loss that is a bug.
+    for each in (each for each in found[1:] if each.rank == "lost"):
+        if chosen.design is Design.BUG:
+            break
+        other = attribute(each, results, recorded, spec)
+        if other.found.write is not None and other.design not in (Design.ALLOWED, chosen.design):
+            worst, chosen = each, other
+    cause = chosen.cause
+    migrations = (f"the migration at {each.began / 1e9:.3f} s" for each in cause.migrations)
+    is_failover = [isinstance(each, Change) or cause.has_second_primary for each in cause.events]
+    record_of_cause = CauseRecord(
+        design=chosen.design,
+        events=[*map(str, cause.events), *migrations],
+        is_measured=cause.event is not None,
+        by_failover=bool(is_failover) and all(is_failover),
+    )
+    warnings = list(results.warnings)
+    if worst.rank == "lost" and not recorded.fenced and record.spec.bug is None:
+        warnings += filter(None, [_describe_cause(chosen, record_of_cause)])
+    return replace(results, cause=record_of_cause, warnings=warnings)
+
+
+def _describe_cause(chosen: Attribution, record: CauseRecord) -> str:
+    """Return which event discarded a write, or which may have; "" if there is nothing to say."""
+    event, write = chosen.cause.event, chosen.found.write
+    if chosen.design is Design.BUG and len(chosen.broken_promises) == len(record.events) == 1:
+        return f"this data loss is not expected: {record.events[0]} must lose no acknowledged write"
+    if write is None or not record.events:
+        is_unexplained = write is not None and chosen.cause.is_measured
+        return "no failover or restart explains this data loss" if is_unexplained else ""
+    if event is None:
+        if not record.events[1:]:
+            return f"the only candidate for the cause of the loss is {record.events[0]}"
+        candidates = join_with_and(record.events, MAX_CANDIDATES)
+        text = f"the candidates for the cause of the loss are {candidates}"
+        is_undecided = chosen.design is Design.UNDECIDED
+        return f"{text}; the design allows only some of them to lose it" if is_undecided else text
+    if chosen.cause.has_second_primary:
+        reason = "a replaced primary restarted as a second primary"
+    elif not isinstance(event, Change):
+        reason = f"the files of {event.node} lacked it"
+    elif event.new == write.written.node and event.earliest <= write.written.answered:
+        reason = f"that failover was abandoned after {event.new} had accepted the write"
+    elif write.written.sent > event.latest:
+        writer = write.written.node
+        reason = f"{writer} accepted it before learning that another node was the primary"
+    elif event.command in PAUSING_COMMANDS and chosen.design is Design.ALLOWED:
+        reason = "a fault or a setting interfered with the pause of writes"
+    else:
+        reason = f"{event.new} was promoted without it"
+    return f"{event} discarded the lost write, because {reason}"
+
+
+def expected_loss_warnings(results: Results, record: RunRecord, *, fenced: bool) -> Iterator[str]:
+    """Yield a warning if the design allows the failure of a run, or a guarantee forbids it.
 
     `fenced` means that the target guarantees that only its current primary serves operations.
     """
@@ -38,6 +100,8 @@ def expected_loss_warnings(
         if rank == "lost" and guarantees and all(guarantee.binds for guarantee in guarantees):
             yield "this data loss is not expected: it violates the target's guarantee"
         return
+    if results.cause is None or not results.is_expected:
+        return
     # The advice about failovers is wrong for a database that claims a consistency model.
     claims_model = spec.consistency or record.target.consistency
     # With a write concern (WAIT or WAITAOF after each write) or --max-loss, the user has already
@@ -50,22 +114,7 @@ def expected_loss_warnings(
         return
     if "waited" in results.claims and results.claims["waited"].valid is False:
         return
-    lossy_failover = (
-        not results.by_settings
-        and results.tested is not None
-        and results.tested.failovers
-        and not claims_model
-    )
-    if lossy_failover and recorded is not None:
-        violation = violations(results, recorded)[0]
-        causes = causes_of(violation, recorded)
-        changes = [each for each in causes.events if isinstance(each, Change)]
-        lossy = [each for each in changes if not is_ruled_out(violation, each, recorded)]
-        if changes and not lossy and changes == causes.events:
-            yield f"this data loss is not expected: {changes[0]} must lose no acknowledged write"
-            return
-        if lossy and causes.write is not None:
-            yield _describe_loss(lossy[0], causes.write)
+    lossy_failover = results.cause.by_failover and not results.by_settings and not claims_model
     if lossy_failover and spec.is_recorded:
         confirm = "" if spec.driver else "send WAIT after each write and pass --write-concern, or "
         yield (
@@ -84,17 +133,6 @@ def expected_loss_warnings(
             "data loss in a restart is expected with these persistence settings: pass --expect "
             "invalid to require a violation"
         )
-
-
-def _describe_loss(change: Change, write: MissingWrite) -> str:
-    """Return which failover discarded a write, and why asynchronous replication allows that."""
-    if write.sent > change.latest:
-        reason = f"{write.holder} accepted it before learning that another node was the primary"
-    elif change.command in PAUSING_COMMANDS:
-        reason = "a fault or a setting interfered with the pause of writes"
-    else:
-        reason = "it did not wait for the replica to receive that write"
-    return f"{change} discarded the lost write, because {reason}"
 
 
 def _is_read_at_old_primary(violation: ViolationRecord, results: Results) -> bool:

@@ -19,6 +19,7 @@ from msgspec import ValidationError
 from msgspec.structs import replace
 
 from harness.account.faults import Faults
+from harness.account.primary_changes import Change
 from harness.history.exemptions import ANOMALY, LOST_WRITE, Excuse
 from harness.history.fault_table import facts_of
 from harness.history.names import key_label, use_naming
@@ -26,15 +27,11 @@ from harness.history.record import Results, RunRecord, Verdict
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count, join_with_and
 from harness.history.wording import label_faults
-from harness.judging.causes import likely_cause
+from harness.judging.causes import describe_events, fault_behind_failover, likely_cause
 from harness.judging.impact import lost_of_acknowledged
 from harness.judging.limits import limits
-from harness.judging.violation_time import (
-    Replacement,
-    endpoints,
-    loss_window_of,
-    lost_at_stale_primary,
-)
+from harness.judging.missing_writes import cause_of
+from harness.judging.violation_time import endpoints, loss_window_of
 from harness.judging.violations import Violation, violations, with_diagnoses
 from harness.verdicts import UNKNOWN
 from harness.violations.wording import node_of, subject
@@ -304,8 +301,9 @@ def _cause_of(violation: Violation, recorded: Recorded) -> _Cause:
         )
     elif pairs := endpoints(violation, recorded):
         first, exposing = pairs
-        if replaced := lost_at_stale_primary(violation, first, exposing, recorded):
-            return _Cause(_stale_primary_clause(replaced), at_stale_primary=True)
+        missing = cause_of(violation, recorded)
+        if replaced := missing.replacement:
+            return _Cause(_stale_primary_clause(replaced, recorded), at_stale_primary=True)
         begin, end = (
             min(first.invoke.time, exposing.invoke.time),
             (exposing.done or exposing.invoke).time,
@@ -316,16 +314,20 @@ def _cause_of(violation: Violation, recorded: Recorded) -> _Cause:
             end,
             node,
         )
-        found = likely_cause(
-            recorded,
-            begin,
-            end,
-            node,
-            node_of(exposing) if recorded.on_primary(exposing) else None,
-            timed=violation.rank == "time",
-            span=(violation.start_ns, violation.end_ns),
-            nodes=violation.nodes,
-        )
+        is_timed = violation.rank == "time"
+        if missing.write is not None and missing.cause.events and not is_timed:
+            found = describe_events(missing.cause.events, missing.write.written.sent, recorded)
+        else:
+            found = likely_cause(
+                recorded,
+                begin,
+                end,
+                node if missing.write is None else None,  # otherwise no promotion explains it
+                node_of(exposing) if recorded.on_primary(exposing) else None,
+                timed=is_timed,
+                span=(violation.start_ns, violation.end_ns),
+                nodes=violation.nodes,
+            )
         successor = node_of(exposing)
         if found and successor is not None and found.promoted == successor:
             partition = _partition_clause(recorded, node, successor, found.time)
@@ -335,9 +337,10 @@ def _cause_of(violation: Violation, recorded: Recorded) -> _Cause:
     return _Cause() if found is None else _Cause(f" {found.clause}")
 
 
-def _stale_primary_clause(replaced: Replacement) -> str:
+def _stale_primary_clause(replaced: Change, recorded: Recorded) -> str:
     """Name a replaced primary, its successor, and the fault that led to the failover."""
-    old, new, _, fault = replaced
+    old, new = replaced.old or "", replaced.new or ""
+    fault = fault_behind_failover(recorded, old, new, replaced.latest)
     clause = f" at the stale primary {old}, which {new} had replaced"
     return clause if fault is None else f"{clause} after {fault.label}"
 
@@ -345,7 +348,7 @@ def _stale_primary_clause(replaced: Replacement) -> str:
 def _partition_clause(recorded: Recorded, old: str | None, new: str | None, time: int) -> str:
     """Name a partition that kept the old primary's writes from the new primary at its promotion."""
     is_blocked = any(
-        each.facts.has("network-partition") and old in each.details.get("grudge", {}).get(new, ())
+        each.facts.has("network-partition") and (old, new) in each.blocked_links
         for each in Faults.of(recorded).certainly_active(time)
     )
     return f" while partitioned from {old}" if is_blocked else ""

@@ -1,7 +1,7 @@
 """Runs all checkers on a recorded history and combines their verdicts into the run's verdict.
 
 The verdict depends only on the history, test.json and the workload, whose checkers are code. The
-target is never loaded, so a stored run gets the same verdict even after the target's code has
+target is not loaded for it, so a stored run gets the same verdict even after the target's code has
 changed.
 """
 
@@ -31,9 +31,10 @@ from harness.judging.blind_spots import apply_blind_spots
 from harness.judging.briefs import with_briefs
 from harness.judging.caveats import related_guarantees, run_caveats, scope_caveats
 from harness.judging.clock_exemptions import with_clock_exemptions
-from harness.judging.expected_loss import expected_loss_warnings
+from harness.judging.expected_loss import expected_loss_warnings, with_cause
 from harness.judging.headline import with_headlines
 from harness.judging.long_computations import describe_long_computations, excuse_long_computations
+from harness.judging.missing_writes import cause_of
 from harness.judging.occasions import with_occasions
 from harness.judging.principal import mark_modelled_figures, with_principal_results
 from harness.judging.repairs import discount_repairs
@@ -139,9 +140,8 @@ def judge(
         results = mark_modelled_figures(results)
     results.claims = with_briefs(results.claims, checkers.all)
     results.guarantees = related_guarantees(_guarantees(record), results, recorded)
-    results.warnings += expected_loss_warnings(
-        results, record, fenced=recorded.fenced, recorded=recorded
-    )
+    results = with_cause(results, record, recorded)
+    results.warnings += expected_loss_warnings(results, record, fenced=recorded.fenced)
     # The application's result is separate, and its sentence joins the finished headline.
     return with_application_result(results, spec)
 
@@ -217,7 +217,7 @@ def _decide(
         unworded = Results(valid=valid, why="", expect=record.spec.expect, claims=claims)
         found = violations(unworded, recorded)
         if decisive[0] in checkers.forbidding_loss and settings_allow_loss(record):
-            by_settings = restart_explains(found[0], recorded)
+            by_settings = restart_explains(cause_of(found[0], recorded), recorded)
         # The reason cites the first failed check, which must hold the headline's counterexample.
         decisive = list(dict.fromkeys(each.claim for each in found if each.claim in decisive))
     return _Decision(valid=valid, claims=claims, decisive=decisive, by_settings=by_settings)

@@ -103,6 +103,7 @@ def _with_stored_database_results(checked: CheckedRun) -> Results:
         headline=summary.headline,
         violations=summary.violations,
         by_settings=summary.by_settings,
+        cause=summary.cause,
         guarantees=summary.guarantees,
         database_headline=summary.database_headline,
         untested=summary.untested,

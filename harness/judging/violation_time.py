@@ -15,17 +15,13 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from harness.account.faults import Faults
-from harness.account.primaries import Primaries
-from harness.account.promotions import Promotions
 from harness.checkers.accesses import accesses
-from harness.history.fault_timeline import FaultSpan
 from harness.history.keyed_values import elements_of, key_of, payload_of
 from harness.history.names import client_name
 from harness.history.operations import Pair
 from harness.history.record import Results
 from harness.history.recorded import Recorded
 from harness.history.table import OperationTable
-from harness.judging.causes import fault_behind_failover
 from harness.judging.violations import Violation, violations
 from harness.models.transactions import in_group
 from harness.violations.wording import brief, node_of
@@ -48,20 +44,6 @@ class LossWindow(NamedTuple):
     since: int
     until: int
     node: str | None
-
-
-class Replacement(NamedTuple):
-    """The failover in which `new` replaced the primary `old`.
-
-    Attributes:
-        time: When `new` was first seen as the primary, in ns.
-        fault: The fault that affected `old` at that time, if any.
-    """
-
-    old: str
-    new: str
-    time: int
-    fault: FaultSpan | None
 
 
 class ViolationInterval(NamedTuple):
@@ -119,25 +101,6 @@ def violation_interval(results: Results, recorded: Recorded) -> ViolationInterva
         end = loss.until
         annotations.append((end, f"another client saw that {after}"))
     return ViolationInterval(begin, end, sorted(annotations), loss)
-
-
-def lost_at_stale_primary(
-    violation: Violation, write: Pair, exposing: Pair, recorded: Recorded
-) -> Replacement | None:
-    """Return how the node that accepted a lost write had been replaced before, if it had been."""
-    old = node_of(write)
-    if violation.rank != "lost" or old is None or not _writes(write, violation.value):
-        return None
-    promotions, time = Promotions.of(recorded), write.invoke.time
-    successor, current = promotions.successor(old, time), promotions.other_primary(old, time)
-    if successor is None or current is None:
-        return None
-    since, new = successor
-    # A failover can be abandoned after its promotion, so require that clients used a new primary.
-    was_used = Primaries.of(recorded).became_primary(new, since, time)
-    if current[1] != node_of(exposing) and not was_used:
-        return None
-    return Replacement(old, new, since, fault_behind_failover(recorded, old, new, since))
 
 
 def _writes(pair: Pair, value: Any) -> bool:

@@ -36,6 +36,7 @@ from harness.history.deployment import ProcessState
 from harness.history.events import Digests, Doubt, Evicted, LogEntry, NodeRole, SlotsRepaired
 from harness.history.global_invariants import InvariantsObserved, ReplicationObserved
 from harness.history.observations import BlindSpot
+from harness.history.replication_polls import ReplicationReply
 from harness.history.sentences import format_count
 from harness.redis.client import ConnectFailed, RedisConnection
 from harness.redis.client.connection import configured_for
@@ -195,6 +196,10 @@ class RedisDatabase(Database):
 
     async def roles(self) -> Sequence[NodeRole]:
         """Return the role that each node reports. The default reports none; see `Probes.roles`."""
+        return ()
+
+    def replication_replies(self) -> Sequence[ReplicationReply]:
+        """Return the ids and offsets that `roles` last saw; see `Probes.replication_replies`."""
         return ()
 
     async def lag(self) -> Mapping[str, int]:
@@ -401,6 +406,9 @@ class RedisProbes(Probes):
 
     async def roles(self) -> Sequence[NodeRole]:
         return await self._database.roles()
+
+    def replication_replies(self) -> Sequence[ReplicationReply]:
+        return self._database.replication_replies()
 
     async def lag(self) -> Mapping[str, int]:
         return await self._database.lag()

@@ -98,12 +98,11 @@ def next_step(record: RunRecord, results: Results) -> Advice | None:
 
 
 def is_explained_loss(results: Results) -> bool:
-    """Return whether the worst violation is a loss that a failover or a setting can explain."""
+    """Return whether the worst violation is a loss that the target's design allows."""
     if not results.violations:
         return False
     worst = results.violations[0]
-    has_failover = results.tested is not None and bool(results.tested.failovers)
-    return type_of(worst.kind, worst.id).rank == "lost" and (has_failover or results.by_settings)
+    return type_of(worst.kind, worst.id).rank == "lost" and results.is_expected
 
 
 def _passed_besides_verdict(results: Results) -> bool:
@@ -276,10 +275,9 @@ def _application_advice(record: RunRecord, results: Results) -> Iterator[Advice]
 
 
 def _loss_policy_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
-    """Yield the options that accept an application's lost writes, unless the target is durable."""
+    """Yield the options that accept an application's lost writes, if the design allows them."""
     kept = results.claims.get("kept-writes")
-    is_durable = record.asked is not None and "fenced" in (record.asked.promises or ())
-    if kept is None or kept.valid is not False or is_durable:
+    if kept is None or kept.valid is not False or not results.is_expected:
         return
     spec = record.spec
     ways = [f"list {'more ' if spec.may_lose else ''}expendable keys with --may-lose"]

@@ -14,6 +14,7 @@ from typing import Any, Final
 import msgspec
 from markupsafe import Markup
 
+from harness.account.primary_changes import Change
 from harness.checkers.accesses import is_transaction
 from harness.checkers.finding_table import OUTCOME_LABELS, Row
 from harness.checkers.witness import Diagnosis, Edge, Order, Witness, witnesses
@@ -23,7 +24,8 @@ from harness.history.record import Results, Verdict
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_value
 from harness.history.timestamps import has_real_timestamps
-from harness.judging.violation_time import LossWindow, Replacement, endpoints, lost_at_stale_primary
+from harness.judging.missing_writes import cause_of
+from harness.judging.violation_time import LossWindow
 from harness.judging.violations import Violation, violations
 from harness.models.transactions import in_group
 from harness.report.drawings import cycle, picture
@@ -166,7 +168,7 @@ class Explainer:
         *,
         keyed: bool = False,
         loss_window: LossWindow | None = None,
-        replaced: Replacement | None = None,
+        replaced: Change | None = None,
     ) -> Explanation:
         """Explain a counterexample: a set of operations that contradict each other.
 
@@ -199,8 +201,7 @@ class Explainer:
 
     def violation(self, violation: Violation, loss_window: LossWindow | None = None) -> Explanation:
         """Explain a violation. `loss_window` is the interval in which its write was lost."""
-        pairs = endpoints(violation, self._recorded)
-        replaced = lost_at_stale_primary(violation, *pairs, self._recorded) if pairs else None
+        replaced = cause_of(violation, self._recorded).replacement
         if violation.witness is not None:
             return self.witness(
                 violation.witness, violation.sentence, loss_window=loss_window, replaced=replaced
@@ -269,7 +270,7 @@ class Explainer:
         notes: Sequence[str] = (),
         others: Sequence[str] = (),
         loss_window: LossWindow | None = None,
-        replaced: Replacement | None = None,
+        replaced: Change | None = None,
     ) -> Explanation:
         by_index = {o.index: o for o in operations_shown}
         style = picture.style_of(operations_shown, timed=self._timed)

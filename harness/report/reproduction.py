@@ -13,13 +13,13 @@ from typing import Final
 
 from harness.account.faults import Faults
 from harness.account.primaries import Primaries
-from harness.account.primary_changes import Change
 from harness.account.promotions import Promotions
 from harness.errors import UsageError
 from harness.history.names import use_naming
 from harness.history.record import RunRecord
+from harness.history.results import Design
 from harness.history.sentences import format_count, join_with_and
-from harness.judging.attribution import causes_of, is_ruled_out
+from harness.judging.attribution import Attribution, attribute
 from harness.judging.checked_run import CheckedRun
 from harness.judging.headline import violation_headline
 from harness.judging.violations import Violation
@@ -40,18 +40,27 @@ MAX_FINAL_READS: Final = 3
 MAX_LOG_LINES: Final = 70
 LOG_MARGIN_NS: Final = 50_000_000
 EMPTY_VALUE: Final = '""'
+_DESIGN_NOTES: Final = {
+    Design.ALLOWED: ["This is no bug: the server's design or its settings allow it."],
+    Design.UNDECIDED: [
+        "This may be a bug: several events may have caused it, and the server's design allows only "
+        "some of them to."
+    ],
+    Design.BUG: [],
+}
 _ABSOLUTE_PATH: Final = re.compile(r"(?<![\w/.])(?:/[^\s/'\"]+)+/(?=[^\s/])")
 
 
-def reproduction_page(checked: CheckedRun, violation: Violation, *, by_design: bool) -> str:
+def reproduction_page(checked: CheckedRun, violation: Violation) -> str:
     """Return the page about one violation of a run, which the server's design may allow."""
     record, recorded = checked.record, checked.recorded
     with use_naming(recorded.naming):
         steps = _steps(checked, violation)
         headline = violation_headline(violation, recorded)
+    attribution = attribute(violation, checked.results, recorded)
     blocks = [
         f"# {escape_markdown(headline)}",
-        *(["This is no bug: the server's design or its settings allow it."] if by_design else []),
+        *_DESIGN_NOTES[attribution.design],
         "## Setup",
         *_setup(record),
         "## Steps",
@@ -61,7 +70,7 @@ def reproduction_page(checked: CheckedRun, violation: Violation, *, by_design: b
         _code(transcript.format_lines(steps)),
         *_fault_descriptions(checked),
         "## Expected and observed",
-        *_expectation(checked, violation, by_design=by_design),
+        *_expectation(checked, violation, attribution),
         *_logs(checked, violation, steps),
         "## With the harness",
         "The Python package `consistency-harness` found this failure, and wrote this page. If you "
@@ -163,7 +172,7 @@ def _description(group: str, name: str) -> str:
         return ""
 
 
-def _expectation(checked: CheckedRun, violation: Violation, *, by_design: bool) -> Iterator[str]:
+def _expectation(checked: CheckedRun, violation: Violation, found: Attribution) -> Iterator[str]:
     definition = CHECKS.get(violation.claim)
     limit = (
         getattr(checked.record.spec, definition.limit, None)
@@ -175,14 +184,13 @@ def _expectation(checked: CheckedRun, violation: Violation, *, by_design: bool) 
         yield f"Result: {escape_markdown(checked.results.claims[violation.claim].why)}."
     elif definition:
         yield f"The test required the answer yes to this question: {definition.question}"
-    changes = [e for e in causes_of(violation, checked.recorded).events if isinstance(e, Change)]
-    if changes and all(is_ruled_out(violation, each, checked.recorded) for each in changes):
+    if found.design is Design.BUG and (changes := found.broken_promises):
         yield (
             f"{changes[0].command} pauses writes until the replica has caught up, so it must lose "
             "no acknowledged write. No fault interfered with it."
         )
     yield f"Observed: {escape_markdown(violation.sentence)}."
-    if by_design and checked.results.guarantees:
+    if found.design is Design.ALLOWED and checked.results.guarantees:
         yield "The server guarantees only this:"
         yield "\n".join(f"- {escape_markdown(each)}." for each in checked.results.guarantees)
 

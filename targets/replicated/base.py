@@ -25,6 +25,7 @@ from harness.history.events import NodeRole
 from harness.history.global_invariants import ReplicationObserved
 from harness.history.observations import MONITORS, BlindSpot
 from harness.history.redundancy import ReplicaCensus
+from harness.history.replication_polls import ReplicationReply
 from harness.history.sentences import format_count
 from harness.inputs.credentials import SENTINEL_LOGIN_ADVICE
 from harness.redis.client import RedisConnection
@@ -35,9 +36,14 @@ from harness.topology import Shard, Topology
 from targets.control import MAX_POLL_S, POLL_BACKOFF, POLL_S, ControlPath
 from targets.replicated.attached import AttachedServers
 from targets.replicated.failover_logs import FailoverLogs
-from targets.replicated.observer import ReplicationObserver
+from targets.replicated.observer import ID_CHARS, ReplicationObserver
 from targets.replicated.recovery import RecoveryCheck, take_census
-from targets.replicated.replication_state import KnownTopology, lag_bytes, query_replication_info
+from targets.replicated.replication_state import (
+    KnownTopology,
+    lag_bytes,
+    query_replication_info,
+    replication_reply,
+)
 from targets.replicated.reported_fields import ReportedFields, query_reported_fields
 
 START_TIMEOUT_S = 20.0
@@ -314,9 +320,19 @@ class ReplicatedDatabase(RedisDatabase):
             return []
         nodes = tuple(self.env.nodes)  # some may join or leave meanwhile
         asked_at = self.env.now()
-        replies = await asyncio.gather(
-            *(query_replication_info(self.control, node) for node in nodes)
-        )
+        answered_at = {}
+
+        async def query(node: str) -> dict[str, str]:
+            info = await query_replication_info(self.control, node)
+            answered_at[node] = self.env.now()  # a silent node delays the end of the whole poll
+            return info
+
+        replies = await asyncio.gather(*map(query, nodes))
+        self._replication_replies = [
+            replication_reply(node, info, asked=asked_at, answered=answered_at[node])
+            for node, info in zip(nodes, replies, strict=True)
+            if info
+        ]
         before, self._replication = self._replication, dict(zip(nodes, replies, strict=True))
         if self._observer is not None:
             self._observer.saw_replication(self._replication, asked_at)
@@ -333,10 +349,13 @@ class ReplicatedDatabase(RedisDatabase):
                 since=0,
                 node=node,
                 role=names.get(info.get("role", "")),
-                history=info.get("master_replid", "")[:8],
+                history=info.get("master_replid", "")[:ID_CHARS],
             )
             for node, info in zip(nodes, replies, strict=True)
         ]
+
+    def replication_replies(self) -> list[ReplicationReply]:
+        return self._replication_replies
 
     async def observed_replication(
         self, since_begin: Callable[[int], int]

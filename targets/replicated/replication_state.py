@@ -7,9 +7,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
+from msgspec import structs
+
 from harness.errors import EnvironmentFailed
+from harness.history.replication_polls import ReplicationReply
 from harness.topology import Shard, Topology
 from targets.control import ControlPath
+from targets.replicated.observer import ID_CHARS
 
 
 @dataclass
@@ -40,6 +44,27 @@ async def query_replication_of_nodes(
     """Return each node's INFO REPLICATION."""
     replies = await asyncio.gather(*(query_replication_info(control, node) for node in nodes))
     return dict(zip(nodes, replies, strict=True))
+
+
+def replication_reply(
+    node: str, info: Mapping[str, str], *, asked: int, answered: int
+) -> ReplicationReply:
+    """Return the ids and offsets of a reply to INFO REPLICATION."""
+
+    def number(name: str) -> int | None:
+        return int(info[name]) if info.get(name, "").isdecimal() else None
+
+    history, is_primary = info.get("master_replid", "")[:ID_CHARS], info.get("role") == "master"
+    reply = ReplicationReply(
+        node=node, asked=asked, answered=answered, is_primary=is_primary, history=history
+    )
+    # A replica's second id describes when it reconnected, not where the history forked.
+    parent, first_own = info.get("master_replid2", ""), number("second_repl_offset")
+    if is_primary and parent.strip("0") and first_own is not None:
+        reply = structs.replace(reply, parent=parent[:ID_CHARS], fork=first_own - 1)
+    if is_primary and info.get("repl_backlog_active") == "1":
+        reply = structs.replace(reply, offset=number("master_repl_offset"))
+    return reply
 
 
 def lag_bytes(primary: Mapping[str, str], replica: Mapping[str, str]) -> int | None:

@@ -13,11 +13,12 @@ import msgspec
 
 from harness import pipeline
 from harness.campaigns.outcome import Signature
-from harness.campaigns.unexpected import is_by_design
+from harness.campaigns.unexpected import design_of
 from harness.errors import HarnessError, HistoryError, UsageError
 from harness.history.events import Digests, ReplicasCompared
 from harness.history.operations import Pair
 from harness.history.record import Plan, PlannedFault, PlannedOperation
+from harness.history.results import Design
 from harness.history.sentences import format_count
 from harness.judging.failures import failures
 from harness.judging.violations import Violation
@@ -75,6 +76,7 @@ class CandidateRunner:
         say: Receives progress messages.
         by_design: Whether violations that the target has by design count, too.
         password: The login of the runs.
+        undecided: Whether violations count that the design may or may not allow.
 
     Attributes:
         latest_failing: The most recent candidate that failed, which is the smallest so far.
@@ -87,8 +89,10 @@ class CandidateRunner:
         *,
         by_design: bool = False,
         password: str | None = None,
+        undecided: bool = False,
     ) -> None:
         self.count = 0
+        self._designs = {Design.BUG, Design.UNDECIDED} if undecided else {Design.BUG}
         self.latest_failing: Candidate | None = None
         self.wanted, self.by_design = Signature.of(wanted), by_design
         self._notify, self._password = say, password
@@ -133,18 +137,18 @@ class CandidateRunner:
         except HarnessError as e:  # for example, a fault needs a node that was removed
             _raise_if_machine_failed(e, self._folder)
             return None
+        if (violation := self.violation_in(checked)) is None:
+            return None
+        self.latest_failing = candidate
+        return rank(checked, violation)
+
+    def violation_in(self, checked: CheckedRun) -> Violation | None:
+        """Return the wanted violation of a run. An allowed loss never stands in for a bug."""
         for each in failures(checked.results, checked.recorded):
             is_same = self.wanted.matches(Signature.of(each))
-            if is_same and (self.by_design or not is_expected(each, checked)):
-                self.latest_failing = candidate
-                return rank(checked, each)
+            if is_same and (self.by_design or design_of(each, checked) in self._designs):
+                return each
         return None
-
-
-def is_expected(violation: Violation, checked: CheckedRun) -> bool:
-    """Return whether the target's design or its settings explain a violation."""
-    is_loss_by_settings = violation.rank == "lost" and checked.results.by_settings
-    return is_loss_by_settings or is_by_design(violation, checked)
 
 
 def temporary_folder() -> Path:

@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from harness import pipeline
-from harness.campaigns.outcome import Signature
 from harness.campaigns.regression_test import write_regression_test
-from harness.campaigns.shrinking.candidates import Candidate, is_expected
+from harness.campaigns.shrinking.candidates import Candidate
 from harness.history.record import FORMAT
 from harness.history.requirements import AppliedRule
-from harness.judging.failures import failures
 from harness.judging.violations import Violation
 from harness.pipeline import CheckedRun
 from harness.report.reproduction import reproduction_page
@@ -21,11 +20,14 @@ from harness.results.runs import OWN_FILES
 
 
 def complete_folder(
-    run: Run, candidate: Candidate, wanted: Signature, inputs: Path
+    run: Run,
+    candidate: Candidate,
+    violation_in: Callable[[CheckedRun], Violation | None],
+    inputs: Path,
 ) -> tuple[CheckedRun, Violation | None]:
     """Add the inputs, the verdict, the pages and the regression test to an executed run.
 
-    Returns the checked run, and its violation with the signature `wanted` if it has one.
+    Returns the checked run, and the violation that `violation_in` finds in it.
 
     Args:
         inputs: The temporary folder from which the run has read its configuration.
@@ -44,10 +46,9 @@ def complete_folder(
     checked = pipeline.judge(run)
     pipeline.report(checked)
     run.link_latest()
-    found = failures(checked.results, checked.recorded)
-    violation = next((each for each in found if wanted.matches(Signature.of(each))), None)
+    violation = violation_in(checked)
     if violation is not None:
-        page = reproduction_page(checked, violation, by_design=is_expected(violation, checked))
+        page = reproduction_page(checked, violation)
         write_whole(run.reproduction, page)
         # pytest cannot collect two files of the same name.
         name = "_".join(filter(str.isalnum, (*violation.id.split("-"), run.path.name[:15])))

@@ -61,8 +61,9 @@ class RealTrials(CandidateRunner):
         *,
         by_design: bool = False,
         password: str | None = None,
+        undecided: bool = False,
     ) -> None:
-        super().__init__(wanted, say, by_design=by_design, password=password)
+        super().__init__(wanted, say, by_design=by_design, password=password, undecided=undecided)
         self.best: tuple[Candidate, Path] | None = None
         now = time.monotonic()
         self._search_end, self._end = now + SEARCH_SHARE * budget_s, now + budget_s

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import contextlib
 import shutil
+from typing import Any
 
 import msgspec
 
@@ -29,7 +30,6 @@ from harness.campaigns.shrinking.candidates import (
     CandidateRunner,
     OperationRanking,
     check_simulated,
-    is_expected,
     rank,
     temporary_folder,
 )
@@ -47,11 +47,12 @@ from harness.campaigns.shrinking.steps import (
     minimize_real,
 )
 from harness.campaigns.stored_inputs import restore_inputs
-from harness.campaigns.unexpected import unexpected_violations
+from harness.campaigns.unexpected import design_of, unexpected_violations, unjudged_violations
 from harness.campaigns.workers import pack, unpack
 from harness.checkers.health.global_invariants import OBSERVER_CHECK
 from harness.errors import UsageError
 from harness.history.record import PlannedFault, Results, RunRecord
+from harness.history.results import Design
 from harness.judging.failures import failures
 from harness.judging.violations import Violation
 from harness.pipeline import CheckedRun
@@ -144,11 +145,16 @@ def shrink(
         original = Candidate(
             _spec_without_faults(record), (*record.plan, *record.overtime_faults), None
         )
-        ranking, by_design = rank(checked, violation), is_expected(violation, checked)
+        ranking, design = rank(checked, violation), design_of(violation, checked)
+        options: dict[str, Any] = {
+            "by_design": design is Design.ALLOWED,
+            "undecided": design is Design.UNDECIDED,
+            "password": password,
+        }
         trials = (
-            CandidateRunner(violation, say, by_design=by_design, password=password)
+            CandidateRunner(violation, say, **options)
             if record.environment.simulated
-            else RealTrials(violation, say, budget_s, by_design=by_design, password=password)
+            else RealTrials(violation, say, budget_s, **options)
         )
         stack.callback(trials.close)
         candidate, rate, is_interrupted = original, None, False
@@ -170,7 +176,7 @@ def shrink(
         else:
             # The search keeps no files, so run the final candidate again.
             pipeline.execute(candidate.spec, into, plan=candidate.plan, password=password)
-        minimized, shown = complete_folder(into, candidate, trials.wanted, inputs)
+        minimized, shown = complete_folder(into, candidate, trials.violation_in, inputs)
         if isinstance(trials, RealTrials) and not is_interrupted:
             with contextlib.suppress(*[KeyboardInterrupt] * saves_when_interrupted):
                 rate = trials.measure(candidate)
@@ -195,7 +201,8 @@ def shrink(
 
 def _violation_to_keep(checked: CheckedRun, wanted: Signature | None) -> Violation:
     """Return the failure to minimize, preferably one that is not by design. Raises `UsageError`."""
-    found = unexpected_violations(checked) or failures(checked.results, checked.recorded)
+    found = unexpected_violations(checked) or unjudged_violations(checked)
+    found = found or failures(checked.results, checked.recorded)
     found = [each for each in found if wanted is None or wanted.matches(Signature.of(each))]
     if not found:
         raise UsageError(f"cannot minimize {checked.run.path}: no check failed in this run")

@@ -12,10 +12,10 @@ from typing import Final, NamedTuple
 
 from harness.account.attempts import change_test, write_test
 from harness.account.faults import Faults
+from harness.account.loss_causes import MissingWrite, Visit, cause_of_loss
 from harness.account.lost_writes import known_lost_writes
 from harness.account.primaries import Primaries
-from harness.account.primary_changes import Change, MissingWrite, PrimaryChanges
-from harness.checkers.scope import BUS_LINK_SUFFIX
+from harness.account.primary_changes import Change, PrimaryChanges
 from harness.history.fault_timeline import FaultSpan
 from harness.history.global_invariants import GlobalViolation
 from harness.history.operations import Pair
@@ -58,19 +58,15 @@ def disturbs(fault: FaultSpan, node: str | None) -> bool:
     )
     if is_harmless or fault.facts.moves_primary:
         return False
-    blocked = _dropped_by(fault)
-    named = fault.victims.union(*({each, *cut} for each, cut in blocked.items() if cut))
+    named = fault.victims.union(*fault.blocked_process_links)
     return node is None or node in named or not named
 
 
 def _dropped_by(fault: FaultSpan, *, with_bus: bool = True) -> dict[str, set[str]]:
     """Return the processes from which each process receives nothing during a fault."""
-    suffix = BUS_LINK_SUFFIX if with_bus else ""
     dropped: dict[str, set[str]] = {}
-    for node, cut in fault.details.get("grudge", {}).items():
-        dropped.setdefault(node.removesuffix(suffix), set()).update(
-            each.removesuffix(suffix) for each in cut
-        )
+    for sender, receiver in fault.blocked_process_links if with_bus else fault.blocked_links:
+        dropped.setdefault(receiver, set()).add(sender)
     return dropped
 
 
@@ -186,13 +182,12 @@ class FailoverPromises:
         lost = known_lost_writes(self._recorded, self._workload) if planned else None
         by_change: dict[int, list[Pair]] = {}
         for pair in lost or ():
-            sent, done, end = pair.invoke.time, pair.outcome, self._recorded.ended_at
-            write = MissingWrite(sent, done.time, done.node or "", sent, end)
-            causes = self._changes.may_have_discarded(write)
-            if causes and all(each in planned for each in causes):
-                # Of a node's two failovers, the closer one is the more likely cause.
-                closest = min(causes, key=lambda each: abs(each.latest - sent))
-                by_change.setdefault(closest.earliest, []).append(pair)
+            written = Visit(pair.outcome.node or "", pair.invoke.time, pair.outcome.time)
+            write = MissingWrite(written, held=written, gone_by=self._recorded.ended_at)
+            cause = cause_of_loss(write, self._recorded)
+            causes = [each for each in planned if each in cause.events]
+            if causes and len(causes) == len(cause.events) and not cause.has_second_primary:
+                by_change.setdefault(causes[0].earliest, []).append(pair)
         for change in planned if lost is not None else ():
             violation = None
             if writes := by_change.get(change.earliest):

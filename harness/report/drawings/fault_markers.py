@@ -12,10 +12,12 @@ from typing import Final
 import msgspec
 
 from harness.account.faults import Faults
+from harness.account.primary_changes import Change
 from harness.account.promotions import Promotions
 from harness.history.fault_timeline import FaultSpan
 from harness.history.recorded import Recorded
-from harness.judging.violation_time import LossWindow, Replacement
+from harness.judging.causes import fault_behind_failover
+from harness.judging.violation_time import LossWindow
 from harness.report.drawings.bars import Operation
 
 MAX_FAULT_MARKS: Final = 2  # faults shown in addition to a promotion
@@ -53,6 +55,7 @@ class FaultMarks:
     """A run's faults and promotions of replicas, for marking on a drawing's time axis."""
 
     def __init__(self, recorded: Recorded) -> None:
+        self._recorded = recorded
         self._faults = Faults.of(recorded).effective().where(lambda each: not each.promoted)
         self._injected = Faults.of(recorded).where(lambda each: each.promoted)
         self._elections = [
@@ -108,23 +111,17 @@ class FaultMarks:
         faults = map(mark_of, (preferred or active)[-MAX_FAULT_MARKS:])
         return sorted([*faults, *promoted], key=lambda mark: mark.time)
 
-    def of_replacement(self, replaced: Replacement, operations: Sequence[Operation]) -> list[Mark]:
+    def of_replacement(self, replaced: Change, operations: Sequence[Operation]) -> list[Mark]:
         """Return the fault that got a primary replaced, and the promotions from then on.
 
         Later faults are omitted, because a stale primary's writes are lost without them.
         """
         last = max(operations, key=lambda o: o.index)
-        since = min(
-            [replaced.time]
-            + [
-                each.injected
-                for each in self._injected
-                if each.promoted == replaced.new
-                and each.began <= replaced.time < each.injected + ROUTING_DELAY_NS
-            ]
-        )
+        since = replaced.earliest
         promoted = sorted(self._promotions(since, last.call, last), key=lambda mark: mark.time)
-        faults = [] if replaced.fault is None else [mark_of(replaced.fault)]
+        old, new = replaced.old or "", replaced.new or ""
+        fault = fault_behind_failover(self._recorded, old, new, replaced.latest)
+        faults = [] if fault is None else [mark_of(fault)]
         return sorted([*faults, *promoted[:MAX_PROMOTION_MARKS]], key=lambda mark: mark.time)
 
     def _promotions(self, since: int, until: int, last: Operation) -> Iterator[Mark]:

@@ -11,6 +11,7 @@ from harness.db import Database, Probes
 from harness.environments.protocol import Environment, runs_models
 from harness.history.events import EventPayload, LagSeen, NodeRole, RolesSeen
 from harness.history.events import Primaries as PrimariesSeen
+from harness.history.replication_polls import ReplicationPolled, ReplicationReply
 from harness.running.execution.failover_watch import FailoverWatch
 from harness.topology import Topology
 
@@ -45,6 +46,8 @@ class PrimaryTracker:
         self._primary_of: dict[str, tuple[str | None, str]] = {}  # by shard: node and server
         self._servers: list[str] = []  # for each of `changes`
         self._role_of: dict[str, NodeRole] = {}  # by node
+        self._replies: list[ReplicationReply] = []
+        self._last_reply: dict[str, ReplicationReply] = {}  # by node
         self.failovers: FailoverWatch | None = None
         self._polling: list[asyncio.Task[None]] = []
         self._updated_at = 0
@@ -84,8 +87,22 @@ class PrimaryTracker:
                     if role != self._role_of.get(role.node):
                         self._role_of[role.node] = role
                         self.roles.append(msgspec.structs.replace(role, since=now))
+                self._record_replies()
             self._record_lag(now, await self._probes.lag())
             await asyncio.sleep(POLL_S)
+
+    def _record_replies(self) -> None:
+        shift = self._now() - self._env.now()
+        for each in self._probes.replication_replies():
+            last = self._last_reply.get(each.node)
+            reply = self._last_reply[each.node] = msgspec.structs.replace(
+                each,
+                asked=each.asked + shift,
+                answered=each.answered + shift,
+                previous=0 if last is None else last.asked,
+            )
+            if last is None or not reply.repeats(last):
+                self._replies.append(reply)
 
     def _record_lag(self, now: int, lag: Mapping[str, int]) -> None:
         if lag != (self._lags[-1][1] if self._lags else {}):
@@ -103,6 +120,8 @@ class PrimaryTracker:
             yield PrimariesSeen(changes=self.changes[line], servers=servers)
         for start in range(0, len(self.roles), CHANGES_PER_LINE):
             yield RolesSeen(changes=self.roles[start : start + CHANGES_PER_LINE])
+        for start in range(0, len(self._replies), CHANGES_PER_LINE):
+            yield ReplicationPolled(replies=self._replies[start : start + CHANGES_PER_LINE])
         for start in range(0, len(self._lags), LAGS_PER_LINE):
             samples = self._lags[start : start + LAGS_PER_LINE]
             nodes = sorted({node for _, lag in samples for node in lag})

@@ -95,14 +95,18 @@ class RedisModel(ObservedDatabase):
         # `commands` needs COMMAND or --answers-as, and the next two need real servers.
         lacks=frozenset({"commands", "blocking", "differential", *unsupported_workloads}),
         weaknesses=(
-            Weakness(faults=frozenset({"failover"}), keeps=GUARANTEED_CHECKS),
+            Weakness(faults=frozenset({"failover"}), keeps=GUARANTEED_CHECKS, per_event=True),
             Weakness(
-                faults=TERMINATING_FAULTS, keeps=GUARANTEED_CHECKS, unless={"appendonly": "yes"}
+                faults=TERMINATING_FAULTS,
+                keeps=GUARANTEED_CHECKS,
+                unless={"appendonly": "yes"},
+                per_event=True,
             ),
             Weakness(
                 faults=frozenset({"power", "power-all"}),
                 keeps=GUARANTEED_CHECKS,
                 unless={"appendonly": "yes", "appendfsync": "always"},
+                per_event=True,
             ),
         ),
     )

@@ -9,9 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from harness.account.epoch_tree import WHOLE
 from harness.history.recorded import Recorded
 from harness.redis.application.checking.execution import fast_forward
-from harness.redis.application.checking.lineage import WHOLE, Lineage
+from harness.redis.application.checking.lineage import Lineage
 from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import AppOperation, key_groups
 

@@ -17,11 +17,12 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property
 from itertools import pairwise
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
+from harness.account.epoch_tree import WHOLE, EpochTree, Fork
 from harness.account.primaries import POLL_SKEW_NS, Primaries
 from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS, terms_of_primaries
 from harness.checkers.durability.write_risk import (
@@ -34,8 +35,6 @@ from harness.history.application_events import Epoch, TrafficSeen
 from harness.history.columns import OPEN
 from harness.history.recorded import Recorded
 from harness.redis.application.checking.operations import NO_EPOCH, AppOperation
-
-WHOLE: Final = math.inf  # an offset beyond every write of an epoch
 
 
 class Branch:
@@ -64,13 +63,6 @@ class Placement(NamedTuple):
 
     branch: Branch
     is_measured: bool
-
-
-class _Fork(NamedTuple):
-    """The last offset of its parent that an epoch contains; None if that is not known."""
-
-    parent: int
-    offset: float | None
 
 
 class _Offsets(NamedTuple):
@@ -121,14 +113,12 @@ class Lineage:
         if self.is_measured:
             numbers.sort(key=lambda number: self.epochs[number].since)
         self._by_node: dict[str, list[int]] = {}
-        self._forks: dict[int, _Fork] = {}
-        # The epochs in which the count of snapshots takes the place of offsets.
-        self._counted: set[int] = set()
+        self._tree = EpochTree(self.epochs)
         for at, number in enumerate(numbers):
             for name in self.epochs[number].names:
                 self._by_node.setdefault(name, []).append(number)
             if (fork := self._fork_of(number, numbers[:at])) is not None:
-                self._forks[number] = fork
+                self._tree.forks[number] = fork
         self._segments: dict[int, list[_Segment]] = {number: [] for number in numbers}
         self._tails: dict[int, Branch] = {}
         # By epoch of the surviving branch, the epoch that continues it.
@@ -146,28 +136,28 @@ class Lineage:
 
     # --- building the tree
 
-    def _fork_of(self, number: int, earlier: Sequence[int]) -> _Fork | None:
+    def _fork_of(self, number: int, earlier: Sequence[int]) -> Fork | None:
         """Return where an epoch forked from another; None if it inherited no recorded write."""
         epoch = self.epochs[number]
         for parent, each in enumerate(self.epochs):
             if each.history == epoch.parent and parent != number:
-                return _Fork(parent, epoch.fork)
+                return Fork(parent, epoch.fork)
         in_shard = [each for each in earlier if self.epochs[each].shard == epoch.shard]
         own = [each for each in in_shard if self._is_same_server(self.epochs[each], epoch)]
         if own and epoch.process and epoch.parent is None:
             # Redis chooses a new id when it creates or frees its backlog, and loses nothing.
             if self.epochs[own[-1]].process == epoch.process or epoch.has_whole_aof:
-                return _Fork(own[-1], WHOLE)
+                return Fork(own[-1], WHOLE)
             if epoch.snapshot is not None:
-                self._counted.add(own[-1])
-                return _Fork(own[-1], epoch.snapshot)
+                self._tree.counted.add(own[-1])
+                return Fork(own[-1], epoch.snapshot)
             if number in self._reloaded:
-                return _Fork(own[-1], self._reloaded[number])
+                return Fork(own[-1], self._reloaded[number])
             if epoch.began_empty:
                 self.empty_restarts[number] = own[-1]
             in_shard = own  # the process restarted from its own files
         # An unrelated id proves no loss, because the node may have loaded the data from disk.
-        return _Fork(in_shard[-1], None) if in_shard and not epoch.began_empty else None
+        return Fork(in_shard[-1], None) if in_shard and not epoch.began_empty else None
 
     def _is_same_server(self, old: Epoch, new: Epoch) -> bool:
         """Return whether two epochs belong to one process, or to a process and its restart."""
@@ -179,26 +169,8 @@ class Lineage:
             for each in self._failovers
         )
 
-    def _path(self, number: int) -> Iterator[_Fork]:
-        """Yield an epoch and its ancestors, each with the last offset that the epoch contains."""
-        fork, seen = _Fork(number, WHOLE), set[int]()
-        while fork.parent not in seen:  # a faulty server can report a cycle
-            seen.add(fork.parent)
-            own = self._forks.get(fork.parent, fork)
-            # A replica adopts a new id before it catches up, so it may lack even older writes.
-            if (
-                fork.offset is not None
-                and own.offset is not None
-                and fork.offset < own.offset < WHOLE
-                and self._counted.isdisjoint((fork.parent, own.parent))
-            ):
-                fork = _Fork(own.parent, fork.offset)
-            else:
-                yield fork
-                fork = own
-
     def _add_surviving(self, final: int) -> None:
-        shard, path = self.epochs[final].shard, list(self._path(final))
+        shard, path = self.epochs[final].shard, list(self._tree.path(final))
         self._add_path(final, self.surviving)
         self._successors.update((old.parent, new.parent) for new, old in pairwise(path))
         uncertain = revivable = -math.inf if self.epochs[final].is_final else math.inf
@@ -212,7 +184,7 @@ class Lineage:
     def _add_path(self, leaf: int, branch: Branch) -> None:
         """Give a branch the writes that an epoch contains and that no branch has yet."""
         is_own = True
-        for number, offset in self._path(leaf):
+        for number, offset in self._tree.path(leaf):
             until, segments = WHOLE if offset is None else offset, self._segments[number]
             branch.has_unknown_fork |= offset is None
             if not is_own:
@@ -239,7 +211,7 @@ class Lineage:
             branch = self._tails[epoch] = Branch(self.surviving)
             branch.epochs.add(epoch)
             branch.has_unknown_fork = True
-            branch.inherited = {fork.parent: WHOLE for fork in self._path(epoch)}
+            branch.inherited = {fork.parent: WHOLE for fork in self._tree.path(epoch)}
         return self._tails[epoch]
 
     # --- operations
@@ -258,13 +230,13 @@ class Lineage:
     def _offsets(self, write: AppOperation) -> _Offsets:
         if (position := write.position) is None:
             return _Offsets()
-        if write.epoch in self._counted and position.snapshots is not None:
+        if write.epoch in self._tree.counted and position.snapshots is not None:
             return _Offsets(position.snapshots, position.snapshots + 1)
         return _Offsets(position.before, position.after)
 
     def writes_in(self, epoch: int, operations: Iterable[AppOperation]) -> list[AppOperation]:
         """Return the writes that an epoch may contain, in order of execution."""
-        ends = {number: WHOLE if end is None else end for number, end in self._path(epoch)}
+        ends = {number: WHOLE if end is None else end for number, end in self._tree.path(epoch)}
         writes = (
             op
             for op in operations
@@ -355,7 +327,7 @@ class Lineage:
     def descends_from(self, op: AppOperation, other: AppOperation) -> bool:
         """Return whether `op` went to the epoch of `other`, or to one of its descendants."""
         return op.epoch != NO_EPOCH and any(
-            fork.parent == other.epoch for fork in self._path(op.epoch)
+            fork.parent == other.epoch for fork in self._tree.path(op.epoch)
         )
 
     @cached_property

@@ -1,0 +1,65 @@
+"""The restarts that a run's faults caused or may have caused. Times are in ns."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from harness.account.faults import Faults
+from harness.account.primaries import Primaries
+from harness.history.fault_timeline import FaultSpan
+from harness.history.recorded import Recorded
+
+
+class Restart(NamedTuple):
+    """The restart of a process, or of any process if `node` is None.
+
+    Attributes:
+        stopped: The latest time at which the old process ended.
+        returned: The earliest time at which the new process ran.
+    """
+
+    node: str | None
+    stopped: int
+    returned: int
+    fault: FaultSpan
+
+    @property
+    def time(self) -> int:
+        """The time by which outputs name the restart: the start of its fault."""
+        return self.fault.began
+
+    @property
+    def is_certain(self) -> bool:
+        """False if the process may have kept running, as under a full disk or a user's command."""
+        return self.node is not None and self.fault.effective and self.fault.facts.has("restarts")
+
+    def __str__(self) -> str:
+        return f"the restart of {self.node or 'a node'} at {self.time / 1e9:.3f} s"
+
+
+def possible_restarts(recorded: Recorded) -> list[Restart]:
+    """Return the restarts in the order of their faults."""
+    return recorded.derived(_derive)
+
+
+def _derive(recorded: Recorded) -> list[Restart]:
+    faults = Faults.of(recorded).where(lambda each: not each.facts.keeps_memory)
+    return [restart for fault in faults for restart in _restarts_by(fault, recorded)]
+
+
+def _restarts_by(fault: FaultSpan, recorded: Recorded) -> Iterator[Restart]:
+    # Compound faults and users' faults may stop a node at any time until they are healed.
+    stopped, returned = int(min(fault.possibly_until, recorded.ended_at)), fault.began
+    if fault.happened and not fault.interrupted:
+        if fault.facts.has("down"):
+            stopped, returned = fault.injected, fault.healing or fault.began
+        elif fault.facts.has("restarts") and fault.facts.has("momentary"):
+            stopped = fault.injected
+    nodes: list[str | None] = [*sorted(fault.victims)] or [fault.details.get("process")]
+    primaries = Primaries.of(recorded)
+    if fault.facts.is_opaque and primaries.roles:
+        # A user's fault does not record what it stopped, but the role queries show it.
+        signs = [*(r for r in primaries.roles if r.role is None), *primaries.new_histories()]
+        nodes = [*dict.fromkeys(each.node for each in signs if each.since >= fault.began)]
+    yield from (Restart(node, stopped, returned, fault) for node in nodes)
