@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Literal, NamedTuple
 
 from harness.account.faults import Faults
-from harness.account.primaries import Failover, Primaries
+from harness.account.primaries import Failover, Primaries, primary_at
 from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS
 from harness.history.fault_timeline import FaultSpan
 from harness.history.recorded import Recorded
@@ -45,14 +45,10 @@ def _of_restarts(recorded: Recorded) -> Iterator[Exposure]:
     for fault in _restarts(recorded):
         for node in sorted(fault.victims):
             terms = primaries.terms.values()
-            is_primary = any(_primary_at(each, fault.began) == node for each in terms)
+            is_primary = any(primary_at(each, fault.began) == node for each in terms)
             if is_primary or not has_primaries:
                 since = _accepting_since(node, fault.began, recorded)
                 yield Exposure(node, since, fault.injected, "rest")
-
-
-def _primary_at(terms: list[tuple[int, str]], time: int) -> str | None:
-    return next((node for since, node in reversed(terms) if since <= time), None)
 
 
 def _accepting_since(node: str, time: int, recorded: Recorded) -> int:

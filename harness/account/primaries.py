@@ -173,6 +173,11 @@ class Primaries:
                     yield each
 
 
+def primary_at(terms: Terms, time: int) -> str | None:
+    """Return a shard's latest primary at a time; None if it had none yet."""
+    return next((node for since, node in reversed(terms) if since <= time), None)
+
+
 def _ends(starts: Sequence[tuple[Hashable, int]]) -> list[int]:
     """Return for each (subject, time) the next time of the same subject, or OPEN."""
     following: dict[Hashable, int] = {}

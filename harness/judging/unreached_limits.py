@@ -1,8 +1,7 @@
 """Marks --max-loss and --max-unavailable as not tested if the run's own schedule kept them.
 
 An outage that ends when the harness heals its fault, or a loss that reaches back to the harness's
-previous restart, measures the schedule and not the database. One outage or loss window that the
-database limited by itself is a test. The check stays valid either way.
+previous restart, measures the schedule and not the database. The check stays valid either way.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from harness.account.loss_exposures import Exposure, loss_exposures
 from harness.account.loss_windows import LossWindows
 from harness.account.lost_writes import known_lost_writes
 from harness.account.outages import MIN_OUTAGE_NS, RESOLUTION_NS, Outage
-from harness.account.primaries import Primaries
+from harness.account.primaries import Primaries, primary_at
 from harness.account.service import POLL_DELAY_NS, reconnects_at_once
 from harness.checkers.health.availability import Availability
 from harness.checkers.verdict import Checker, Verdict
@@ -28,14 +27,21 @@ from harness.history.operations import Pair
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
 from harness.history.results import UnreachedLimit
+from harness.history.sentences import join_with_and
 from harness.spec import Spec
 from harness.workloads.base import Workload
 
+ADVISED_CYCLES: Final = 3  # a fault with a random victim may miss the primary
 # What a schedule without options must change instead, by the option that a generated one has.
 _WITHOUT_OPTION: Final = {
     "hold": "keep a fault in effect for {:g} s",
     "rest": "let the primary run for {:g} s before a fault",
     "interval": "wait {:g} s between the partition and the failover",
+}
+_SHORT_EXPOSURES: Final = {
+    "hold": "no partition that caused a failover lasted longer than {:.1f} s",
+    "rest": "no primary had run for longer than {:.1f} s when it was restarted or replaced",
+    "interval": "each forced failover followed its partition within {:.1f} s",
 }
 
 
@@ -53,7 +59,7 @@ def with_unreached_limits(
     has_passed = "availability" in checks and checks["availability"].valid is True
     if spec.max_unavailable_s and has_passed and isinstance(availability, Availability):
         outages = [each for _, each in availability.write_outages(recorded).of_database()]
-        unreached["availability"] = _of_downtime(spec.max_unavailable_s, outages, recorded, spec)
+        unreached["availability"] = _of_downtime(spec.max_unavailable_s, outages, recorded, record)
     name = "kept-writes" if spec.is_recorded else "loss"
     if spec.max_loss_s and name in checks and checks[name].valid is True:
         unreached[name] = _of_loss(spec.max_loss_s, checks[name], workload, recorded, record)
@@ -80,7 +86,7 @@ def _duration(fault: FaultSpan) -> int:
 
 
 def _of_downtime(
-    limit_s: float, outages: Sequence[Outage], recorded: Recorded, spec: Spec
+    limit_s: float, outages: Sequence[Outage], recorded: Recorded, record: RunRecord
 ) -> UnreachedLimit | None:
     faults, failovers = _ended_by_healing(recorded), Primaries.of(recorded).failovers
     if not faults:
@@ -96,19 +102,38 @@ def _of_downtime(
             or any(since <= each.time <= until + POLL_DELAY_NS for each in failovers)
         ):
             return None  # the database ended this outage by itself
-    longest_s = max(map(_duration, faults)) / 1e9
-    if not delays and longest_s > limit_s:
-        return None  # the database kept working under a fault that outlasted the limit
+    on_primary = faults.where(lambda each: _hits_primary(each, recorded))
+    long = on_primary.where(lambda each: _duration(each) > limit_s * 1e9)
+    if not delays and long.names() == faults.names():
+        return None  # the database kept working under each kind of fault
     hold_s = math.ceil(MARGIN * limit_s + math.floor(max(delays, default=0) / 1e9))
-    return UnreachedLimit(
-        option="--max-unavailable",
-        why=(
-            "every outage ended when the harness healed a fault"
-            if delays
-            else f"no fault lasted longer than {longest_s:.1f} s"
-        ),
-        remedy=f"{_remedy('hold', hold_s, spec)}, if another node can take over",
+    remedy = _remedy("hold", hold_s, record.spec)
+    if delays:
+        why = "every outage ended when the harness healed a fault"
+    else:
+        kinds = join_with_and(sorted(faults.names() - long.names()))
+        why = f"{kinds} never affected a primary for longer than the limit"
+        if not on_primary and max(map(_duration, faults)) > limit_s * 1e9:
+            remedy = "aim the fault at a primary, as with --nemesis kill:victim=primary"
+    if not _may_survive(faults, record):
+        remedy = f"choose a database and a fault that allow a failover, and {remedy}"
+    return UnreachedLimit(option="--max-unavailable", why=why, remedy=remedy)
+
+
+def _hits_primary(fault: FaultSpan, recorded: Recorded) -> bool:
+    """Return False if a fault is known to have affected only other processes than primaries."""
+    named, primaries = fault.victims.union(*fault.blocked_process_links), Primaries.of(recorded)
+    known = {primary_at(terms, fault.began) for terms in primaries.terms.values()} - {None}
+    return not (named and known and named.isdisjoint(known))
+
+
+def _may_survive(faults: Faults, record: RunRecord) -> bool:
+    """Return False if longer faults would only show that the harness kept the database down."""
+    fails_over = record.asked is not None and bool(
+        record.asked.fails_over or record.asked.failover_timeout_ms
     )
+    stops_all = any(each.victims >= set(record.nodes) for each in faults)
+    return fails_over and len(record.nodes) > 1 and not stops_all
 
 
 def _of_loss(
@@ -126,19 +151,31 @@ def _of_loss(
         why = f"the run saw no {check.occasion}"
         return UnreachedLimit(option="--max-loss", why=why, remedy=remedy)
     exposures = loss_exposures(recorded)
-    longest = max(exposures, key=lambda each: each.until - each.since, default=None)
-    if longest is None or longest.until - longest.since > limit_s * 1e9:
+    reached = {each.set_by for each in exposures if each.until - each.since > limit_s * 1e9}
+    short = [each for each in exposures if each.set_by not in reached]
+    lost = known_lost_writes(recorded, workload) if short else None
+    unlimited = [
+        each
+        for each in short
+        if lost is None or not _database_limited(each, lost, workload, recorded)
+    ]
+    # A loss that the schedule cut short outweighs the harmless events of the same run.
+    cut_short = [each for each in unlimited if any(_is_exposed(pair, each) for pair in lost or ())]
+    if not cut_short and (not exposures or len(unlimited) < len(exposures)):
         return None
-    lost = known_lost_writes(recorded, workload)
-    if lost is not None and any(_database_limited(e, lost, workload, recorded) for e in exposures):
-        return None
-    length_s = (longest.until - longest.since) / 1e9
-    seconds = needed.hold_s if longest.set_by == "hold" else needed.rest_s
+    option = max(cut_short or unlimited, key=lambda each: each.until - each.since).set_by
+    length_s = max(each.until - each.since for each in short if each.set_by == option) / 1e9
+    seconds = needed.hold_s if option == "hold" else needed.rest_s
     return UnreachedLimit(
         option="--max-loss",
-        why=f"the faults allowed a loss window of at most {length_s:.1f} s",
-        remedy=_remedy(longest.set_by, math.ceil(seconds), spec),
+        why=_SHORT_EXPOSURES[option].format(length_s),
+        remedy=_remedy(option, math.ceil(seconds), spec),
     )
+
+
+def _is_exposed(write: Pair, exposure: Exposure) -> bool:
+    done = write.outcome
+    return done.node == exposure.node and exposure.since <= done.time <= exposure.until
 
 
 def _database_limited(
@@ -172,7 +209,7 @@ def _remedy(option: str, seconds: float, spec: Spec) -> str:
         rest_s = seconds
     else:  # the partition and the failover each follow one interval
         rest_s = (seconds if spec.rest_s is None else rest_s) + seconds
-    length_s = math.ceil(longest_cycle_s(rest_s=rest_s, hold_s=hold_s))
+    length_s = ADVISED_CYCLES * math.ceil(longest_cycle_s(rest_s=rest_s, hold_s=hold_s))
     text = f"pass --{option} {seconds:g}s"
     if length_s > (spec.repeat_s or spec.time_limit_s):
         text += f" --{'time-limit' if spec.application is None else 'for'} {length_s}s"

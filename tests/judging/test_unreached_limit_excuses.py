@@ -1,6 +1,7 @@
 """A limit that only the run's schedule kept is not tested. Times are in ms."""
 
 import pytest
+from msgspec.structs import replace
 
 from harness.report.run_summary import summarize
 from tests.support.health_runs import HealthRun, primaries, table
@@ -29,8 +30,19 @@ def assert_unreached(run, check, remedy):
         the_database_ends_it=([("kill", 1000, 4000, N1)], (1000, 3000), None),
         a_brief_error_is_no_recovery=([("kill", 1000, 4000, N1)], (1000, 1200), "pass --hold 15s"),
         the_outage_begins_late=([("kill", 1000, 13000, N1)], (8000, 13100), "pass --hold 22s"),
-        no_outage_in_a_short_fault=([("kill", 1000, 10900)], None, "pass --hold 15s"),
-        no_outage_in_a_long_fault=([("kill", 1000, 11100)], None, None),
+        no_outage_in_a_short_fault=([("pause", 1000, 10900, N1)], None, "pass --hold 15s"),
+        no_outage_in_a_long_fault=([("partition", 1000, 11100, ISOLATED)], None, None),
+        the_long_fault_hits_a_replica=([("kill", 1000, 11100)], None, "aim the fault"),
+        only_one_kind_is_long=(
+            [("partition", 1000, 11100, ISOLATED), ("kill", 12000, 13000)],
+            None,
+            "pass --hold 15s",
+        ),
+        nothing_survives_the_fault=(
+            [("power-all", 1000, 4000, {"nodes": ["n1", "n2", "n3"]})],
+            (1000, 4100),
+            "choose a database and a fault that allow a failover",
+        ),
         a_harmless_long_fault_tests_no_outage=(
             [("kill", 1000, 4000, N1), ("kill", 5000, 19000)],
             (1000, 4100),
@@ -41,7 +53,9 @@ def assert_unreached(run, check, remedy):
     ),
 )
 def test_downtime(faults, outage, remedy):
-    run = HealthRun(faults=faults, max_unavailable_s=10, time_limit_s=40)
+    options = {"events": [primaries()], "asked": {"failover_timeout_ms": 1000}}
+    run = HealthRun(faults=faults, max_unavailable_s=10, time_limit_s=40, **options)
+    run.record = replace(run.record, nodes=["n1", "n2", "n3"])
     for at in range(100, 20_000, 100):
         run.write(at, error=REFUSED if outage and outage[0] <= at < outage[1] else None)
     assert_unreached(run, "availability", remedy)
@@ -113,6 +127,15 @@ FAILOVER = [(11_000, "n2")]
                 "changes": FAILOVER,
             },
             "pass --interval 10s",
+        ),
+        a_harmless_restart_does_not_test_the_partition=(
+            {
+                "faults": [("kill", 6000, 6500, N1), ("partition", 8000, 12_000, ISOLATED)],
+                "lost": (8000, 11_000),
+                "refused": (6000, 6500),
+                "changes": FAILOVER,
+            },
+            "pass --hold 8s",
         ),
         a_plan_has_no_options=(
             {

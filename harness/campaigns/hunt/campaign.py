@@ -165,7 +165,7 @@ class HuntState(msgspec.Struct, kw_only=True):
         gaps = [self.asked.simulation_gap] if self.asked.unsimulated else []
         return gaps + [
             f"{option} was not tested in {format_count(runs, 'run')}, whose faults were too short "
-            "or too frequent; increase --interval, --rest and --time-limit"
+            "or too frequent; test it with `harness run`, whose default schedule reaches it"
             for option, runs in self.unreached_limits.items()
         ]
 

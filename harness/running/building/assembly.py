@@ -209,9 +209,8 @@ def build(
     if fixed_faults is None:
         named = list(resolved.faults.values())
         full_plan = plan_for_limits(
-            spec,
+            resolved,
             system,
-            named,
             lambda each: generate_plan(each, system, named, workload.depends_on),
         )
     else:

@@ -33,7 +33,12 @@ from harness.nemesis.system import System
 from harness.random_streams import stream
 from harness.running.building.fault_arguments import plan_arguments
 from harness.running.building.survivable_faults import Survival, only_disables
-from harness.running.resolution.resolving import default_durations, follows_limits, named_faults
+from harness.running.resolution.resolving import (
+    Resolved,
+    default_durations,
+    follows_limits,
+    named_faults,
+)
 from harness.spec import ALL, Spec
 
 MAX_DEFAULT_TIME_LIMIT_S: Final = 300.0
@@ -64,19 +69,21 @@ def time_limit_for_limits(fields: Mapping[str, Any]) -> float:
 
 
 def plan_for_limits(
-    spec: Spec, system: System[Any, Any], named: Sequence[Fault], generate: Callable[[Spec], Plan]
+    resolved: Resolved, system: System[Any, Any], generate: Callable[[Spec], Plan]
 ) -> Plan:
     """Return a plan that reaches the spec's limits, as far as its options and length allow.
 
     Args:
         generate: Returns the usual plan for a spec. Raises `UsageError`.
     """
+    spec, named = resolved.spec, list(resolved.faults.values())
     if not follows_limits(asdict(spec)) or spec.requested_failovers:
         return generate(spec)
     usual = generate(_with_configured_hold(spec))
     faults = select_available_faults(spec.nemesis, named, system.target, system.env)
     kinds = [variant_of(each, system.target) for each in faults if each.name in usual.kinds]
-    long = list(_long_faults(spec, system, kinds)) if spec.hold_s is None else []
+    survival = Survival(system, resolved.concern.replicas if resolved.concern else 0)
+    long = list(_long_faults(spec, system, kinds, survival)) if spec.hold_s is None else []
     # A user's time limit may leave no room for all of this. Every requested fault comes first.
     for count in reversed(range(len(long) + 1)):
         with contextlib.suppress(UsageError):
@@ -93,7 +100,7 @@ def _with_configured_hold(spec: Spec) -> Spec:
 
 
 def _long_faults(
-    spec: Spec, system: System[Any, Any], kinds: Sequence[Fault]
+    spec: Spec, system: System[Any, Any], kinds: Sequence[Fault], survival: Survival
 ) -> Iterator[PlannedFault]:
     """Yield one fault of each kind that the database should survive, while there is time."""
     hold_s = LimitDurations.of(spec.max_loss_s, spec.max_unavailable_s).hold_s
@@ -108,7 +115,7 @@ def _long_faults(
     for fault in filter(only_disables, kinds):
         if at_s + hold_s > spec.time_limit_s:
             return
-        if (arguments := _survivable_arguments(fault, spec, system)) is not None:
+        if (arguments := _survivable_arguments(fault, spec, system, survival)) is not None:
             yield PlannedFault(
                 at_s=round(at_s, 3),
                 fault=fault.name,
@@ -120,10 +127,12 @@ def _long_faults(
             at_s += hold_s + RECOVERY_S
 
 
-def _survivable_arguments(fault: Fault, spec: Spec, system: System[Any, Any]) -> Arguments | None:
+def _survivable_arguments(
+    fault: Fault, spec: Spec, system: System[Any, Any], survival: Survival
+) -> Arguments | None:
     """Choose arguments that the database should survive, if possible with a failover."""
     context = DrawContext(rng=stream(spec.seed, f"faults/long/{fault.name}"), together=[fault])
-    survival, chosen = Survival(system), None
+    chosen = None
     for _ in range(MAX_SAMPLES):
         arguments = plan_arguments(fault, spec, context, system)
         failovers = survival.failovers(fault, arguments)

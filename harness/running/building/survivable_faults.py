@@ -21,10 +21,14 @@ from harness.topology import Shard, Topology
 
 
 class Survival:
-    """Assesses a single fault on a healthy database, before its processes have started."""
+    """Assesses a single fault on a healthy database, before its processes have started.
 
-    def __init__(self, system: System[Any, Any]) -> None:
-        self._system = system
+    Args:
+        confirming: The number of replicas for which the harness's own clients wait.
+    """
+
+    def __init__(self, system: System[Any, Any], confirming: int) -> None:
+        self._system, self._confirming = system, confirming
         self._topology: Topology = system.target.topology().with_primary("")
 
     def failovers(self, fault: Fault, arguments: Arguments) -> int | None:
@@ -33,6 +37,10 @@ class Survival:
         if state is None or not self._system.target.tolerates(set(state.out), set(state.blocked)):
             return None
         if any(not set(link).isdisjoint(self._system.env.client_hosts) for link in state.blocked):
+            return None
+        # The fault may take one node from a shard, and a write concern would wait for that node.
+        is_needed = any(len(each.replicas) <= self._confirming for each in self._topology.shards)
+        if self._confirming and is_needed:
             return None
         affected = [each for each in self._topology.shards if not self._keeps_primary(each, state)]
         return len(affected) if all(self._can_fail_over(each, state) for each in affected) else None

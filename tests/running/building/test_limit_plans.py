@@ -63,6 +63,12 @@ def test_settings_do_not_decide_which_faults_are_held(tmp_path):
     assert list(map(subject, long_faults(faults))) == ["primary"]
 
 
+@pytest.mark.parametrize(("concern", "count"), [("wait=1", 1), ("wait=2", 0)])
+def test_no_node_is_kept_from_clients_that_wait_for_it(tmp_path, concern, count):
+    faults = plan(tmp_path, nemesis="kill", max_unavailable_s=10, write_concern=concern)
+    assert len(long_faults(faults)) == count
+
+
 def test_the_hold_of_a_configuration_file_is_a_default_too(tmp_path):
     config = tmp_path / "sentinel.conf"
     config.write_text(

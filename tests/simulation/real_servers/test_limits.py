@@ -45,5 +45,5 @@ def test_the_remedy_for_a_short_schedule_tests_the_limit(tmp_path, options, shor
     for output in (out, err.splitlines()[-1], page.read_text(), junit.read_text()):
         assert "not tested" in output
         assert limit["remedy"] in output
-    code, out, _ = run(tmp_path, f"{options} {limit['remedy'].split(',')[0].removeprefix('pass')}")
+    code, out, _ = run(tmp_path, f"{options} {limit['remedy'].removeprefix('pass')}")
     assert code == 1, out
