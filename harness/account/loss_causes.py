@@ -105,7 +105,7 @@ class _Lineage:
         origins = self._terms_of(write.written)
         roots = {self._tree.line(each)[0] for each in origins}
         readers = self._terms_of(write.missed)[-1:] if write.missed else []
-        if len(roots) != 1 or (write.missed and not readers):
+        if len(roots) != 1:
             return None
         # A read at a stale primary may have lacked the write for another reason than the last read.
         ends = [*(self._survivors if write.is_lost else ()), *readers]
@@ -114,7 +114,8 @@ class _Lineage:
             cause = self._on_line(line, origins, write)
             if cause is None or cause.events:
                 break
-        return cause
+        # Only a known reader shows that nothing explains the missing write.
+        return cause if cause is None or cause.events or readers or not write.missed else None
 
     def _terms_of(self, visit: Visit) -> list[int]:
         """Return the terms that may have executed an operation."""

@@ -64,9 +64,12 @@ def _derive(recorded: Recorded) -> EpochTree[Term] | None:
 def _parents_first(replies: Iterable[ReplicationReply]) -> Iterator[ReplicationReply]:
     """Order the replies of each poll, which can show both a primary and its successor."""
     for _, group in groupby(replies, key=lambda each: each.asked):
-        poll = list(group)
-        ids = {each.history for each in poll if each.is_primary}
-        yield from sorted(poll, key=lambda each: (not each.is_primary, each.parent in ids))
+        left = sorted(group, key=lambda each: not each.is_primary)
+        while left:
+            ids = {each.history for each in left if each.is_primary}
+            first = next((e for e in left if e.is_primary and e.parent not in ids), left[0])
+            left.remove(first)
+            yield first
 
 
 class _Builder:
@@ -131,8 +134,8 @@ class _Builder:
         for index, each in enumerate(self._restarts):
             if each.node not in (new.node, None) or (index, new.node) in self._seen_restarts:
                 continue
-            has_passed = each.is_certain and old.asked < each.stopped < new.asked
-            may_explain = new.previous < each.stopped and each.returned < new.answered
+            has_passed = each.is_certain and old.asked <= each.stopped < new.asked
+            may_explain = new.previous <= each.stopped and each.returned < new.answered
             if has_passed or (may_explain and old.history != new.history):
                 self._seen_restarts.add((index, new.node))
                 self._restarted_at[new.node] = new.answered

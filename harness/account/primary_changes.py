@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from harness.account.epoch_tree import EpochTree
 from harness.account.faults import Faults
 from harness.account.polled_lineage import Term, polled_lineage
-from harness.account.primaries import POLL_SKEW_NS, Primaries
+from harness.account.primaries import POLL_SKEW_NS, Primaries, Role
 from harness.history.fault_timeline import FaultSpan
 from harness.history.recorded import Recorded
 
@@ -79,21 +79,24 @@ class PrimaryChanges:
             Change(each.old, each.new, each.time - POLL_SKEW_NS, each.time)
             for each in self._primaries.failovers
         ]
-        for node, since in self._reported_promotions():
-            near = (c for c in found if c.new == node and abs(c.latest - since) <= POLL_SKEW_NS)
-            if (routed := next(near, None)) is None:
-                found.append(Change(None, node, since - POLL_SKEW_NS, since))
-            else:
-                earliest = min(routed.earliest, since - POLL_SKEW_NS)
-                found[found.index(routed)] = routed._replace(earliest=earliest)
+        for before, report in self._reported_promotions():
+            # A silent node reports its role long after clients were sent to it.
+            earliest, latest = before.since, report.since + POLL_SKEW_NS
+            own = (c for c in found if c.new == report.node and earliest <= c.latest <= latest)
+            seen = Change(None, report.node, report.since - POLL_SKEW_NS, report.since)
+            if (routed := next(own, None)) is None:
+                found.append(seen)
+            elif seen.earliest < routed.earliest:
+                found[found.index(routed)] = routed._replace(earliest=seen.earliest)
         return sorted(found, key=lambda each: each.latest)
 
-    def _reported_promotions(self) -> Iterator[tuple[str, int]]:
+    def _reported_promotions(self) -> Iterator[tuple[Role, Role]]:
+        """Yield a node's last report as a replica, with its first report as a primary."""
         for node in self._primaries.polled_nodes:
             for before, each in pairwise(r for r in self._primaries.roles_of(node) if r.role):
                 is_promoted = (before.role, each.role) == ("replica", "primary")
                 if is_promoted and not self._primaries.is_alias(each):
-                    yield node, each.since
+                    yield before, each
 
     def are_in_different_shards(self, change: Change, other: Change, time: int) -> bool:
         """Return whether two promotions certainly were in different shards.

@@ -53,7 +53,7 @@ def _restarts_by(fault: FaultSpan, recorded: Recorded) -> Iterator[Restart]:
     stopped, returned = int(min(fault.possibly_until, recorded.ended_at)), fault.began
     if fault.happened and not fault.interrupted:
         if fault.facts.has("down"):
-            stopped, returned = fault.injected, fault.healing or fault.began
+            stopped, returned = fault.injected, fault.healing or recorded.ended_at
         elif fault.facts.has("restarts") and fault.facts.has("momentary"):
             stopped = fault.injected
     nodes: list[str | None] = [*sorted(fault.victims)] or [fault.details.get("process")]

@@ -72,9 +72,8 @@ def likely_cause(
         promotions = [
             each
             for each in changes.changes
-            if begin < each.latest and each.new and changes.may_share_data(acked_by, each.new, end)
-            # The harness sees a promotion late, so the new primary may reply before that.
-            if each.latest <= span[1] or (each.new == exposed_by and each.earliest < end)
+            if each.new and changes.may_share_data(acked_by, each.new, end)
+            if is_within(each, (begin, span[1]), exposed_by) and each.earliest < end
         ]
         if any(each.new != acked_by for each in promotions):
             return describe_events(promotions, begin, recorded)
@@ -84,6 +83,16 @@ def likely_cause(
         if tagged:
             return _describe_fault(_most_relevant_fault(tagged, begin, acked_by), begin, end)
     return None
+
+
+def is_within(event: Event, span: tuple[int, int], exposed_by: str | None) -> bool:
+    """Return whether an event certainly falls within a counterexample.
+
+    The harness sees a promotion late, but a reply of the new primary shows that it was in time.
+    """
+    if not isinstance(event, Change):
+        return event.fault.effective and span[0] <= event.time <= span[1]
+    return span[0] <= event.latest and (event.latest <= span[1] or event.new == exposed_by)
 
 
 def describe_events(events: Sequence[Event], since: int, recorded: Recorded) -> Cause:
@@ -100,7 +109,8 @@ def describe_events(events: Sequence[Event], since: int, recorded: Recorded) -> 
         return Cause(f"after {first.fault.label}", first.time)
     promoted = f"{first.new} was promoted" if first.new else "a failover was requested"
     for fault in PrimaryChanges.of(recorded).faults_that_emptied(first, since):
-        if first.new in fault.victims and fault.facts.has("kills") and fault.began < first.time:
+        has_killed = fault.effective and fault.facts.has("kills") and first.new in fault.victims
+        if has_killed and since <= fault.began < first.time:
             return Cause(f"after {fault.label} and {promoted}", first.time)
     return Cause(f"after {promoted}", first.time, promoted=first.new)
 

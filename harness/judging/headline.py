@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from harness.account.faults import Faults
 from harness.account.primary_changes import Change
+from harness.account.restarts import Restart
 from harness.history.exemptions import ANOMALY, LOST_WRITE, Excuse
 from harness.history.fault_table import facts_of
 from harness.history.names import key_label, use_naming
@@ -27,7 +28,7 @@ from harness.history.record import Results, RunRecord, Verdict
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count, join_with_and
 from harness.history.wording import label_faults
-from harness.judging.causes import describe_events, fault_behind_failover, likely_cause
+from harness.judging.causes import describe_events, fault_behind_failover, is_within, likely_cause
 from harness.judging.impact import lost_of_acknowledged
 from harness.judging.limits import limits
 from harness.judging.missing_writes import cause_of
@@ -314,18 +315,25 @@ def _cause_of(violation: Violation, recorded: Recorded) -> _Cause:
             end,
             node,
         )
-        is_timed = violation.rank == "time"
-        if missing.write is not None and missing.cause.events and not is_timed:
-            found = describe_events(missing.cause.events, missing.write.written.sent, recorded)
+        is_timed, span = violation.rank == "time", (violation.start_ns, violation.end_ns)
+        exposed_by = node_of(exposing) if recorded.on_primary(exposing) else None
+        cause, write = missing.cause, missing.write
+        # A mere candidate is named only as something that happened during the counterexample.
+        events = [e for e in cause.events if cause.is_measured or is_within(e, span, exposed_by)]
+        if write is not None and events and not is_timed:
+            if cause.has_second_primary and isinstance(cause.event, Restart):
+                return _Cause(f" after {cause.event.node} returned as a second primary")
+            found = describe_events(events, write.written.sent, recorded)
         else:
+            acked_by = node if write is None else None  # otherwise no promotion explains it
             found = likely_cause(
                 recorded,
                 begin,
                 end,
-                node if missing.write is None else None,  # otherwise no promotion explains it
-                node_of(exposing) if recorded.on_primary(exposing) else None,
+                acked_by,
+                exposed_by,
                 timed=is_timed,
-                span=(violation.start_ns, violation.end_ns),
+                span=span,
                 nodes=violation.nodes,
             )
         successor = node_of(exposing)

@@ -4,6 +4,7 @@ In each run, n1 acknowledges the element 99 at 10 s, and the final read may lack
 """
 
 import random
+import re
 from types import SimpleNamespace
 
 import pytest
@@ -11,7 +12,7 @@ from msgspec.structs import replace
 
 from harness.campaigns.unexpected import unexpected_violations, unjudged_violations
 from harness.checkers.replication.failover_promises import FailoverPromises
-from harness.history.events import LagSeen, NodeRole, Primaries, RolesSeen
+from harness.history.events import NodeRole, Primaries, RolesSeen
 from harness.history.global_invariants import (
     ConfigurationSeen,
     PromotionSeen,
@@ -25,6 +26,7 @@ from harness.topology import Shard, Topology
 from tests.support.exploration import seeds
 from tests.support.history_builders import MS
 from tests.support.judged_runs import ELEMENTS, FINAL_MS, set_run
+from tests.support.polled_nodes import PolledNodes
 
 NODES = ["n1", "n2", "n3"]
 CLUSTER = [NODES, ["n4", "n5"], ["n6", "n7"]]
@@ -38,6 +40,7 @@ class Story:
         self, *, is_lost=True, shards=(NODES,), simulated=True, settings=None, writer="n1", **spec
     ):
         self.run = set_run(ELEMENTS if is_lost else [*ELEMENTS, 99], **spec)
+        self.final_reply = self.run._operations[-1]
         self.run.operation(10_000, "add", [0, 99], served_by=writer)
         record = self.run.record
         found = [Shard(name=f"s{n}", slots=(), nodes=s, primary=s[0]) for n, s in enumerate(shards)]
@@ -58,10 +61,12 @@ class Story:
         if "n5" in self.run.record.nodes:
             self.roles.append(NodeRole(since=0, node="n5", role="replica", history="b"))
         self.observed = {} if simulated else None
+        self.script, self.inherited = [], None
 
     def promote(self, at, how=None, *, old="n1", new="n2", demoted_after=100, shard="s0"):
         if how is not None:
             self.run.fault("server-failover", at, at + 50, how=how, old=old, new=new)
+        self.script.append((at, old, new, demoted_after))
         self.routes.append(((at + 20) * MS, shard, new))
         self.roles += [
             NodeRole(since=(at + 20) * MS, node=new, role="primary", history=new),
@@ -69,17 +74,10 @@ class Story:
         ]
         return self
 
-    def in_sync(self, node, at):
-        self.run.event(at, LagSeen(times=[at * MS, (at + 250) * MS], behind={node: [0, 7]}))
+    def polled(self, *inherited):
+        """Let the nodes report ids and offsets. Each promotion has the writes until a time."""
+        self.inherited = list(inherited)
         return self
-
-    def had_all(self, until, promoted_at, followed="n1"):
-        """n2's offset at its promotion shows that it had every write of a primary until a time."""
-        state = ReplicaState(node="n2", role="replica", history="a", offset=9, priority=100)
-        seen = PromotionSeen(time=promoted_at * MS, promoted=state, others=[])
-        return self.observe(
-            promotions=[replace(seen, followed=followed, complete_until=until * MS)]
-        )
 
     def backing_off(self):
         binaries = SimulatedBinaries(
@@ -107,6 +105,15 @@ class Story:
     def check(self):
         self.run.event(FINAL_MS - 1, Primaries(changes=self.routes))
         self.run.event(FINAL_MS - 1, RolesSeen(changes=self.roles))
+        if self.inherited is not None:
+            polls = PolledNodes(NODES)
+            for (at, old, new, demoted_after), fork in zip(
+                self.script, self.inherited, strict=True
+            ):
+                polls.promote(at, new, following=old, fork=fork)
+                polls.follow(at + demoted_after, old, new)
+            self.run.event(FINAL_MS - 1, polls.event())
+            self.final_reply.node = self.routes[-1][2]
         if self.observed is not None:
             self.run.event(FINAL_MS - 1, ReplicationObserved(**self.observed))
         results, recorded = self.run.judge(), self.run.recorded
@@ -150,34 +157,37 @@ LOSSES = {
         REPORTED,
     ),
     "at a stale primary": (lambda: Story().promote(5_000, demoted_after=6_000), EXCUSED),
-    "the replica had the write": (lambda: Story().in_sync("n2", 10_500).promote(15_000), REPORTED),
-    "it was in sync before": (lambda: Story().in_sync("n2", 9_500).promote(15_000), EXCUSED),
-    "another replica had it": (lambda: Story().in_sync("n3", 10_500).promote(15_000), EXCUSED),
-    "its offset covers the write": (
-        lambda: Story().had_all(10_100, 15_050).promote(15_000),
-        REPORTED,
-    ),
-    "its offset ends before": (lambda: Story().had_all(9_990, 15_050).promote(15_000), EXCUSED),
-    "its offset is of a later promotion": (
+    "the replica had the write": (lambda: Story().promote(15_000).polled(10_250), REPORTED),
+    "its offset may cover the write": (lambda: Story().promote(15_000).polled(10_249), EXCUSED),
+    "its offset ends before": (lambda: Story().promote(15_000).polled(9_000), EXCUSED),
+    "a later promotion has an offset that covers it": (
         lambda: (
             Story()
-            .had_all(10_900, 11_050)
             .promote(10_100, "SENTINEL FAILOVER")
-            .promote(10_500, "FAILOVER", old="n2", new="n1")
-            .promote(11_000, "FAILOVER")
+            .promote(10_600, "FAILOVER", old="n2", new="n1")
+            .polled(9_000, 10_600)
         ),
         EXCUSED,
     ),
-    "its offset is of another primary": (
-        lambda: Story().had_all(10_100, 15_050, "n3").promote(15_000),
-        EXCUSED,
-    ),
     "the replica then restarted": (
-        lambda: restart(Story().in_sync("n2", 10_500), 12_000, "n2").promote(15_000),
+        lambda: restart(Story(), 12_000, "n2").promote(15_000).polled(None),
         EXCUSED,
     ),
     "slots then moved": (
-        lambda: Story().in_sync("n2", 10_500).fault("move-slots", 12_000, 12_100).promote(15_000),
+        lambda: Story().fault("move-slots", 12_000, 12_100).promote(15_000).polled(15_000),
+        EXCUSED,
+    ),
+    "slots had moved before": (
+        lambda: Story().fault("move-slots", 2_000, 2_100).promote(15_000).polled(15_000),
+        REPORTED,
+    ),
+    "that migration went on": (
+        lambda: (
+            Story()
+            .fault("move-slots", 2_000, 2_100, effect={"goes_on": True})
+            .promote(15_000)
+            .polled(15_000)
+        ),
         EXCUSED,
     ),
     "another shard's election after slots moved": (
@@ -186,7 +196,7 @@ LOSSES = {
             .fault("move-slots", 10_200, 10_300)
             .promote(10_400, old="n4", new="n5", shard="s1")
         ),
-        EXCUSED,
+        NOT_JUDGED,
     ),
     "in another shard": (
         lambda: Story(shards=CLUSTER).promote(11_000, "X", old="n4", new="n5"),
@@ -267,7 +277,13 @@ LOSSES = {
         NOT_JUDGED,
     ),
     "a later harmless failover": (
-        lambda: planned(at=10_010).in_sync("n3", 15_000).promote(20_000, old="n2", new="n3"),
+        lambda: planned(at=10_010).promote(20_000, old="n2", new="n3").polled(9_900, 20_000),
+        REPORTED,
+    ),
+    "the old primary had returned": (
+        lambda: (
+            Story().promote(5_000).promote(7_000, old="n2", new="n1").promote(10_010, "FAILOVER")
+        ),
         REPORTED,
     ),
 }
@@ -277,6 +293,16 @@ LOSSES = {
 def test_a_loss_is_excused_only_by_its_own_cause(name):
     story, expected = LOSSES[name]
     assert story().outcome() == expected
+
+
+@pytest.mark.parametrize("name", LOSSES)
+def test_only_an_allowed_loss_is_called_expected(name):
+    story, outcome = LOSSES[name]
+    results = story().check().results
+    designs = {REPORTED: "bug", EXCUSED: "allowed", NOT_JUDGED: "undecided"}
+    assert results.cause.design == designs[outcome]
+    if outcome != EXCUSED:
+        assert not [each for each in results.warnings if re.search("is expected|--max-loss", each)]
 
 
 @pytest.mark.parametrize("seed", seeds(2, 30))
@@ -309,37 +335,32 @@ def test_a_planned_failover_excuses_a_stale_read_only_at_the_old_primary(
     assert story.outcome() == expected
 
 
-@pytest.mark.parametrize(
-    ("fault", "options", "delay_ms"),
-    [
-        (None, {}, 1_000),
-        ("pause", {}, 1_500),
-        ("pause", {"shards": CLUSTER}, 2_000),
-        ("pause", {"settings": {"cluster-node-timeout": "500"}}, 2_000),
-        ("kill", {"shards": CLUSTER}, 1_000),
-        ("kill", {"shards": CLUSTER, "simulated": False}, 2_000),
-        ("power", {"shards": CLUSTER}, 2_000),
-    ],
-)
-@pytest.mark.parametrize(("margin_ms", "expected"), [(50, EXCUSED), (-50, REPORTED)])
-def test_a_silent_node_delays_the_poll_that_shows_a_promotion(
-    fault, options, delay_ms, margin_ms, expected
-):
-    story = Story(**options).promote(13_000)
-    read_at = 13_020 - delay_ms + margin_ms
-    story.run.operation(read_at, "read", [0, None], [0, ELEMENTS], served_by="n2")
-    if fault:
-        story.fault(fault, 10_400, 14_000, node="n3")
-        story.roles.insert(3, NodeRole(since=10_500 * MS, node="n3", role=None))
+@pytest.mark.parametrize(("clients", "expected"), [("following", REPORTED), ("stubborn", EXCUSED)])
+def test_only_sticky_clients_read_at_a_primary_that_failover_has_demoted(clients, expected):
+    story = Story(is_lost=False, writer="n2", clients=clients).promote(9_990, "FAILOVER")
+    story.run.operation(10_020, "read", [0, None], [0, ELEMENTS], served_by="n1")
     assert story.outcome() == expected
 
 
-def test_an_expected_loss_names_its_failover():
-    warnings = Story().promote(11_000).check().results.warnings
-    assert any("the automatic failover from n1 to n2 at 11.1" in each for each in warnings)
-    assert any(
-        "not expected: the CLUSTER FAILOVER" in w for w in planned().check().results.warnings
-    )
+@pytest.mark.parametrize(
+    ("story", "text"),
+    [
+        (
+            lambda: Story().promote(11_000).polled(9_000),
+            "the failover from n1 to n2 at 11.250 s discarded the lost write",
+        ),
+        (
+            lambda: Story().promote(11_000),
+            "the only candidate for the cause of the loss is the failover from n1 to n2",
+        ),
+        (LOSSES["a later lossy failover"][0], "the design allows only some of them"),
+        (LOSSES["the replica had the write"][0], "no failover or restart explains this data loss"),
+        (planned, "not expected: the CLUSTER FAILOVER"),
+    ],
+)
+def test_only_a_measured_cause_is_stated_as_a_fact(story, text):
+    warnings = story().check().results.warnings
+    assert any(text in each for each in warnings), warnings
 
 
 def isolated(began, timeout="2000", shards=CLUSTER, **cut):

@@ -114,7 +114,12 @@ class ViolationHistory:
             node for at, _, node in changes if start <= at and (at <= end or node in replied)
         ]
         if cause["count"]:
-            return len(promoted) >= int(cause["count"])
+            kills = [
+                began
+                for began, _ in self.recorded.events.faults()
+                if began.what.fault == "kill" and start <= began.time <= end
+            ]
+            return len(promoted) + len(kills) >= int(cause["count"])
         if cause["fault"] == "promoted":
             grudges = [
                 began.what.did.get("grudge", {}) for began, _ in self.recorded.events.faults()

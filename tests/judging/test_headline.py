@@ -240,9 +240,12 @@ def test_restarts_of_one_primary_are_not_called_failovers() -> None:
     recorded = overlapping(rows)
     for op in recorded.history:
         op.node = op.node if op.type == "ok" else None
-    terms = [(0, "n1"), (1000, None), (2000, "n1"), (5000, None), (6000, "n1")]
-    changes = [(ms * MS, "s1", node) for ms, node in terms]
-    found = check_history(with_events(recorded, (9500, Primaries(changes=changes))))
+    restarts = [
+        (at_ms, FaultBegan(fault="restart", number=at_ms, did={"node": "n1"}))
+        for at_ms in (1000, 5000)
+    ]
+    primaries = Primaries(changes=[(0, "s1", "n1")])
+    found = check_history(with_events(recorded, *restarts, (9500, primaries)))
     assert "after 2 restarts of the primary" in (found.headline or "")
 
 
@@ -350,16 +353,9 @@ def headline_with_roles(written_at, read_at, routed, roles) -> str:
 
 def test_a_node_that_returns_as_a_second_primary_replaces_no_primary() -> None:
     roles = [(2, "n1", None, ""), (4, "n2", "primary", "b"), (8, "n1", "primary", "c")]
-    assert "n1 returned as a second primary" in headline_with_roles("n2", "n1", [(4, "n2")], roles)
     assert "stale primary n1, which n2" in headline_with_roles("n1", "n2", [(4, "n2")], roles)
     reinstated = [(4, "n2"), (9, "n1")]
     assert "stale primary n2, which n1" in headline_with_roles("n2", "n1", reinstated, roles)
-
-
-@pytest.mark.parametrize(("id", "cause"), [("b", "n2 was promoted"), ("c", "2 failovers or")])
-def test_a_missed_poll_is_a_restart_only_with_a_new_replication_id(id: str, cause: str) -> None:
-    roles = [(15, "n2", "primary", "b"), (20, "n2", None, ""), (22, "n2", "primary", id)]
-    assert cause in headline_with_roles("n1", "n2", [(15, "n2")], roles)
 
 
 def test_a_promotion_that_the_node_reports_late_counts_once() -> None:

@@ -59,7 +59,8 @@ def partition(began, healed):
         ([kill("n3")], {"primaries": TO_N2}, False),
         ([partition(8000, 16_000), kill("n2")], {"primaries": TO_N2}, False),
         ([partition(8000, 10_500), kill("n2")], {"primaries": TO_N2}, False),
-        ([partition(8000, 16_000), kill("n1")], {"primaries": BACK_TO_N1}, False),
+        # Without replication ids, the restart remains a candidate beside the failover.
+        ([partition(8000, 16_000), kill("n1")], {"primaries": BACK_TO_N1}, True),
         ([kill("n1")], {"primaries": BACK_TO_N1}, True),
         ([kill("n3")], {"record": {**VOLATILE, "found": SHARDS}}, False),
         ([partition(8000, 9500), kill("n2")], {"primaries": TO_N2}, True),

@@ -3,6 +3,7 @@
 import pytest
 
 from harness.history.events import FaultBegan, FaultEnded, NodeRole, Primaries, RolesSeen
+from harness.judging.missing_writes import cause_of
 from harness.judging.restarts import restart_explains
 from harness.judging.violations import violations
 from tests.support.histories.summaries import check_history, primary_history
@@ -20,7 +21,9 @@ def is_explained(fault, *events, read_at="n1", promoted_ms=None):
         rows, (15, began), (20, ended), *events, (40, Primaries(changes=changes))
     )
     recorded.final_index = recorded.pairs[-1].invoke.index
-    return restart_explains(violations(check_history(recorded), recorded)[0], recorded)
+    return restart_explains(
+        cause_of(violations(check_history(recorded), recorded)[0], recorded), recorded
+    )
 
 
 def test_a_write_to_a_replaced_primary_is_lost_whatever_it_had_saved():

@@ -32,7 +32,7 @@ from harness.history.record import (
     ViolationRecord,
 )
 from harness.history.recorded import Recorded
-from harness.history.results import ApplicationResult
+from harness.history.results import ApplicationResult, CauseRecord, Design
 from harness.judging.expected_loss import expected_loss_warnings
 from harness.judging.judge import judge
 from harness.registry import names
@@ -123,6 +123,7 @@ def results_of(valid, *failovers: FailoverRecord, reasons=(), check: str = "set"
         claims={check: Verdict(valid=valid, why="", reasons=reasons)},
         tested=tested,
         violations=[lost] if valid is False else [],
+        cause=CauseRecord(design=Design.ALLOWED, by_failover=True) if failovers else None,
     )
 
 

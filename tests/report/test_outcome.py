@@ -15,7 +15,14 @@ from harness.history import NEMESIS, History, Op
 from harness.history.record import Results, RunRecord
 from harness.history.recorded import Recorded
 from harness.history.requirements import AppliedRule, Requirements
-from harness.history.results import FailoverRecord, NodeCoverage, Scope, Verdict
+from harness.history.results import (
+    CauseRecord,
+    Design,
+    FailoverRecord,
+    NodeCoverage,
+    Scope,
+    Verdict,
+)
 from harness.judging.expected_loss import expected_loss_warnings
 from harness.judging.headline import with_headlines
 from harness.models.register import Register
@@ -59,6 +66,7 @@ def lost_write_results(*, judged: bool = True, **fields: Any) -> Results:
         "coverage": Verdict(valid=True, why="enough"),
     }
     results = Results(valid=not judged, why="lost", expect="valid", claims=claims, tested=TESTED)
+    results.cause = CauseRecord(design=Design.ALLOWED, by_failover=True)
     return with_headlines(replace(results, **fields), Recorded(LOST_WRITE))
 
 

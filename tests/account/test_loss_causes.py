@@ -1,0 +1,161 @@
+"""The polled ids and offsets identify the event that lost a write. Times are in ms."""
+
+import pytest
+
+from harness.account.loss_causes import MissingWrite, Visit, cause_of_loss
+from harness.history.events import Primaries
+from tests.support.health_runs import table
+from tests.support.history_builders import MS
+from tests.support.judged_runs import FINAL_MS, set_run
+from tests.support.polled_nodes import PolledNodes
+
+
+def nodes():
+    return PolledNodes(["n1", "n2", "n3"])
+
+
+def visit(node, at):
+    return Visit(node, at * MS, (at + 1) * MS)
+
+
+def cause(polls, *, writer="n1", last="n1", kills=(), held=None, gone_by=29_000):
+    """Return the cause of a write at 10.1 s, as the node and second of each event."""
+    run = set_run()
+    for node, began, healed in kills:
+        run.fault("kill", began, healed, node=node)
+    run.event(FINAL_MS - 1, Primaries(changes=[(0, "s1", "n1"), (28_000 * MS, "s1", last)]))
+    run.event(FINAL_MS - 1, polls.event())
+    run.judge()
+    written = visit(writer, 10_100)
+    write = MissingWrite(written, visit(*held) if held else written, gone_by * MS)
+    found = cause_of_loss(write, run.recorded)
+    names = [
+        f"{'promotion ' + e.new if hasattr(e, 'new') else 'restart ' + e.node} {e.time // 10**9}"
+        for e in found.events
+    ]
+    return names if found.is_measured else None
+
+
+def two_failovers(first, second):
+    polls = nodes().promote(12_000, "n2", following="n1", fork=first).follow(12_100, "n1", "n2")
+    return polls.promote(15_000, "n3", following="n2", fork=second).follow(15_100, "n2", "n3")
+
+
+def two_restarts():
+    return nodes().new_id(12_100, "n1").new_id(15_100, "n1")
+
+
+TWO_KILLS = [("n1", 12_000, 12_100), ("n1", 15_000, 15_100)]
+TO_N2 = {"following": "n1", "fork": 4_000}
+
+
+@pytest.mark.parametrize(
+    ("polls", "options", "expected"),
+    **table(
+        nothing_happened=(nodes(), {}, []),
+        the_first_fork_lacks_it=(two_failovers(9_000, 15_000), {"last": "n3"}, ["promotion n2 12"]),
+        both_forks_have_it=(two_failovers(12_000, 15_000), {"last": "n3"}, []),
+        a_replica_adopted_the_id_before_it_caught_up=(
+            two_failovers(12_000, 9_000),
+            {"last": "n3"},
+            ["promotion n3 15"],
+        ),
+        either_fork_may_lack_it=(
+            two_failovers(10_150, 10_050),
+            {"last": "n3"},
+            ["promotion n2 12", "promotion n3 15"],
+        ),
+        the_writers_own_promotion_is_no_cause=(
+            nodes()
+            .promote(5_000, "n2", **TO_N2)
+            .promote(12_000, "n3", following="n2", fork=9_000)
+            .follow(13_000, "n2", "n3"),
+            {"writer": "n2", "last": "n3"},
+            ["promotion n3 12"],
+        ),
+        a_stale_primary_accepted_it=(
+            nodes().promote(5_000, "n2", **TO_N2).follow(13_000, "n1", "n2"),
+            {"last": "n2"},
+            ["promotion n2 5"],
+        ),
+        the_failover_was_abandoned=(
+            nodes().promote(5_000, "n2", **TO_N2).follow(13_000, "n2", "n1"),
+            {"writer": "n2"},
+            ["promotion n2 5"],
+        ),
+        a_sibling_displaced_the_writer=(
+            nodes()
+            .promote(5_000, "n2", **TO_N2)
+            .promote(12_000, "n3", **TO_N2)
+            .follow(13_000, "n2", "n3"),
+            {"writer": "n2", "last": "n3"},
+            ["promotion n3 12"],
+        ),
+        a_replaced_primary_restarted_and_accepted_it=(
+            nodes().silence(4_000, "n1").promote(5_000, "n2", **TO_N2).new_id(8_000, "n1"),
+            {"last": "n2", "kills": [("n1", 4_000, 8_000)]},
+            ["promotion n2 5"],
+        ),
+        a_new_backlog_is_no_restart=(nodes().new_id(12_000, "n1"), {}, []),
+        a_new_backlog_follows_the_restart=(
+            nodes().new_id(9_800, "n1").new_id(10_300, "n1"),
+            {"kills": [("n1", 9_700, 9_800)]},
+            [],
+        ),
+        the_write_followed_the_restart_within_one_poll=(
+            nodes().new_id(10_050, "n1"),
+            {"kills": [("n1", 10_010, 10_050)]},
+            [],
+        ),
+        consecutive_restarts=(
+            two_restarts(),
+            {"kills": TWO_KILLS},
+            ["restart n1 12", "restart n1 15"],
+        ),
+        a_read_lacks_it_between_them=(
+            two_restarts(),
+            {"kills": TWO_KILLS, "gone_by": 13_000},
+            ["restart n1 12"],
+        ),
+        a_read_has_it_between_them=(
+            two_restarts(),
+            {"kills": TWO_KILLS, "held": ("n1", 13_000)},
+            ["restart n1 15"],
+        ),
+        the_first_snapshot_has_it=(
+            nodes().new_id(12_100, "n1", snapshot=11_000).new_id(15_100, "n1"),
+            {"kills": TWO_KILLS},
+            ["restart n1 15"],
+        ),
+        a_replica_copied_all_that_the_restarted_primary_had=(
+            nodes().new_id(12_100, "n1").promote(15_000, "n2", following="n1", fork=1),
+            {"kills": TWO_KILLS[:1], "last": "n2"},
+            ["restart n1 12"],
+        ),
+        polling_ended_before_the_restart=(
+            nodes().silence(12_000, "n1"),
+            {"kills": [("n1", 12_000, 28_000)]},
+            ["restart n1 12"],
+        ),
+        one_poll_shows_a_parent_and_its_successor=(
+            nodes()
+            .promote(12_010, "n3", following="n1", fork=12_000)
+            .promote(12_100, "n2", following="n3", fork=9_000),
+            {"last": "n2"},
+            ["promotion n2 12"],
+        ),
+        a_replica_restarted_and_was_promoted_between_two_polls=(
+            nodes().silence(11_000, "n2").new_id(12_100, "n2", snapshot=9_000),
+            {"kills": [("n2", 11_000, 12_010)], "last": "n2"},
+            ["promotion n2 12"],
+        ),
+        no_poll_saw_the_writer_as_a_primary=(nodes(), {"writer": "n2"}, None),
+        the_successor_followed_an_unseen_primary=(
+            nodes().promote(12_000, "n2", following="n1", fork=None),
+            {"last": "n2"},
+            None,
+        ),
+    ),
+)
+def test_the_first_term_without_a_write_is_its_cause(polls, options, expected):
+    assert cause(polls, **options) == expected
