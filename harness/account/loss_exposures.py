@@ -65,13 +65,14 @@ def _restarted_at(fault: FaultSpan) -> int:
 def _of_failover(failover: Failover, recorded: Recorded) -> Exposure | None:
     """Return None for the replacement of a stopped primary, whose restart has the exposure."""
     old, time = failover.old, failover.time
-    active = Faults.of(recorded).effective()
-    active = active.possibly_active(time - PROMOTION_DETECTION_DELAY_NS, time)
-    for fault in active:
-        if (old, failover.new) in fault.blocked_links:
-            if active.where(lambda each: each.facts.moves_primary):
-                return Exposure(old, fault.injected, time, "interval")
-            return Exposure(old, fault.injected, fault.healing or recorded.ended_at, "hold")
-    if active.on(old).tagged("kills"):
-        return None
-    return Exposure(old, _accepting_since(old, time - 1, recorded), time, "rest")
+    faults, since = Faults.of(recorded).effective(), _accepting_since(old, time - 1, recorded)
+    active = faults.possibly_active(time - PROMOTION_DETECTION_DELAY_NS, time)
+    is_forced = bool(active.where(lambda each: each.facts.moves_primary))
+    is_killed = bool(active.on(old).tagged("kills"))
+    # An election that a partition began can end after the partition.
+    suspects = active if is_forced or is_killed else faults.possibly_active(since, time)
+    if cuts := [each for each in suspects if (old, failover.new) in each.blocked_links]:
+        if is_forced:
+            return Exposure(old, cuts[-1].injected, time, "interval")
+        return Exposure(old, cuts[-1].injected, cuts[-1].healing or recorded.ended_at, "hold")
+    return None if is_killed else Exposure(old, since, time, "rest")

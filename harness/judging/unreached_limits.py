@@ -160,7 +160,7 @@ def _of_loss(
         if lost is None or not _database_limited(each, lost, workload, recorded)
     ]
     # A loss that the schedule cut short outweighs the harmless events of the same run.
-    cut_short = [each for each in unlimited if any(_is_exposed(pair, each) for pair in lost or ())]
+    cut_short = [each for each in unlimited if _lost_in(each, lost or (), recorded)]
     if not cut_short and (not exposures or len(unlimited) < len(exposures)):
         return None
     option = max(cut_short or unlimited, key=lambda each: each.until - each.since).set_by
@@ -173,9 +173,14 @@ def _of_loss(
     )
 
 
-def _is_exposed(write: Pair, exposure: Exposure) -> bool:
-    done = write.outcome
-    return done.node == exposure.node and exposure.since <= done.time <= exposure.until
+def _lost_in(exposure: Exposure, lost: Sequence[Pair], recorded: Recorded) -> list[Pair]:
+    """Return the exposed writes that were lost. After a partition, that goes on until demotion."""
+    until = exposure.until
+    if exposure.set_by != "rest":
+        demotions = Primaries.of(recorded).reported(exposure.node, "replica")
+        until = next((since for since, _ in demotions if since > until), recorded.ended_at)
+    own = (each for each in lost if each.outcome.node == exposure.node)
+    return [each for each in own if exposure.since <= each.outcome.time <= until]
 
 
 def _database_limited(
@@ -185,16 +190,14 @@ def _database_limited(
     node, since, until = exposure.node, exposure.since, exposure.until
     # A request that was in flight at either end proves nothing.
     during = recorded.table.between("began", since + RESOLUTION_NS).between("ended", high=until)
-    writes = during.where(
-        lambda p: p.type == "ok" and p.outcome.node == node and p.invoke.f not in workload.reads
-    )
-    lost_indices = {each.invoke.index for each in lost}
-    if any(index not in lost_indices for index in writes.column("call")):
-        return True
-    if not writes:  # an idle client shows nothing, but refusals and unconfirmed writes do
-        return bool(during.where(lambda p: p.type != "ok" and p.invoke.f not in workload.reads))
-    window = LossWindows.of(recorded).measure(list(writes), None)
-    end = min(writes.column("ended")) + window.seconds * 1e9
+    writes = during.where(lambda p: p.invoke.f not in workload.reads)
+    if not (own := _lost_in(exposure, lost, recorded)):
+        return bool(writes)  # an idle client shows nothing
+    if exposure.set_by == "rest":
+        acknowledged = writes.where(lambda p: p.type == "ok" and p.outcome.node == node)
+        return not set(acknowledged.column("call")) <= {each.invoke.index for each in own}
+    window = LossWindows.of(recorded).measure(own, None)
+    end = min(each.outcome.time for each in own) + window.seconds * 1e9
     return window.is_complete and end < until - POLL_DELAY_NS
 
 

@@ -137,6 +137,14 @@ FAILOVER = [(11_000, "n2")]
             },
             "pass --hold 8s",
         ),
+        the_election_outlasts_the_partition=(
+            {
+                "faults": [("partition", 8000, 9500, ISOLATED)],
+                "lost": (10_000, 11_000),
+                "changes": FAILOVER,
+            },
+            "pass --hold 8s",
+        ),
         a_plan_has_no_options=(
             {
                 "faults": [("kill", 3000, 4000, N1)],
