@@ -60,7 +60,8 @@ class PrimaryChanges:
         self._primaries = Primaries.of(recorded)
         tree = polled_lineage(recorded)
         observed = dict(enumerate(self._without_ids())) if tree is None else _of_terms(tree)
-        requested = [*map(_requested, self._faults.where(lambda each: each.facts.moves_primary))]
+        requests = self._faults.where(lambda each: each.facts.moves_primary or each.promoted)
+        requested = [*map(_requested, requests)]
         unmatched = list(requested)
         for number, seen in observed.items():
             if (request := next((r for r in unmatched if _is(r, seen)), None)) is not None:

@@ -1214,7 +1214,7 @@ NAMES: Final = {
     "harness.inputs.utf8:decoded": "harness.inputs.files:decode_utf8",
     "harness.interpreter:Lane": "harness.running.execution.interpreter:WorkerGroup",
     "harness.judge:judge": "harness.judging.judge:judge",
-    "harness.judging.causes:cause": "harness.judging.causes:likely_cause",
+    "harness.judging.causes:cause": "harness.compat.causes:likely_cause",
     "harness.judging.causes:was_ended": "harness.checkers.stale_or_lost:was_stopped",
     "harness.judging.extent:extent": "harness.judging.impact:summarize_impact",
     "harness.judging.gate:Known": "harness.judging.baseline:KnownFailure",

@@ -30,7 +30,7 @@ RENAMED_PARAMETERS: Final = {
     "harness.environments.docker.engine:remote_engine_error": {"why": "reason"},
     "harness.formats.completions:match_completion": {"asked": "invoked"},
     "harness.inputs.deployment_options:environment_of": {"given": "asked"},
-    "harness.judging.causes:likely_cause": {"by": "exposed_by", "node": "acked_by"},
+    "harness.compat.causes:likely_cause": {"by": "exposed_by", "node": "acked_by"},
     "harness.models.semaphore:never_negative": {"first": "balance", "given": "deposits", "taken": "withdrawals"},
     "harness.points:subscribe_to_marks": {"tell": "listener"},
     "harness.redis.application.checking.search:connected_key_components": {"doubtful": "suspects"},

@@ -9,22 +9,19 @@ from typing import Final
 from msgspec.structs import replace
 
 from harness.account.primary_changes import Change
-from harness.checkers.replication.failover_promises import PAUSING_COMMANDS
 from harness.history.record import Results, RunRecord
 from harness.history.recorded import Recorded
 from harness.history.remedies import LOSS_LIMIT, Purpose
 from harness.history.results import CauseRecord, Design, ViolationRecord
-from harness.history.sentences import join_with_and
-from harness.judging.attribution import Attribution, attribute
+from harness.judging.attribution import attribute
 from harness.judging.violations import violations
 from harness.violations import type_of
 
-MAX_CANDIDATES: Final = 3  # in a sentence
 _STALE_READS: Final = frozenset({"stale-read", "element-stale-read", "counter-stale-read"})
 
 
 def with_cause(results: Results, record: RunRecord, recorded: Recorded) -> Results:
-    """Return the results with the cause of their lost writes, and a warning that names it."""
+    """Return the results with the cause of their lost writes, and a warning if that is a bug."""
     found = violations(results, recorded) if results.valid is False else []
     if not found or (found[0].rank != "lost" and found[0].id not in _STALE_READS):
         return results
@@ -47,40 +44,15 @@ def with_cause(results: Results, record: RunRecord, recorded: Recorded) -> Resul
         by_failover=bool(is_failover) and all(is_failover),
     )
     warnings = list(results.warnings)
-    if worst.rank == "lost" and not recorded.fenced and record.spec.bug is None:
-        warnings += filter(None, [_describe_cause(chosen, record_of_cause)])
+    is_bug = chosen.design is Design.BUG and worst.rank == "lost"
+    if is_bug and not recorded.fenced and record.spec.bug is None:
+        subject = "this data loss" if worst is found[0] else "another data loss of this run"
+        if len(chosen.broken_promises) == len(record_of_cause.events) == 1:
+            promise = f"{chosen.broken_promises[0]} must lose no acknowledged write"
+            warnings.append(f"{subject} is not expected: {promise}")
+        elif cause.is_measured and not cause.events:
+            warnings.append(f"{subject} is not expected: no failover or restart explains it")
     return replace(results, cause=record_of_cause, warnings=warnings)
-
-
-def _describe_cause(chosen: Attribution, record: CauseRecord) -> str:
-    """Return which event discarded a write, or which may have; "" if there is nothing to say."""
-    event, write = chosen.cause.event, chosen.found.write
-    if chosen.design is Design.BUG and len(chosen.broken_promises) == len(record.events) == 1:
-        return f"this data loss is not expected: {record.events[0]} must lose no acknowledged write"
-    if write is None or not record.events:
-        is_unexplained = write is not None and chosen.cause.is_measured
-        return "no failover or restart explains this data loss" if is_unexplained else ""
-    if event is None:
-        if not record.events[1:]:
-            return f"the only candidate for the cause of the loss is {record.events[0]}"
-        candidates = join_with_and(record.events, MAX_CANDIDATES)
-        text = f"the candidates for the cause of the loss are {candidates}"
-        is_undecided = chosen.design is Design.UNDECIDED
-        return f"{text}; the design allows only some of them to lose it" if is_undecided else text
-    if chosen.cause.has_second_primary:
-        reason = "a replaced primary restarted as a second primary"
-    elif not isinstance(event, Change):
-        reason = f"the files of {event.node} lacked it"
-    elif event.new == write.written.node and event.earliest <= write.written.answered:
-        reason = f"that failover was abandoned after {event.new} had accepted the write"
-    elif write.written.sent > event.latest:
-        writer = write.written.node
-        reason = f"{writer} accepted it before learning that another node was the primary"
-    elif event.command in PAUSING_COMMANDS and chosen.design is Design.ALLOWED:
-        reason = "a fault or a setting interfered with the pause of writes"
-    else:
-        reason = f"{event.new} was promoted without it"
-    return f"{event} discarded the lost write, because {reason}"
 
 
 def expected_loss_warnings(results: Results, record: RunRecord, *, fenced: bool) -> Iterator[str]:

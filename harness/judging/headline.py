@@ -18,9 +18,6 @@ from typing import Final, NamedTuple
 from msgspec import ValidationError
 from msgspec.structs import replace
 
-from harness.account.faults import Faults
-from harness.account.primary_changes import Change
-from harness.account.restarts import Restart
 from harness.history.exemptions import ANOMALY, LOST_WRITE, Excuse
 from harness.history.fault_table import facts_of
 from harness.history.names import key_label, use_naming
@@ -28,20 +25,18 @@ from harness.history.record import Results, RunRecord, Verdict
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count, join_with_and
 from harness.history.wording import label_faults
-from harness.judging.causes import describe_events, fault_behind_failover, is_within, likely_cause
 from harness.judging.impact import lost_of_acknowledged
 from harness.judging.limits import limits
-from harness.judging.missing_writes import cause_of
-from harness.judging.violation_time import endpoints, loss_window_of
+from harness.judging.story import story_of
+from harness.judging.story_wording import circumstance_clause, stale_primary_clause
 from harness.judging.violations import Violation, violations, with_diagnoses
 from harness.verdicts import UNKNOWN
-from harness.violations.wording import node_of, subject
+from harness.violations.wording import subject
 
 MAX_HEADLINE_CHARS: Final = 200
 INCONCLUSIVE: Final = "Inconclusive"
 # the most kinds of fault that the one-sentence summary of a valid run names
 MAX_FAULT_KINDS: Final = 3
-OUTAGE_CAUSE_WINDOW_NS: Final = 250_000_000  # a fault this close to an outage's start is its cause
 # Where a long headline may end, best first, with the least length that keeps enough of the reason.
 # A cut before "but" would state the expected value without the wrong one.
 _CLAUSE_ENDS: Final = (("; ", 0), (r": |, (?!but )(?=[a-z]{2})| \([^()]*\)$", 100))
@@ -292,74 +287,10 @@ def _wording(violation: Violation, recorded: Recorded) -> _Wording:
 def _cause_of(violation: Violation, recorded: Recorded) -> _Cause:
     if violation.start_ns is None or violation.end_ns is None:
         return _Cause()
-    if violation.id == "unfenced-update-lost":
-        return _Cause()  # the workload's own pauses suffice, so a concurrent fault is a coincidence
-    if violation.id == "availability":
-        found = likely_cause(
-            recorded,
-            violation.start_ns - OUTAGE_CAUSE_WINDOW_NS,
-            violation.start_ns + OUTAGE_CAUSE_WINDOW_NS,
-        )
-    elif pairs := endpoints(violation, recorded):
-        first, exposing = pairs
-        missing = cause_of(violation, recorded)
-        if replaced := missing.replacement:
-            return _Cause(_stale_primary_clause(replaced, recorded), at_stale_primary=True)
-        begin, end = (
-            min(first.invoke.time, exposing.invoke.time),
-            (exposing.done or exposing.invoke).time,
-        )
-        node = None if first is exposing else node_of(first)
-        begin, end, node = loss_window_of(violation, first, exposing, recorded) or (
-            begin,
-            end,
-            node,
-        )
-        is_timed, span = violation.rank == "time", (violation.start_ns, violation.end_ns)
-        exposed_by = node_of(exposing) if recorded.on_primary(exposing) else None
-        cause, write = missing.cause, missing.write
-        # A mere candidate is named only as something that happened during the counterexample.
-        events = [e for e in cause.events if cause.is_measured or is_within(e, span, exposed_by)]
-        if write is not None and events and not is_timed:
-            if cause.has_second_primary and isinstance(cause.event, Restart):
-                return _Cause(f" after {cause.event.node} returned as a second primary")
-            found = describe_events(events, write.written.sent, recorded)
-        else:
-            acked_by = node if write is None else None  # otherwise no promotion explains it
-            found = likely_cause(
-                recorded,
-                begin,
-                end,
-                acked_by,
-                exposed_by,
-                timed=is_timed,
-                span=span,
-                nodes=violation.nodes,
-            )
-        successor = node_of(exposing)
-        if found and successor is not None and found.promoted == successor:
-            partition = _partition_clause(recorded, node, successor, found.time)
-            return _Cause(f" {found.clause}{partition}")
-    else:
-        return _Cause()
-    return _Cause() if found is None else _Cause(f" {found.clause}")
-
-
-def _stale_primary_clause(replaced: Change, recorded: Recorded) -> str:
-    """Name a replaced primary, its successor, and the fault that led to the failover."""
-    old, new = replaced.old or "", replaced.new or ""
-    fault = fault_behind_failover(recorded, old, new, replaced.latest)
-    clause = f" at the stale primary {old}, which {new} had replaced"
-    return clause if fault is None else f"{clause} after {fault.label}"
-
-
-def _partition_clause(recorded: Recorded, old: str | None, new: str | None, time: int) -> str:
-    """Name a partition that kept the old primary's writes from the new primary at its promotion."""
-    is_blocked = any(
-        each.facts.has("network-partition") and (old, new) in each.blocked_links
-        for each in Faults.of(recorded).certainly_active(time)
-    )
-    return f" while partitioned from {old}" if is_blocked else ""
+    story = story_of(violation, recorded)
+    if (replaced := story.found.replacement) is not None:
+        return _Cause(stale_primary_clause(story, replaced), at_stale_primary=True)
+    return _Cause(circumstance_clause(story, (violation.start_ns, violation.end_ns)))
 
 
 def _wording_from_sentence(violation: Violation, cause: _Cause) -> _Wording:

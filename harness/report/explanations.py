@@ -14,7 +14,6 @@ from typing import Any, Final
 import msgspec
 from markupsafe import Markup
 
-from harness.account.primary_changes import Change
 from harness.checkers.accesses import is_transaction
 from harness.checkers.finding_table import OUTCOME_LABELS, Row
 from harness.checkers.witness import Diagnosis, Edge, Order, Witness, witnesses
@@ -24,14 +23,14 @@ from harness.history.record import Results, Verdict
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_value
 from harness.history.timestamps import has_real_timestamps
-from harness.judging.missing_writes import cause_of
+from harness.judging.story import Story, story_of
 from harness.judging.violation_time import LossWindow
 from harness.judging.violations import Violation, violations
 from harness.models.transactions import in_group
 from harness.report.drawings import cycle, picture
 from harness.report.drawings.bars import Operation, ValueHighlighter, operation
 from harness.report.drawings.commands import CommandLabels
-from harness.report.drawings.fault_markers import FaultMarks, Mark
+from harness.report.drawings.fault_markers import FaultMarks, Mark, marks_of
 from harness.violations.harm import FailedComparison
 
 # Matches the prefix of a successful outcome, which explanations omit. Earlier releases stored
@@ -167,15 +166,13 @@ class Explainer:
         sentence: str,
         *,
         keyed: bool = False,
-        loss_window: LossWindow | None = None,
-        replaced: Change | None = None,
+        story: Story | None = None,
     ) -> Explanation:
         """Explain a counterexample: a set of operations that contradict each other.
 
         Args:
             keyed: Whether the operations' values are [key, value] pairs.
-            loss_window: The interval in which the missing write was lost.
-            replaced: The failover that had replaced the node that accepted the missing write.
+            story: The story of the violation, if the counterexample belongs to a run.
         """
         keys = _cycle_keys(witness.edges)
         by_index: dict[int, Operation] = {}
@@ -195,17 +192,14 @@ class Explainer:
             edges=witness.edges,
             notes=_counterexample_notes(witness),
             others=[order.words for order in witness.orders[1:]],
-            loss_window=loss_window,
-            replaced=replaced,
+            story=story,
         )
 
-    def violation(self, violation: Violation, loss_window: LossWindow | None = None) -> Explanation:
-        """Explain a violation. `loss_window` is the interval in which its write was lost."""
-        replaced = cause_of(violation, self._recorded).replacement
+    def violation(self, violation: Violation, story: Story | None = None) -> Explanation:
+        """Explain a violation. Pass its `story` if that is at hand."""
+        story = story or story_of(violation, self._recorded)
         if violation.witness is not None:
-            return self.witness(
-                violation.witness, violation.sentence, loss_window=loss_window, replaced=replaced
-            )
+            return self.witness(violation.witness, violation.sentence, story=story)
         operations_shown = []
         for did in violation.operations:
             pair, stuck = self._recorded.by_index[did.index], did.index == violation.wrong
@@ -220,8 +214,7 @@ class Explainer:
             (),
             sentence=violation.sentence,
             rows=rows,
-            loss_window=loss_window,
-            replaced=replaced,
+            story=story,
         )
         return msgspec.structs.replace(
             explanation, reproduction=violation.reproduction, difference=violation.difference
@@ -269,8 +262,7 @@ class Explainer:
         edges: Sequence[Edge] = (),
         notes: Sequence[str] = (),
         others: Sequence[str] = (),
-        loss_window: LossWindow | None = None,
-        replaced: Change | None = None,
+        story: Story | None = None,
     ) -> Explanation:
         by_index = {o.index: o for o in operations_shown}
         style = picture.style_of(operations_shown, timed=self._timed)
@@ -288,9 +280,9 @@ class Explainer:
         hidden = 0 if show_all else max(0, len(steps) - MAX_DRAWN_OPERATIONS)
         seen = {index for step in steps[hidden:] for index in step.operations}
         visible = [o for o in operations_shown if o.index in seen] if hidden else operations_shown
-        marks = self._fault_marks.between(visible, loss_window) if self._fault_marks else []
-        if self._fault_marks and replaced and visible:
-            marks = self._fault_marks.of_replacement(replaced, visible)
+        marks = []
+        if self._fault_marks and visible:
+            marks = self._fault_marks.between(visible) if story is None else marks_of(story)
         return Explanation(
             sentence=sentence,
             operations=visible,
@@ -447,16 +439,21 @@ def _with_marks(
         while remaining and remaining[0].time < step.time + style.timed:
             if (remaining[0].end or 0) > step.time and step is not steps[-1]:
                 break
-            mark = remaining.pop(0)
-            yield Step(
-                kind="mark",
-                what=mark.label,
-                when=style.extent(mark),
-                when_in_detail=style.period(mark),
-                time=mark.time,
-                fault=mark.fault,
-            )
+            yield _mark_step(remaining.pop(0), style)
         yield step
+    # The event that lost a write may follow the read that missed it.
+    yield from (_mark_step(each, style) for each in remaining)
+
+
+def _mark_step(mark: Mark, style: picture.DrawingStyle) -> Step:
+    return Step(
+        kind="mark",
+        what=mark.label,
+        when=style.extent(mark),
+        when_in_detail=style.period(mark),
+        time=mark.time,
+        fault=mark.fault,
+    )
 
 
 def explained(
@@ -465,7 +462,7 @@ def explained(
     """Explain the violations of a run, the most severe first.
 
     Args:
-        loss_window: The interval in which the write of the first violation was lost.
+        loss_window: Accepted, but not needed, because each violation's story has its own.
         first: A check whose most severe violation precedes all others.
     """
     found = violations(results, recorded)
@@ -473,7 +470,7 @@ def explained(
     found[: leading + 1] = [*found[leading : leading + 1], *found[:leading]]
     explainer = Explainer(recorded)
     groups: dict[tuple[str, str], ViolationGroup] = {}
-    for i, each in enumerate(found):
+    for each in found:
         evidence = results.claims[each.claim].evidence
         # Earlier releases counted violations by kind instead of by type id.
         by, name = ("_by_id", each.id) if "violations_by_id" in evidence else ("", each.kind)
@@ -486,7 +483,7 @@ def explained(
             count=evidence.get(f"violations{by}", {}).get(name, 0),
             others=evidence.get(f"others{by}", {}).get(name, []),
         )
-        explanation = explainer.violation(each, None if i else loss_window)
+        explanation = explainer.violation(each)
         groups.setdefault((each.claim, each.id), group).explained.append(explanation)
     return list(groups.values())
 

@@ -8,26 +8,22 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from itertools import pairwise
 from typing import Final
 
 from harness.account.faults import Faults
-from harness.account.primaries import Primaries
-from harness.account.promotions import Promotions
 from harness.errors import UsageError
 from harness.history.names import use_naming
 from harness.history.record import RunRecord
 from harness.history.results import Design
-from harness.history.sentences import format_count, join_with_and
+from harness.history.sentences import join_with_and
 from harness.judging.attribution import Attribution, attribute
 from harness.judging.checked_run import CheckedRun
 from harness.judging.headline import violation_headline
+from harness.judging.story import story_of
 from harness.judging.violations import Violation
 from harness.printing import escape_unprintable
 from harness.registry import load
 from harness.report import transcript
-from harness.report.drawings.fault_markers import mark_of
-from harness.report.explanations import Explainer
 from harness.report.logs import lines_near
 from harness.report.summary import escape_markdown
 from harness.report.transcript import Line
@@ -35,8 +31,6 @@ from harness.results.runs import OWN_FILES
 from harness.spec import NONE
 from harness.violations.checks import CHECKS
 
-MAX_OPERATIONS: Final = 40  # of a larger run, only the counterexample is listed
-MAX_FINAL_READS: Final = 3
 MAX_LOG_LINES: Final = 70
 LOG_MARGIN_NS: Final = 50_000_000
 EMPTY_VALUE: Final = '""'
@@ -55,7 +49,8 @@ def reproduction_page(checked: CheckedRun, violation: Violation) -> str:
     """Return the page about one violation of a run, which the server's design may allow."""
     record, recorded = checked.record, checked.recorded
     with use_naming(recorded.naming):
-        steps = _steps(checked, violation)
+        story = story_of(violation, recorded)
+        steps = transcript.story_lines(violation, story, recorded, literal=True)
         headline = violation_headline(violation, recorded)
     attribution = attribute(violation, checked.results, recorded)
     blocks = [
@@ -121,40 +116,6 @@ def _setup(record: RunRecord) -> Iterator[str]:
         yield _code([_ABSOLUTE_PATH.sub("", line) for line in lines])
     if files := [OWN_FILES[field] for field in target.config_files]:
         yield f"The whole configuration is beside this page, in {join_with_and(files)}."
-
-
-def _steps(checked: CheckedRun, violation: Violation) -> list[Line]:
-    """Return all faults, and the operations that a reader must repeat."""
-    recorded = checked.recorded
-    shown = {each.index for each in violation.operations}
-    final = recorded.final_index
-    planned = [pair for pair in recorded.pairs if final is None or pair.invoke.index < final]
-    shown.update(pair.invoke.index for pair in planned if len(planned) <= MAX_OPERATIONS)
-    if violation.claim == "loss" and final is not None:  # only the final reads show this loss
-        reads = [p.invoke.index for p in recorded.primary_pairs if p.invoke.index >= final]
-        shown.update(reads[:MAX_FINAL_READS])
-    explainer = Explainer(recorded)
-    operations = [explainer.operation(recorded.by_index[index], violation) for index in shown]
-    lines = [transcript.line_of(each, recorded) for each in operations]
-    lines += transcript.lines_of_marks(map(mark_of, Faults.of(recorded).effective()), recorded)
-    manual = {each.promoted for each in Faults.of(recorded)}
-    lines += [
-        Line(term.since, "", f"{term.node} was seen as the primary")
-        for term in Promotions.of(recorded).failovers()
-        if term.node not in manual
-    ]
-    primaries = Primaries.of(recorded)
-    lines += [
-        Line(role.since, "", f"{node} was seen as a replica, after it had been a primary")
-        for node in primaries.polled_nodes
-        for before, role in pairwise(each for each in primaries.roles_of(node) if each.role)
-        if (before.role, role.role) == ("primary", "replica")
-    ]
-    if not violation.operations:
-        lines.append(Line(violation.end_ns or recorded.ended_at, "", violation.sentence))
-    if len(planned) > MAX_OPERATIONS:
-        lines.append(Line(0, "", f"clients send {format_count(len(planned), 'operation')}"))
-    return sorted(lines)
 
 
 def _fault_descriptions(checked: CheckedRun) -> Iterator[str]:

@@ -9,9 +9,9 @@ import msgspec
 import pytest
 
 from harness import pipeline
+from harness.compat.causes import likely_cause
 from harness.errors import UsageError
 from harness.history.sentences import describe_fault_action, describe_fault_effect
-from harness.judging.causes import likely_cause
 from harness.results import plan_run
 from harness.running.building.assembly import assemble
 from harness.spec import Spec

@@ -12,8 +12,8 @@ import pytest
 
 from harness import pipeline, registry
 from harness.account.faults import Faults
+from harness.compat.causes import likely_cause
 from harness.errors import UsageError
-from harness.judging.causes import likely_cause
 from harness.nemesis import catalogue
 from harness.pipeline import CheckedRun
 from harness.results import Run

@@ -1,0 +1,59 @@
+"""The role in which a node served an operation."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from harness.account.primaries import Primaries
+from harness.account.primary_changes import Change, PrimaryChanges
+from harness.history.operations import Pair
+from harness.history.recorded import Recorded
+from harness.violations.wording import node_of
+
+PRIMARY: Final = "primary"
+OLD_PRIMARY: Final = "old primary"
+REPLICA: Final = "replica"
+
+
+def role_of(pair: Pair, recorded: Recorded) -> str:
+    """Return `primary`, `old primary` or `replica`; "" if the run does not show the role.
+
+    An old primary has been replaced, but does not know that yet.
+    """
+    node, sent, primaries = node_of(pair), pair.invoke.time, Primaries.of(recorded)
+    changes = PrimaryChanges.of(recorded)
+    if pair.outcome.role == REPLICA:
+        return REPLICA
+    reported = {
+        each.role
+        for each in primaries.roles_of(node)
+        if each.since <= pair.outcome.time and sent < each.until
+    }
+    promotions = [c for c in changes.changes if c.new == node and c.earliest <= pair.outcome.time]
+    is_being_promoted = any(sent <= each.latest for each in promotions)
+    if reported == {REPLICA} and not is_being_promoted:
+        return REPLICA
+    routes = [each for each in primaries.routes_to(node) if each.since <= pair.outcome.time]
+    has_peers = recorded.record is None or len(recorded.record.nodes) != 1
+    if node is None or not has_peers or not (promotions or routes):
+        return ""
+    # A read that a client sent to a chosen node says nothing about that node's role.
+    if pair.invoke.node is not None and PRIMARY not in (*reported, pair.outcome.role):
+        return ""
+    since = max((each.latest for each in promotions), default=-1)
+    successors = (
+        each
+        for each in changes.changes
+        if since < each.latest < sent and each.new not in (node, None)
+        if changes.may_share_data(node, each.new, sent) and _has_replaced(each, node, primaries)
+    )
+    if next(successors, None) is None:
+        return PRIMARY
+    return OLD_PRIMARY if not primaries.roles or PRIMARY in reported else ""
+
+
+def _has_replaced(change: Change, node: str, primaries: Primaries) -> bool:
+    """Return whether clients of a node's shard were sent to a promoted node, sooner or later."""
+    shards = {each.shard for each in primaries.routes_to(node)}
+    routes = primaries.routes_to(change.new)
+    return any(each.shard in shards and each.since >= change.earliest for each in routes)

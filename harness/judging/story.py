@@ -1,0 +1,309 @@
+"""Tells a violation as one list of events, in the order in which they took effect.
+
+The headline, the terminal's steps, the report's diagram and the page of a minimized run render this
+list, and select nothing themselves. It has the counterexample's operations, the cause of a missing
+write, the promotions that changed the serving node, and the faults that led to them. Times are in
+ns.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from enum import StrEnum
+from itertools import pairwise
+from typing import Final
+
+from msgspec import Struct
+
+from harness.account.faults import Faults
+from harness.account.loss_causes import Cause, Event
+from harness.account.primaries import Primaries
+from harness.account.primary_changes import Change, PrimaryChanges
+from harness.history.fault_timeline import FaultSpan
+from harness.history.operations import Pair
+from harness.history.recorded import Recorded
+from harness.judging import causes
+from harness.judging.missing_writes import ViolationCause, cause_of
+from harness.judging.serving_roles import role_of
+from harness.judging.violation_time import endpoints, loss_window_of
+from harness.judging.violations import Violation
+from harness.violations.wording import node_of
+
+OUTAGE_CAUSE_WINDOW_NS: Final = 250_000_000  # a fault this close to an outage's start is named
+MAX_OTHER_FAULTS: Final = 2  # besides those that led to a promotion or a restart
+MAX_OPERATIONS: Final = 40  # of a larger minimized run, only the counterexample is told
+MAX_FINAL_READS: Final = 3
+
+
+class Kind(StrEnum):
+    """What happened. Of two events at one time, the kind that is listed first comes first."""
+
+    HEALING = "healing"
+    FAULT = "fault"
+    PROMOTION = "promotion"
+    DEMOTION = "demotion"
+    OPERATION = "operation"
+
+
+class Part(StrEnum):
+    """What is known about an event's part in the violation."""
+
+    CAUSE = "cause"  # measured: the write was missing from then on
+    CANDIDATE = "candidate"  # it may have lost the write
+    COINCIDENT = "coincident"  # the most notable event during the counterexample
+    CONTEXT = "context"
+
+
+class StoryEvent(Struct, frozen=True, kw_only=True):
+    """An event of a story.
+
+    Attributes:
+        time: When it took effect. For an operation, that is when it was sent.
+        node: The node that served an operation, or that was promoted or demoted.
+        role: The role of an operation's node at that time; empty if it is not known.
+        fault: The fault that began or was healed, or that requested the promotion.
+    """
+
+    kind: Kind
+    time: int
+    part: Part = Part.CONTEXT
+    node: str = ""
+    role: str = ""
+    operation: Pair | None = None
+    fault: FaultSpan | None = None
+    change: Change | None = None
+
+
+class Story(Struct, frozen=True, kw_only=True):
+    """The events that explain a violation.
+
+    Attributes:
+        window: The interval in which the violation arose.
+    """
+
+    events: list[StoryEvent]
+    found: ViolationCause = ViolationCause(Cause())
+    window: tuple[int, int] = (0, 0)
+
+    def of_kind(self, *kinds: Kind) -> list[StoryEvent]:
+        return [each for each in self.events if each.kind in kinds]
+
+
+def story_of(violation: Violation, recorded: Recorded) -> Story:
+    """Return the story of a violation. That of a minimized run has everything that happened."""
+    found, window = cause_of(violation, recorded), _window_of(violation, recorded)
+    teller = _Teller(recorded, _operations_of(violation, recorded))
+    if found.write is not None and found.cause.events and violation.rank != "time":
+        part = Part.CANDIDATE if found.cause.event is None else Part.CAUSE
+        for event in found.cause.events:
+            teller.add(event, part, since=found.write.written.sent)
+        teller.add_faults(found.cause.migrations, Part.CANDIDATE)
+        teller.add_faults(causes.faults_that_isolated(found.write.written, recorded))
+    elif window is not None:
+        _add_coincident(teller, violation, found, window, recorded)
+    teller.add_changes_of_serving_node()
+    if not violation.operations:
+        end = recorded.ended_at if violation.end_ns is None else violation.end_ns
+        earlier = Faults.of(recorded).effective().where(lambda each: each.began <= end)
+        teller.add_faults([*earlier][-MAX_OTHER_FAULTS - 1 :])
+    if recorded.record is not None and recorded.record.minimized:
+        teller.add_everything()
+    events = teller.events(violation.end_ns)
+    return Story(events=events, found=found, window=window or (0, 0))
+
+
+def story_of_operations(pairs: Sequence[Pair], recorded: Recorded) -> Story:
+    """Return the story of operations that belong to no violation of a run, as in a history file."""
+    teller = _Teller(recorded, pairs)
+    if pairs:
+        begin, end = min(p.invoke.time for p in pairs), max(p.outcome.time for p in pairs)
+        for change in PrimaryChanges.of(recorded).changes:
+            if causes.is_within(change, (begin, end), node_of(pairs[-1])):
+                teller.add(change, Part.COINCIDENT, since=begin)
+                break
+        teller.add_faults_during(begin, end, nodes=())
+        teller.add_changes_of_serving_node()
+    return Story(events=teller.events(None))
+
+
+def _operations_of(violation: Violation, recorded: Recorded) -> list[Pair]:
+    indices = {each.index for each in violation.operations}
+    if recorded.record is not None and recorded.record.minimized:
+        final = recorded.final_index
+        planned = [
+            p.invoke.index for p in recorded.pairs if final is None or p.invoke.index < final
+        ]
+        indices.update(planned if len(planned) <= MAX_OPERATIONS else ())
+        if violation.claim == "loss" and final is not None:  # only the final reads show this loss
+            reads = [p.invoke.index for p in recorded.primary_pairs if p.invoke.index >= final]
+            indices.update(reads[:MAX_FINAL_READS])
+    return [recorded.by_index[index] for index in sorted(indices)]
+
+
+def _window_of(violation: Violation, recorded: Recorded) -> tuple[int, int] | None:
+    """Return when a violation arose; None if no event can be said to coincide with it."""
+    start = violation.start_ns
+    # The workload's own pauses suffice for a lost update, so a concurrent fault is a coincidence.
+    if start is None or violation.end_ns is None or violation.id == "unfenced-update-lost":
+        return None
+    if violation.id == "availability":
+        return start - OUTAGE_CAUSE_WINDOW_NS, start + OUTAGE_CAUSE_WINDOW_NS
+    if (ends := endpoints(violation, recorded)) is None:
+        return None
+    if (loss := loss_window_of(violation, *ends, recorded)) is not None:
+        return loss.since, loss.until
+    return min(each.invoke.time for each in ends), ends[1].outcome.time
+
+
+def _add_coincident(
+    teller: _Teller,
+    violation: Violation,
+    found: ViolationCause,
+    window: tuple[int, int],
+    recorded: Recorded,
+) -> None:
+    """Add what happened during a violation for which no promotion or restart is a candidate."""
+    first, exposing = endpoints(violation, recorded) or (None, None)
+    is_timed = violation.rank == "time"
+    node = None if first is None or first is exposing else node_of(first)
+    if exposing is not None and node and found.write is None and not is_timed:
+        reader = node_of(exposing) if recorded.on_primary(exposing) else None
+        span = window[0], violation.end_ns or window[1]
+        if promotions := causes.promotions_during(recorded, span, window[1], node, reader):
+            for each in promotions:
+                teller.add(each, Part.COINCIDENT, since=window[0])
+            return
+    is_outage = violation.id == "availability"
+    nodes = () if is_outage else violation.nodes
+    fault = causes.notable_fault(
+        recorded, *window, node, timed=is_timed and not is_outage, nodes=nodes
+    )
+    teller.add_faults([fault] if fault else [], Part.COINCIDENT)
+    if exposing is not None:
+        teller.add_faults_during(*window, nodes=nodes)
+
+
+class _Teller:
+    """Collects the promotions and faults around some operations, and puts them in order."""
+
+    def __init__(self, recorded: Recorded, pairs: Sequence[Pair]) -> None:
+        self._recorded, self._pairs = recorded, sorted(pairs, key=lambda each: each.invoke.time)
+        self._all_changes = PrimaryChanges.of(recorded)
+        self._changes: list[tuple[Change, Part]] = []
+        self._faults: list[tuple[FaultSpan, Part]] = []
+        self._is_whole = False
+
+    def add(self, event: Event, part: Part, *, since: int) -> None:
+        """Add a restart, or a promotion with the faults that led to it."""
+        if not isinstance(event, Change):
+            self.add_faults([event.fault], part)
+        elif all(event != each for each, _ in self._changes):
+            self._changes.append((event, part))
+            self.add_faults(causes.faults_behind(event, self._recorded))
+            emptying = self._all_changes.faults_that_emptied(event, since)
+            self.add_faults([each for each in emptying if each.effective])
+
+    def add_faults(self, faults: Sequence[FaultSpan], part: Part = Part.CONTEXT) -> None:
+        for fault in faults:
+            requested = (c for c in self._all_changes.changes if c.request == fault and c.new)
+            if (change := next(requested, None)) is not None:
+                self.add(change, part, since=change.latest)
+            elif all(fault != each for each, _ in self._faults):
+                self._faults.append((fault, part))
+            elif part is not Part.CONTEXT:
+                self._faults = [(f, part if f == fault else p) for f, p in self._faults]
+
+    def add_faults_during(self, begin: int, end: int, *, nodes: Sequence[str]) -> None:
+        """Add the first faults that began in an interval, or else the last that were active."""
+        # Without timestamps, a fault that followed the last reply has the time of that reply.
+        active = [
+            each
+            for each in Faults.of(self._recorded).effective()
+            if each.overlaps(begin, end - 1) and not each.promoted
+            if not nodes or not causes.hit_only_bystanders(each, nodes, end, self._recorded)
+        ]
+        begun = [each for each in active if each.injected >= begin][:MAX_OTHER_FAULTS]
+        self.add_faults(begun or active[-MAX_OTHER_FAULTS:])
+
+    def add_changes_of_serving_node(self) -> None:
+        """Add the promotion by which two successive operations found different primaries."""
+        served = [p for p in self._pairs if self._recorded.on_primary(p) and node_of(p)]
+        for before, after in pairwise(served):
+            nodes, end = (node_of(before), node_of(after)), after.outcome.time
+            if nodes[0] == nodes[1] or not self._all_changes.may_share_data(*nodes, end):
+                continue
+            own = [c for c in self._all_changes.changes if c.new in nodes and c.earliest <= end]
+            if own:
+                self.add(own[-1], Part.CONTEXT, since=own[-1].latest)
+
+    def add_everything(self) -> None:
+        self._is_whole = True
+        for change in self._all_changes.changes:
+            if change.new:
+                self.add(change, Part.CONTEXT, since=change.latest)
+        self.add_faults([*Faults.of(self._recorded).effective()])
+
+    def events(self, end: int | None) -> list[StoryEvent]:
+        """Return the events. A healing is listed only if another event, or `end`, follows it."""
+        events = [
+            *map(self._operation, self._pairs),
+            *(self._promotion(*each) for each in self._changes),
+            *(self._injection(*each) for each in self._faults),
+        ]
+        last = max([*(e.time for e in events), *(p.outcome.time for p in self._pairs), end or 0])
+        later = [*self._healings(), *(self._demotions() if self._is_whole else ())]
+        events += [each for each in later if each.time < last]
+        order = list(Kind)
+        return sorted(events, key=lambda each: (each.time, order.index(each.kind)))
+
+    def _operation(self, pair: Pair) -> StoryEvent:
+        return StoryEvent(
+            kind=Kind.OPERATION,
+            time=pair.invoke.time,
+            node=node_of(pair) or "",
+            role=role_of(pair, self._recorded),
+            operation=pair,
+        )
+
+    def _promotion(self, change: Change, part: Part) -> StoryEvent:
+        """The harness sees a promotion late, so the new primary may have served before that."""
+        served = (
+            max(each.invoke.time, change.earliest)
+            for each in self._pairs
+            if node_of(each) == change.new and each.type == "ok" and self._recorded.on_primary(each)
+            if each.invoke.time >= change.earliest
+        )
+        latest = change.latest if change.new or not change.request else change.request.injected
+        return StoryEvent(
+            kind=Kind.PROMOTION,
+            time=min([latest, *served]),
+            part=part,
+            node=change.new or "",
+            fault=change.request,
+            change=change,
+        )
+
+    def _injection(self, fault: FaultSpan, part: Part) -> StoryEvent:
+        """A process runs until its kill or pause is complete, whereas a link may fail at once."""
+        time = fault.began
+        if fault.facts.has("down", "paused", "kills-when-injected"):
+            time = fault.injected
+        elif fault.facts.has("restarts"):
+            # The injection includes the restart, so the last operation may have followed it.
+            time = max(
+                fault.began, min([fault.injected, *(p.invoke.time for p in self._pairs[-1:])])
+            )
+        return StoryEvent(kind=Kind.FAULT, time=time, part=part, fault=fault)
+
+    def _healings(self) -> Iterator[StoryEvent]:
+        for fault, _ in self._faults:
+            if fault.healing is not None and fault.ended != fault.injected:
+                time = fault.healing if fault.ended is None else min(fault.healing, fault.ended)
+                yield StoryEvent(kind=Kind.HEALING, time=max(time, fault.injected + 1), fault=fault)
+
+    def _demotions(self) -> Iterator[StoryEvent]:
+        primaries = Primaries.of(self._recorded)
+        for node in primaries.polled_nodes:
+            for before, role in pairwise(each for each in primaries.roles_of(node) if each.role):
+                if (before.role, role.role) == ("primary", "replica"):
+                    yield StoryEvent(kind=Kind.DEMOTION, time=role.since, node=node)
