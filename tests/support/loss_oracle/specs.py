@@ -1,0 +1,80 @@
+"""Generates short simulated runs of `set` that usually lose writes."""
+
+from __future__ import annotations
+
+import random
+
+from msgspec.structs import replace
+
+from harness.campaigns.hunt.generator import SpecGenerator
+from harness.inputs.fault_parameters import parse_nemesis
+from harness.spec import Spec
+
+TARGETS = ("redis", "sentinel", "cluster")
+VOLATILE = {"appendonly": "no", "save": ""}
+DURABLE = {"appendonly": "yes", "appendfsync": "always"}
+SNAPSHOTS = {"appendonly": "no", "save": "1 1"}
+SYNCED_EACH_SECOND = {"appendonly": "yes", "appendfsync": "everysec"}
+MIN_REPLICAS = {"min-replicas-to-write": "1", "min-replicas-max-lag": "2"}
+
+# Faults that lose writes with any persistence, because they promote a replica that lags.
+LOSSY_PROMOTIONS = {
+    "redis": (
+        "cut-and-kill",
+        "partition-primary,failover",
+        "partition,failover",
+        "slow,failover,kill",
+        "restart,failover,partition-primary",
+    ),
+    "sentinel": (
+        "partition-primary",
+        "partition-primary,kill",
+        "partition-primary,server-failover",
+        "partition-primary,power",
+        "server-failover",
+    ),
+    "cluster": (
+        "partition-primary",
+        "partition-primary,takeover",
+        "partition-primary,restart:victim=primary",
+        "cut-and-kill",
+    ),
+}
+# Faults that lose writes unless each write is synced, mixed with promotions that may be harmless.
+LOSSY_RESTARTS = {
+    "redis": ("power:victim=primary", "server-failover,power:victim=primary", "failover,power-all"),
+    "sentinel": ("restart:victim=primary", "kill:victim=primary,power-all", "partition,power-all"),
+    "cluster": ("restart:victim=primary", "server-failover,power-all", "takeover,power-all"),
+}
+RESTART_SHARE = 0.35
+HUNT_PERIOD = 5  # one seed in this many has the faults and settings of a hunt's run
+MAX_HUNT_POSITION = 30
+TIME_LIMITS_S = {"redis": 6.0, "sentinel": 12.0, "cluster": 9.0}
+RATE = 25.0
+
+
+def spec_of(target: str, seed: int, binary: str | None = None) -> Spec:
+    rng = random.Random(f"{target} {seed}")
+    fixed = {"workload": "set", "environment": "simulated", "rate": RATE}
+    fixed |= {"binary": binary} if binary else {}
+    if seed % HUNT_PERIOD == HUNT_PERIOD - 1:
+        generator = SpecGenerator(target, seed, fixed)
+        *_, spec = (generator.next() for _ in range(rng.randint(1, MAX_HUNT_POSITION)))
+        # The sampler does not log in.
+        return replace(spec, options={k: v for k, v in spec.options.items() if k != "acl"})
+    if rng.random() < RESTART_SHARE:
+        faults, persistence = LOSSY_RESTARTS, (VOLATILE, SNAPSHOTS, SYNCED_EACH_SECOND)
+    else:
+        faults, persistence = LOSSY_PROMOTIONS, (VOLATILE, SNAPSHOTS, SYNCED_EACH_SECOND, DURABLE)
+    nemesis, parameters = parse_nemesis(rng.choice(faults[target]))
+    options = rng.choice(persistence) | rng.choice([{}, MIN_REPLICAS])
+    return Spec(
+        target=target,
+        seed=seed,
+        nemesis=nemesis,
+        fault_parameters=parameters,
+        options=options,
+        concurrency=6,
+        time_limit_s=TIME_LIMITS_S[target],
+        **fixed,
+    )
