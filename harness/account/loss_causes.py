@@ -107,8 +107,9 @@ class _Lineage:
         readers = self._terms_of(write.missed)[-1:] if write.missed else []
         if len(roots) != 1:
             return None
-        # A read at a stale primary may have lacked the write for another reason than the last read.
-        ends = [*(self._survivors if write.is_lost else ()), *readers]
+        # A reader that never had the write, such as a stale primary, does not show what lost it.
+        heirs = [each for each in readers if origins[0] in self._tree.line(each)]
+        ends = [*heirs, *(self._survivors if write.is_lost else ()), *readers]
         cause = None
         for line in (each for each in map(self._tree.line, ends) if each[0] in roots):
             cause = self._on_line(line, origins, write)
@@ -162,7 +163,7 @@ class _Lineage:
                 high = inherited  # if this term has the write, that bounds its offset
             found.append(number)
             is_beyond = fork.offset is not None and high <= low
-            if is_beyond or term.since < written.sent:
+            if is_beyond or term.began_empty or term.since < written.sent:
                 break
         return found
 

@@ -13,6 +13,7 @@ from itertools import groupby
 from msgspec.structs import replace
 
 from harness.account.epoch_tree import EpochTree, Fork
+from harness.account.faults import Faults
 from harness.account.restarts import Restart, possible_restarts
 from harness.history.application_events import Epoch
 from harness.history.columns import OPEN
@@ -54,11 +55,22 @@ def _derive(recorded: Recorded) -> EpochTree[Term] | None:
     # Two names may lead to one primary, or a server may keep its id when it is promoted.
     if not ids or not all(ids) or len(set(ids)) < len(ids):
         return None
-    builder = _Builder(possible_restarts(recorded))
+    builder = _Builder(possible_restarts(recorded), saves_nothing=_saves_nothing(recorded))
     for reply in _parents_first(replies):
         builder.add(reply)
     builder.finish()
     return builder.tree
+
+
+def _saves_nothing(recorded: Recorded) -> bool:
+    """Return whether only replication writes snapshots, which then name their history."""
+    settings = recorded.record.target.common_settings if recorded.record else {}
+    is_volatile = (settings.get("appendonly"), settings.get("save")) == ("no", "")
+    # An application, a shutdown or a user's command may ask for a snapshot or change the settings.
+    may_save = Faults.of(recorded).where(
+        lambda each: each.facts.is_opaque or each.facts.has("hands-over", "reconfigures")
+    )
+    return is_volatile and not may_save and not recorded.is_traffic
 
 
 def _parents_first(replies: Iterable[ReplicationReply]) -> Iterator[ReplicationReply]:
@@ -75,7 +87,8 @@ def _parents_first(replies: Iterable[ReplicationReply]) -> Iterator[ReplicationR
 class _Builder:
     """Adds the replies to a tree, in the order of their polls."""
 
-    def __init__(self, restarts: Sequence[Restart]) -> None:
+    def __init__(self, restarts: Sequence[Restart], *, saves_nothing: bool) -> None:
+        self._saves_nothing = saves_nothing
         self._terms: list[Term] = []
         self.tree = EpochTree(self._terms)
         self._restarts = restarts
@@ -177,6 +190,8 @@ class _Builder:
             parent.ended_by = min(parent.ended_by, restart.stopped)
         number = self._add(reply, fork, after=max(reply.previous, restart.returned))
         self._terms[number].restart = restart
+        is_seen = reply.answered != OPEN
+        self._terms[number].began_empty = self._saves_nothing and is_seen and not reply.parent
         return number
 
     def _add(self, reply: ReplicationReply, fork: Fork | None, *, after: int) -> int:

@@ -26,8 +26,8 @@ class Restart(NamedTuple):
 
     @property
     def time(self) -> int:
-        """The time by which outputs name the restart: the start of its fault."""
-        return self.fault.began
+        """The time by which outputs name the restart: the earliest at which the process stopped."""
+        return self.returned if self.fault.facts.has("kills-when-healed") else self.fault.began
 
     @property
     def is_certain(self) -> bool:
@@ -45,7 +45,21 @@ def possible_restarts(recorded: Recorded) -> list[Restart]:
 
 def _derive(recorded: Recorded) -> list[Restart]:
     faults = Faults.of(recorded).where(lambda each: not each.facts.keeps_memory)
-    return [restart for fault in faults for restart in _restarts_by(fault, recorded)]
+    found: list[Restart] = []
+    for restart in (each for fault in faults for each in _restarts_by(fault, recorded)):
+        is_down = (
+            each.node == restart.node and each.stopped <= restart.time < each.returned
+            for each in found
+        )
+        at = next((index for index, each in enumerate(is_down) if each), None)
+        if at is None or not restart.is_certain:
+            found.append(restart)
+            continue
+        # A process that is already down starts only once. A power failure loses more than a kill.
+        earlier = found[at]
+        fault = restart.fault if restart.fault.facts.has("cuts-power") else earlier.fault
+        found[at] = earlier._replace(returned=min(earlier.returned, restart.returned), fault=fault)
+    return found
 
 
 def _restarts_by(fault: FaultSpan, recorded: Recorded) -> Iterator[Restart]:
@@ -53,7 +67,11 @@ def _restarts_by(fault: FaultSpan, recorded: Recorded) -> Iterator[Restart]:
     stopped, returned = int(min(fault.possibly_until, recorded.ended_at)), fault.began
     if fault.happened and not fault.interrupted:
         if fault.facts.has("down"):
-            stopped, returned = fault.injected, fault.healing or recorded.ended_at
+            # A failed attempt to heal may have restarted some of the nodes.
+            unhealed = fault.injected if fault.healing_error else recorded.ended_at
+            stopped, returned = fault.injected, fault.healing or unhealed
+        elif fault.facts.has("kills-when-healed"):
+            returned = fault.healing or returned
         elif fault.facts.has("restarts") and fault.facts.has("momentary"):
             stopped = fault.injected
     nodes: list[str | None] = [*sorted(fault.victims)] or [fault.details.get("process")]

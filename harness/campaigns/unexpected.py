@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from harness.account.primary_changes import PrimaryChanges
-from harness.checkers.health.global_invariants import OBSERVER_CHECK
-from harness.checkers.replication.failover_promises import FailoverPromises
 from harness.history.results import Design, Results
 from harness.hunting import hunt_config_of
 from harness.judging.attribution import attribute
@@ -36,6 +34,8 @@ def unexpected_violations(
     """
     requested = requested_checks(judged.results, fixed)
     found = failures(judged.results, judged.recorded)
+    if not _declares_design(judged):
+        return found
     return [
         each for each in found if each.claim in requested or design_of(each, judged) is Design.BUG
     ]
@@ -43,7 +43,7 @@ def unexpected_violations(
 
 def unjudged_violations(judged: CheckedRun) -> list[Violation]:
     """Return the violations whose cause may be an event that excuses them, or one that does not."""
-    found = failures(judged.results, judged.recorded)
+    found = failures(judged.results, judged.recorded) if _declares_design(judged) else []
     return [each for each in found if design_of(each, judged) is Design.UNDECIDED]
 
 
@@ -57,11 +57,10 @@ def count_judged_changes(judged: CheckedRun) -> int:
 
 def design_of(violation: Violation, judged: CheckedRun) -> Design:
     """Return what the target's design says about a violation."""
-    design = attribute(violation, judged.results, judged.recorded).design
-    # A check lists only a sample of the lost writes. In real time, no rule reports the others.
-    is_sample = violation.rank == "lost" and OBSERVER_CHECK not in judged.results.claims
-    if is_sample and design is not Design.BUG and count_judged_changes(judged):
-        promises = FailoverPromises(judged.recorded, judged.workload)
-        if any(each.violation for each in promises.evaluate()):
-            return Design.BUG
-    return design
+    return attribute(violation, judged.results, judged.recorded, judged.workload).design
+
+
+def _declares_design(judged: CheckedRun) -> bool:
+    """Return False for a target without weaknesses, of which a hunt reports every failure."""
+    spec = judged.record.spec
+    return bool(hunt_config_of(spec.target, spec.program).weaknesses)

@@ -6,7 +6,7 @@ answer decides no verdict, so it may load the target's class. See docs/design/fa
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from msgspec.structs import replace
@@ -15,12 +15,16 @@ from harness.account.faults import Faults
 from harness.account.loss_causes import Cause, Event
 from harness.account.primary_changes import Change, PrimaryChanges
 from harness.checkers.health.global_invariants import OBSERVER_CHECK
-from harness.checkers.replication.failover_promises import REPLICATION_FAILOVER, loses_no_write
+from harness.checkers.replication.failover_promises import (
+    REPLICATION_FAILOVER,
+    FailoverPromises,
+    loses_no_write,
+)
 from harness.errors import UsageError
 from harness.history.recorded import Recorded
 from harness.history.results import Design, Results
 from harness.judging.missing_writes import ViolationCause, cause_of
-from harness.judging.restarts import restart_explains
+from harness.judging.restarts import restart_explains, settings_allow_loss
 from harness.judging.violations import Violation
 from harness.spec import NONE, Spec
 from harness.violations.wording import node_of
@@ -48,12 +52,20 @@ class Attribution(NamedTuple):
 
 
 def attribute(
-    violation: Violation, results: Results, recorded: Recorded, spec: Spec | None = None
+    violation: Violation,
+    results: Results,
+    recorded: Recorded,
+    workload: object = None,
+    *,
+    spec: Spec | None = None,
 ) -> Attribution:
     """Return the event behind a violation of a run, and whether the design allows the violation.
 
     Candidates that disagree about the design leave it undecided. Exceeding a limit is never
     allowed; pass a `spec` without that limit to ask about the loss itself.
+
+    Args:
+        workload: The run's workload, which lists the lost writes that no violation shows.
     """
     from harness.hunting import RunFacts, hunt_config_of  # too slow to import for `harness check`
 
@@ -80,15 +92,51 @@ def attribute(
         return Attribution(found, Design.ALLOWED)
     changes = (each for each in found.cause.events if isinstance(each, Change))
     planned = [each for each in changes if _is_ruled_out(violation, each, found.cause, recorded)]
-    of_event = _weaknesses(hunting, per_event=True)
-    allowed = [
-        event not in planned
-        and of_event.excuses(violation.claim, _facts_of(event, found, run, recorded), lost=lost)
+    answers = {
+        Design.BUG if event in planned else answer
         for event in found.cause.events
-    ]
-    if not any(allowed):
-        return Attribution(found, Design.BUG, planned)
-    return Attribution(found, Design.ALLOWED if all(allowed) else Design.UNDECIDED, planned)
+        for answer in _answers(violation, event, found, hunting, run, recorded)
+    }
+    design = Design.UNDECIDED if len(answers) > 1 else next(iter(answers), Design.BUG)
+    # A check lists only a sample of the lost writes. In real time, no rule reports the others.
+    is_sample = lost and OBSERVER_CHECK not in results.claims and bool(hunting.weaknesses)
+    if design is not Design.BUG and is_sample and workload is not None:
+        promises = FailoverPromises(recorded, workload)
+        design = Design.BUG if any(each.violation for each in promises.evaluate()) else design
+    return Attribution(found, design, planned)
+
+
+def _answers(
+    violation: Violation,
+    event: Event,
+    found: ViolationCause,
+    hunting: Hunting,
+    run: RunFacts,
+    recorded: Recorded,
+) -> Iterator[Design]:
+    """Yield the design's answer about one event: two if the write may or may not be confirmed."""
+    record, lost = recorded.record, violation.rank == "lost"
+    assert record is not None
+    # No weakness can name a user's command, or know what a pod's controller does.
+    is_foreign = not isinstance(event, Change) and (
+        not hunting.weaknesses or event.fault.facts.is_opaque or event.fault.facts.has("gradual")
+    )
+    if lost and is_foreign and settings_allow_loss(record):
+        yield Design.ALLOWED
+    elif not hunting.weaknesses:
+        claims_safety = recorded.fenced or record.spec.consistency or record.target.consistency
+        is_about_data = lost or found.write is not None
+        yield Design.UNDECIDED if is_about_data and not claims_safety else Design.BUG
+    else:
+        weaknesses, facts = (
+            _weaknesses(hunting, per_event=True),
+            _facts_of(event, found, run, recorded),
+        )
+        unconfirmed = replace(facts, spec=replace(facts.spec, write_concern=NONE))
+        cases = {True: [facts], False: [unconfirmed], None: [facts, unconfirmed]}
+        for each in cases[found.is_confirmed] if lost or found.write else [unconfirmed]:
+            is_excused = weaknesses.excuses(violation.claim, each, lost=lost)
+            yield Design.ALLOWED if is_excused else Design.BUG
 
 
 def _weaknesses(hunting: Hunting, *, per_event: bool) -> Hunting:
@@ -97,7 +145,6 @@ def _weaknesses(hunting: Hunting, *, per_event: bool) -> Hunting:
 
 def _facts_of(event: Event, found: ViolationCause, run: RunFacts, recorded: Recorded) -> RunFacts:
     """Return the facts of a run in which only this event and its preconditions had occurred."""
-    spec = run.spec if found.is_confirmed else replace(run.spec, write_concern=NONE)
     if isinstance(event, Change):
         since = 0 if found.write is None else found.write.written.sent
         faults = PrimaryChanges.of(recorded).faults_that_emptied(event, since)
@@ -115,7 +162,6 @@ def _facts_of(event: Event, found: ViolationCause, run: RunFacts, recorded: Reco
         injections.append((event.fault.fault, {**event.fault.details, "was_primary": True}))
     return replace(
         run,
-        spec=spec,
         injections=injections,
         failovers=failovers,
         restart_involved=not isinstance(event, Change),

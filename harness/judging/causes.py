@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from harness.account.faults import Faults
-from harness.account.loss_causes import Event, Visit
+from harness.account.loss_causes import Visit
 from harness.account.primary_changes import Change, PrimaryChanges
 from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS, Promotions
 from harness.checkers.stale_or_lost import detail_values
@@ -65,14 +65,13 @@ def notable_fault(
     return None
 
 
-def is_within(event: Event, span: tuple[int, int], exposed_by: str | None) -> bool:
-    """Return whether an event certainly falls within a counterexample.
+def is_within(change: Change, span: tuple[int, int], exposed_by: str | None) -> bool:
+    """Return whether a promotion, or its request, falls within a counterexample.
 
     The harness sees a promotion late, but a reply of the new primary shows that it was in time.
     """
-    if not isinstance(event, Change):
-        return event.fault.effective and span[0] <= event.time <= span[1]
-    return span[0] <= event.latest and (event.latest <= span[1] or event.new == exposed_by)
+    is_in_time = change.time <= span[1] or (change.new is not None and change.new == exposed_by)
+    return span[0] <= change.latest and change.earliest <= span[1] and is_in_time
 
 
 def _shard_peers(recorded: Recorded, nodes: Sequence[str]) -> set[str]:

@@ -20,18 +20,20 @@ from harness.violations import type_of
 _STALE_READS: Final = frozenset({"stale-read", "element-stale-read", "counter-stale-read"})
 
 
-def with_cause(results: Results, record: RunRecord, recorded: Recorded) -> Results:
+def with_cause(
+    results: Results, record: RunRecord, recorded: Recorded, workload: object
+) -> Results:
     """Return the results with the cause of their lost writes, and a warning if that is a bug."""
     found = violations(results, recorded) if results.valid is False else []
     if not found or (found[0].rank != "lost" and found[0].id not in _STALE_READS):
         return results
     spec = replace(record.spec, max_loss_s=None, must_keep=())
-    worst, chosen = found[0], attribute(found[0], results, recorded, spec)
+    worst, chosen = found[0], attribute(found[0], results, recorded, workload, spec=spec)
     # Advice to tolerate an allowed loss would also hide another loss that is a bug.
     for each in (each for each in found[1:] if each.rank == "lost"):
         if chosen.design is Design.BUG:
             break
-        other = attribute(each, results, recorded, spec)
+        other = attribute(each, results, recorded, spec=spec)
         if other.found.write is not None and other.design not in (Design.ALLOWED, chosen.design):
             worst, chosen = each, other
     cause = chosen.cause

@@ -140,7 +140,7 @@ def judge(
         results = mark_modelled_figures(results)
     results.claims = with_briefs(results.claims, checkers.all)
     results.guarantees = related_guarantees(_guarantees(record), results, recorded)
-    results = with_cause(results, record, recorded)
+    results = with_cause(results, record, recorded, workload)
     results.warnings += expected_loss_warnings(results, record, fenced=recorded.fenced)
     # The application's result is separate, and its sentence joins the finished headline.
     return with_application_result(results, spec)

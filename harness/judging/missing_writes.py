@@ -25,12 +25,12 @@ class ViolationCause(NamedTuple):
 
     Attributes:
         write: None for a violation that is about no single write, such as a wrong total.
-        is_confirmed: Whether the client got the acknowledgement of `write`.
+        is_confirmed: Whether the run's write concern confirmed the write; None if that is unknown.
     """
 
     cause: Cause
     write: MissingWrite | None = None
-    is_confirmed: bool = False
+    is_confirmed: bool | None = None
 
     @property
     def replacement(self) -> Change | None:
@@ -58,16 +58,25 @@ def cause_of(violation: Violation, recorded: Recorded) -> ViolationCause:
             executed_by = pair.outcome.time if pair.type == "ok" else first.outcome.time
             written = Visit(node_of(pair) or holder, pair.invoke.time, executed_by)
             write = _missing_write(written, window, exposing, is_lost=violation.rank == "lost")
-            return ViolationCause(cause_of_loss(write, recorded), write, pair.type == "ok")
+            # An application sends its own WAITs, whose broken promises the check `waited` reports.
+            is_confirmed = pair.type == "ok" and not recorded.is_traffic
+            return ViolationCause(cause_of_loss(write, recorded), write, is_confirmed)
+    if violation.id == "loss-window":
+        write = _lost_write(recorded.by_index[violation.operations[0].index], recorded)
+        return ViolationCause(cause_of_loss(write, recorded), write, is_confirmed=True)
     end = recorded.ended_at if violation.end_ns is None else violation.end_ns
     return ViolationCause(earlier_events(end, recorded))
 
 
 def cause_of_write(lost: Pair, recorded: Recorded) -> Cause:
     """Return the cause of an acknowledged write that the final reads lack."""
+    return cause_of_loss(_lost_write(lost, recorded), recorded)
+
+
+def _lost_write(lost: Pair, recorded: Recorded) -> MissingWrite:
     window = loss_window(value_presence(None, lost), lost, None, recorded)
     written = Visit(node_of(lost) or "", lost.invoke.time, lost.outcome.time)
-    return cause_of_loss(_missing_write(written, window, None, is_lost=True), recorded)
+    return _missing_write(written, window, None, is_lost=True)
 
 
 def _missing_write(

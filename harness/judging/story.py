@@ -73,6 +73,11 @@ class StoryEvent(Struct, frozen=True, kw_only=True):
     fault: FaultSpan | None = None
     change: Change | None = None
 
+    @property
+    def began(self) -> int:
+        """The start of a fault's injection, which may precede its effect; otherwise `time`."""
+        return self.fault.began if self.kind is Kind.FAULT and self.fault else self.time
+
 
 class Story(Struct, frozen=True, kw_only=True):
     """The events that explain a violation.
@@ -88,6 +93,16 @@ class Story(Struct, frozen=True, kw_only=True):
     def of_kind(self, *kinds: Kind) -> list[StoryEvent]:
         return [each for each in self.events if each.kind in kinds]
 
+    def notable(self, span: tuple[int, int]) -> list[StoryEvent]:
+        """Return the events for a headline. A mere candidate must lie within `span`."""
+        return [
+            each
+            for each in self.events
+            if each.part is Part.CAUSE or each.fault is None or each.fault.effective
+            if each.part in (Part.CAUSE, Part.COINCIDENT)
+            or (each.part is Part.CANDIDATE and span[0] <= each.began and each.time <= span[1])
+        ]
+
 
 def story_of(violation: Violation, recorded: Recorded) -> Story:
     """Return the story of a violation. That of a minimized run has everything that happened."""
@@ -99,7 +114,8 @@ def story_of(violation: Violation, recorded: Recorded) -> Story:
             teller.add(event, part, since=found.write.written.sent)
         teller.add_faults(found.cause.migrations, Part.CANDIDATE)
         teller.add_faults(causes.faults_that_isolated(found.write.written, recorded))
-    elif window is not None:
+    span = violation.start_ns or 0, violation.end_ns or 0
+    if window is not None and not Story(events=teller.events(None)).notable(span):
         _add_coincident(teller, violation, found, window, recorded)
     teller.add_changes_of_serving_node()
     if not violation.operations:
@@ -116,12 +132,16 @@ def story_of_operations(pairs: Sequence[Pair], recorded: Recorded) -> Story:
     """Return the story of operations that belong to no violation of a run, as in a history file."""
     teller = _Teller(recorded, pairs)
     if pairs:
-        begin, end = min(p.invoke.time for p in pairs), max(p.outcome.time for p in pairs)
-        for change in PrimaryChanges.of(recorded).changes:
-            if causes.is_within(change, (begin, end), node_of(pairs[-1])):
-                teller.add(change, Part.COINCIDENT, since=begin)
-                break
-        teller.add_faults_during(begin, end, nodes=())
+        last = max(pairs, key=lambda each: each.invoke.index)
+        before = [p.invoke.time for p in pairs if p.done and p.done.time < last.invoke.time]
+        first, end = min(p.invoke.time for p in pairs), last.outcome.time
+        begin, changes = max(before, default=first), PrimaryChanges.of(recorded).changes
+        during = [c for c in changes if causes.is_within(c, (begin, end), node_of(last))]
+        for change in during[:1]:
+            teller.add(change, Part.COINCIDENT, since=begin)
+        until = during[0].latest if during else end
+        if not teller.add_faults_during(begin, until, nodes=()) and not during:
+            teller.add_faults_during(first, end, nodes=())
         teller.add_changes_of_serving_node()
     return Story(events=teller.events(None))
 
@@ -213,8 +233,11 @@ class _Teller:
             elif part is not Part.CONTEXT:
                 self._faults = [(f, part if f == fault else p) for f, p in self._faults]
 
-    def add_faults_during(self, begin: int, end: int, *, nodes: Sequence[str]) -> None:
-        """Add the first faults that began in an interval, or else the last that were active."""
+    def add_faults_during(self, begin: int, end: int, *, nodes: Sequence[str]) -> bool:
+        """Add the first faults that began in an interval, or else the last that were active.
+
+        Returns whether there were any.
+        """
         # Without timestamps, a fault that followed the last reply has the time of that reply.
         active = [
             each
@@ -224,6 +247,7 @@ class _Teller:
         ]
         begun = [each for each in active if each.injected >= begin][:MAX_OTHER_FAULTS]
         self.add_faults(begun or active[-MAX_OTHER_FAULTS:])
+        return bool(active)
 
     def add_changes_of_serving_node(self) -> None:
         """Add the promotion by which two successive operations found different primaries."""
@@ -252,7 +276,7 @@ class _Teller:
         ]
         last = max([*(e.time for e in events), *(p.outcome.time for p in self._pairs), end or 0])
         later = [*self._healings(), *(self._demotions() if self._is_whole else ())]
-        events += [each for each in later if each.time < last]
+        events += [each for each in later if each.time < last or each.part is not Part.CONTEXT]
         order = list(Kind)
         return sorted(events, key=lambda each: (each.time, order.index(each.kind)))
 
@@ -286,7 +310,9 @@ class _Teller:
     def _injection(self, fault: FaultSpan, part: Part) -> StoryEvent:
         """A process runs until its kill or pause is complete, whereas a link may fail at once."""
         time = fault.began
-        if fault.facts.has("down", "paused", "kills-when-injected"):
+        if fault.facts.has("kills-when-healed") and fault.healing is not None:
+            part = Part.CONTEXT  # see `_healings`
+        elif fault.facts.has("down", "paused", "kills-when-injected"):
             time = fault.injected
         elif fault.facts.has("restarts"):
             # The injection includes the restart, so the last operation may have followed it.
@@ -296,10 +322,15 @@ class _Teller:
         return StoryEvent(kind=Kind.FAULT, time=time, part=part, fault=fault)
 
     def _healings(self) -> Iterator[StoryEvent]:
-        for fault, _ in self._faults:
+        for fault, part in self._faults:
             if fault.healing is not None and fault.ended != fault.injected:
                 time = fault.healing if fault.ended is None else min(fault.healing, fault.ended)
-                yield StoryEvent(kind=Kind.HEALING, time=max(time, fault.injected + 1), fault=fault)
+                yield StoryEvent(
+                    kind=Kind.HEALING,
+                    time=max(time, fault.injected + 1),
+                    part=part if fault.facts.has("kills-when-healed") else Part.CONTEXT,
+                    fault=fault,
+                )
 
     def _demotions(self) -> Iterator[StoryEvent]:
         primaries = Primaries.of(self._recorded)

@@ -30,6 +30,8 @@ def _describe_healing(fault: FaultSpan) -> str:
     subject = f"{join_with_and(victims)} {'were' if victims[1:] else 'was'}"
     if victims and fault.facts.has("down"):
         return f"{subject} restarted"
+    if victims and fault.facts.has("kills-when-healed"):
+        return f"{subject} killed and restarted"
     if victims and fault.facts.has("paused"):
         return f"{subject} resumed"
     if fault.facts.has("network-partition"):
@@ -81,16 +83,8 @@ def stale_primary_clause(story: Story, replaced: Change) -> str:
 
 
 def circumstance_clause(story: Story, span: tuple[int, int]) -> str:
-    """Return a clause such as ` after n2 was promoted`; "" if no event stands out.
-
-    A mere candidate is named only if it occurred in `span`, the time of the counterexample.
-    """
-    named = [
-        each
-        for each in story.of_kind(Kind.FAULT, Kind.PROMOTION)
-        if each.part in (Part.CAUSE, Part.COINCIDENT)
-        or (each.part is Part.CANDIDATE and span[0] <= each.time <= span[1])
-    ]
+    """Return a clause such as ` after n2 was promoted`; "" if no event stands out."""
+    named = story.notable(span)
     losing = [e for e in named if e.change or (e.fault and not e.fault.facts.has("reshards"))]
     if losing[1:]:
         kinds = "failovers or restarts" if any(each.change for each in losing) else "restarts"
@@ -99,17 +93,17 @@ def circumstance_clause(story: Story, span: tuple[int, int]) -> str:
         return ""
     event = (losing or named)[0]
     if event.change is not None and event.change.new:
-        return _promotion_clause(event.change, event.time, story)
+        return _promotion_clause(event.change, event.time, story, span[0])
     assert event.fault is not None
     if event.part is Part.CAUSE and story.found.cause.has_second_primary and event.fault.victims:
         return f" after {join_with_and(sorted(event.fault.victims))} returned as a second primary"
     return f" {fault_clause(event.fault, *story.window)}"
 
 
-def _promotion_clause(change: Change, time: int, story: Story) -> str:
+def _promotion_clause(change: Change, time: int, story: Story, since: int) -> str:
     faults = [each.fault for each in story.of_kind(Kind.FAULT) if each.fault and each.time <= time]
     for fault in faults:
-        if fault.facts.has("kills") and change.new in fault.victims:
+        if fault.facts.has("kills") and change.new in fault.victims and since <= fault.began:
             return f" after {fault.label} and {change.new} was promoted"
     is_blocked = any(
         (change.old, change.new) in each.blocked_links and each.certain and time <= each.certain[1]

@@ -142,3 +142,4 @@ _WEAKNESSES: Final = (
     ),
 )
 WEAKNESSES: Final = tuple(replace(each, per_event=True) for each in _WEAKNESSES)
+FAILOVER_WEAKNESSES: Final = tuple(each for each in WEAKNESSES if each.faults == FAILOVERS)

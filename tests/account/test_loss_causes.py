@@ -4,10 +4,12 @@ import pytest
 
 from harness.account.loss_causes import MissingWrite, Visit, cause_of_loss
 from harness.history.events import Primaries
+from harness.history.record import Setting
 from tests.support.health_runs import table
 from tests.support.history_builders import MS
 from tests.support.judged_runs import FINAL_MS, set_run
 from tests.support.polled_nodes import PolledNodes
+from tests.support.replicated_runs import change
 
 
 def nodes():
@@ -18,16 +20,30 @@ def visit(node, at):
     return Visit(node, at * MS, (at + 1) * MS)
 
 
-def cause(polls, *, writer="n1", last="n1", kills=(), held=None, gone_by=29_000):
+def cause(
+    polls,
+    *,
+    writer="n1",
+    last="n1",
+    kills=(),
+    held=None,
+    missed=None,
+    gone_by=29_000,
+    settings=None,
+):
     """Return the cause of a write at 10.1 s, as the node and second of each event."""
     run = set_run()
+    given = [Setting(name=name, value=value, origin="") for name, value in (settings or {}).items()]
+    change(run, "target", settings=given)
     for node, began, healed in kills:
         run.fault("kill", began, healed, node=node)
     run.event(FINAL_MS - 1, Primaries(changes=[(0, "s1", "n1"), (28_000 * MS, "s1", last)]))
     run.event(FINAL_MS - 1, polls.event())
     run.judge()
     written = visit(writer, 10_100)
-    write = MissingWrite(written, visit(*held) if held else written, gone_by * MS)
+    write = MissingWrite(
+        written, visit(*held) if held else written, gone_by * MS, missed and visit(*missed)
+    )
     found = cause_of_loss(write, run.recorded)
     names = [
         f"{'promotion ' + e.new if hasattr(e, 'new') else 'restart ' + e.node} {e.time // 10**9}"
@@ -130,6 +146,21 @@ TO_N2 = {"following": "n1", "fork": 4_000}
         a_replica_copied_all_that_the_restarted_primary_had=(
             nodes().new_id(12_100, "n1").promote(15_000, "n2", following="n1", fork=1),
             {"kills": TWO_KILLS[:1], "last": "n2"},
+            ["restart n1 12"],
+        ),
+        two_faults_keep_one_process_down=(
+            nodes().silence(12_000, "n1").new_id(14_000, "n1"),
+            {"kills": [("n1", 12_000, 14_000), ("n1", 13_000, 14_000)]},
+            ["restart n1 12"],
+        ),
+        without_persistence_the_first_restart_loses_all=(
+            two_restarts(),
+            {"kills": TWO_KILLS, "settings": {"appendonly": "no", "save": ""}},
+            ["restart n1 12"],
+        ),
+        the_reader_missed_it_before_a_failover=(
+            nodes().new_id(12_100, "n1").promote(15_000, "n2", following="n3", fork=9_000),
+            {"kills": TWO_KILLS[:1], "last": "n2", "missed": ("n1", 13_000)},
             ["restart n1 12"],
         ),
         polling_ended_before_the_restart=(

@@ -21,6 +21,7 @@ from harness.history.global_invariants import (
     VoteSeen,
 )
 from harness.history.record import Setting, SimulatedBinaries, UnevenTimings
+from harness.report.transcript import with_transcripts
 from harness.running.resolution.resolving import workload_of
 from harness.topology import Shard, Topology
 from tests.support.exploration import seeds
@@ -347,20 +348,41 @@ def test_only_sticky_clients_read_at_a_primary_that_failover_has_demoted(clients
     [
         (
             lambda: Story().promote(11_000).polled(9_000),
-            "the failover from n1 to n2 at 11.250 s discarded the lost write",
+            "n2 became the primary, in place of n1  (the cause: n2 lacked the write)",
         ),
-        (
-            lambda: Story().promote(11_000),
-            "the only candidate for the cause of the loss is the failover from n1 to n2",
-        ),
-        (LOSSES["a later lossy failover"][0], "the design allows only some of them"),
-        (LOSSES["the replica had the write"][0], "no failover or restart explains this data loss"),
+        (lambda: Story().promote(11_000), "in place of n1  (a candidate for the cause)"),
+        (LOSSES["the replica had the write"][0], "is not expected: no failover or restart"),
         (planned, "not expected: the CLUSTER FAILOVER"),
     ],
 )
 def test_only_a_measured_cause_is_stated_as_a_fact(story, text):
-    warnings = story().check().results.warnings
-    assert any(text in each for each in warnings), warnings
+    checked = story().check()
+    results = with_transcripts(checked.results, checked.recorded)
+    lines = [*results.warnings, *results.claims["set"].transcript]
+    assert any(text in each for each in lines), lines
+
+
+@pytest.mark.parametrize(
+    ("story", "design"),
+    [
+        (lambda: Story(target="redis-model").promote(11_000), "allowed"),
+        (lambda: Story(target="redis-model", write_concern="wait=2").promote(11_000), "bug"),
+        (lambda: Story(program="my-server").promote(11_000), "undecided"),
+        (lambda: Story(program="my-server"), "bug"),
+        (lambda: Story(max_loss_s=0.2).promote(11_000).polled(9_000), "allowed"),
+    ],
+)
+def test_the_design_is_that_of_the_target(story, design):
+    assert story().check().results.cause.design == design
+
+
+@pytest.mark.parametrize(("volatile", "design"), [("saves nothing", "allowed"), (None, "bug")])
+def test_the_settings_decide_about_a_restart_by_a_users_command(volatile, design):
+    commands = {"reboot": "begin=true;heal=true;probe=true"}
+    story = Story(fault_commands=commands).fault("reboot", 11_000, 12_000)
+    story.roles.append(NodeRole(since=11_500 * MS, node="n1", role=None))
+    story.run.record = replace(story.run.record, volatile=volatile)
+    assert story.check().results.cause.design == design
 
 
 def isolated(began, timeout="2000", shards=CLUSTER, **cut):

@@ -104,7 +104,12 @@ def test_a_write_at_a_stale_primary_is_attributed_to_the_fault_that_got_it_repla
         "partitioned from n3"
     )
     marks = explained(found, recorded)[0].explained[0].marks
-    assert [(mark.time // MS, mark.fault) for mark in marks] == [(1, 0), (3, None), (8, None)]
+    assert [(mark.time // MS, mark.fault) for mark in marks] == [
+        (1, 0),
+        (3, None),
+        (6, 1),
+        (8, None),
+    ]
 
 
 def test_a_promotion_after_the_reply_is_not_named() -> None:

@@ -14,6 +14,7 @@ from harness.hunting import Hunting, HuntScenario, Weakness
 from harness.inputs.search_path import python_command
 from harness.inputs.suggestions import Suggestion
 from targets.bugs import ActiveBug
+from targets.replicated.expected_failures import FAILOVER_WEAKNESSES
 from targets.replicated.guarantees import promise_under
 from targets.replicated.observed_settings import ObservedDatabase, settings_from
 from targets.replicated.redis_model.bugs import BUGS
@@ -95,7 +96,7 @@ class RedisModel(ObservedDatabase):
         # `commands` needs COMMAND or --answers-as, and the next two need real servers.
         lacks=frozenset({"commands", "blocking", "differential", *unsupported_workloads}),
         weaknesses=(
-            Weakness(faults=frozenset({"failover"}), keeps=GUARANTEED_CHECKS, per_event=True),
+            *FAILOVER_WEAKNESSES,
             Weakness(
                 faults=TERMINATING_FAULTS,
                 keeps=GUARANTEED_CHECKS,
