@@ -14,16 +14,17 @@ the same name.
 
 from __future__ import annotations
 
+import inspect
 import json
 import os
 import subprocess
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
-from functools import cache
+from functools import cache, partial
 from importlib.util import find_spec, module_from_spec, spec_from_file_location
 from pathlib import Path
 from types import ModuleType
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import pytest
 
@@ -34,6 +35,17 @@ MARKER = "harness"
 TARGET_MARKER = "harness_target"
 VERDICT_CODES = (0, 1, 2)  # the exit codes of a run that has a verdict
 SHORT_RUN_REASONS = frozenset({"too-few-operations", "no-write-seen", "insufficient-evidence"})
+# Up to release 0.7, a hunt marked a minimized run with `allow_unknown` and one of these comments.
+OLD_MARKER_COMMENTS = (
+    "the minimized run must not be invalid; it may be too short to be valid",
+    "what shows the violation must not be invalid; alone it may prove nothing",
+)
+OLD_TEST_DOCSTRING = "A run that `harness hunt` has found."
+UNCHANGED = "nothing shows that the server or its options have changed"
+REGENERATE = (
+    "To regenerate the test, find the failure again with `harness hunt`, or with other seeds of "
+    "`harness run` and then `harness shrink`, on the server that had it"
+)
 # The running databases of the module and session fixtures, by the fixture's name.
 SHARED_DATABASES: pytest.StashKey[dict[str, Database]] = pytest.StashKey()
 
@@ -77,8 +89,11 @@ def pytest_runtest_call(item: pytest.Item) -> None:
         [marker for marker in node.own_markers if marker.name == MARKER]
         for node in reversed(item.listchain())
     )
-    for marker in next(filter(None, marked), []):
-        _run_harness(item, _marker_options(marker))
+    markers = next(filter(None, marked), [])
+    # Skip only after all runs, because a later run may fail.
+    reasons = [_run_harness(item, _marker_options(marker)) for marker in markers]
+    if reason := next(filter(None, reasons), ""):
+        pytest.skip(f"{item.name}: {reason}. {REGENERATE}.")
 
 
 def _marker_options(marker: pytest.Mark | None) -> Mapping[str, Any]:
@@ -89,16 +104,18 @@ def _marker_options(marker: pytest.Mark | None) -> Mapping[str, Any]:
     return marker.kwargs
 
 
-def _run_harness(item: pytest.Item, options: Mapping[str, Any]) -> None:
+def _run_harness(item: pytest.Item, options: Mapping[str, Any]) -> str:
+    """Run the harness, and fail the test if the run fails.
+
+    Returns why the run of a regression test is no evidence of a fix; empty if the test may pass.
+    """
     config = item.config
     results = config.rootpath / str(config.getini("harness_results"))
     search_path = _load_harness_module("inputs/search_path.py")
     options, env = dict(options), search_path.with_users_path()
     regression = options.pop("regression", None)
     if regression and "run" in regression and "binary" in options:
-        options["binary"] = _original_binary(
-            item.path.parent / regression["run"], options["binary"]
-        )
+        options["binary"] = _original_binary(item.path.parent, regression["run"], options["binary"])
     # Pass the password in the environment, because all local users can see arguments.
     if options.get("password") is not None:
         env["HARNESS_PASSWORD"] = str(options.pop("password"))
@@ -125,12 +142,23 @@ def _run_harness(item: pytest.Item, options: Mapping[str, Any]) -> None:
             if run["exit_code"] == 0 and application["result"] in ("failed", "unknown"):
                 item.warn(pytest.PytestWarning(f"{application['headline']} (see {run['report']})"))
     if regression and runs and process.returncode in VERDICT_CODES:
-        for run in runs:
-            if problem := _regression_problem(run, regression):
-                pytest.fail(f"{problem}\n{_describe_failure(run)}", pytrace=False)
-        return
+        has_changed = partial(
+            _has_server_changed, regression.get("fingerprint"), runs[0], config.rootpath, env
+        )
+        reasons = [
+            _check_regression(
+                run,
+                regression,
+                has_changed=has_changed,
+                is_simulated=options.get("env", options.get("environment")) == "simulated",
+                allow_unknown=bool(options.get("allow_unknown")),
+            )
+            for run in runs
+        ]
+        return next(filter(None, reasons), "")
     if process.returncode == 0:
-        return
+        is_old = runs and _is_old_minimized_run(item, options)
+        return _check_old_regression(runs[0], item.name) if is_old else ""
     failures = [_describe_failure(run) for run in runs if run["exit_code"] != 0]
     why = (
         "\n\n".join(failures) or process.stderr.strip() or "`harness run` failed without any output"
@@ -138,36 +166,103 @@ def _run_harness(item: pytest.Item, options: Mapping[str, Any]) -> None:
     pytest.fail(why, pytrace=False)
 
 
-def _original_binary(run: Path, binary: object) -> object:
-    """Return the path that a server's name had in a run, if this machine has that file."""
+def _original_binary(folder: Path, run: str, binary: object) -> object:
+    """Return the path that a server's name had in a run, if this machine has that file.
+
+    A file that arrived with the run or with the test in `folder` does not count.
+    """
+    received = _load_harness_module("campaigns/received_folder.py")
     with suppress(OSError, ValueError, LookupError):
-        path = Path(json.loads((run / "test.json").read_bytes())["spec"]["binary"] or "")
-        if path.name == binary and path.is_file():
+        path = Path(json.loads((folder / run / "test.json").read_bytes())["spec"]["binary"] or "")
+        folders = folder, received.received_folder(folder / run)
+        is_received = any(received.is_inside(path, each) for each in folders)
+        if path.name == binary and path.is_file() and not is_received:
             return path.absolute()
     return binary
 
 
-def _regression_problem(run: Mapping[str, Any], regression: Mapping[str, Any]) -> str:
-    """Return why a run does not show that a violation is gone; empty if it does.
+def _has_server_changed(
+    original: Mapping[str, Any] | None, run: Mapping[str, Any], cwd: Path, env: Mapping[str, str]
+) -> bool:
+    """Return whether a run's server or its options demonstrably differ from the original's."""
+    if original is None:  # a test of release 0.8
+        return False
+    command = _load_harness_module("inputs/search_path.py").python_command(
+        "harness.campaigns.server_fingerprint", str(Path(run["report"]).parent)
+    )
+    process = subprocess.run(command, cwd=cwd, env=env, capture_output=True, text=True, check=False)
+    if process.returncode != 0:
+        return False
+    found = json.loads(process.stdout)
+    hashes = original["sha256"], found["sha256"]
+    return bool(original["options"] != found["options"] or (all(hashes) and hashes[0] != hashes[1]))
+
+
+def _check_regression(
+    run: Mapping[str, Any],
+    regression: Mapping[str, Any],
+    *,
+    has_changed: Callable[[], bool],
+    is_simulated: bool,
+    allow_unknown: bool,
+) -> str:
+    """Fail the test if its violation recurs or was not tested; else return any reason to skip it.
 
     Other results do not count: a minimized run may be too short to be valid, and a target may fail
     other checks by design.
+
+    Args:
+        has_changed: Compares the server with the test's fingerprint, which takes a process.
     """
+
+    def fail(problem: str) -> NoReturn:
+        pytest.fail(f"{problem}\n{_describe_failure(run)}", pytrace=False)
+
     name, violation = regression["check"], regression["violation"]
     found = (*run["violations"], *run["gate_violations"])
     if any((each["claim"], each["id"]) == (name, violation) for each in found):
-        return f"the violation {violation} of the check {name} still occurs"
+        fail(f"the violation {violation} of the check {name} still occurs")
+    check = run["claims"].get(name, {"verdict": "unknown", "why": "it did not run"})
+    is_unknown = check["verdict"] == "unknown"
+    is_changed = regression.get("server") not in (None, run["server"]) or has_changed()
+    is_accepted = is_changed or (is_unknown and allow_unknown)
+    # A simulation is deterministic, so only the harness or the schedule can have changed.
+    if "fingerprint" in regression and is_simulated and not is_accepted:
+        return f"the violation {violation} vanished, although {UNCHANGED}"
     faults = (run["tested"] or {}).get("faults", {})
     for kind in regression.get("faults", ()):
         if not faults.get(kind, {}).get("effective"):
-            return f"the fault {kind} had no effect, so the run does not test the failure"
-    check = run["claims"].get(name, {"verdict": "unknown", "why": "it did not run"})
+            fail(f"the fault {kind} had no effect, so the run does not test the failure")
+    if not is_unknown:
+        return ""
+    if not is_accepted:
+        return f"the check {name} is unknown ({check['why']}), and {UNCHANGED}"
     # Once the bug is fixed, the only write of a minimized run may never be acknowledged.
-    is_obstructed = not SHORT_RUN_REASONS.issuperset(check.get("reasons", ["not-run"]))
-    # Another server may instead miss the timing of the original one.
-    is_obstructed |= regression.get("server") not in (None, run["server"])
-    is_undecided = check["verdict"] == "unknown" and is_obstructed
-    return f"the check {name} is unknown on {run['server']}: {check['why']}" if is_undecided else ""
+    if not SHORT_RUN_REASONS.issuperset(check.get("reasons", ["not-run"])):
+        fail(f"the check {name} is unknown on {run['server']}: {check['why']}")
+    return ""
+
+
+def _is_old_minimized_run(item: pytest.Item, options: Mapping[str, Any]) -> bool:
+    """Return whether a hunt up to release 0.7, and not the user, wrote `allow_unknown`."""
+    is_minimized = options.get("allow_unknown") and options.get("plan")
+    if not is_minimized or not isinstance(item, pytest.Function):
+        return False
+    if item.name == item.path.stem and OLD_TEST_DOCSTRING in (item.module.__doc__ or ""):
+        return True
+    with suppress(OSError, TypeError):  # the function has no source file
+        return any(each in inspect.getsource(item.function) for each in OLD_MARKER_COMMENTS)
+    return False
+
+
+def _check_old_regression(run: Mapping[str, Any], test: str) -> str:
+    """Return any reason to skip a test of a release up to 0.7, whose name begins with its check."""
+    names = [n for n in run["claims"] if f"{test}_".startswith(f"test_{n.replace('-', '_')}_")]
+    name = max(names, key=len, default="")
+    result, subject = (run["claims"][name], f"check {name}") if name else (run, "minimized run")
+    if result["verdict"] != "unknown":
+        return ""
+    return f"the {subject} is unknown ({result['why']}), and {UNCHANGED}"
 
 
 def _describe_failure(run: Mapping[str, Any]) -> str:

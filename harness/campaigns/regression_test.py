@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from harness.campaigns.server_fingerprint import server_fingerprint
 from harness.judging.checked_run import CheckedRun
 from harness.judging.headline import violation_headline
 from harness.judging.violations import Violation
@@ -44,7 +45,7 @@ def write_regression_test(
         notes = [
             f"{violation_headline(violation, checked.recorded)}.",
             "The test repeats that run. It passes if the faults take effect and this violation is "
-            "absent.",
+            "absent. It is skipped if that is no evidence of a fix.",
         ]
     if regression and (binary := record.spec.binary) and "=" not in binary:
         options["binary"] = _python_literal(os.path.basename(binary))
@@ -56,7 +57,9 @@ def write_regression_test(
             "`binary` to its path."
         )
     if regression:
-        options["regression"] = json.dumps(regression, ensure_ascii=False)
+        regression["fingerprint"] = server_fingerprint(record, record.target.config_files)
+        entries = (f'"{k}": {json.dumps(v, ensure_ascii=False)},' for k, v in regression.items())
+        options["regression"] = "\n        ".join(["{", *entries]) + "\n    }"
     text = "\n\n".join(textwrap.fill(each, _LINE_CHARS) for each in notes)
     lines = [
         '"""' + text.replace("\\", "/").replace('"', "'"),

@@ -7,6 +7,7 @@ from pathlib import Path
 import click
 
 from harness.campaigns.replay import Replay, replay
+from harness.campaigns.stored_inputs import refusing_imports_from
 from harness.cli.output import screen
 from harness.cli.output.text import LiveLine
 from harness.cli.parameters import Command
@@ -31,17 +32,18 @@ from harness.results import find_run
     "--binary",
     metavar="PATH",
     help="Replay with this server, to see whether it has the failure too.  [default: the original "
-    "server, also if it has moved to a folder on PATH]",
+    "server, also if it has moved to a folder on PATH, unless it is inside RUN]",
 )
 def command(run: Path, binary: str | None = None) -> int:
     """Repeat a simulated run and verify that it is identical.
 
     RUN is the folder of a run made with --env simulated. The output says whether its failure
     occurred again, and shows the first difference between the two runs. The exit code is 0 if they
-    are identical, otherwise 1.
+    are identical, otherwise 1. A run names the programs to start, so replay only runs that you
+    trust.
     """
     original = find_run(run)
-    with LiveLine() as line:
+    with refusing_imports_from(original), LiveLine() as line:
         line("replaying the run")
         done = replay(original, binary)
     servers = done.servers

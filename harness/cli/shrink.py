@@ -3,26 +3,35 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Final
 
 import click
 
-from harness.campaigns.shrinking.shrink import REAL_BUDGET_S, RunSize, shrink
+from harness.campaigns.shrinking.shrink import REAL_BUDGET_S, RunSize, ShrinkResult, shrink
+from harness.campaigns.stored_inputs import refusing_imports_from
 from harness.cli.output import screen
 from harness.cli.output.text import RESULTS, LiveLine
-from harness.cli.output.verdict import print_verdict
+from harness.cli.output.verdict import print_story, print_verdict
 from harness.cli.parameters import SYSTEM_OPTIONS, Command, Time
 from harness.errors import Interrupted
+from harness.history.results import Design
 from harness.history.sentences import format_count
 from harness.printing import display_path, echo
-from harness.results import find_run, plan_run
+from harness.results import Run, find_run, plan_run
 from harness.violations import type_of
+
+DESIGN_SENTENCES: Final = {
+    Design.ALLOWED: "The target's design allows this failure: it is expected, and no bug.",
+    Design.BUG: "Nothing in the target's design allows this failure.",
+    Design.UNDECIDED: "It is undecided whether the target's design allows this failure.",
+}
 
 
 @click.command(
     name="shrink",
     cls=Command,
     refused=dict.fromkeys(
-        SYSTEM_OPTIONS,
+        (each for each in SYSTEM_OPTIONS if each != "--binary"),
         "`harness shrink` reads the target from a stored run: pass the run folder of a "
         "`harness run`, such as results/latest",
     ),
@@ -40,9 +49,14 @@ from harness.violations import type_of
     type=Time(least=0.1),
     help="Wall-clock time for the trials of a run on real servers.  [default: 5min]",
 )
+@click.option(
+    "--binary",
+    metavar="PATH",
+    help="Minimize with this server.  [default: the original server, unless it is inside RUN]",
+)
 @screen.VERBOSE_OPTION
 @RESULTS
-def command(run: Path, for_s: float | None, results_dir: Path) -> int:
+def command(run: Path, for_s: float | None, results_dir: Path, binary: str | None = None) -> int:
     """Minimize a failing run.
 
     RUN is the folder of a run that is invalid or has failed its gate. The command removes
@@ -50,19 +64,35 @@ def command(run: Path, for_s: float | None, results_dir: Path) -> int:
     as long as the same check still fails. On real servers it repeats each attempt, and reports how
     often the result reproduces. The result is saved as a new run, with a regression test and a page
     for readers without the harness; Ctrl-C saves the smallest run so far. The exit code is 0 if
-    that run reproduces the failure, otherwise 1.
+    that run reproduces the failure, otherwise 1. A run names the programs to start, so minimize
+    only runs that you trust.
     """
     original = find_run(run)
-    folder = plan_run(results_dir, f"{original.read_record().spec.directory_name}-shrunk")
-    with LiveLine() as line:
+    with refusing_imports_from(original), LiveLine() as line:
+        folder = plan_run(results_dir, f"{original.read_record().spec.directory_name}-shrunk")
         line("reading the run")
         done = shrink(
-            original, folder, line, budget_s=for_s or REAL_BUDGET_S, saves_when_interrupted=True
+            original,
+            folder,
+            line,
+            budget_s=for_s or REAL_BUDGET_S,
+            saves_when_interrupted=True,
+            binary=binary,
         )
+    _print_result(done, folder)
+    if done.is_interrupted:
+        raise Interrupted(f"interrupted; the smallest run so far is {display_path(folder.path)}")
+    reproduces = done.rate is None or done.rate.failures > 0
+    return 0 if done.is_reproduced and reproduces else 1
+
+
+def _print_result(done: ShrinkResult, folder: Run) -> None:
     kind = "" if done.kind == done.claim else f": {type_of(done.kind, done.id).many}"
-    attempts, is_smaller = format_count(done.trials, "attempt"), done.after != done.before
+    attempts = format_count(done.trials, "attempt")
     summary = f"minimized in {attempts}; the check {done.claim} still fails{kind}"
-    if not is_smaller:
+    if not done.is_reproduced:
+        summary = f"the failure of {done.claim} did not recur in the run saved after {attempts}"
+    elif done.after == done.before:
         summary = f"found no smaller failing run in {attempts}"
     screen.echo_prose(f"{summary}; {done.rate}" if done.rate else summary)
     sizes = {"before": _describe_run_size(done.before), "after": _describe_run_size(done.after)}
@@ -73,16 +103,14 @@ def command(run: Path, for_s: float | None, results_dir: Path) -> int:
             screen.show(screen.paragraph(label, size))
         else:
             echo(f"  {label:8}{size}")
-    remark = (
-        f"Minimized from {format_count(done.before.operations, 'operation')} to {sizes['after']}."
-    )
-    print_verdict(
-        done.results, folder, folder.read_record(), remarks=[remark] if is_smaller else []
-    )
-    if done.is_interrupted:
-        raise Interrupted(f"interrupted; the smallest run so far is {display_path(folder.path)}")
-    reproduces = done.rate is None or done.rate.failures > 0
-    return 0 if done.is_reproduced and reproduces else 1
+    record = folder.read_record()
+    design = DESIGN_SENTENCES[done.design] if done.is_reproduced else ""
+    if screen.is_verbose() or not done.is_reproduced:
+        print_verdict(done.results, folder, record, design=design)
+    else:
+        print_story(
+            done.results, folder, record, check=done.claim, headline=done.headline, design=design
+        )
 
 
 def _describe_run_size(size: RunSize) -> str:

@@ -16,8 +16,7 @@ from harness.cli.output import screen
 from harness.cli.output.results import Outputs
 from harness.cli.output.text import LiveLine
 from harness.errors import HarnessError
-from harness.printing import COLOUR, Styled, display_path, echo
-from harness.report.run_summary import summarize
+from harness.printing import Styled, display_path, echo
 from harness.results import Run, write_json
 from harness.spec import Spec
 
@@ -32,9 +31,9 @@ def verify_by_replay(spec: Spec, folder: Run, password: str | None, outputs: Out
     with contextlib.suppress(HarnessError):  # the exit code must not depend on this file
         write_json(folder.verification, {"identical": identical, "why": text})
     if is_text and screen.is_terminal():
-        summary = summarize(record, folder.read_results())
-        label = Styled(summary.label, COLOUR[summary.tone], bold=True)
-        screen.show(screen.paragraph(label, f"{text[0].upper()}{text[1:]}."))
+        # Without a label, the sentence continues the closing block, which has the outcome.
+        sentence = Styled(f"{text[0].upper()}{text[1:]}.", None if identical else "yellow")
+        screen.show(screen.paragraph("", sentence))
     elif is_text:
         echo(f"{'checked' if identical else 'warning':8}{text}")
     elif not identical:  # --json and --quiet print exactly one line for each run

@@ -66,6 +66,8 @@ def leading_failure(folder):
 
 def minimize_and_move(folder):
     assert run_command(["shrink", str(folder), "--results", "small"]) == 0
+    page = Path("small/latest/report.html").read_text()
+    assert 'class="principal ' not in page.partition('<details id="statistics">')[0]
     moved = Path(shutil.copytree("small/latest", "sent/folder"))
     for each in "small", "results":
         shutil.rmtree(each)
@@ -116,8 +118,8 @@ def test_a_gate_that_failed_shows_the_commands(capsys):
     out = capsys.readouterr().out
     assert re.match(r"(valid|unknown) \(but the gate failed\)", out)
     assert re.search(r"s  n1 was partitioned from n2 and n3", out)
-    assert re.search(r"s  n1  .*WAIT 2 500 → ", out)
-    assert re.search(r"s  n[23]  (WATCH \S+ )?(GET|EVAL) ", out)
+    assert re.search(r"s  n1 \(primary\)  .*WAIT 2 500 → ", out)
+    assert re.search(r"s  n[23] \(primary\)  (WATCH \S+ )?(GET|EVAL) ", out)
 
 
 @pytest.mark.system

@@ -222,6 +222,10 @@ def test_shrunk_run_shows_the_same_violation(
     assert record.spec.concurrency <= 3
     assert "after " in out
     assert "invalid" in out
+    story = small.read_results().claims["set"].transcript
+    assert story
+    assert "".join(f"    {line}\n" for line in story) + "  design  Nothing in the target's" in out
+    assert "performance" not in out
     assert small.report.exists()
     assert run_command(["replay", str(small.path)]) == 0
     # The recorded command reproduces the shrunk run.

@@ -36,7 +36,7 @@ NOT_SIMULATED = "refused, and so is a run that was made with the option"
 COMMANDS = ("run", "hunt", "matrix", "up", "shrink", "check")
 TABLE = {
     "--target": (WORKS, WORKS, WORKS, WORKS, STORED, STORED),
-    "--binary": (WORKS, WORKS, WORKS, WORKS, STORED, STORED),
+    "--binary": (WORKS, WORKS, WORKS, WORKS, WORKS, STORED),
     "--command": (WORKS, WORKS, WORKS, WORKS, STORED, STORED),
     "--nodes": (WORKS, WORKS, WORKS, WORKS, NOT_SIMULATED, STORED),
     "--application": (WORKS, WORKS, WORKS, NO_PROGRAM, NOT_SIMULATED, STORED),

@@ -56,7 +56,7 @@ def pytest_passes(test: Path) -> bool:
         check=False,
     )
     assert done.returncode in (0, 1), done.stdout + done.stderr
-    return done.returncode == 0
+    return "1 passed" in done.stdout
 
 
 @pytest.mark.system

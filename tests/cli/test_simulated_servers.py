@@ -145,7 +145,7 @@ class TestVerifyingReplay:
         monkeypatch.setattr(screen, "is_terminal", lambda stream=None: stream is None)
         code, out, _ = command(f"{INVALID} --expect invalid")
         assert code == 0
-        assert re.search(r"\npassed +A replay differed.*\n( .*\n)*\Z", out)
+        assert re.search(r"=\npassed .*\n( .*\n)* +A replay differed.*\n( .*\n)*\Z", out)
 
     def test_ctrl_c_keeps_the_result(self, command, tmp_path, monkeypatch):
         execute = replay.execute

@@ -54,6 +54,7 @@ from harness.errors import UsageError
 from harness.history.record import PlannedFault, Results, RunRecord
 from harness.history.results import Design
 from harness.judging.failures import failures
+from harness.judging.headline import violation_headline
 from harness.judging.violations import Violation
 from harness.pipeline import CheckedRun
 from harness.results import Run
@@ -90,6 +91,8 @@ class ShrinkResult(msgspec.Struct, frozen=True, kw_only=True):
         is_reproduced: Whether the stored run has the violation.
         is_interrupted: Whether Ctrl-C ended the search.
         rate: How often the result reproduces; None for a simulated run, which always does.
+        headline: The stored run's violation in one sentence; empty if it has none.
+        design: What the target's design says about that violation.
     """
 
     claim: str
@@ -103,6 +106,8 @@ class ShrinkResult(msgspec.Struct, frozen=True, kw_only=True):
     removed: tuple[str, ...] = ()
     is_reproduced: bool = True
     is_interrupted: bool = False
+    headline: str = ""
+    design: Design = Design.UNDECIDED
 
 
 def shrink(
@@ -113,6 +118,7 @@ def shrink(
     wanted: Signature | None = None,
     budget_s: float = REAL_BUDGET_S,
     saves_when_interrupted: bool = False,
+    binary: str | None = None,
 ) -> ShrinkResult:
     """Minimize a failing run, and write the smallest failing run that was found to `into`.
 
@@ -120,6 +126,7 @@ def shrink(
         wanted: The violation to keep; by default, the most severe one.
         budget_s: The wall-clock time for the trials of a real run.
         saves_when_interrupted: Whether Ctrl-C only ends the search.
+        binary: A server to use instead of the original one.
 
     Raises:
         UsageError: The run cannot be repeated, a secret is missing, or a simulated failure does not
@@ -136,7 +143,7 @@ def shrink(
     with contextlib.ExitStack() as stack:
         inputs = temporary_folder()
         stack.callback(shutil.rmtree, inputs, ignore_errors=True)
-        stored, password = restore_inputs(run, inputs)
+        stored, password = restore_inputs(run, inputs, binary)
         gate = stored.applied.gate or stored.spec.gate
         if violation.claim == OBSERVER_CHECK and not checked.results.claims[OBSERVER_CHECK].judged:
             gate = gate or (OBSERVER_CHECK,)  # otherwise the minimized run would pass
@@ -196,6 +203,8 @@ def shrink(
         removed=_removed_options(original.spec, candidate.spec),
         is_reproduced=shown is not None,
         is_interrupted=is_interrupted,
+        headline=violation_headline(shown, minimized.recorded) if shown else "",
+        design=design_of(shown, minimized) if shown else Design.UNDECIDED,
     )
 
 
@@ -228,8 +237,8 @@ def _search_simulated(
     candidate = initial_operations(trials, original, ranking)
     if candidate is None and not trials.fails(original):
         raise UsageError(
-            f"cannot minimize {checked.run.path}: the failure does not reproduce, so the code or "
-            "the machine has changed since that run"
+            f"cannot minimize {checked.run.path}: the failure does not reproduce, so the server, "
+            "the code or the machine has changed since that run"
         )
     found = checked.record.found
     return minimize(trials, candidate or original, [] if found is None else found.shards)

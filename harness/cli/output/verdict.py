@@ -70,6 +70,7 @@ def print_verdict(
     remarks: Sequence[str] = (),
     interrupted: bool = False,
     gate: str = "",
+    design: str = "",
 ) -> None:
     """Print a run's summary and checks, the report's path and the commands that repeat the run.
 
@@ -78,6 +79,7 @@ def print_verdict(
         remarks: Sentences to print with the final verdict on a terminal.
         interrupted: Whether Ctrl-C stopped the run. The final verdict then says so first.
         gate: The result of --gate.
+        design: Whether the target's design allows the failure, as a sentence.
     """
     if interrupted:  # the exit code is 130, so no pass rule applies
         summary = summarize(record, replace(results, expect="valid", requirements=None))
@@ -87,6 +89,7 @@ def print_verdict(
         reasons = [
             _interruption_notice(results) if interrupted else "",
             *headline_sentences(results, summary),
+            design,
             *map(str, summary.principal),
             *remarks,
             gate,
@@ -105,6 +108,7 @@ def print_verdict(
     for line in _transcript(results, summary):
         echo(f"    {line}")
     for label, texts in (
+        ("design", [design] if design else []),
         ("result", [str(each) for each in summary.principal]),
         ("gate", [gate] if gate else []),
         ("required", _requirement_lines(results)),
@@ -130,6 +134,36 @@ def print_verdict(
         if step.command:
             echo(f"{'':12}{step.command}")
     for label, text in links(folder, record).items():
+        echo(f"{label:8}{text}")
+
+
+def print_story(
+    results: Results, folder: Run, record: RunRecord, *, check: str, headline: str, design: str
+) -> None:
+    """Print one failure of a minimized run and the run's paths, without statistics or other checks.
+
+    Args:
+        check: The check that failed.
+        headline: Its violation in one sentence.
+        design: Whether the target's design allows the violation, as a sentence.
+    """
+    summary = summarize(record, results, folder.path)
+    subject, paths = _describe_run(results, record), links(folder, record)
+    story = results.claims[check].transcript if check in results.claims else ()
+    if screen.is_terminal():
+        screen.show(
+            [(), *_labelled_paragraphs("", story)] if story else [],
+            [()],
+            *(copyable_line(label, text) for label, text in paths.items()),
+            conclusion_block(summary, subject, headline, design),
+        )
+        return
+    _print_first_line(summary, subject)
+    echo(f"  {headline}")
+    for line in story:
+        echo(f"    {line}")
+    echo(f"  {'design':8}{design}")
+    for label, text in paths.items():
         echo(f"{label:8}{text}")
 
 

@@ -1,0 +1,123 @@
+"""Identifies the server of a run, so that a regression test can tell whether it has changed.
+
+The fingerprint leaves out the harness, the seed and the schedule. A change to those can hide a
+violation, but cannot fix it. As a program, this module prints the fingerprint of a run's folder.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import shlex
+import shutil
+import sys
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Final, TypedDict
+
+from harness.environments.plugins import executable
+from harness.errors import UsageError
+from harness.history.record import RunRecord
+from harness.results import Run
+
+HASH_DIGITS: Final = 16
+BUILT_IN_PACKAGE: Final = "targets"
+# The built-in servers that are written in Python, and the code that they share.
+BUILT_IN_MODELS: Final = ("targets.memorydb_py", "targets.replicated.redis_model")
+SHARED_SERVER_CODE: Final = ("targets.engine", "targets.servers")
+
+
+class ServerFingerprint(TypedDict):
+    """The server of a run, as JSON.
+
+    Attributes:
+        sha256: The start of the hash of each binary, or of the code; empty if neither is known.
+        options: The options that a fix may change. A configuration file appears as its hash.
+    """
+
+    sha256: list[str]
+    options: dict[str, str]
+
+
+def server_fingerprint(record: RunRecord, config_files: Mapping[str, str]) -> ServerFingerprint:
+    """Return the fingerprint of a run that has just ended on this machine.
+
+    Args:
+        config_files: The text of the files of `config` and `sentinel_config`.
+    """
+    spec = record.spec.without_secrets()
+    options = {f"option {name}": value for name, value in spec.options.items()}
+    options.pop("option upgrade-to", None)  # the path of a binary may differ between machines
+    options |= {"target": spec.target, "write_concern": spec.write_concern}
+    options |= {"bug": spec.bug} if spec.bug else {}
+    options |= {"command": spec.program} if spec.program else {}
+    for field, text in config_files.items():
+        lines = (line.strip() for line in text.splitlines())
+        directives = (line for line in lines if line and not line.startswith("#"))
+        options[field] = _hash(f"{line}\n".encode() for line in directives)
+    return {"sha256": sorted(set(_server_hashes(record))), "options": options}
+
+
+def _server_hashes(record: RunRecord) -> list[str]:
+    if record.environment.binaries is not None:
+        return [each[:HASH_DIGITS] for each in record.environment.binaries.versions_by_sha256]
+    if record.spec.addresses is not None or record.spec.place.given():
+        return []  # the server is on another machine, or was not started from a known file
+    with suppress(OSError, ImportError, UsageError):
+        if code := [file for module in _model_modules(record) for file in _source_files(module)]:
+            return [_hash(file.read_bytes() for file in code)]
+        return [_hash([Path(each).read_bytes()]) for each in _local_binaries(record)]
+    return []
+
+
+def _model_modules(record: RunRecord) -> list[str]:
+    """Return the modules and packages of a server that is written in Python, if it is one."""
+    module = (record.asked.classes.get("target", "") if record.asked else "").partition(":")[0]
+    if model := next((each for each in BUILT_IN_MODELS if module.startswith(f"{each}.")), None):
+        return [model, *SHARED_SERVER_CODE]
+    if not record.environment.runs_models or not module:
+        return []
+    parts = module.split(".")  # a user's folder `targets` extends the built-in package
+    return [".".join(parts[:2]) if parts[0] == BUILT_IN_PACKAGE else parts[0]]
+
+
+def _source_files(module: str) -> list[Path]:
+    """Return the files of a module or package, except tests, such as the regression test."""
+    found = find_spec(module)
+    if found is None or found.submodule_search_locations is None:
+        return [Path(found.origin)] if found and found.origin else []
+    files = (file for each in found.submodule_search_locations for file in Path(each).rglob("*.py"))
+    return sorted(file for file in files if not file.name.startswith("test_"))
+
+
+def _local_binaries(record: RunRecord) -> Iterator[str | Path]:
+    spec = record.spec
+    if spec.program is not None:
+        program, *arguments = shlex.split(spec.program)
+        yield shutil.which(program) or program
+        yield from (each for each in arguments if Path(each).is_file())
+    elif spec.binary is not None and "=" in spec.binary:
+        paths = (each.partition("=")[2] for each in spec.binary.split(","))
+        yield from (shutil.which(each) or each for each in paths)
+    else:
+        start = spec.database.start[0] if spec.database and spec.database.start else None
+        name = record.target.binary or start or spec.target
+        yield str(executable(name).find(spec.binary))
+
+
+def _hash(parts: Iterable[bytes]) -> str:
+    return hashlib.sha256(b"".join(parts)).hexdigest()[:HASH_DIGITS]
+
+
+def _print_fingerprint(folder: str) -> None:
+    record = Run(Path(folder)).read_record()
+    # Read the user's own files, since another release may store the same settings differently.
+    paths = {field: getattr(record.spec, field) for field in record.target.config_files}
+    files = {field: Path(path).read_text(encoding="utf-8") for field, path in paths.items()}
+    json.dump(server_fingerprint(record, files), sys.stdout)
+
+
+if __name__ == "__main__":
+    _print_fingerprint(sys.argv[1])
