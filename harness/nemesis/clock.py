@@ -62,6 +62,7 @@ class ClockJump(Definition):
     records = ("node", "clock_ms")
     measures = ("node", "ahead_ms")
     effective_if = "the clock jumped by 1 ms or more"
+    by_hand = "Shift the node's wall clock by the stated time, for example with libfaketime."
 
     @classmethod
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
@@ -118,6 +119,7 @@ class ClockDrift(Definition):
     records = ("node", "ppm")
     measures = ("node", "ahead_ms", "monotonic_clock")
     effective_if = "the clock gained or lost 1 ms or more"
+    by_hand = "Run the node's clock at the stated rate, for example with libfaketime."
 
     @classmethod
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
@@ -185,6 +187,7 @@ class ClockFreeze(Definition):
     records = ("node", "clock_ms", "corrected")
     measures = ("node", "ahead_ms", "replied", "monotonic_clock")
     effective_if = "the clocks fell at least 1 ms behind, and the frozen node did not reply"
+    by_hand = "Stop the node's wall clock, for example with libfaketime."
 
     @classmethod
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:

@@ -404,6 +404,9 @@ class CutAndKill(Compound):
     records = ("node", "grudge")
     measures, effective_if = ("node", *Partition.measures), Partition.effective_if
     sentence, detail = "{partition}", "and {node} was killed"
+    by_hand = (
+        "Drop the packets on the named links with a firewall, and then send SIGKILL to the node."
+    )
 
 
 class SplitAndKill(Compound):
@@ -434,6 +437,9 @@ class SplitAndKill(Compound):
     records, measures = CutAndKill.records, CutAndKill.measures
     effective_if = Partition.effective_if
     sentence, detail = CutAndKill.sentence, CutAndKill.detail
+    by_hand = (
+        "Drop the packets on the named links with a firewall, and then send SIGKILL to the node."
+    )
 
 
 def _random_ms_up_to_leases(count: int) -> Callable[[DrawContext, System[Any, Any]], int]:

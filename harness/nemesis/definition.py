@@ -27,7 +27,9 @@ from msgspec.structs import replace
 
 from harness.db import Database
 from harness.environments.protocol import Environment
+from harness.history.by_hand import FaultCommands
 from harness.history.fault_table import BUILT_IN, assumed_facts
+from harness.history.fault_timeline import FaultSpan
 from harness.history.faults import END_KEYS, FaultFacts, Tag
 from harness.history.sentences import (
     FaultSentence,
@@ -130,6 +132,8 @@ class Definition:
         group_sentence: The template for an injection whose victim is one of `victims.GROUPS`.
         detail: A template for a further clause, which is omitted if `did` lacks one of its fields.
         example: The arguments that `harness list faults NAME` shows; None derives them.
+        by_hand: A sentence that tells a reader without the harness how to cause the fault.
+        shell: The commands that do so for each victim, `{}`; see `commands_by_hand`.
     """
 
     name: str
@@ -146,6 +150,8 @@ class Definition:
     group_sentence: ClassVar[str] = ""
     detail: ClassVar[str] = ""
     example: ClassVar[Mapping[str, Any] | None] = None
+    by_hand: ClassVar[str] = ""
+    shell: ClassVar[FaultCommands | None] = None
 
     def __init_subclass__(cls) -> None:
         if "parameters" in vars(cls):
@@ -212,6 +218,15 @@ class Definition:
         is_group = "nodes" in did and "node" not in did
         sentence = cls.group_sentence if is_group and cls.group_sentence else cls.sentence
         return FaultSentence(fill_template(sentence, did), detail)
+
+    @classmethod
+    def commands_by_hand(cls, fault: FaultSpan) -> FaultCommands | None:
+        """Return the lines that repeat an injection in a script (see `history.by_hand`), if any."""
+        if cls.shell is None:
+            return None
+        names = sorted(fault.victims)
+        inject, heal = ([line.format(n) for line in lines for n in names] for lines in cls.shell)
+        return FaultCommands(inject, heal)
 
 
 def variant_of(fault: Fault, target: Database) -> Fault:

@@ -110,6 +110,10 @@ class SlowDisk(Definition):
     measures = ("syncs",)
     effective_if = "at least one fsync was delayed"
     sentence = "every disk sync took {fsync_ms:duration}"
+    by_hand = (
+        "Delay each sync of the nodes, for example with strace's "
+        "`--inject=fsync,fdatasync:delay_enter`."
+    )
 
     async def inject(
         self, system: System[CanSlowDisks, Database], arguments: Arguments
@@ -207,6 +211,10 @@ class FailingSync(DiskError):
     name = "failing-sync"
     call = "sync"
     sentence = "the disk of {node} failed a sync"
+    by_hand = (
+        "Make the node's syncs fail, for example with strace's "
+        "`--inject=fsync,fdatasync:error=EIO`."
+    )
 
 
 class FullDisk(DiskError):
@@ -215,6 +223,7 @@ class FullDisk(DiskError):
     name = "full-disk"
     call = "write"
     sentence = "the disk of {node} was full"
+    by_hand = "Keep the node's files on a small file system, and fill it."
 
 
 class UnreadableDisk(DiskError):

@@ -88,6 +88,7 @@ class MoveSlots(Definition):
     measures = ("moves", "taken_back", "goes_on")
     effective_if = "at least one slot moved to another shard"
     sentence = "slots {first} to {last} migrated from {source} to {target}"
+    by_hand = "Migrate the named slots, for example with CLUSTER SETSLOT and MIGRATE."
 
     async def inject(
         self, system: System[Environment, MovesSlots], arguments: Arguments

@@ -158,6 +158,7 @@ class SlowLinks(LinkFault):
     level = "delay_ms"
     records = ("node", "delay_ms", "way", "only")
     sentence, detail = "{links} were delayed by {delay_ms:duration}", "only {only}"
+    by_hand = "Delay the node's packets by the stated time with `tc qdisc … netem delay`."
 
     def limitation(self, system: System[Any, Any], node: str) -> str | None:
         """Return a note for the history if only client links can be delayed, else None."""
@@ -190,6 +191,7 @@ class Throttle(LinkFault):
     default_way = "both"
     records = ("node", "kb_per_s", "way", "only")
     sentence = "{links} were throttled to {kb_per_s:g} kB/s"
+    by_hand = "Limit the node's links to the stated rate with `tc qdisc … netem rate`."
 
     def limitation(self, system: System[Any, Any], node: str) -> str | None:
         """Return a note for the history if only client links can be throttled, else None."""
@@ -221,6 +223,7 @@ class LossyLinks(LinkFault):
     measures = ("node", "lost_segments")
     effective_if = "at least one TCP segment was dropped"
     sentence = "{links} lost {percent:g} % of their TCP segments"
+    by_hand = "Drop the stated share of the node's packets with `tc qdisc … netem loss`."
 
     async def apply(
         self, system: System[CanDropPackets, Database], links: Links, level: int
@@ -249,6 +252,7 @@ class Garble(LinkFault):
     records = ("node", "percent", "way")
     effective_if = "packets were duplicated or delayed"
     sentence = "{links} duplicated or reordered {percent:g} % of their packets"
+    by_hand = "Duplicate and reorder the node's packets with `tc qdisc … netem`."
 
     async def apply(
         self, system: System[CanReorderPackets, Database], links: Links, level: int
@@ -294,6 +298,10 @@ class HalfOpen(LinkFault):
     measures = ("node", "bytes_held")
     effective_if = "traffic or an application's connection was blocked"
     sentence, detail = "the connections of {node} became half-open", "{keepalive}"
+    by_hand = (
+        "Drop the packets of the node's established connections with a firewall, and allow new "
+        "connections."
+    )
 
     async def inject(self, system: System[Any, Any], arguments: Arguments) -> Injection:
         blocked = await super().inject(system, arguments)
@@ -338,6 +346,7 @@ class Reset(Definition):
     measures = ("node", "connections")
     effective_if = "connections were reset"
     sentence, detail = "the connections of {node} were reset", "only {only}"
+    by_hand = "Reset the node's connections with `ss --kill`."
 
     async def inject(self, system: System[Any, Any], arguments: Arguments) -> CompletedFault:
         node = victims.resolve(arguments["victim"], system)
@@ -363,6 +372,7 @@ class Disconnect(Definition):
     measures = ("node",)
     effective_if = "the container had no network"
     sentence = "{victim} was disconnected from the network"
+    by_hand = "Disconnect the node's container or machine from its network."
 
     async def inject(
         self, system: System[CanDisconnect, Database], arguments: Arguments

@@ -29,6 +29,8 @@ from harness.environments.nodes import link_end_name, link_end_names
 from harness.environments.processes import local_trees
 from harness.environments.protocol import CanAnnounce, Environment, Grudge, HasNamedPorts
 from harness.errors import UsageError
+from harness.history.by_hand import FaultCommands
+from harness.history.fault_timeline import BUS_LINK_SUFFIX, FaultSpan, process_at
 from harness.history.sentences import FaultSentence, format_count
 from harness.nemesis import grudges, victims
 from harness.nemesis.availability import (
@@ -352,11 +354,29 @@ class Partition(Definition):
     effective_if = "the partition held back or dropped traffic, and no traffic bypassed it"
     # the fixed shape of a `partition-KIND` preset; None for a random shape
     kind: ClassVar[str | None] = None
+    by_hand = (
+        "Drop the packets on exactly the named links with a firewall, and keep all processes "
+        "running; pausing a process is no substitute."
+    )
 
     @classmethod
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
         detail = "while connection attempts got no reply" if "hanging" in did else ""
         return FaultSentence(grudges.describe(did["grudge"]), detail)
+
+    @classmethod
+    def commands_by_hand(cls, fault: FaultSpan) -> FaultCommands:
+        receivers_by_senders: dict[tuple[str, ...], list[str]] = {}
+        for receiver, senders in fault.details["grudge"].items():
+            if senders:
+                receivers_by_senders.setdefault(tuple(senders), []).append(receiver)
+        rules = []
+        for senders, receivers in receivers_by_senders.items():
+            source, sink = (",".join(f"${process_at(e)}" for e in s) for s in (senders, receivers))
+            is_bus = receivers[0].endswith(BUS_LINK_SUFFIX)
+            ports = " -p tcp -m multiport --ports $bus_port" if is_bus else ""
+            rules.append(f"INPUT -s {source} -d {sink}{ports} -j DROP")
+        return FaultCommands(*([f"iptables {flag} {r}" for r in rules] for flag in ("-A", "-D")))
 
     def narrowed(self, given: Arguments) -> Definition:
         kind = given.get("kind", "client" if given.get("connect") == "hang" else None)

@@ -30,6 +30,7 @@ from msgspec import Meta
 from harness.db import Database, Failover, HandsOver, Upgradable
 from harness.environments.protocol import CanCutPower, CanKill, CanPause, Environment, runs_models
 from harness.errors import EnvironmentFailed
+from harness.history.by_hand import FaultCommands
 from harness.history.faults import REPLIED
 from harness.history.sentences import (
     FaultSentence,
@@ -149,6 +150,8 @@ class Kill(ProcessFault):
     effective_if = "the process was confirmed dead after the kill"
     sentence = "{victim} was killed"
     group_sentence = "{nodes:were} killed"
+    by_hand = "Send SIGKILL to the process, and later start it again with its files."
+    shell = FaultCommands(["stop KILL {}"], ["start {}"])
 
     async def inject_into(self, system: System[CanKill, Database], node: str) -> KilledProcess:
         killed = KilledProcess(system, node)
@@ -199,6 +202,8 @@ class Restart(Definition):
     effective_if = "the process was confirmed dead after the kill"
     sentence, detail = "{victim} was killed", "and restarted at once"
     group_sentence = Kill.group_sentence
+    by_hand = "Send SIGKILL to the process, and start it again at once with its files."
+    shell = FaultCommands(["stop KILL {}", "start {}"])
 
     async def inject(self, system: System[CanKill, Database], arguments: Arguments) -> Injected:
         if arguments["victim"] in victims.GROUPS:  # all nodes must be dead before one restarts
@@ -317,6 +322,8 @@ class Pause(ProcessFault):
     effective_if = "the process was paused, and did not reply while paused"
     sentence, detail = "{victim} was paused", "with {queued} queued"
     group_sentence = "{nodes:were} paused"
+    by_hand = "Send SIGSTOP to the process, and SIGCONT to resume it."
+    shell = FaultCommands(["signal STOP {}"], ["signal CONT {}"])
 
     def draw(self, chance: DrawContext, system: System[Any, Any]) -> Arguments:
         return _with_busy_seed(super().draw(chance, system), chance, system.env)
@@ -475,6 +482,7 @@ class Upgrade(Definition):
     measures = ("version",)
     effective_if = "a process was restarted"
     sentence = "{processes:were} upgraded to the next version"
+    by_hand = "Stop each named process in turn, and start the next version with its files."
 
     def injection_ms(self, arguments: Arguments, target: Database) -> int:
         return int(arguments["between_ms"]) * len(target.features.upgradable)
@@ -561,6 +569,10 @@ class PowerLoss(Definition):
     measures = ("nodes", "lost_bytes", "lost_names", "bypassed", "untracked_files")
     effective_if = "all processes on the affected hosts were confirmed dead"
     sentence = "{nodes:list} lost power"
+    by_hand = (
+        "Run the node in a virtual machine, and power that off without a shutdown; SIGKILL is no "
+        "substitute, because the kernel still writes the unsynced data."
+    )
 
     def hosts(self, system: System[CanCutPower, Database], arguments: Arguments) -> list[str]:
         """Return the hosts that lose power.

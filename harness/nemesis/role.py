@@ -53,6 +53,10 @@ class PromoteReplica(Definition):
     records = ("old", "new", "old_offset", "new_offset", "separated", "repointed", "asked_for")
     measures = ("new", "repointed")
     effective_if = "the replica became the primary"
+    by_hand = (
+        "Send the database's command for a manual failover, over a connection that no fault "
+        "affects."
+    )
 
     @classmethod
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
@@ -124,6 +128,7 @@ class TakeOver(PromoteReplica):
     traits = replace(PromoteReplica.traits, in_all=False, administrative=True)
     tags = frozenset({"reconnects-at-once"})
     requires = (target_has(TakesOver, "CLUSTER FAILOVER TAKEOVER"), min_nodes(2))
+    by_hand = "Send CLUSTER FAILOVER TAKEOVER to the replica."
 
     async def _promote(self, target: Any, node: str) -> dict[str, Any]:
         taken: dict[str, Any] = await target.take_over(node)

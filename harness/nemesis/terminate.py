@@ -14,6 +14,7 @@ from typing import Final
 
 from harness.db import Database
 from harness.environments.protocol import CanKill, CanTerminate
+from harness.history.by_hand import FaultCommands
 from harness.nemesis import victims
 from harness.nemesis.availability import environment_can
 from harness.nemesis.definition import ANY_PROCESS, Definition, Injection, Parameter, integer
@@ -51,6 +52,8 @@ class Terminate(Definition):
     effective_if = "the process was confirmed dead after the shutdown"
     sentence = "{victim} was shut down with SIGTERM"
     detail = "and killed after {killed_after_ms:duration}"
+    by_hand = "Send SIGTERM to the process, and later start it again with its files."
+    shell = FaultCommands(["stop TERM {}"], ["start {}"])
 
     async def inject(
         self, system: System[CanTerminate, Database], arguments: Arguments

@@ -102,22 +102,16 @@ def logs(
     return Logs(files=files, packed=packed(text.encode(errors="replace")))
 
 
-def lines_near(
-    folder: Path, record: RunRecord, period: tuple[int, int], moments: Sequence[int], count: int
-) -> list[tuple[int, str, str]]:
-    """Return the `count` lines of a period that are closest to `moments`, in time order.
-
-    Each has its time in ns, the name of its process, and its text.
-    """
-    paths = sorted(folder.glob("logs/*/*.log"))
-    lines = [
-        line
-        for number, path in enumerate(paths)
-        for line in _align_lines(_read_tail(path).splitlines(), number, record, period[1] / 1e9)
-        if period[0] <= line.time * 1000 <= period[1] and line.text.strip()
-    ]
-    lines.sort(key=lambda line: min((abs(line.time * 1000 - each) for each in moments), default=0))
-    return [(line.time * 1000, paths[line.file].stem, line.text) for line in sorted(lines[:count])]
+def process_logs(folder: Path, record: RunRecord, end: int) -> dict[str, list[tuple[int, str]]]:
+    """Return the lines that each process logged from time zero until `end`, with times in ns."""
+    return {
+        path.stem: [
+            (line.time * 1000, line.text)
+            for line in _align_lines(_read_tail(path).splitlines(), 0, record, end / 1e9)
+            if 0 <= line.time * 1000 <= end and line.text.strip()
+        ]
+        for path in sorted(folder.glob("logs/*/*.log"))
+    }
 
 
 def _read_tail(path: Path) -> str:

@@ -7,11 +7,10 @@ it, and names no path of this machine.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
-from harness.account.faults import Faults
-from harness.errors import UsageError
+from harness.history.by_hand import PlainServers
 from harness.history.names import use_naming
 from harness.history.record import RunRecord
 from harness.history.results import Design
@@ -19,21 +18,28 @@ from harness.history.sentences import join_with_and
 from harness.judging.attribution import Attribution, attribute
 from harness.judging.checked_run import CheckedRun
 from harness.judging.headline import violation_headline
-from harness.judging.story import story_of
+from harness.judging.story import Kind, Story, story_of
 from harness.judging.violations import Violation
 from harness.printing import escape_unprintable
-from harness.registry import load
 from harness.report import transcript
-from harness.report.logs import lines_near
+from harness.report.logs import process_logs
+from harness.report.script import (
+    MISSING,
+    SCRIPT_FILE,
+    built_in_definition,
+    plain_servers_of,
+    script_of,
+)
 from harness.report.summary import escape_markdown
 from harness.report.transcript import Line
 from harness.results.runs import OWN_FILES
 from harness.spec import NONE
 from harness.violations.checks import CHECKS
 
-MAX_LOG_LINES: Final = 70
+CRASH_LOG_LINES: Final = 30
 LOG_MARGIN_NS: Final = 50_000_000
-EMPTY_VALUE: Final = '""'
+LOG_REACH_NS: Final = 5 * 10**9  # a line that is further from an event is about another one
+SECURITY_WARNING: Final = "SECURITY.md#received-run-folders"
 _DESIGN_NOTES: Final = {
     Design.ALLOWED: ["This is no bug: the server's design or its settings allow it."],
     Design.UNDECIDED: [
@@ -52,24 +58,27 @@ def reproduction_page(checked: CheckedRun, violation: Violation) -> str:
         story = story_of(violation, recorded)
         steps = transcript.story_lines(violation, story, recorded, literal=True)
         headline = violation_headline(violation, recorded)
+        servers = plain_servers_of(record)
+        instructions = [] if servers is None else [*_instructions(checked, story, servers)]
     attribution = attribute(violation, checked.results, recorded)
     blocks = [
         f"# {escape_markdown(headline)}",
         *_DESIGN_NOTES[attribution.design],
         "## Setup",
-        *_setup(record),
+        *_setup(record, servers),
         "## Steps",
-        "Each line begins with the time since the servers were ready. A client's line then has the "
-        "node that received the commands, and a reply follows each arrow. The time is that of "
-        "sending, and operations that overlap use different connections.",
+        "Each line begins with the time since the servers were ready. A client's line has the node "
+        "that received the commands over one connection, and a reply follows each arrow.",
         _code(transcript.format_lines(steps)),
-        *_fault_descriptions(checked),
+        *_faults_by_hand(story),
         "## Expected and observed",
         *_expectation(checked, violation, attribution),
-        *_logs(checked, violation, steps),
+        *instructions,
+        *_logs(checked, violation, story, servers.log_patterns if servers else None),
         "## With the harness",
-        "The Python package `consistency-harness` found this failure, and wrote this page. If you "
-        "have it, run this in the page's folder:",
+        "The Python package `consistency-harness` found this failure, and wrote this page. A run's "
+        f"folder can execute code, so read `{SECURITY_WARNING}` in the package's source before "
+        "you use one that you received. Then run this in the page's folder:",
         _code(["harness replay ." if record.environment.simulated else _command(record)]),
     ]
     return "\n\n".join(blocks) + "\n"
@@ -81,70 +90,95 @@ def _command(record: RunRecord) -> str:
 
 def _code(lines: Sequence[str]) -> str:
     """Return an indented block, which no text of a user can end."""
-    return "\n".join(f"    {escape_unprintable(line)}" for line in lines)
+    return "\n".join(f"    {escape_unprintable(line)}".rstrip() for line in lines)
 
 
-def _setup(record: RunRecord) -> Iterator[str]:
+def _settings_block(lines: Sequence[str]) -> str:
+    return _code([_ABSOLUTE_PATH.sub("", line) for line in lines])
+
+
+def _setup(record: RunRecord, servers: PlainServers | None) -> Iterator[str]:
     spec, target = record.spec, record.target
-    about = _description("harness.targets", spec.target).partition(". ")[0].rstrip(".")
-    items = [f"Server: {target.version or spec.system}.", f"Topology: {about or spec.system}."]
-    if record.environment.binaries is not None:
-        items.append("It ran unmodified in a simulator, which models the network and the clocks.")
+    simulated = ", unmodified, in a simulator of the network and the clocks"
+    place = "" if record.environment.binaries is None else simulated
+    items = [f"Server: {target.version or spec.system}{place}."]
     if spec.bug:
-        items.append(f"The deliberate bug `{spec.bug}` was enabled.")
-    shards = record.found.shards if record.found else ()
-    is_cluster = "cluster-node-timeout" in target.common_settings
+        items.append(f"The deliberate bug {spec.bug} was enabled.")
+    shards = record.found.shards if record.found else []
     for shard in shards:
-        followers = [node for node in shard.nodes if node != shard.primary]
         text = f"Nodes: {join_with_and(shard.nodes)}."
         if shard.primary is not None:
-            replicas = f", replicated by {join_with_and(followers)}" if followers else ""
+            replicas = f", replicated by {join_with_and(shard.replicas)}" if shard.replicas else ""
             slots = ", ".join(f"{first}-{last}" for first, last in shard.slots)
-            scope = f" of the slots {slots}, with `cluster-enabled yes`" if is_cluster else ""
+            scope = f" of the slots {slots}" if shards[1:] else ""
             text = f"{shard.primary} starts as the primary{scope}{replicas}."
         items.append(text)
+    nodes = [node for shard in shards for node in shard.nodes]
+    if servers and (helpers := [each for each in servers.processes if each not in nodes]):
+        items.append(f"Further processes: {join_with_and(helpers)}.")
     if spec.write_concern != NONE:
         items.append("A write counts as acknowledged only if its WAIT or WAITAOF succeeds.")
-    settings = {s.name: s.value for s in target.settings if s.origin != "server default"}
-    options = {**spec.options, **spec.env_options}.items()
-    if others := [f"`{name}={value}`" for name, value in options if name not in settings]:
-        items.append(f"Other conditions of the test: {join_with_and(others)}.")
-    yield "\n".join(f"- {escape_unprintable(_ABSOLUTE_PATH.sub('', each))}" for each in items)
-    if settings:
-        yield "The servers had these settings:"
-        lines = [f"{name} {value or EMPTY_VALUE}" for name, value in settings.items()]
-        yield _code([_ABSOLUTE_PATH.sub("", line) for line in lines])
-    if files := [OWN_FILES[field] for field in target.config_files]:
+    yield "\n".join(f"- {escape_markdown(_ABSOLUTE_PATH.sub('', each))}" for each in items)
+    conditions = {**spec.options, **spec.env_options}
+    if servers is None:
+        settings = {s.name: s.value for s in target.settings if s.origin != "server default"}
+        conditions = settings | conditions
+    else:
+        conditions = {name: v for name, v in conditions.items() if name not in servers.options}
+    if conditions:
+        omitted = ", which the script below does not reproduce" if servers else ""
+        yield f"The test had these options{omitted}:"
+        yield _settings_block([f"{name}={value}" for name, value in conditions.items()])
+    if servers is None and (files := [OWN_FILES[field] for field in target.config_files]):
         yield f"The whole configuration is beside this page, in {join_with_and(files)}."
 
 
-def _fault_descriptions(checked: CheckedRun) -> Iterator[str]:
-    names = sorted(Faults.of(checked.recorded).effective().names())
-    if names:
-        yield "The other lines are faults of these kinds:"
-        yield "\n".join(f"- `{name}`: {_description('harness.faults', name)}" for name in names)
+def _faults_by_hand(story: Story) -> Iterator[str]:
+    """Yield a sentence for each kind of fault in the story."""
+    faults = {each.fault.fault: each.fault for each in story.events if each.fault is not None}
+    unknown = "No way to cause it by hand is documented; its step states what it did."
+    if faults:
+        yield "To cause the faults by hand:"
+        yield "\n".join(
+            f"- {escape_markdown(name)}: "
+            f"{getattr(built_in_definition(fault), 'by_hand', '') or unknown}"
+            for name, fault in faults.items()
+        )
 
 
-def _description(group: str, name: str) -> str:
-    """Return the text that `harness list` has about a target or a fault; empty for a user's own."""
-    try:
-        return " ".join((load(group, name).__doc__ or "").split())
-    except UsageError:
-        return ""
+def _instructions(checked: CheckedRun, story: Story, servers: PlainServers) -> Iterator[str]:
+    script = script_of(story, servers, checked.recorded)
+    programs = join_with_and([f"`{each}`" for each in (*servers.programs, "ip", "iptables")])
+    yield "## Reproduce it with plain servers"
+    yield (
+        f"You need Linux, with {programs} on your `PATH`. Save the following blocks in an empty "
+        f"folder, and run `bash {SCRIPT_FILE}`, with `sudo` if your system forbids user "
+        "namespaces. The script uses a private network, and its servers exit with it. It prints "
+        "each command and reply, which you can compare with the steps. The servers' files and logs "
+        "remain in the folder `run.XXXX`."
+    )
+    if servers.routes_by_key:
+        yield "The steps abbreviate the keys. The script has their names, which decide the slots."
+    if not script.is_complete:
+        yield (
+            f"**The script is incomplete.** Replace each `echo {MISSING}` with the step of that "
+            "time, for which no literal command is known."
+        )
+    for name, lines in servers.files.items():
+        yield f"`{name}`:"
+        yield _settings_block(lines)
+    yield f"`{SCRIPT_FILE}`:"
+    yield _code(script.lines)
 
 
 def _expectation(checked: CheckedRun, violation: Violation, found: Attribution) -> Iterator[str]:
     definition = CHECKS.get(violation.claim)
-    limit = (
-        getattr(checked.record.spec, definition.limit, None)
-        if definition and definition.limit
-        else None
-    )
-    if definition and limit is not None:
-        yield f"The test asked: {definition.question} Its limit was {limit:g} s."
-        yield f"Result: {escape_markdown(checked.results.claims[violation.claim].why)}."
-    elif definition:
-        yield f"The test required the answer yes to this question: {definition.question}"
+    limit = getattr(checked.record.spec, definition.limit, None) if definition else None
+    if definition:
+        yield f"The test asked: {definition.question}"
+    if isinstance(limit, int | float):
+        why = escape_markdown(checked.results.claims[violation.claim].why)
+        yield f"Its limit of {limit:g} s was exceeded: {why}."
     if found.design is Design.BUG and (changes := found.broken_promises):
         yield (
             f"{changes[0].command} pauses writes until the replica has caught up, so it must lose "
@@ -156,13 +190,43 @@ def _expectation(checked: CheckedRun, violation: Violation, found: Attribution) 
         yield "\n".join(f"- {escape_markdown(each)}." for each in checked.results.guarantees)
 
 
-def _logs(checked: CheckedRun, violation: Violation, steps: Sequence[Line]) -> Iterator[str]:
-    """Yield the log lines that are closest in time to the counterexample."""
-    period = 0, max((each.time for each in steps), default=0) + LOG_MARGIN_NS
-    pairs = [checked.recorded.by_index[each.index] for each in violation.operations]
-    moments = [pair.outcome.time for pair in pairs] or [violation.end_ns or period[1]]
-    found = lines_near(checked.run.path, checked.record, period, moments, MAX_LOG_LINES)
+def _logs(
+    checked: CheckedRun,
+    violation: Violation,
+    story: Story,
+    patterns: Mapping[str, Sequence[str]] | None,
+) -> Iterator[str]:
+    """Yield the log lines that show the story's events, and a crash.
+
+    Args:
+        patterns: See `PlainServers.log_patterns`. Without them, an event has its nearest line.
+    """
+    record, last = checked.record, max((each.time for each in story.events), default=0)
+    is_crash = violation.rank == "crash"
+    end = checked.recorded.ended_at if is_crash else max(last, violation.end_ns or 0)
+    logs = process_logs(checked.run.path, record, end + LOG_MARGIN_NS)
+    found: list[Line] = []
+    for event in story.of_kind(Kind.PROMOTION, Kind.DEMOTION, Kind.HEALING):
+        names = {event.node} if event.node else event.fault.victims if event.fault else set()
+        if patterns and event.kind is Kind.PROMOTION:  # monitors take part in a failover
+            names |= logs.keys() - set(record.nodes)
+        near = [
+            Line(time, name, text)
+            for name in sorted(names)
+            for time, text in logs.get(name, ())
+            if abs(time - event.time) <= (LOG_REACH_NS if patterns else LOG_MARGIN_NS)
+        ]
+        near.sort(key=lambda line: abs(line.time - event.time))
+        for pattern in [""] if patterns is None else patterns.get(event.kind, ()):
+            found += [line for line in near if re.search(pattern, line.text)][:1]
+    if is_crash:
+        moment = end if violation.start_ns is None else violation.start_ns
+        names = {*violation.nodes} or {*logs}
+        near = [Line(t, name, text) for name in sorted(names) for t, text in logs.get(name, ())]
+        found += sorted(near, key=lambda line: abs(line.time - moment))[:CRASH_LOG_LINES]
     if found:
-        lines = [Line(time, name, _ABSOLUTE_PATH.sub("", text)) for time, name, text in found]
+        lines = sorted(dict.fromkeys(found), key=lambda line: line.time)
+        lines = [line._replace(text=_ABSOLUTE_PATH.sub("", line.text)) for line in lines]
         yield "## Server logs"
+        yield "These lines of the original run show the events. They have that run's addresses."
         yield _code(transcript.format_lines(lines, transcript.MAX_LINE_CHARS))

@@ -30,7 +30,7 @@ from harness.history.elections import (
     FailoverTiming,
 )
 from harness.history.events import NodeRole
-from harness.history.record import Setting
+from harness.history.record import RunRecord, Setting
 from harness.host import Address
 from harness.inputs.quantities import parse_duration_s
 from harness.inputs.suggestions import Suggestion
@@ -43,9 +43,15 @@ from targets.polling_connections import PollingConnections
 from targets.replicated import search_space, simulation
 from targets.replicated.balancer import PROCESS, HAProxyBalancer, LoadBalancerDiscovery
 from targets.replicated.client_discovery import QueryCoalescer, SentinelDiscovery, ServerRotation
-from targets.replicated.config.sentinel import PRIMARY_NAME, SentinelConfig, read_sentinel_config
+from targets.replicated.config.sentinel import (
+    DEFAULT_SENTINELS,
+    PRIMARY_NAME,
+    SentinelConfig,
+    read_sentinel_config,
+)
 from targets.replicated.discovery import discover_sentinel_nodes
 from targets.replicated.observed_settings import SENTINEL_SETTINGS
+from targets.replicated.plain_servers import PlainReplication, PlainSentinel
 from targets.replicated.recovery import RecoveryCheck
 from targets.replicated.sentinel_attaching import MonitoredServers, attach_to_sentinels
 from targets.replicated.sentinel_rejoin import Rejoin
@@ -64,7 +70,8 @@ FAILOVER_TIMEOUT_S = 15.0
 QUERY_TIMEOUT_S = 0.5
 ELECTION_MS = 2000
 SENTINEL_TARGET_OPTIONS: Mapping[str, str] = {
-    "sentinels": "number of Sentinels; they are assigned to the nodes' hosts round-robin [3]",
+    "sentinels": "number of Sentinels; they are assigned to the nodes' hosts round-robin "
+    f"[{DEFAULT_SENTINELS}]",
     "quorum": "number of Sentinels that must agree that the primary is down [2]",
     # A Sentinel reconnects at most once a second. With a timeout of 1000 ms, it can thus consider
     # a new primary down before it has connected to it, and start a needless second failover.
@@ -163,6 +170,10 @@ class Sentinel(Vanilla):
         if balancer is not None and env.simulated:
             raise UsageError("--option balancer: HAProxy cannot be simulated; use --env local")
         self._balancer = None if balancer is None else HAProxyBalancer(env, balancer)
+
+    @classmethod
+    def plain_servers(cls, record: RunRecord) -> PlainReplication | None:
+        return cls._plain_servers(PlainSentinel, record)
 
     @classmethod
     def nodes_behind(cls, given: Sequence[Address], credentials: Credentials) -> list[Address]:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import os
 import secrets
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -31,7 +32,7 @@ from harness.environments.protocol import (
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.config_findings import ConfigFinding, Effect
 from harness.history.events import Evicted
-from harness.history.record import SET_BY_OPTION, Setting, TargetInfo
+from harness.history.record import SET_BY_OPTION, RunRecord, Setting, TargetInfo
 from harness.host import Address
 from harness.inputs.credentials import SIMULATED_PASSWORD, Credentials
 from harness.redis.binaries import find_server, stand_in_notice, version_of
@@ -51,6 +52,7 @@ from targets.replicated.config.server import REQUIRED_SETTINGS, ServerConfig
 from targets.replicated.config.syntax import quote_argument
 from targets.replicated.discovery import discover_replicas
 from targets.replicated.observed_settings import ObservedDatabase
+from targets.replicated.plain_servers import PlainReplication, can_describe
 from targets.replicated.replication_state import query_replication_info
 from targets.replicated.suitability import lacks_replication_login, permits, retains_data
 
@@ -247,6 +249,18 @@ class Vanilla(ObservedDatabase):
                 "run`, or remove this line from a copy"
             )
         return config
+
+    @classmethod
+    def _plain_servers(
+        cls, kind: type[PlainReplication], record: RunRecord
+    ) -> PlainReplication | None:
+        """Return a run's servers for its reproduction page; see `history.by_hand`."""
+        if not can_describe(record):
+            return None
+        # An empty file leaves the settings that the harness adds to every file.
+        file = os.devnull if "config" in record.target.config_files else None
+        arguments = cls.read_config(TargetOptions(config=file)).arguments
+        return kind(record, arguments, cls.settings)
 
     @classmethod
     def read_sentinel_config(cls, options: TargetOptions) -> SentinelConfig | None:
@@ -551,6 +565,10 @@ class Redis(Vanilla):
             self.fault_commands = {**self.fault_commands, "server-failover": "INFO ROLE FAILOVER"}
 
     @classmethod
+    def plain_servers(cls, record: RunRecord) -> PlainReplication | None:
+        return cls._plain_servers(PlainReplication, record)
+
+    @classmethod
     def nodes_behind(cls, given: Sequence[Address], credentials: Credentials) -> list[Address]:
         return discover_replicas(given, credentials)
 
@@ -609,3 +627,7 @@ class Valkey(Redis):
     kind = "valkey"
     hunting = guarantees.VALKEY_HUNTING
     hunting_for = staticmethod(search_space.replication)
+
+    @classmethod
+    def plain_servers(cls, record: RunRecord) -> PlainReplication | None:
+        return cls._plain_servers(PlainReplication, record)

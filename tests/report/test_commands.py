@@ -37,7 +37,7 @@ def record_of(workload: str) -> RunRecord:
             "write",
             4,
             "WAIT reached 0 of 2 replicas",
-            "SET k1 4 → OK; WAIT → 0 of 2 replicas",
+            "SET k1 4 → OK; WAIT 1 500 → 0 of 2 replicas",
         ),
         ("wait", "write", 4, "timeout", "SET k1 4; → timeout"),
         ("register", "read", None, None, "GET k1 → nil"),

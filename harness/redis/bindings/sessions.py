@@ -23,6 +23,7 @@ from harness.redis.bindings.write_variants import (
     WOKEN,
     WRITE_VARIANTS,
     append_via_blocked_move,
+    describe_companion,
     describe_write,
     send_write,
     temporary_list_key,
@@ -71,7 +72,11 @@ class RedisSessions(Sessions, UsesCommands):
         write = describe_write(pair.invoke.how, f"RPUSH {key} {element}", length or UNRECORDED)
         if pair.invoke.how == WOKEN:
             write = Exchange(f"BLMOVE tmp {key}", element)
-        return [write, Exchange("WAIT", "all replicas")] if pair.outcome.everywhere else [write]
+        sent = [write, *describe_companion(pair.invoke.how, key)]
+        if not pair.outcome.everywhere:
+            return sent
+        count = self.options.replicas(self.keys_of(pair.invoke))
+        return [*sent, Exchange(f"WAIT {count} {WAIT_MS}", "all replicas")]
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         key, value = op.value

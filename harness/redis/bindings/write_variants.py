@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 import redis.exceptions as rx
@@ -74,20 +74,35 @@ def describe_write(how: str | None, command: str, reply: Any) -> Exchange:
     return Exchange(command + suffix, reply)
 
 
-def describe_set_and_wait(pair: Pair, key: str) -> list[Exchange]:
-    """Return a GET, or a SET and its WAIT. The history has WAIT's count only if it fell short."""
+def describe_companion(how: str | None, key: str) -> list[Exchange]:
+    """Return the command that the variant `how` sends after its write, if there is one."""
+    return [Exchange(f"DEL {companion_key(key)}")] if how == BEFORE_NO_OP else []
+
+
+def describe_set_and_wait(
+    pair: Pair, key: str, wait: str = "WAIT", between: Sequence[Exchange] = ()
+) -> list[Exchange]:
+    """Return a GET, or a SET and its WAIT. The history has WAIT's count only if it fell short.
+
+    Args:
+        wait: WAIT with its arguments.
+        between: The commands between SET and WAIT.
+    """
     if pair.invoke.f == "read":
         return [Exchange(f"GET {key}", optional_number_of(pair))]
     write = describe_write(pair.invoke.how, f"SET {key} {optional_number_of(pair)}", "OK")
     if pair.type == "ok":
         return [
             write,
-            Exchange("WAIT", "all replicas" if pair.outcome.everywhere else "≥ 1 replica"),
+            *between,
+            Exchange(wait, "all replicas" if pair.outcome.everywhere else "≥ 1 replica"),
         ]
     error = (pair.done and pair.done.error) or ""
     if error.startswith("WAIT reached "):
         reached = error.removeprefix("WAIT reached ")
-        return [write._replace(certain=True), Exchange("WAIT", reached, certain=True)]
+        return [write._replace(certain=True), *between, Exchange(wait, reached, certain=True)]
+    if error.startswith("WAIT: "):
+        return [write, *between, Exchange(wait)]
     return [write]
 
 

@@ -132,6 +132,10 @@ class ServerFailover(Definition):
     records = ("how", "old", "asked_for")
     measures = ("new", "took_ms")
     effective_if = "clients are directed to a different primary"
+    by_hand = (
+        "Send FAILOVER to the primary, SENTINEL FAILOVER to a Sentinel, or CLUSTER FAILOVER to "
+        "the replica, as the step states."
+    )
 
     @classmethod
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
@@ -327,6 +331,7 @@ class ClientPause(Definition):
     records, measures = ("node",), ("node", DIED_AFTER_MS)
     effective_if = "a write was delayed"
     sentence = "{node} paused all client writes"
+    by_hand = "Send CLIENT PAUSE with the mode WRITE to the node, and later CLIENT UNPAUSE."
 
     async def inject(
         self, system: System[Environment, TakesCommands], arguments: Arguments
@@ -414,6 +419,7 @@ class DebugSleep(Definition):
     measures = ("took_ms",)
     effective_if = "the command took at least `ms`"
     sentence = "{node} was blocked by DEBUG SLEEP for {ms:duration}"
+    by_hand = "Allow DEBUG with `enable-debug-command`, and send DEBUG SLEEP to the node."
 
     async def inject(
         self, system: System[Environment, TakesCommands], arguments: Arguments
@@ -492,6 +498,7 @@ class ConfigSet(Definition):
     measures = ("node", "was", DIED_AFTER_MS)
     effective_if = "the changed value was in effect until the fault was healed or the server exited"
     sentence, detail = "{setting} of {node} was set to {to}", "from {from}"
+    by_hand = "Send CONFIG SET to the node, and later restore the former value."
 
     async def inject(
         self, system: System[Environment, TakesCommands], arguments: Arguments

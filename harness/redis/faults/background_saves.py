@@ -77,6 +77,7 @@ class Rewrite(Definition):
     measures = ("node", "only_scheduled", *SAVE_MEASURES)
     effective_if = f"a rewrite was observed, and {LASTS_LONG_ENOUGH}"
     sentence = "{node} rewrote its append-only file"
+    by_hand = "Send BGREWRITEAOF to the node."
 
     async def inject(self, system: SystemWithCommands, arguments: Arguments) -> _SlowSave:
         node = victims.resolve(arguments["victim"], system)

@@ -41,6 +41,7 @@ class Shutdown(Definition):
     measures = Terminate.measures
     effective_if = Terminate.effective_if
     sentence, detail = "{victim} was stopped with {command}", Terminate.detail
+    by_hand = "Send the stated SHUTDOWN command, and later start the node again with its files."
 
     async def inject(
         self, system: System[CanExpectExit, TakesCommands], arguments: Arguments

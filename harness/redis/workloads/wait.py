@@ -185,7 +185,21 @@ class Wait(KeyedWorkload, UsesCommands):
         return [f"{self.options.prefix}w{key_of(op)}"]
 
     def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
-        return write_variants.describe_set_and_wait(pair, key)
+        op = pair.invoke
+        if op.f == "read":
+            return write_variants.describe_set_and_wait(pair, key)
+        between = write_variants.describe_companion(op.how, key)
+        between += [Exchange(f"EXISTS {key}")] if op.how == BEFORE_READ else []
+        _, requested, timeout_ms = self._wait_for(self.keys_of(op)[0], op.value[1])
+        wait = f"WAIT {requested} {timeout_ms}"
+        return write_variants.describe_set_and_wait(pair, key, wait, between)
+
+    def _wait_for(self, name: str, value: int) -> tuple[int, int, int]:
+        """Return the replicas that a write needs, those that WAIT requests, and its timeout."""
+        # Writes of odd values wait for all replicas, and writes of even values for one replica.
+        wanted = max(1, self.options.replicas([name])) if value % 2 else 1
+        timeout_ms = SHORT_WAIT_MS if value % SHORT_WAIT_EVERY == SHORT_WAIT_EVERY - 1 else WAIT_MS
+        return wanted, wanted + (value % EXTRA_REPLICA_EVERY == EXTRA_REPLICA_EVERY - 1), timeout_ms
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         key, value = op.value
@@ -193,14 +207,12 @@ class Wait(KeyedWorkload, UsesCommands):
         if op.f == "read":
             reply, role = await with_role(connection, "GET", name)
             return op.completed("ok", value=[key, self._values.number("GET", reply)], role=role)
-        # Writes of odd values wait for all replicas, and writes of even values for one replica.
-        wanted = max(1, self.options.replicas([name])) if value % 2 else 1
-        timeout_ms = SHORT_WAIT_MS if value % SHORT_WAIT_EVERY == SHORT_WAIT_EVERY - 1 else WAIT_MS
+        wanted, requested, timeout_ms = self._wait_for(name, value)
         write = "SET", name, self._values.stored(value)
         commands: list[Sequence[Any]] = [
             *([("ROLE",), write] if op.how == WITH_WAIT else []),
             *([("EXISTS", name)] if op.how == BEFORE_READ else []),
-            ("WAIT", wanted + (value % EXTRA_REPLICA_EVERY == EXTRA_REPLICA_EVERY - 1), timeout_ms),
+            ("WAIT", requested, timeout_ms),
             ("ROLE",),
         ]
         reply = None if op.how == WITH_WAIT else await send_write(connection, op.how, *write)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Collection, Iterable
-from functools import cached_property
+from dataclasses import replace
+from functools import cached_property, partial
 from typing import Any
 
 from harness.errors import UsageError
@@ -14,6 +15,7 @@ from harness.history.operations import Pair
 from harness.history.record import RunRecord
 from harness.history.sentences import format_count, format_value
 from harness.report.drawings.bars import MAX_LIST_ITEMS, MAX_STEPS
+from harness.topology import Topology
 
 
 class CommandLabels:
@@ -33,6 +35,9 @@ class CommandLabels:
 
         with contextlib.suppress(UsageError):
             workload = workload_of(record)
+            if record.found is not None and record.found.shards[1:]:  # for the argument of WAIT
+                replicas_of = partial(_count_replicas, Topology(tuple(record.found.shards)))
+                workload.options = replace(workload.options, replicas_of=replicas_of)
             for kind in type(workload).__mro__:
                 if "exchanges" in vars(kind):
                     return workload
@@ -81,14 +86,23 @@ class CommandLabels:
             lines.append(f"→ {(pair.done and pair.done.error) or 'no reply'}")
         return lines
 
-    def _exchanges(self, pair: Pair) -> list[Exchange]:
+    def commands(self, pair: Pair, *, with_real_key: bool) -> list[str]:
+        """Return the labels of an operation's commands, without replies; none if they are unknown.
+
+        Args:
+            with_real_key: Use the key's name on the server, which only a single key can have.
+        """
+        keys = self._workload.keys_of(pair.invoke) if with_real_key and self._workload else [None]
+        return [] if len(keys) != 1 else [each.command for each in self._exchanges(pair, keys[0])]
+
+    def _exchanges(self, pair: Pair, real_key: str | None = None) -> list[Exchange]:
         workload = self._workload
         if workload is None:
             return []
         try:
             key = key_name(pair.invoke.value[0]) if isinstance(pair.invoke.value, list) else ""
             # A bare number in a command would look like a value.
-            found = workload.exchanges(pair, f"k{key}" if key.isdecimal() else key)
+            found = workload.exchanges(pair, real_key or (f"k{key}" if key.isdecimal() else key))
             exchanges = [Exchange(*each) for each in found]
         except (LookupError, TypeError, ValueError):
             # An earlier release may have recorded the operation in another form.
@@ -99,13 +113,23 @@ class CommandLabels:
         name, *arguments = map(str, concern.command(workload.options.timeout_s))
         wait, error = " ".join([name, *arguments]), (pair.done and pair.done.error) or ""
         if pair.type == "ok":
-            return [*exchanges, Exchange(wait, "confirmed")]
+            # The history has the counts only if they fell short.
+            counts = [f"≥ {each}" for each in arguments[:-1]]
+            return [
+                *exchanges,
+                Exchange(wait, f"[{', '.join(counts)}]" if counts[1:] else counts[0]),
+            ]
         if not error.startswith((f"{name}: ", f"{name} reached ")):
             return exchanges
         # The write itself succeeded, but the history has none of the values that it returned.
         written = [each._replace(certain=each.reply == "OK") for each in exchanges]
         reply = error.removeprefix(f"{name}: ").removeprefix(f"{name} reached ")
         return [*written, Exchange(wait, reply, certain=True)]
+
+
+def _count_replicas(topology: Topology, keys: Iterable[str]) -> int:
+    shard = topology.of_keys(keys)
+    return 0 if shard is None else len(shard.nodes) - 1
 
 
 def _format_reply(reply: Any, focus: Any, at: int | None) -> str:

@@ -38,6 +38,7 @@ from harness.history.elections import (
 )
 from harness.history.events import NodeRole, SlotsRepaired
 from harness.history.observations import BlindSpot
+from harness.history.record import RunRecord
 from harness.host import Address
 from harness.inputs.suggestions import Suggestion
 from harness.redis.client import Credentials, RedisConnection
@@ -55,6 +56,7 @@ from targets.replicated.cluster.view import ClusterView, initial_topology, topol
 from targets.replicated.config.server import REQUIRED_SETTINGS, ServerConfig
 from targets.replicated.discovery import discover_cluster_nodes, make_query_function
 from targets.replicated.guarantees import CLUSTER_HUNTING
+from targets.replicated.plain_servers import PlainCluster, PlainReplication
 from targets.replicated.vanilla import SHORT_RUN_SETTINGS, Vanilla
 
 FAILOVER_TIMEOUT_S, FAILOVER_POLL_S = 15.0, 0.05
@@ -154,6 +156,10 @@ class Cluster(Vanilla):
             query = make_query_function(self.env.control_address(node), self.options.credentials)
             reports[node] = own_member(parse_cluster_nodes(query("CLUSTER", "NODES")))
         return topology_from_reports(initial_topology(reports), reports)
+
+    @classmethod
+    def plain_servers(cls, record: RunRecord) -> PlainReplication | None:
+        return cls._plain_servers(PlainCluster, record)
 
     @classmethod
     def nodes_behind(cls, given: Sequence[Address], credentials: Credentials) -> list[Address]:

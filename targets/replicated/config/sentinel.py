@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 
 PRIMARY_NAME = "s1"  # the primary's name in the Sentinels, equal to the shard's name
 SERVER_DEFAULTS = {"down-after-milliseconds": 30_000, "failover-timeout": 180_000}
+DEFAULT_SENTINELS = 3
 MAX_IMPLIED_SENTINELS = 15  # a larger quorum is more likely a mistake
 _KEPT = (*SERVER_DEFAULTS, "parallel-syncs", "master-reboot-down-after-period")
 _REPLACED = {
@@ -72,7 +73,7 @@ class SentinelConfig(Config):
     def effective_text(self) -> str:
         """Return a file without secrets that gives the Sentinels the same settings."""
         lines = [f"sentinel monitor {PRIMARY_NAME} 127.0.0.1 6379 {self.options['quorum']}"]
-        lines += [each.line for each in self.kept]
+        lines += [each.readable for each in self.kept]
         if "sentinel auth-pass" in self.directives:
             lines.append(f"sentinel auth-pass {PRIMARY_NAME} {REPLACED_PASSWORD}")
         return "".join(f"{line}\n" for line in lines)

@@ -120,9 +120,9 @@ class ServerConfig(Config):
 
     def effective_text(self) -> str:
         """Return a file without secrets that gives the servers the same settings."""
-        lines = [each.line for each in self.kept]
+        lines = [each.readable for each in self.kept]
         if self.login_rules is not None:
-            lines.append(Directive("", "user", (self._username or "", *self.login_rules)).line)
+            lines.append(Directive("", "user", (self._username or "", *self.login_rules)).readable)
         if self.has_password:
             lines += [f"requirepass {REPLACED_PASSWORD}", f"masterauth {REPLACED_PASSWORD}"]
         return "".join(f"{line}\n" for line in lines)

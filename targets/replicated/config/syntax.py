@@ -52,6 +52,11 @@ class Directive:
             w if re.fullmatch(r"[\w.-]+", w, re.A) else quote_argument(w) for w in words
         )
 
+    @property
+    def readable(self) -> str:
+        """The same directive as `line`, with only the escapes that the server needs."""
+        return " ".join(map(_quote_readably, (self.name, *self.arguments)))
+
     def error(self, reason: str) -> UsageError:
         return UsageError(f"{self.origin}: {reason}")
 
@@ -69,6 +74,13 @@ def quote_argument(text: str) -> str:
     """Return an argument of a directive, quoted and escaped for redis.conf."""
     digits = "".join(f"\\x{byte:02x}" for byte in text.encode(errors="surrogateescape"))
     return f'"{digits}"'
+
+
+def _quote_readably(text: str) -> str:
+    data = text.encode(errors="surrogateescape")
+    escaped = re.sub(rb'[^ -~]|["\\]', lambda byte: b"\\x%02x" % byte[0][0], data)
+    is_bare = escaped == data and re.fullmatch(rb"[^ '#][^ ']*", data)
+    return text if is_bare else f'"{escaped.decode()}"'
 
 
 def split_arguments(line: bytes) -> list[str] | None:

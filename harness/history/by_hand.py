@@ -1,0 +1,66 @@
+"""The interface through which faults and targets contribute to a script that reproduces a failure.
+
+`report/script.py` joins their lines of Bash. The script runs in a private network namespace, in
+which each process has its own address. A target's `setup` defines these names for the faults:
+
+    $n1                   the address of the process n1
+    $bus_port             the port of the cluster bus, if there is one
+    start n1              starts a process, or restarts it with its files
+    signal STOP n1        sends a signal to a process
+    stop KILL n1          sends a signal, and waits until the process has exited
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, NamedTuple, Protocol
+
+if TYPE_CHECKING:
+    from harness.history.fault_timeline import FaultSpan
+
+
+class FaultCommands(NamedTuple):
+    """The lines of Bash that inject a fault, and those that heal it."""
+
+    inject: Sequence[str]
+    heal: Sequence[str] = ()
+
+
+class PlainServers(Protocol):
+    """A run's servers, as a reader starts and drives them without the harness.
+
+    A target class provides them in its own class method `plain_servers(record)`, which returns None
+    for a run that it cannot describe. Methods return lines of Bash.
+
+    Attributes:
+        programs: The programs that the script needs.
+        processes: The names of all processes.
+        files: The lines of each configuration file, by its name.
+        options: The names of the run's target options that the files and the script reproduce.
+        routes_by_key: Whether a key's name decides which node serves it.
+        log_patterns: For each kind of event of a story, a pattern for each log line that shows it.
+    """
+
+    programs: Sequence[str]
+    processes: Sequence[str]
+    files: Mapping[str, Sequence[str]]
+    options: Sequence[str]
+    routes_by_key: bool
+    log_patterns: Mapping[str, Sequence[str]]
+
+    def setup(self) -> list[str]:
+        """Define the functions, start all processes, and wait until the topology is complete."""
+
+    def send(
+        self, node: str, labels: Sequence[str], how: str | None, *, to_replica: bool
+    ) -> str | None:
+        """Send an operation's commands over one connection; None if a label is an abbreviation."""
+
+    def prefer(self, node: str) -> list[str]:
+        """Make the next failover of a node's shard choose that node, if chance could decide."""
+
+    def request_promotion(self, fault: FaultSpan, node: str) -> FaultCommands | None:
+        """Request a failover as a fault did; None if the command is not known."""
+
+    def await_role(self, node: str, *, primary: bool) -> list[str]:
+        """Wait until a node is a primary, or a replica."""
