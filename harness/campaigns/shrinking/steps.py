@@ -33,6 +33,7 @@ from harness.environments.nodes import node_names
 from harness.history.record import PlannedFault, PlannedOperation
 from harness.spec import NONE, Spec
 from harness.topology import Shard
+from harness.violations.checks import CHECKS
 
 T = TypeVar("T")
 
@@ -67,11 +68,6 @@ OPTIONAL_FIELDS = (
     "storm",
 )
 PROMISE_FIELDS = ("write_concern", "max_loss_s")  # these decide which writes must survive
-CHECK_BY_LIMIT = {
-    "max_unavailable_s": "availability",
-    "max_recovery_s": "recovers",
-    "max_p99_s": "performance",
-}
 
 
 def minimize(trials: CandidateRunner, candidate: Candidate, shards: Sequence[Shard]) -> Candidate:
@@ -551,7 +547,8 @@ def _is_promise(setting: str, trials: CandidateRunner) -> bool:
     """
     if trials.wanted.type.rank == "crash":
         return False
-    is_own_limit = CHECK_BY_LIMIT.get(setting) == trials.wanted.claim
+    check = CHECKS.get(trials.wanted.claim)
+    is_own_limit = check is not None and check.limit == setting
     is_option = setting.startswith("--")
     return setting in PROMISE_FIELDS or is_own_limit or (is_option and trials.by_design)
 
