@@ -50,7 +50,7 @@ def describe_gate(results: Results, code: int) -> str:
         # A gate that cannot fail would otherwise look like evidence.
         if not definition.can_fail:
             parts.append(f"{name} has no limit, so it cannot fail")
-        elif definition.limit and definition.role != "required":
+        elif definition.limit and not definition.fails_without_limit:
             flag = "--" + definition.limit.removesuffix("_s").replace("_", "-")
             parts.append(f"{name} can fail only with {flag}")
     return "; ".join(parts)

@@ -37,8 +37,8 @@ class CheckDefinition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
         role: By default, the check decides the verdict (`required`), decides nothing
             (`measurement`), or belongs to the application's result (`application`).
         promise: The target's promise that makes a measurement required.
-        limit: The field of `Spec` that holds the check's limit. Unless the check is `required`, it
-            can never fail without one.
+        limit: The field of `Spec` that holds the check's limit.
+        fails_without_limit: The check can fail even if the user sets no limit.
         basis: What a finding rests on unless it states otherwise; None for a mere figure.
         checker: The name of the class to which the next three fields apply, under any id.
         observes: The kinds of observation in which a blind spot can hide a violation.
@@ -63,6 +63,7 @@ class CheckDefinition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
     role: Role
     promise: str = ""
     limit: str = ""
+    fails_without_limit: bool = False
     basis: Basis | None = None
     checker: str = ""
     observes: tuple[str, ...] = (OPERATIONS,)
@@ -93,8 +94,8 @@ class CheckDefinition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
             role += f"; required if the target promises `{self.promise}`"
         if self.limit:
             flag = f"`--{self.limit.removesuffix('_s').replace('_', '-')}`"
-            is_required = self.role == "required"
-            role += f"; {flag} sets its limit" if is_required else f"; fails only with {flag}"
+            is_optional = self.fails_without_limit
+            role += f"; {flag} sets its limit" if is_optional else f"; fails only with {flag}"
         if self.also_of_library:
             role += "; also part of the library's result"
         observes = ", ".join(self.observes) or "nothing that a blind spot affects"

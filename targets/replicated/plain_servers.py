@@ -33,7 +33,8 @@ await() {{  # NODE PATTERN COMMAND: repeat the command until its reply matches
 }}
 start() {{  # NAME: start a process in its own folder, where it keeps its files and its log
   mkdir -p $1; [ -f $1/conf ] || cp ../{file} $1/conf
-  {server} $PWD/$1/conf{role} --dir $1 --daemonize yes --pidfile pid --logfile log \
+  {server} "$PWD/$1/conf"{role} \
+    --dir "$PWD/$1" --daemonize yes --pidfile pid --logfile log \
     --port {port} --bind ${{!1}}{source} || exit
   await $1 PONG PING
 }}"""  # noqa: E501
@@ -267,6 +268,8 @@ class PlainCluster(PlainReplication):
 
     def request_promotion(self, fault: FaultSpan, node: str) -> FaultCommands | None:
         command = str(fault.details.get("how"))
+        if fault.facts.built_in == "server-failover":  # a background request records no command
+            command, node = "CLUSTER FAILOVER", node or str(fault.details.get("asked_for"))
         if node not in self._nodes or not command.startswith("CLUSTER FAILOVER"):
             return None
         return FaultCommands([shlex.join(["send", node, command])])

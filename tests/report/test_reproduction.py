@@ -94,7 +94,7 @@ def test_another_target_gets_sentences_and_the_limit(tmp_path):
     page = page_of(tmp_path, *LOSSES["redis"], target="redis-model", max_loss_s=0.0)
     assert "reproduce.sh" not in page
     assert "- partition-one: Drop the packets on exactly the named links" in page
-    assert "Its limit of 0 s was exceeded" in page
+    assert "Its limit was 0 s. Result: 1 of 1" in page
     assert "SECURITY.md#received-run-folders" in page
 
 

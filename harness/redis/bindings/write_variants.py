@@ -102,7 +102,7 @@ def describe_set_and_wait(
         reached = error.removeprefix("WAIT reached ")
         return [write._replace(certain=True), *between, Exchange(wait, reached, certain=True)]
     if error.startswith("WAIT: "):
-        return [write, *between, Exchange(wait)]
+        return [write, *between, Exchange(wait, error.removeprefix("WAIT: "), certain=True)]
     return [write]
 
 
