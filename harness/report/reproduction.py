@@ -43,8 +43,7 @@ SECURITY_WARNING: Final = "SECURITY.md#received-run-folders"
 _DESIGN_NOTES: Final = {
     Design.ALLOWED: ["This is no bug: the server's design or its settings allow it."],
     Design.UNDECIDED: [
-        "This may be a bug: several events may have caused it, and the server's design allows only "
-        "some of them to."
+        "This may be a bug: the run does not show whether the server's design allows it."
     ],
     Design.BUG: [],
 }
@@ -60,7 +59,7 @@ def reproduction_page(checked: CheckedRun, violation: Violation) -> str:
         headline = violation_headline(violation, recorded)
         servers = plain_servers_of(record)
         instructions = [] if servers is None else [*_instructions(checked, story, servers)]
-    attribution = attribute(violation, checked.results, recorded)
+    attribution = attribute(violation, checked.results, recorded, checked.workload)
     blocks = [
         f"# {escape_markdown(headline)}",
         *_DESIGN_NOTES[attribution.design],

@@ -19,6 +19,7 @@ NAMES = frozenset(registry.names("harness.faults"))
 PREFIXES = frozenset(name[: i + 1] for name in NAMES for i, c in enumerate(name) if c == "-")
 # Each use of a string that only happens to be a fault's name, with its meaning.
 HOMONYMS = [
+    ("account/primary_changes.py", "failover", "the noun for a promotion in a sentence"),
     ("checkers/health/crashes.py", "restart", "a CrashKind, mapped to its violation"),
     ("checkers/health/crashes.py", "restart", "a CrashKind, excused if the server had served"),
     ("checkers/health/crashes.py", "restart", "a CrashKind, excused after a reconfiguration"),

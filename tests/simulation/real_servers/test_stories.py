@@ -45,7 +45,7 @@ SCENARIOS = {
     ],
     "cluster": [
         {**LOSSY, "nemesis": "partition-primary,takeover", "nodes": 3, "options": {"shards": "1"}},
-        {**LOSSY, "nemesis": "restart", "fault_parameters": {"restart": {"victim": "primary"}}},
+        {"nemesis": "partition-primary", "hold_s": 4.0, "time_limit_s": 6.0, "rate": 60.0},
     ],
     "memorydb": [
         {"nemesis": "partition-primary", "bug": "reads-not-held", "rate": 150.0},
