@@ -23,8 +23,8 @@ ROOT = Path(__file__).resolve().parents[2]
 PICTURE = ROOT / "docs/images/report.svg"
 MARGIN = 16  # px
 
-# The README's only simulated run with a gate.
-COMMAND = re.compile(r"^harness (run .*--env simulated .*--gate .*)$", re.MULTILINE)
+# The README's only simulated run with a write concern.
+COMMAND = re.compile(r"^harness (run .*--env simulated .*--write-concern .*)$", re.MULTILINE)
 # The horizontal layout of a counterexample, with the width that it needs in hundreds of px.
 DIAGRAM = re.compile(
     r'<div class="picture from-(?P<width>\d+)">'
@@ -34,13 +34,15 @@ DIAGRAM = re.compile(
 
 
 def run_readme_example() -> str:
-    """Run the README's command, and return the HTML of its report."""
+    """Run the README's commands, and return the HTML of the minimized run's report."""
     (arguments,) = COMMAND.findall((ROOT / "README.md").read_text(encoding="utf-8"))
     with tempfile.TemporaryDirectory() as results:
         command = [sys.executable, "-m", "harness", *shlex.split(arguments), "--results", results]
         done = subprocess.run(command, capture_output=True, text=True, check=False)
         if done.returncode != 1:
-            sys.exit(f"The run did not fail its gate:\n{done.stdout}{done.stderr}")
+            sys.exit(f"The run did not fail:\n{done.stdout}{done.stderr}")
+        shrink = [*command[:3], "shrink", f"{results}/latest", "--results", results]
+        subprocess.run(shrink, capture_output=True, check=True)
         return Path(results, "latest/report.html").read_text(encoding="utf-8")
 
 

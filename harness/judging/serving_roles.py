@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
-from harness.account.primaries import Primaries
+from harness.account.primaries import Primaries, Role
 from harness.account.primary_changes import Change, PrimaryChanges
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
@@ -30,12 +31,13 @@ def role_of(pair: Pair, recorded: Recorded) -> str:
         if each.since <= pair.outcome.time and sent < each.until
     }
     promotions = [c for c in changes.changes if c.new == node and c.earliest <= pair.outcome.time]
-    is_being_promoted = any(sent <= each.latest for each in promotions)
-    if reported == {REPLICA} and not is_being_promoted:
+    roles = primaries.roles_of(node)
+    is_promoted = any(sent < _first_report_of(each, roles) for each in promotions)
+    if reported == {REPLICA} and not is_promoted:
         return REPLICA
     routes = [each for each in primaries.routes_to(node) if each.since <= pair.outcome.time]
     has_peers = recorded.record is None or len(recorded.record.nodes) != 1
-    if node is None or not has_peers or not (promotions or routes):
+    if node is None or not has_peers or not (promotions or routes or pair.outcome.role == PRIMARY):
         return ""
     # A read that a client sent to a chosen node says nothing about that node's role.
     if pair.invoke.node is not None and PRIMARY not in (*reported, pair.outcome.role):
@@ -50,6 +52,13 @@ def role_of(pair: Pair, recorded: Recorded) -> str:
     if next(successors, None) is None:
         return PRIMARY
     return OLD_PRIMARY if not primaries.roles or PRIMARY in reported else ""
+
+
+def _first_report_of(promotion: Change, roles: Sequence[Role]) -> int:
+    """Return the time until which polls may still show the role from before a promotion."""
+    report = next((each for each in roles if each.since >= promotion.earliest), None)
+    is_shown = report is not None and report.role == PRIMARY
+    return max(promotion.latest + 1, report.since if report and is_shown else 0)
 
 
 def _has_replaced(change: Change, node: str, primaries: Primaries) -> bool:

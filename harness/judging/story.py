@@ -24,7 +24,7 @@ from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.judging import causes
 from harness.judging.missing_writes import ViolationCause, cause_of
-from harness.judging.serving_roles import role_of
+from harness.judging.serving_roles import PRIMARY, role_of
 from harness.judging.violation_time import endpoints, loss_window_of
 from harness.judging.violations import Violation
 from harness.violations.wording import node_of
@@ -122,6 +122,10 @@ def story_of(violation: Violation, recorded: Recorded) -> Story:
         end = recorded.ended_at if violation.end_ns is None else violation.end_ns
         earlier = Faults.of(recorded).effective().where(lambda each: each.began <= end)
         teller.add_faults([*earlier][-MAX_OTHER_FAULTS - 1 :])
+    if violation.id == "availability":
+        for change in PrimaryChanges.of(recorded).changes:
+            if change.new and span[0] <= change.latest <= span[1]:
+                teller.add(change, Part.CONTEXT, since=change.latest)
     if recorded.record is not None and recorded.record.minimized:
         teller.add_everything()
     events = teller.events(violation.end_ns)
@@ -259,6 +263,15 @@ class _Teller:
             own = [c for c in self._all_changes.changes if c.new in nodes and c.earliest <= end]
             if own:
                 self.add(own[-1], Part.CONTEXT, since=own[-1].latest)
+            elif self._shows_unrecorded_promotion(before, after):
+                change = Change(nodes[0], nodes[1], before.invoke.time, after.invoke.time)
+                self.add(change, Part.CONTEXT, since=change.latest)
+
+    def _shows_unrecorded_promotion(self, before: Pair, after: Pair) -> bool:
+        """Routes are not recorded during the final reads, whose replies may name a new primary."""
+        routes_to = Primaries.of(self._recorded).routes_to
+        is_new = bool(routes_to(node_of(before))) and not routes_to(node_of(after))
+        return is_new and after.outcome.role == PRIMARY
 
     def add_everything(self) -> None:
         self._is_whole = True

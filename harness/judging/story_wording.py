@@ -45,13 +45,20 @@ def describe_event(event: StoryEvent, story: Story) -> str:
     if change is not None and change.new:
         text += f" with {change.command}" if change.command and fault and fault.promoted else ""
         text += f", in place of {change.old}" if change.old not in (None, change.new) else ""
-    elif event.kind is Kind.FAULT and fault is not None and fault.injected - event.time > 10**6:
-        text += f" by {fault.injected / 1e9:.3f} s"  # the fault may not have acted before
+    elif fault is not None and _overlaps_an_operation(event, fault.injected, story):
+        text += f" (fully in effect at {fault.injected / 1e9:.3f} s)"
     if event.part is Part.CANDIDATE:
         return f"{text}  (a candidate for the cause)"
     return (
         f"{text}  (the cause: {_how_it_lost(event, story)})" if event.part is Part.CAUSE else text
     )
+
+
+def _overlaps_an_operation(event: StoryEvent, injected: int, story: Story) -> bool:
+    """Return whether an operation may have escaped a fault that was still being injected."""
+    is_slow = event.kind is Kind.FAULT and injected - event.time > 10**6
+    pairs = (each.operation for each in story.events if each.operation)
+    return is_slow and any(p.invoke.time < injected and event.time < p.outcome.time for p in pairs)
 
 
 def _how_it_lost(event: StoryEvent, story: Story) -> str:
@@ -65,7 +72,7 @@ def _how_it_lost(event: StoryEvent, story: Story) -> str:
     if change.new == writer and change.earliest <= write.written.answered:
         if write.is_lost:
             return f"this failover was abandoned after {writer} had accepted the write"
-        return "the old primary kept serving reads"
+        return f"{change.old or 'the old primary'} kept serving reads"
     if change.latest < write.written.sent:
         return f"{writer} kept accepting writes"
     return f"{change.new} lacked the write"

@@ -40,6 +40,7 @@ DEFAULT_REPR: Final = " object at 0x"  # marks a model state that has no readabl
 # A longer explanation shows only this many final steps, and collapses the earlier ones.
 MAX_DRAWN_OPERATIONS: Final = 8
 MISSING_VALUE_IDS: Final = frozenset({"lost-write", "stale-read", "non-monotonic-read"})
+MISSING_ELEMENT_IDS: Final = frozenset({"element-lost", "element-stale-read"})
 
 
 class Step(msgspec.Struct, frozen=True, kw_only=True):
@@ -239,6 +240,8 @@ class Explainer:
         commands = self._commands.lines(pairs[o.index], keys, value, at)
         if isinstance(about, Violation) and about.finding is not None:
             remark = o.lines[0] if commands and o.kind == "stuck" else ""
+            if remark and about.id in MISSING_ELEMENT_IDS and pairs[o.index].invoke.f == "read":
+                remark = f"{format_value(value)} is missing"
         elif (
             about and about.wrong == o.index and about.id in MISSING_VALUE_IDS and value is not None
         ):

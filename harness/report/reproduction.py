@@ -177,7 +177,8 @@ def _expectation(checked: CheckedRun, violation: Violation, found: Attribution) 
         yield f"The test asked: {definition.question}"
     if isinstance(limit, int | float):
         why = escape_markdown(checked.results.claims[violation.claim].why)
-        yield f"Its limit was {limit:g} s. Result: {why}."
+        stated = "" if f" {limit:g} s" in why else f"Its limit was {limit:g} s. "
+        yield f"{stated}Result: {why}."
     if found.design is Design.BUG and (changes := found.broken_promises):
         yield (
             f"{changes[0].command} pauses writes until the replica has caught up, so it must lose "

@@ -9,6 +9,7 @@ Each line renders one event of the violation's story.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
@@ -70,13 +71,16 @@ def story_lines(
         explainer = Explainer(recorded)
         explanation = explainer.violation(violation, story)
         # The counterexample's operations are labelled with their part in the violation.
-        labelled = {} if literal else {each.index: each for each in explanation.operations}
+        labelled = {each.index: each for each in explanation.operations}
         lines = []
         for event in story.events:
             if (pair := event.operation) is None:
                 lines.append(Line(event.time, "", describe_event(event, story)))
             else:
-                drawn = labelled.get(pair.invoke.index) or explainer.operation(pair, violation)
+                drawn = labelled.get(pair.invoke.index)
+                if drawn is None or literal:
+                    remark = drawn.remark if drawn else ""
+                    drawn = replace(explainer.operation(pair, violation), remark=remark)
                 lines.append(line_of(drawn, recorded)._replace(role=event.role))
     others = [
         Line(step.time, "", " ".join(filter(None, [step.who, step.what, step.then])))
@@ -85,15 +89,16 @@ def story_lines(
     ]
     if not explanation.operations and lines and not others:
         end = recorded.ended_at if violation.end_ns is None else violation.end_ns
-        others.append(Line(end, "", violation.sentence))
+        others.append(Line(end, "", violation.sentence.partition("; ")[0]))  # without statistics
     return sorted([*lines, *others], key=lambda line: line.time)
 
 
 def line_of(operation: Operation, recorded: Recorded) -> Line:
     pair = recorded.by_index[operation.index]
     text = "; ".join(operation.lines).replace("; →", " →")
+    variant = pair.invoke.how or ""
     notes = [
-        pair.invoke.how if operation.meaning else "",
+        variant if operation.meaning and variant not in re.split("[ ;,]", text) else "",
         _describe_end(operation.call, pair.done.time if pair.done else None),
         operation.remark or ("" if operation.meaning else operation.ending),
     ]

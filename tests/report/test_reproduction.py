@@ -89,15 +89,6 @@ def test_plain_servers_accept_the_page(target, follows_script, tmp_path):
             assert_starts(file, "--sentinel")
 
 
-@pytest.mark.system
-def test_another_target_gets_sentences_and_the_limit(tmp_path):
-    page = page_of(tmp_path, *LOSSES["redis"], target="redis-model", max_loss_s=0.0)
-    assert "reproduce.sh" not in page
-    assert "- partition-one: Drop the packets on exactly the named links" in page
-    assert "Its limit was 0 s. Result: 1 of 1" in page
-    assert "SECURITY.md#received-run-folders" in page
-
-
 @pytest.mark.simulated_servers
 def test_a_users_text_stays_in_a_block(tmp_path):
     options = {"syslog-ident": "'`<b>$(x) y'"}

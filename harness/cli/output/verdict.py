@@ -152,7 +152,7 @@ def print_story(
     story = results.claims[check].transcript if check in results.claims else ()
     if screen.is_terminal():
         screen.show(
-            [(), *_labelled_paragraphs("", story)] if story else [],
+            [(), *_step_lines(story)] if story else [],
             [()],
             *(copyable_line(label, text) for label, text in paths.items()),
             conclusion_block(summary, subject, headline, design),
@@ -207,7 +207,7 @@ def _print_for_terminal(
     failures = check_lines(checks) + _labelled_paragraphs(
         Styled("lost", "red"), _lost_write_lines(results)
     )
-    failures += _labelled_paragraphs("", _transcript(results, summary))
+    failures += _step_lines(_transcript(results, summary))
     link_lines = [line for label, text in paths.items() for line in copyable_line(label, text)]
     if step := summary.next:
         link_lines += paragraph("next", with_installed_pages(step.text))
@@ -277,6 +277,18 @@ def _interruption_notice(results: Results) -> str:
 
 def _labelled_paragraphs(label: str | Styled, texts: Iterable[str]) -> list[Line]:
     return [line for text in texts for line in paragraph(label, text)]
+
+
+def _step_lines(transcript: Iterable[str]) -> list[Line]:
+    """Wrap the steps of a transcript, so that only times are in the first column."""
+    lines: list[Line] = []
+    for step in transcript:
+        time, unit, text = step.partition(" s  ")
+        lead = " " * screen.INDENT + (time + unit if text else "")
+        for row in screen.wrap_text(text or step, len(lead)):
+            lines.append((lead, row))
+            lead = " " * len(lead)
+    return lines
 
 
 def _check_status(name: str, check: Verdict) -> str:

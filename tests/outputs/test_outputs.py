@@ -1,0 +1,73 @@
+"""The complete outputs of stored runs equal their reviewed snapshots; see tests/README.md."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from syrupy.extensions.single_file import SingleFileSnapshotExtension, WriteMode
+
+from harness import pipeline
+from harness.campaigns.unexpected import design_of
+from harness.cli.output import screen
+from harness.cli.output.results import Outputs
+from harness.cli.output.verdict import print_story
+from harness.cli.shrink import DESIGN_SENTENCES
+from harness.judging.checked_run import CheckedRun
+from harness.judging.failures import failures
+from harness.judging.headline import violation_headline
+from harness.report.reproduction import reproduction_page
+from harness.results import Run
+from tests.outputs.store import ARCHIVE
+from tests.support.runs.archives import archived_run_names, unpack_archive
+
+NAMES = archived_run_names(ARCHIVE)
+
+
+class TextFile(SingleFileSnapshotExtension):
+    _write_mode = WriteMode.TEXT
+    file_extension = "snap"  # pytest would collect test*.txt as doctests
+
+
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    folder = tmp_path_factory.mktemp("outputs")
+    unpack_archive(ARCHIVE, folder / "results")
+    return folder
+
+
+def print_as_run(checked: CheckedRun) -> None:
+    outputs = Outputs()
+    outcome = outputs.add(outputs.announce_runs("run"), checked.results, checked.run)
+    outputs.print_closing_line(outcome.code)
+
+
+def print_as_shrink(checked: CheckedRun) -> None:
+    """Print what follows the sizes before and after, which a folder does not store."""
+    violation = failures(checked.results, checked.recorded)[0]
+    print_story(
+        checked.results,
+        checked.run,
+        checked.record,
+        check=violation.claim,
+        headline=violation_headline(violation, checked.recorded),
+        design=DESIGN_SENTENCES[design_of(violation, checked)],
+    )
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_output(name, folder, snapshot, capsys, monkeypatch):
+    monkeypatch.chdir(folder)
+    monkeypatch.setenv("COLUMNS", "100")
+    monkeypatch.setenv("LINES", "50")
+    checked = pipeline.judge(Run(folder / "results" / name))
+    is_minimized, sections = checked.record.minimized, {}
+    for title, is_terminal in (("terminal", True), ("pipe", False)):
+        monkeypatch.setattr(screen, "is_terminal", lambda stream=None, value=is_terminal: value)
+        (print_as_shrink if is_minimized else print_as_run)(checked)
+        sections[title] = "".join(capsys.readouterr())
+    if is_minimized:
+        violation = failures(checked.results, checked.recorded)[0]
+        sections["reproduction.md"] = reproduction_page(checked, violation)
+    text = "\n".join(f">>>>> {title}\n{output}" for title, output in sections.items())
+    assert text == snapshot(extension_class=TextFile)
