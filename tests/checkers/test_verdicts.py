@@ -307,10 +307,10 @@ def test_volatile_settings_explain_only_data_loss(lost: bool) -> None:
     """Running without persistence does not explain a replica that never resumes replication."""
     rows = [("add", "ok", [1, 7], [1, 7])]
     recorded = sequential_history(*rows, final=[(1, [] if lost else [7])])
-    killed = operations(
-        FaultBegan(fault="kill", did={"node": "n1"}), None, 0, recorded.history[1].time
-    )
-    ops = sorted([*recorded.history, *killed], key=lambda op: op.time)
+    acknowledged = recorded.history[1].time
+    killed = operations(FaultBegan(fault="kill", did={"node": "n1"}), None, 0, acknowledged)
+    restarted = operations(FaultEnded(fault="kill"), None, 0, acknowledged + 1)
+    ops = sorted([*recorded.history, *killed, *restarted], key=lambda op: op.time)
     recorded = Recorded(History([replace(op, index=i) for i, op in enumerate(ops)]))
     at = len(recorded.history)
     for type, error in (("invoke", None), ("info", "n3 does not follow")):

@@ -60,7 +60,6 @@ SOURCES = (
     "targets/replicated",
 )
 READERS_OF_SIMULATED = {
-    "harness/account/primary_changes.py": "a dead real machine may not refuse a poll at once",
     "harness/account/replica_lag.py": "a real machine may stall between two polls",
     "harness/checkers/replication/failover_promises.py": "a real machine may delay the timers",
     "harness/judging/judge.py": "labels latencies as modelled",
