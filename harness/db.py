@@ -34,6 +34,7 @@ from harness.history.elections import (
     FailoverPolicy,
     FailoverStatus,
     FailoverTiming,
+    Obstacle,
 )
 from harness.history.events import Digests, EventPayload, LogEntry, NodeRole
 from harness.history.global_invariants import InvariantsObserved
@@ -510,6 +511,18 @@ class Database:
         """Return the report of the connected `monitors` on a shard's primary. It is polled, so it
         should send no queries while the primary is healthy."""
         return FailoverStatus()
+
+    def failover_obstacles(
+        self, shard: Shard, running: Collection[str], *, is_down: bool
+    ) -> Sequence[Obstacle]:
+        """Return what keeps the monitors from replacing a shard's primary. This follows each poll
+        of `failover_status`, and decides from its replies.
+
+        Args:
+            running: The monitors that no fault has stopped.
+            is_down: Whether a fault has stopped the primary, or separates it from most monitors.
+        """
+        return ()
 
     def links(self, topology: Topology) -> set[tuple[str, str]]:
         """Return the directed links that carry traffic, and that a partition should therefore

@@ -34,6 +34,7 @@ from harness.violations import TYPES, ViolationType
 from harness.violations.checks import CHECKS, ROLE_HEADINGS
 from harness.workloads.base import WorkloadOptions
 from targets.memorydb_py.thresholds import DEFINITIONS
+from targets.replicated.failover_conditions import CONDITIONS
 
 DOCS = Path(__file__).resolve().parents[1]
 ROOT = DOCS.parent
@@ -168,6 +169,24 @@ def thresholds_table() -> str:
     return markdown_table(("--option", "description", "default", "in hunts"), rows)
 
 
+def failover_conditions_table() -> str:
+    def shown(text: str) -> str:
+        return re.sub(r"\{(\w+)\}", lambda match: match[1].upper(), text)
+
+    rows = [
+        [
+            topology,
+            f"`{each.id}`",
+            shown(each.text),
+            each.observed,
+            each.remedy + (f" (`{each.option}={shown(each.value)}`)" if each.option else ""),
+        ]
+        for topology, conditions in CONDITIONS.items()
+        for each in conditions
+    ]
+    return markdown_table(("topology", "condition", "wording", "evidence", "remedy"), rows)
+
+
 def environment_options_table() -> str:
     found = {name: environment_option_help(name) for name in names("harness.environments")}
     return markdown_table(("environment", "option", "description"), _merged_option_rows(found))
@@ -225,6 +244,7 @@ TABLES: Mapping[str, Callable[[], str]] = {
     "targets": targets,
     "target options": target_options_table,
     "thresholds": thresholds_table,
+    "failover conditions": failover_conditions_table,
     "environment options": environment_options_table,
     "history fields": partial(fields_table, Op),
     "result fields": partial(fields_table, Results),

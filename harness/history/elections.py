@@ -72,3 +72,37 @@ class FailoverAwaited(msgspec.Struct, frozen=True, kw_only=True):
     timing: FailoverTiming
     status: FailoverStatus = FailoverStatus()
     excused: Excuse | None = None
+
+
+class Obstacle(msgspec.Struct, frozen=True, kw_only=True):
+    """A condition of the servers that keeps them from replacing a primary.
+
+    Attributes:
+        condition: The condition's id.
+        text: A clause in the past tense, with the setting behind the condition.
+        remedy: An instruction that removes the condition.
+        options: The target options that carry out the remedy, if any do.
+        is_timeout: Every failover waits for this condition to pass.
+    """
+
+    condition: str
+    text: str
+    remedy: str
+    options: dict[str, str] = {}
+    is_timeout: bool = False
+
+
+class FailoverBlocked(msgspec.Struct, frozen=True, kw_only=True):
+    """The servers' replies showed what kept them from replacing a primary that was down.
+
+    Attributes:
+        since, until: The interval, in ns.
+        has_stale_replica: A replica may have lacked writes that the primary had acknowledged.
+    """
+
+    NAME: ClassVar[str] = "failover-blocked"
+    primary: str
+    since: int
+    until: int
+    obstacles: tuple[Obstacle, ...]
+    has_stale_replica: bool = False

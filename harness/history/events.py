@@ -25,6 +25,7 @@ from harness.history.client_activity import ClientActivity
 from harness.history.differential_events import MismatchFound, RoundsCompared
 from harness.history.elections import (
     FailoverAwaited,
+    FailoverBlocked,
 )
 from harness.history.global_invariants import InvariantsObserved, ReplicationObserved
 from harness.history.observations import BlindSpot, LongComputation, ServiceExamined, StallsSeen
@@ -579,6 +580,7 @@ RunEventPayload = (
     | ServiceExamined
     | RedundancySeen
     | FailoverAwaited
+    | FailoverBlocked
     | ReplicasSampled
 )
 EventPayload = FaultBegan | FaultEnded | RunEventPayload

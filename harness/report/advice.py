@@ -11,7 +11,9 @@ from typing import Any
 
 import msgspec
 
+from harness.account.blocked_failovers import LOSS_WARNING
 from harness.checkers.coverage import AlwaysFailed
+from harness.checkers.health.longest_outage import blocked_failover_of
 from harness.history.conclusion import conclude
 from harness.history.reasons import Reason
 from harness.history.record import Results, RunRecord, Verdict
@@ -58,7 +60,7 @@ def advice(record: RunRecord, results: Results) -> list[Advice]:
     minimization = [*minimization_advice(record, results.gated_claims.get(conclude(results).check))]
     if results.valid is False:
         remedies = (
-            _outage_advice(record)
+            _outage_advice(record, results)
             if _is_outage_only(results)
             else _settings_advice(record, results)
         )
@@ -78,6 +80,8 @@ def advice(record: RunRecord, results: Results) -> list[Advice]:
         text = "Try another seed, which changes the operations and the timing of faults."
         another_seed = _suggest(record, text, seed=record.spec.seed + 1)
         steps = [*_untested_advice(record, results), *another_seed, repeat]
+    failover = [*_failover_advice(record, results)]
+    steps = failover + steps if failover_step(record, results) else steps + failover
     for_application = [*_application_advice(record, results)]
     steps = steps + for_application if results.valid is False else for_application + steps
     if simulated:
@@ -95,6 +99,32 @@ def next_step(record: RunRecord, results: Results) -> Advice | None:
     if results.valid is True and _passed_besides_verdict(results):
         return next(_untested_advice(record, results), None)
     return None
+
+
+def failover_step(record: RunRecord, results: Results) -> Advice | None:
+    """Return the remedy for a delayed failover, unless the run has a more important next step."""
+    blocked = blocked_failover_of(results.claims)
+    if blocked is None or (record.deployment and record.deployment.repair):
+        return None
+    if any(Reason.INCOMPLETE_RUN in each.reasons for each in results.claims.values()):
+        return None
+    is_late = all(type_of(each.kind, each.id).rank == "time" for each in results.violations)
+    if results.valid is False and is_late:
+        return next(_failover_advice(record, results), None)
+    if results.valid is False:  # an unexpected violation matters more than an outage
+        is_foremost = blocked.blocks and results.is_expected
+    else:  # a long timeout is no fault, but it can be why a run tested too little
+        is_foremost = blocked.blocks or results.valid == UNKNOWN or not next_step(record, results)
+    return next(_failover_advice(record, results), None) if is_foremost else None
+
+
+def _failover_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
+    """Yield the run with the options that bring a delayed failover about, if there are any."""
+    blocked = blocked_failover_of(results.claims)
+    if blocked is not None and blocked.options:
+        text = "Repeat the run with the remedy for the delayed failover."
+        text += f" The failover {LOSS_WARNING}." if blocked.may_lose_writes else ""
+        yield from _suggest(record, text, options=record.spec.options | blocked.options)
 
 
 def is_explained_loss(results: Results) -> bool:
@@ -305,9 +335,11 @@ def _is_outage_only(results: Results) -> bool:
     return "availability" in failed and all(type_of(name).rank == "time" for name in failed)
 
 
-def _outage_advice(record: RunRecord) -> Iterator[Advice]:
-    """Yield suggestions for shortening an outage."""
-    if record.sooner and not _is_applied(record, record.sooner):
+def _outage_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
+    """Yield suggestions for shortening an outage that has no remedy of its own."""
+    blocked = blocked_failover_of(results.claims)
+    has_remedy = blocked is not None and bool(blocked.blocks or blocked.options)
+    if record.sooner and not has_remedy and not _is_applied(record, record.sooner):
         yield Advice(text=record.sooner, command=_command_with_options(record, record.sooner))
     yield Advice(text=OUTAGE_LOGS)
 

@@ -32,6 +32,7 @@ SHOWN_ELSEWHERE: Final = frozenset(
         "violation",
         "write_outages",
         "longest_outage",
+        "blocked_failover",
     }
 )
 UNITS: Final = ("s", "ms", "ns")  # field name suffixes that labels show as a unit

@@ -12,7 +12,7 @@ from harness.history.results import PrincipalResult, Scope
 from harness.history.sentences import format_count
 from harness.judging.limits import lack_of_failovers
 from harness.printing import command_line, display_path
-from harness.report.advice import Advice, minimization_advice, next_step
+from harness.report.advice import Advice, failover_step, minimization_advice, next_step
 from harness.verdicts import FAILED
 
 
@@ -54,7 +54,7 @@ def summarize(record: RunRecord, results: Results, folder: Path | None = None) -
         failovers=_describe_failovers(results.tested, record),
         untested=results.untested,
         untested_checks=results.untested_checks,
-        next=step,
+        next=failover_step(record, results) or step,
     )
 
 

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
+from harness.account.blocked_failovers import BlockedFailover
 from harness.checkers.health.available_time import may_include_lost_writes
+from harness.checkers.health.longest_outage import blocked_failover_of
 from harness.history.reasons import Reason
 from harness.history.results import NOT_TESTED
 from harness.history.sentences import format_share, join_with_and
@@ -73,6 +75,7 @@ def variant_tables(compared: Sequence[Comparison]) -> VariantTables | None:
     ]
     notes = [
         *_notes_on_hazards(compared),
+        *_notes_on_failovers(compared),
         *_notes_on_figures(columns, headings),
         *_remarks(compared),
     ]
@@ -116,6 +119,21 @@ def _notes_on_hazards(compared: Sequence[Comparison]) -> Iterator[str]:
                     yield f"Not tested: {subject}, because {limit.why}; {limit.remedy}."
         for reason, variants in names.items():
             yield f'Not tested in "{table.title}": {join_with_and(variants)}, because {reason}.'
+
+
+def _notes_on_failovers(compared: Sequence[Comparison]) -> Iterator[str]:
+    """Yield why failovers were delayed, once for a table's variants with the same obstacles."""
+    for table in compared:
+        alike: dict[tuple[str, ...], list[tuple[str, BlockedFailover]]] = {}
+        for column in table.columns:
+            if blocked := blocked_failover_of(column.checks):
+                texts = (each.text for stage in blocked.stages for each in stage.obstacles)
+                key = (*texts, blocked.remedy)
+                alike.setdefault(key, []).append((column.quoted_name, blocked))
+        for (name, blocked), *others in alike.values():
+            same = join_with_and([other for other, _ in others])
+            likewise = f" The same applies to {same}." if others else ""
+            yield f'With {name} in "{table.title}", {blocked}.{likewise}'
 
 
 def _notes_on_figures(columns: Sequence[Column], headings: Sequence[str]) -> list[str]:

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
+
+from msgspec import structs
 
 from harness.db import Disturbance, TargetOptions
 from harness.environments.protocol import (
@@ -21,6 +23,7 @@ from harness.environments.protocol import (
     runs_models,
 )
 from harness.errors import EnvironmentFailed, UsageError
+from harness.history.elections import Obstacle
 from harness.history.events import NodeRole
 from harness.history.global_invariants import ReplicationObserved
 from harness.history.observations import MONITORS, BlindSpot
@@ -105,6 +108,7 @@ class ReplicatedDatabase(RedisDatabase):
         self._reported = ReportedFields()
         self._failover_logs = FailoverLogs(env)
         self._in_sync: dict[str, bool] = {}  # by replica, when its primary last replied
+        self._down_since: dict[str, tuple[str, int]] = {}  # by shard: (primary, time in ns)
         self._empty_since: dict[str, int] = {}  # when a primary first listed replicas at offset 0
 
     def spec(self, node: str) -> ProcessSpec:
@@ -367,6 +371,22 @@ class ReplicatedDatabase(RedisDatabase):
     def _is_silent(self, node: str | None) -> bool:
         """Return whether a node did not reply to the last poll of the roles."""
         return self._replication.get(node or "") == {}
+
+    def _downtime_ms(self, shard: Shard, *, is_down: bool) -> int | None:
+        """Return for how long a shard's primary has been down or silent; None if it is neither."""
+        primary, now = shard.primary or "", self.env.now()
+        if not (is_down or self._is_silent(primary)):
+            self._down_since.pop(shard.name, None)
+            return None
+        node, since = self._down_since.get(shard.name, (primary, now))
+        self._down_since[shard.name] = primary, since if node == primary else now
+        return (now - self._down_since[shard.name][1]) // 10**6
+
+    def _with_usable_options(self, obstacles: Iterable[Obstacle]) -> list[Obstacle]:
+        """Remove the options from obstacles if the harness does not configure the servers."""
+        if self.starter is not None:
+            return list(obstacles)
+        return [structs.replace(each, options={}) for each in obstacles]
 
     def _failover_candidates(self, shard: Shard) -> tuple[str, ...]:
         """Return the replicas that were in sync. By design, Redis promotes no other replica."""

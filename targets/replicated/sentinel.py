@@ -28,6 +28,7 @@ from harness.history.elections import (
     FailoverPolicy,
     FailoverStatus,
     FailoverTiming,
+    Obstacle,
 )
 from harness.history.events import NodeRole
 from harness.history.record import RunRecord, Setting
@@ -50,6 +51,7 @@ from targets.replicated.config.sentinel import (
     read_sentinel_config,
 )
 from targets.replicated.discovery import discover_sentinel_nodes
+from targets.replicated.failover_obstacles import SentinelPoll, no_sentinel, of_sentinels
 from targets.replicated.observed_settings import SENTINEL_SETTINGS
 from targets.replicated.plain_servers import PlainReplication, PlainSentinel
 from targets.replicated.recovery import RecoveryCheck
@@ -129,6 +131,7 @@ class Sentinel(Vanilla):
         self._rotation = ServerRotation(env.client_hosts)
         self._epoch = 0  # the newest configuration epoch that any Sentinel reports
         self._reports: dict[str, dict[str, str]] = {}  # each Sentinel's last SENTINEL MASTER reply
+        self._failover_poll = SentinelPoll()  # the replies to the last `failover_status`
         self._processes: StartedProcesses | None = None  # None if attached
         self._polling_connections = PollingConnections(env)
         self._sentinel_poll = PolledValue(env, self._query_sentinels, POLL_INTERVAL_NS)
@@ -539,13 +542,39 @@ class Sentinel(Vanilla):
         is_suspect = self._is_silent(shard.primary) or any(map(is_down, self._reports.values()))
         if not is_suspect:
             return FailoverStatus()
-        status = await query_failover_status(self._send_to_sentinel, self._primary_name, monitors)
+        status, self._failover_poll = await query_failover_status(
+            self._send_to_sentinel, self._primary_name, monitors
+        )
         logged = "" if status.is_permanent else await self._failover_logs.quote(*sorted(monitors))
         return FailoverStatus(
             is_due=status.is_due and bool(self._failover_candidates(shard)),
             reason=", and ".join(filter(None, [status.reason, logged])),
             is_permanent=status.is_permanent,
         )
+
+    def failover_obstacles(
+        self, shard: Shard, running: Collection[str], *, is_down: bool
+    ) -> Sequence[Obstacle]:
+        poll, self._failover_poll = self._failover_poll, SentinelPoll()
+        if (down_ms := self._downtime_ms(shard, is_down=is_down)) is None:
+            return ()
+        # An isolated Sentinel may have missed a failover, and still watch the former primary.
+        views = [
+            each
+            for each in poll.views
+            if self._node_at((each.primary["ip"], int(each.primary["port"])))
+            in (None, shard.primary)
+        ]
+        timeouts = (int(each["down-after-milliseconds"]) for each in self._reports.values())
+        found = of_sentinels(
+            poll._replace(views=views),
+            running=len(running),
+            down_after_ms=max(timeouts, default=0),
+            down_ms=down_ms,
+        )
+        if not running:
+            found = [no_sentinel(len(self.sentinels))]
+        return self._with_usable_options(found)
 
     async def _permits_failover(self) -> bool:
         try:  # Sentinels have no MULTI, and these Sentinels monitor no second primary

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import redis.exceptions as rx
 
@@ -12,6 +12,7 @@ from harness.errors import EnvironmentFailed
 from harness.history.elections import FailoverStatus
 from harness.redis.client.replies import pairs_to_dict
 from harness.redis.info import parse_info_fields
+from targets.replicated.failover_obstacles import SentinelPoll, SentinelView
 
 TILT_MS: Final = 30_000  # a Sentinel whose timer was late takes no action for this long
 MAX_QUOTED_CHARS: Final = 300
@@ -33,25 +34,38 @@ def is_live_peer(peer: Mapping[str, str]) -> bool:
     return not is_down(peer) and min(ages_ms) < MAX_PEER_SILENCE_MS
 
 
-async def query_failover_status(send: Send, name: str, voters: Collection[str]) -> FailoverStatus:
+class _Report(NamedTuple):
+    """A Sentinel's report, and the replies behind it. In TILT mode, it has no `view`."""
+
+    status: FailoverStatus
+    view: SentinelView | None = None
+
+
+async def query_failover_status(
+    send: Send, name: str, voters: Collection[str]
+) -> tuple[FailoverStatus, SentinelPoll]:
     """Combine the Sentinels' reports. One Sentinel without an obstacle can lead a failover."""
-    queries = (_status_of(send, each, name, len(voters)) for each in sorted(voters))
-    reports = [each for each in await asyncio.gather(*queries) if each is not None]
+    queries = (_report_of(send, each, name, len(voters)) for each in sorted(voters))
+    replies = [each for each in await asyncio.gather(*queries) if each is not None]
+    reports = [each.status for each in replies]
+    views = [each.view for each in replies if each.view is not None]
     is_majority = 2 * len(reports) > len(voters)
-    return FailoverStatus(
+    status = FailoverStatus(
         is_due=2 * sum(each.is_due for each in reports) > len(voters),
         reason=next((each.reason for each in reports if each.reason), ""),
         is_permanent=is_majority and all(each.is_permanent for each in reports),
     )
+    return status, SentinelPoll(views, tilted=len(replies) - len(views))
 
 
-async def _status_of(send: Send, sentinel: str, name: str, voters: int) -> FailoverStatus | None:
+async def _report_of(send: Send, sentinel: str, name: str, voters: int) -> _Report | None:
     try:
         if parse_info_fields(await send(sentinel, "INFO", "sentinel")).get("sentinel_tilt") == "1":
-            return FailoverStatus(
-                reason=f'{sentinel} reports "sentinel_tilt:1" (TILT mode, which a slow lookup of a '
-                "host name can cause)"
+            reason = (
+                f'{sentinel} reports "sentinel_tilt:1" (TILT mode, which a slow lookup of a host '
+                "name can cause)"
             )
+            return _Report(FailoverStatus(reason=reason))
         primary = pairs_to_dict(await send(sentinel, "SENTINEL", "MASTER", name))
         replicas = [*map(pairs_to_dict, await send(sentinel, "SENTINEL", "REPLICAS", name))]
         peers = [*map(pairs_to_dict, await send(sentinel, "SENTINEL", "SENTINELS", name))]
@@ -66,11 +80,12 @@ async def _status_of(send: Send, sentinel: str, name: str, voters: int) -> Failo
     elif voters < max(majority, int(primary["quorum"])):
         obstacle = await _quorum_error(send, sentinel, name)
     quote = obstacle or f'the flags "{primary["flags"]}" for the primary'
-    return FailoverStatus(
+    status = FailoverStatus(
         is_due=is_down(primary) and has_majority and bool(live_replicas),
         reason=f"{sentinel} reports {quote}",
         is_permanent=bool(obstacle),
     )
+    return _Report(status, SentinelView(primary, replicas, peers))
 
 
 async def _quorum_error(send: Send, sentinel: str, name: str) -> str:

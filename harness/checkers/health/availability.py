@@ -16,7 +16,7 @@ from harness.account.primary_operations import PartsOf, PrimaryOperations
 from harness.account.write_outages import AttemptsOf, WriteOutages
 from harness.checkers.health.available_time import measure_available_time
 from harness.checkers.health.hidden_outages import could_hide_outage
-from harness.checkers.health.longest_outage import explain_longest
+from harness.checkers.health.longest_outage import blocked_failover_of, explain_longest
 from harness.checkers.health.outage_figures import describe_longest, listed_outages, longest_bounds
 from harness.checkers.health.outage_limit import NO_OUTAGE, check_limit
 from harness.checkers.verdict import UNKNOWN, Verdict
@@ -132,7 +132,10 @@ class Availability:
             clauses.append("the database was not observed while it refused the harness's login")
         elif gaps and not verdict.judged:
             clauses.append("this includes times when the harness's own access failed")
-        return replace(verdict, valid=valid, why="; ".join(clauses), evidence=evidence)
+        verdict = replace(verdict, valid=valid, evidence=evidence)
+        if valid is False and (blocked := blocked_failover_of({"availability": verdict})):
+            clauses.insert(1, blocked.explanation)
+        return replace(verdict, why="; ".join(clauses))
 
     def write_outages(self, recorded: Recorded) -> WriteOutages:
         """Return the outages for a limit, including those that refused logins may explain."""

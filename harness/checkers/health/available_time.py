@@ -13,6 +13,7 @@ from harness.account.faults import Faults
 from harness.account.outages import MIN_OUTAGE_NS, Downtime
 from harness.account.primary_operations import PrimaryOperations
 from harness.checkers.health.driver_errors import count_driver_errors
+from harness.checkers.health.longest_outage import blocked_failover_of
 from harness.checkers.health.outage_figures import MAX_STORED_OUTAGES
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history import remedies
@@ -235,4 +236,6 @@ def low_availability_warning(
     )
     if by_driver:
         return f"{warning}; the driver program may be the cause: see logs/driver.log"
+    if blocked_failover_of({"availability": verdict}):
+        return f"{warning}: apply the remedy for the longest outage"
     return f"{warning}: {remedies.fewer_faults(spec) if faults else 'see the server logs'}"

@@ -7,13 +7,16 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+import msgspec
 from msgspec.structs import replace
 
+from harness.account.blocked_failovers import BlockedFailover, blocked_failover, describe_stages
 from harness.account.faults import Faults, is_automatic_failover
 from harness.account.primaries import Failover, Primaries
 from harness.account.primary_outages import PrimaryOutage, monitors_reason, primary_outages
 from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS
 from harness.checkers.deadlines import Deadline, max_recovery_of
+from harness.checkers.health.longest_outage import BLOCKED
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.elections import FailoverAwaited
@@ -66,7 +69,7 @@ class FailsOver:
             _describe(outage)
             + (" only after healing or on request" if outage.replaced_by else "")
             + f", which is excused because {excuse}"
-            + (f" ({reason})" if (reason := _server_reason(outage)) else "")
+            + (f" ({reason})" if (reason := _explanation(outage, recorded)) else "")
             for outage, excuse in excused[:MAX_DESCRIBED]
         ]
         if more := len(excused[MAX_DESCRIBED:]):
@@ -145,6 +148,16 @@ def _server_reason(outage: PrimaryOutage) -> str | None:
     return monitors_reason(outage.waits, outage.since, outage.until)
 
 
+def _blocked(outage: PrimaryOutage, recorded: Recorded) -> BlockedFailover | None:
+    return blocked_failover(recorded, outage.since, outage.until, [outage.node])
+
+
+def _explanation(outage: PrimaryOutage, recorded: Recorded) -> str | None:
+    """Return the conditions that delayed a failover, or else quote the monitors."""
+    blocked = _blocked(outage, recorded)
+    return describe_stages(blocked.stages) if blocked else _server_reason(outage)
+
+
 def _excuse(outage: PrimaryOutage, failovers: Sequence[Failover], recorded: Recorded) -> str | None:
     """Return why an outage passes without an automatic failover; None if it had one or fails."""
     waits = _required_waits(outage.waits, recorded)
@@ -196,13 +209,20 @@ def _problem(
         (each for each in own if each.since <= wait.until and wait.since <= each.until),
         PrimaryOutage(wait.primary, "", wait.since, wait.until, None, [wait]),
     )
+    blocked = _blocked(outage, recorded)
+    # A timeout does not explain an overdue failover, so the monitors' own words say more.
+    blocked = blocked if blocked and blocked.blocks else None
+    reason = describe_stages(blocked.stages) if blocked else status.reason
     why = (
         f"{_describe(outage)}{' late' if outage.replaced_by else ''}"
-        f"{status.reason and ': '}{status.reason}; "
+        f"{reason and ': '}{reason}; "
         f"a failover should take about {timing.expected_ms / 1000:g} s, and a voting majority and "
         f"a replica were connected for {waited_ms / 1000:.1f} s"
     )
     evidence = {"node": wait.primary, "from": wait.since, "to": wait.until, "limit_ms": limit_ms}
+    if blocked:
+        why += f"; the remedy is to {blocked.remedy}"
+        evidence[BLOCKED] = msgspec.to_builtins(blocked)
     verdict = Verdict(valid=False, why=why, evidence=evidence)
     if status.is_permanent and waited_ms >= timing.expected_ms:
         return replace(verdict, basis="proof")  # no deadline would help

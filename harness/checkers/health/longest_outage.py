@@ -9,13 +9,16 @@ from collections import Counter
 from collections.abc import Container, Mapping
 from typing import Any, Final
 
+import msgspec
+
+from harness.account.blocked_failovers import BlockedFailover, blocked_failover
 from harness.account.outages import MIN_OUTAGE_NS, RESOLUTION_NS, Outage
 from harness.account.primaries import Primaries
 from harness.account.primary_operations import PrimaryOperations
 from harness.account.primary_outages import monitors_reason
 from harness.account.write_outages import WriteOutages
 from harness.checkers.coverage import error_pattern
-from harness.history.elections import FailoverAwaited
+from harness.history.elections import FailoverAwaited, FailoverBlocked
 from harness.history.recorded import Recorded
 from harness.history.results import PrincipalResult, Verdict
 from harness.history.routine_failures import is_routine_failure
@@ -23,6 +26,8 @@ from harness.history.table import OperationTable
 
 LONGEST_OUTAGE: Final = "Longest outage"
 FIELD: Final = "longest_outage_details"
+BLOCKED: Final = "blocked_failover"
+CLUSTER_DOWN: Final = "CLUSTERDOWN"  # with this error, one shard's failure stops the others
 
 
 def explain_longest(
@@ -50,16 +55,34 @@ def explain_longest(
     terms = Primaries.of(recorded).terms
     nodes = {node for name, own in terms.items() if shard in ("", name) for _, node in own}
     waits = [e.what for e in recorded.events.of(FailoverAwaited) if e.what.primary in nodes]
-    details = {
+    error = _commonest_error(attempts, outage)
+    details: dict[str, Any] = {
         "at_s": round(outage.since / 1e9, 3),
         "seconds": round(outage.observed / 1e9, 3),
         "is_open": outage.at_most is None,
         "is_wait": outage.is_wait,
         "shard": shard if len(writes.by_shard) > 1 else None,
-        "error": _commonest_error(attempts, outage),
+        "error": error,
         "monitors_reason": monitors_reason(waits, *outage.window),
+        "proven_s": round(outage.proven / 1e9, 3),
     }
+    if recorded.events.of(FailoverBlocked):  # the target reports its conditions
+        # A proven outage may have begun before the first failed write.
+        window = min(outage.since, outage.until - outage.proven), outage.until
+        blocked = blocked_failover(recorded, *window, nodes)
+        if blocked is None and (error or "").startswith(CLUSTER_DOWN):
+            every_node = {node for own in terms.values() for _, node in own}
+            blocked = blocked_failover(recorded, *window, every_node)
+        details[BLOCKED] = msgspec.to_builtins(blocked)
     return {FIELD: details}
+
+
+def blocked_failover_of(checks: Mapping[str, Verdict]) -> BlockedFailover | None:
+    """Return what delayed the failover of a failed `fails-over`, or else in the longest outage."""
+    found = checks["fails-over"].evidence.get(BLOCKED) if "fails-over" in checks else None
+    if found is None and "availability" in checks:
+        found = checks["availability"].evidence.get(FIELD, {}).get(BLOCKED)
+    return found and msgspec.convert(found, BlockedFailover)
 
 
 def _is_worth_explaining(outage: Outage) -> bool:
@@ -82,12 +105,15 @@ def longest_outage_results(checks: Mapping[str, Verdict]) -> list[PrincipalResul
     details = checks["availability"].evidence.get(FIELD) if "availability" in checks else None
     if details is None:
         return []
-    length = f"{'at least ' if details['is_open'] else ''}{details['seconds']:.1f} s"
+    seconds = max(details["seconds"], details.get("proven_s", 0))
+    length = f"{'at least ' if details['is_open'] else ''}{seconds:.1f} s"
     where = f" in {details['shard']}" if details["shard"] else ""
     clauses = [f"writes{where} {'waited' if details['is_wait'] else 'failed'} for {length}"]
     if error := details["error"]:
         # The first sentence of a server's message names the error, and the rest is advice.
         clauses[0] += f', mostly with "{error.partition(". ")[0]}"'
-    if reason := details["monitors_reason"]:
+    if details.get(BLOCKED):
+        clauses.append(str(msgspec.convert(details[BLOCKED], BlockedFailover)))
+    elif BLOCKED not in details and (reason := details["monitors_reason"]):
         clauses.append(reason)
     return [PrincipalResult(label=LONGEST_OUTAGE, text="; ".join(clauses), brief=length)]

@@ -14,7 +14,13 @@ from msgspec.structs import replace
 from harness.db import Database, describe_error
 from harness.environments.pods import ManagesPods
 from harness.errors import EnvironmentFailed
-from harness.history.elections import Excuse, FailoverAwaited, FailoverPolicy, FailoverStatus
+from harness.history.elections import (
+    Excuse,
+    FailoverAwaited,
+    FailoverBlocked,
+    FailoverPolicy,
+    FailoverStatus,
+)
 from harness.history.fault_timeline import process_at
 from harness.history.observations import MONITORS, BlindSpot
 from harness.nemesis.grudges import blocked_links
@@ -68,6 +74,7 @@ class _Term:
         wait: The index of the current wait in `FailoverWatch.waits`.
         voters: The monitors that have been connected throughout that wait.
         excused: The index of the current interval in `FailoverWatch.excused`.
+        blocked: The index of the current interval in `FailoverWatch.blocked`.
     """
 
     primary: str
@@ -75,6 +82,7 @@ class _Term:
     wait: int | None = None
     voters: Set[str] = frozenset()
     excused: int | None = None
+    blocked: int | None = None
 
 
 def _candidates(shard: Shard, term: _Term, policy: FailoverPolicy) -> list[str]:
@@ -109,13 +117,14 @@ class FailoverWatch:
         self._system, self._target, self._now = system, system.target, now
         self.waits: list[FailoverAwaited] = []
         self.excused: list[FailoverAwaited] = []
+        self.blocked: list[FailoverBlocked] = []
         self._terms: dict[str, _Term] = {}  # by shard
         self._paused_at: dict[str, int] = {}
         self._has_pods = isinstance(system.env, ManagesPods)
         self._failure: BlindSpot | None = None
 
-    def events(self) -> list[FailoverAwaited | BlindSpot]:
-        return [*self.waits, *self.excused, *filter(None, [self._failure])]
+    def events(self) -> list[FailoverAwaited | FailoverBlocked | BlindSpot]:
+        return [*self.waits, *self.excused, *self.blocked, *filter(None, [self._failure])]
 
     async def run(self) -> None:
         while self._failure is None:
@@ -139,14 +148,17 @@ class FailoverWatch:
         wait, term.wait = term.wait, None
         excused, term.excused = term.excused, None
         if policy is None or shard.rival:
+            term.blocked = None
             return
         now, age_ns = self._now(), self._target.topology_age_ns()
         state = self._connectivity(policy)
         voters = await self._voters(shard, term, policy, state)
         is_down = await self._is_down(term.primary, policy, state)
-        running = set(policy.monitors) - self._system.down - self._system.paused
+        stopped = self._system.down | self._system.paused
+        running = set(policy.monitors) - stopped
         asked = voters or (running - {term.primary} if is_down else running)
         status = await self._target.failover_status(shard, asked) if asked else FailoverStatus()
+        self._record_obstacles(shard, term, policy, stopped, is_down=is_down)
         if voters:
             is_required = status.is_due or not await self._may_have_returned(term.primary)
         else:  # only the monitors can report the effect of a user's fault
@@ -172,6 +184,36 @@ class FailoverWatch:
             )
         term.wait = wait
         self._extend(wait, now - age_ns, status)
+
+    def _record_obstacles(
+        self, shard: Shard, term: _Term, policy: FailoverPolicy, stopped: Set[str], *, is_down: bool
+    ) -> None:
+        """Extend the current interval until now, and begin another if the obstacles changed."""
+        running = set(policy.monitors) - stopped
+        obstacles = tuple(self._target.failover_obstacles(shard, running, is_down=is_down))
+        now, index, term.blocked = self._now(), term.blocked, None
+        if index is not None:
+            self.blocked[index] = replace(self.blocked[index], until=now)
+        if not obstacles:
+            return
+        # A primary that is only partitioned goes on acknowledging writes.
+        is_partitioned = is_down and term.primary not in stopped
+        in_sync = set(term.in_sync).intersection(policy.candidates or ())
+        is_stale = is_partitioned or bool(set(shard.replicas) - stopped - in_sync)
+        if index is None or self.blocked[index].obstacles != obstacles:
+            index = len(self.blocked)
+            self.blocked.append(
+                FailoverBlocked(
+                    primary=term.primary,
+                    since=now,
+                    until=now,
+                    obstacles=obstacles,
+                    has_stale_replica=is_stale,
+                )
+            )
+        elif is_stale and is_down:  # once the primary has returned, all replicas must catch up
+            self.blocked[index] = replace(self.blocked[index], has_stale_replica=True)
+        term.blocked = index
 
     async def _is_down(self, primary: str, policy: FailoverPolicy, state: Connectivity) -> bool:
         """Return whether a fault has stopped a primary, or separates it from most monitors."""

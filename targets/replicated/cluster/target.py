@@ -35,6 +35,7 @@ from harness.history.elections import (
     FailoverPolicy,
     FailoverStatus,
     FailoverTiming,
+    Obstacle,
 )
 from harness.history.events import NodeRole, SlotsRepaired
 from harness.history.observations import BlindSpot
@@ -55,6 +56,7 @@ from targets.replicated.cluster.slot_migration import MIGRATION_METHODS, SlotMig
 from targets.replicated.cluster.view import ClusterView, initial_topology, topology_from_reports
 from targets.replicated.config.server import REQUIRED_SETTINGS, ServerConfig
 from targets.replicated.discovery import discover_cluster_nodes, make_query_function
+from targets.replicated.failover_obstacles import ReplicaView, of_cluster
 from targets.replicated.guarantees import CLUSTER_HUNTING
 from targets.replicated.plain_servers import PlainCluster, PlainReplication
 from targets.replicated.vanilla import SHORT_RUN_SETTINGS, Vanilla
@@ -122,6 +124,7 @@ class Cluster(Vanilla):
         self._query_coalescers: dict[str, QueryCoalescer] = {}
         self._rotation = ServerRotation(env.client_hosts)
         self._vote_requests = VoteRequests()
+        self._polled_members: dict[str, list[ClusterMember]] = {}  # by the replica that listed them
         self._view = ClusterView(
             env, self.options.credentials, self._known, options.timeout_s, self._observer
         )
@@ -204,6 +207,10 @@ class Cluster(Vanilla):
     @property
     def _node_timeout_ms(self) -> int:
         return self.config.number(NODE_TIMEOUT_OPTION, REDIS_NODE_TIMEOUT_MS)
+
+    @property
+    def _timeout_in_force_ms(self) -> int:
+        return self._found_timeout_ms if self.starter is None else self._node_timeout_ms
 
     @classmethod
     def read_config(cls, options: TargetOptions) -> ServerConfig:
@@ -421,8 +428,7 @@ class Cluster(Vanilla):
         """Only the primaries that own slots vote, and only they are replaced."""
         if not shard.slots:
             return None
-        timeout_ms = self._found_timeout_ms if self.starter is None else self._node_timeout_ms
-        timing = _failover_timing(timeout_ms)
+        timing = _failover_timing(self._timeout_in_force_ms)
         return FailoverPolicy(
             timing=timing,
             monitors=tuple(s.primary for s in self._known.current.shards if s.primary and s.slots),
@@ -439,7 +445,8 @@ class Cluster(Vanilla):
             with contextlib.suppress(EnvironmentFailed):
                 info = await self.control.ask(replica, "CLUSTER", "INFO", timeout_s=0.5)
                 self._vote_requests.observe(replica, parse_info_fields(info), self.env.now())
-            owners = [each for each in await self._view.members_seen_by(replica) if each.slots]
+            members = self._polled_members[replica] = await self._view.members_seen_by(replica)
+            owners = [each for each in members if each.slots]
             flags = next((e.flags for e in owners if self._view.ids.get(e.id) == shard.primary), ())
             has_majority = 2 * sum(each.is_reachable_primary for each in owners) > len(owners)
             is_due |= is_silent and replica in eligible and "fail" in flags and has_majority
@@ -452,6 +459,35 @@ class Cluster(Vanilla):
             return FailoverStatus(is_due=is_due, reason=reason)
         reason = 'every replica reports the flag "nofailover" (cluster-replica-no-failover)'
         return FailoverStatus(is_due=is_due, reason=reason, is_permanent=True)
+
+    def failover_obstacles(
+        self, shard: Shard, running: Collection[str], *, is_down: bool
+    ) -> Sequence[Obstacle]:
+        polled = {node: self._polled_members.pop(node, []) for node in shard.replicas}
+        if (down_ms := self._downtime_ms(shard, is_down=is_down)) is None:
+            return ()
+        views = [
+            ReplicaView(
+                members,
+                member,
+                self._replication.get(node, {}),
+                self.found_settings.get(node, {}),
+            )
+            for node, members in polled.items()
+            for member in members
+            if member.slots and self._view.ids.get(member.id) == shard.primary
+        ]
+        if not views and any(polled.values()):
+            return ()  # the replicas already know a successor
+        found = of_cluster(
+            views,
+            has_replica=not all(map(self._is_silent, shard.replicas)),
+            voters=sum(each != shard.primary and not self._is_silent(each) for each in running),
+            primaries=sum(bool(each.slots) for each in self._known.current.shards),
+            timeout_ms=self._timeout_in_force_ms,
+            down_ms=down_ms,
+        )
+        return self._with_usable_options(found)
 
     async def promote(self, node: str) -> dict[str, Any]:
         """Run CLUSTER FAILOVER on a replica, with FORCE if its primary does not reply."""

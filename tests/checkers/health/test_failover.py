@@ -188,6 +188,7 @@ def test_a_removed_pod_is_down_only_while_that_is_observed(dead, is_due, waits, 
         topology_age_ns=lambda: 0,
         failover_policy=lambda shard: FailoverPolicy(timing=TIMING, monitors=nodes),
         failover_status=AsyncMock(return_value=FailoverStatus(is_due=is_due)),
+        failover_obstacles=Mock(return_value=()),
     )
     watch = FailoverWatch(system, lambda: S)
     asyncio.run(watch.sample())

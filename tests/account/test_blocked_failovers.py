@@ -1,0 +1,75 @@
+"""The stages of a blocked failover, and the length that "Longest outage" prints."""
+
+from __future__ import annotations
+
+import pytest
+
+from harness.account.blocked_failovers import blocked_failover
+from harness.checkers.health.longest_outage import FIELD, longest_outage_results
+from harness.history.elections import FailoverBlocked
+from harness.history.events import operations
+from harness.history.operations import History
+from harness.history.recorded import Recorded
+from harness.history.results import Verdict
+from targets.replicated import failover_conditions as conditions
+
+S = 10**9
+TIMEOUT = conditions.DOWN_AFTER.timeout(30_000)
+PRIORITY = conditions.PRIORITY.obstacle()
+NO_REPLICA = conditions.NO_REPLICA.obstacle()
+QUORUM = conditions.QUORUM.obstacle(connected=2, known=3, quorum=3, majority=2)
+
+
+def period(since_s, until_s, *obstacles, primary="n1", is_stale=False):
+    return FailoverBlocked(
+        primary=primary,
+        since=int(since_s * S),
+        until=int(until_s * S),
+        obstacles=obstacles,
+        has_stale_replica=is_stale,
+    )
+
+
+def explain(outage_s, *periods):
+    ops = [op for i, each in enumerate(periods) for op in operations(each, None, 2 * i, 99 * S)]
+    return blocked_failover(Recorded(History(ops)), 0, int(outage_s * S), ["n1"])
+
+
+def test_stages_are_in_order_and_a_brief_one_interrupts_none():
+    found = explain(
+        9,
+        period(0, 2, NO_REPLICA),
+        period(2, 5, PRIORITY),
+        period(5, 5.4, QUORUM, is_stale=True),
+        period(5.4, 12, PRIORITY),
+    )
+    stages = [(each.seconds, each.obstacles) for each in found.stages]
+    assert stages == [(2.0, (NO_REPLICA,)), (6.6, (PRIORITY,))]
+    assert (found.options, found.may_lose_writes) == ({"replica-priority": "100"}, False)
+
+
+@pytest.mark.parametrize(
+    ("outage_s", "timeout_s", "is_explained"), [(2.9, 2.8, False), (3, 1.6, True), (4, 1.9, False)]
+)
+def test_a_timeout_is_named_if_it_took_most_of_a_long_outage(outage_s, timeout_s, is_explained):
+    assert (explain(outage_s, period(0, timeout_s, TIMEOUT)) is not None) is is_explained
+
+
+def test_options_are_offered_only_if_they_remove_every_obstacle():
+    assert explain(5, period(0, 5, QUORUM, PRIORITY)).options.keys() == {
+        "quorum",
+        "replica-priority",
+    }
+    assert explain(5, period(0, 5, QUORUM, NO_REPLICA)).options == {}
+
+
+def test_another_primary_or_another_time_explains_nothing():
+    assert explain(5, period(0, 5, PRIORITY, primary="n2"), period(6, 9, PRIORITY)) is None
+
+
+@pytest.mark.parametrize(("proven", "printed"), [({"proven_s": 7.0}, "7.0 s"), ({}, "1.7 s")])
+def test_the_longest_outage_prints_the_length_by_which_it_was_chosen(proven, printed):
+    details = dict.fromkeys(("is_open", "is_wait", "shard", "error", "monitors_reason"))
+    evidence = {FIELD: details | {"seconds": 1.7} | proven}
+    checks = {"availability": Verdict(valid=True, why="", evidence=evidence)}
+    assert [each.brief for each in longest_outage_results(checks)] == [printed]

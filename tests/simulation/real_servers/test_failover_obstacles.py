@@ -1,0 +1,150 @@
+"""Each condition that delays a failover is named, its twin is not, and a printed remedy works."""
+
+from __future__ import annotations
+
+import shlex
+from typing import NamedTuple
+
+import msgspec
+import pytest
+
+from harness import pipeline
+from harness.account.primaries import Primaries
+from harness.checkers.health.longest_outage import LONGEST_OUTAGE, blocked_failover_of
+from harness.cli import run_command
+from harness.report.run_summary import summarize
+from harness.results import Run
+from targets.replicated.failover_conditions import CONDITIONS
+from tests.simulation.real_servers.binaries import BINARIES, REDIS_7, binary_named
+from tests.simulation.real_servers.runs import fault, run_on
+from tests.support.exploration import soak_except
+
+pytestmark = pytest.mark.simulated_servers
+DURABLE = {"appendonly": "yes", "appendfsync": "always"}  # so that only a failover loses writes
+
+
+class Scenario(NamedTuple):
+    """The primary n1 is killed at `at_s`. The twin lacks the `cause`, a fault or options."""
+
+    conditions: str
+    cause: list | dict
+    background: list | dict = ()
+    at_s: float = 2.0
+    hold_s: float = 7.0
+    is_stale: bool = False
+
+
+def kill(victim, at_s=1.0, until_s=9.5):
+    return fault("kill", at_s, until_s, victim=victim)
+
+
+def cut(node, others, until_s):
+    grudge = {node: others, **{each: [node] for each in others}}
+    return fault("partition", 0.5, until_s, kind="bridge", grudge=grudge)
+
+
+SCENARIOS = {
+    "sentinel down-after": Scenario("down-after", {"down-after-milliseconds": "8000"}),
+    "sentinel tilt": Scenario(
+        "tilt",
+        [fault("pause", 0.5, 3.0, victim="sentinel2")],
+        [fault("pause", 0.6, 3.1, victim="sentinel3")],
+        at_s=4.0,
+    ),
+    "sentinel quorum": Scenario("quorum", [kill("sentinel3")], {"quorum": "3"}),
+    "sentinel sentinel-majority": Scenario(
+        "sentinel-majority",
+        [kill("sentinel2", until_s=20.5)],
+        [kill("sentinel3", 1.1, 20.5)],
+        hold_s=18.0,  # the three remaining Sentinels of five may split their votes, and retry
+    ),
+    "sentinel retry": Scenario(
+        "no-replica retry",
+        [kill("n2", until_s=4.5), kill("n3", 1.1, 4.6)],
+        {"failover-timeout": "60000"},
+        hold_s=11.0,
+        is_stale=True,
+    ),
+    "sentinel no-replica": Scenario("no-replica", [kill("n2")], [kill("n3", 1.1)]),
+    "sentinel priority": Scenario("priority", {"replica-priority": "0"}),
+    "sentinel link-down": Scenario(
+        "link-down",
+        [cut("n1", ["n2", "n3"], 22.1)],
+        {"repl-timeout": "2", "sentinels": "1", "quorum": "1"},  # it shares the host of n1
+        at_s=22.0,
+        is_stale=True,
+    ),
+    "sentinel two at once": Scenario(
+        "quorum priority", {"replica-priority": "0", "quorum": "3"}, [kill("sentinel3")]
+    ),
+    "cluster node-timeout": Scenario("node-timeout", {"cluster-node-timeout": "8000"}),
+    "cluster cluster-majority": Scenario("cluster-majority", [kill("n2", 1.95)]),
+    "cluster cut-off": Scenario("cut-off", [cut("n4", ["n2", "n3"], 9.5)]),
+    "cluster no-replica": Scenario("no-replica", [kill("n4")]),
+    "cluster no-failover": Scenario("no-failover", {"cluster-replica-no-failover": "yes"}),
+    "cluster validity": Scenario("validity", [kill("n4", until_s=2.5)], is_stale=True),
+}
+
+
+def run(binary, folder, name, *parts):
+    scenario, faults, options = SCENARIOS[name], [], dict(DURABLE)
+    for part in parts:
+        options.update(part) if isinstance(part, dict) else faults.extend(part)
+    until_s = scenario.at_s + scenario.hold_s
+    faults.append(kill("n1", scenario.at_s, until_s))
+    folder.mkdir()
+    (plan := folder / "plan.json").write_bytes(msgspec.json.encode(faults))
+    fields = {"target": name.split()[0], "options": options, "rate": 15, "concurrency": 3}
+    if fields["target"] == "cluster":
+        fields |= {"workload": "register", "keys": 0}  # it writes to every shard
+    return run_on(binary, folder, plan=str(plan), time_limit_s=until_s + 1, **fields)
+
+
+def replaced_at(checked):
+    failovers = Primaries.of(checked.recorded).failovers
+    return min((each.time for each in failovers if each.old == "n1"), default=float("inf"))
+
+
+def lost_writes(checked):
+    """Return the number of lost elements, or whether a register lost a write."""
+    claims = checked.results.claims
+    if "loss" in claims:
+        return claims["loss"].evidence["lost"]
+    return claims["linearizable"].valid is False
+
+
+def test_every_condition_has_a_scenario():
+    stated = {f"{kind.lower()} {each.id}" for kind, own in CONDITIONS.items() for each in own}
+    assert stated <= SCENARIOS.keys()
+
+
+@pytest.mark.parametrize("server", soak_except(BINARIES, REDIS_7))
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_a_condition_is_named_and_its_remedy_works(name, server, tmp_path):
+    scenario, binary = SCENARIOS[name], binary_named(server)
+    checked = run(binary, tmp_path / "blocked", name, scenario.background, scenario.cause)
+    blocked = blocked_failover_of(checked.results.claims)
+    own = [stage for stage in blocked.stages if stage.primary == "n1"]
+    named = [each.condition for stage in own for each in stage.obstacles]
+    timeouts = {"down-after", "node-timeout"} - {scenario.conditions}
+    assert [each for each in named if each not in timeouts] == scenario.conditions.split()
+    (outage,) = (each for each in checked.results.principal if each.label == LONGEST_OUTAGE)
+    assert all(each.text in outage.text for stage in own for each in stage.obstacles)
+    assert outage.text.endswith(blocked.remedy)
+    assert blocked.may_lose_writes == scenario.is_stale
+    assert not any("shorten the faults" in each for each in checked.results.warnings)
+
+    twin = run(binary, tmp_path / "twin", name, scenario.background)
+    assert replaced_at(twin) < (scenario.at_s + scenario.hold_s) * 1e9
+    usual = blocked_failover_of(twin.results.claims)
+    assert usual is None or not (usual.blocks or usual.options)
+
+    if blocked.options:
+        step = summarize(checked.record, checked.results).next
+        folder = tmp_path / "remedy"
+        run_command([*shlex.split(step.command)[1:], "--results", str(folder)])
+        repeated = pipeline.judge(Run((folder / "latest").resolve()))
+        assert replaced_at(repeated) < min(
+            replaced_at(checked), (scenario.at_s + scenario.hold_s) * 1e9
+        )
+        assert lost_writes(repeated) <= lost_writes(checked) or "can lose writes" in step.text
