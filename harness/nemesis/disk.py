@@ -218,7 +218,8 @@ class FailingSync(DiskError):
 
 
 class FullDisk(DiskError):
-    """Simulate a full disk for one process: no file can grow until the fault is healed."""
+    """Simulate a full disk for one process: a write stores what fits into the file's last block,
+    and then fails."""
 
     name = "full-disk"
     call = "write"

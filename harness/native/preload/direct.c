@@ -127,10 +127,8 @@ static long dispatch_syscall(long call, long a, long b, long c, long d, long e, 
     case SYS_truncate: return our_truncate(a, b);
     case SYS_ftruncate: return our_ftruncate(a, b);
     case SYS_fallocate: return our_fallocate(a, b, c, d);
-    case SYS_write: if (should_fail_write(a, -1, c)) return -1; break;
-    case SYS_writev:
-      if (should_fail_write(a, -1, total_iovec_bytes((const void*)b, c))) return -1;
-      break;
+    case SYS_write: if (should_fail_write(a, -1, (size_t*)&c)) return -1; break;
+    case SYS_writev: return write_vector(call, a, (const void*)b, c, AT_POSITION, 0);
     case SYS_pwrite64: return our_pwrite(a, b, c, d);
     case SYS_pwritev: return our_pwritev(a, b, c, d);
     case SYS_pwritev2: return our_pwritev2(a, b, c, d, f);

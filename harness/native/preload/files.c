@@ -42,7 +42,7 @@ static bool should_fail_sync(const struct Sync* sync) {
 // Like `should_fail_write`, with further flags of open that apply to this write only, and with its
 // `bytes` if they are in one buffer.
 static bool should_fail_write_with(int flags, const void* bytes, int fd, int64_t offset,
-                                   size_t length) {
+                                   size_t* length) {
   struct OpenFile file;
   struct Sync sync;
   if (!disk || !(may_overwrite(fd, offset) || disk->full || flags || is_synchronous(fd)) ||
@@ -58,63 +58,78 @@ static bool should_fail_write_with(int flags, const void* bytes, int fd, int64_t
   return false;
 }
 
-// Returns whether a write must fail, and otherwise records it. An `offset` of -1 means the
-// descriptor's current position.
-bool should_fail_write(int fd, int64_t offset, size_t length) {
+// Returns whether a write must fail, and otherwise records it. The caller must write only `length`
+// bytes, which a full disk may have reduced. An `offset` of -1 means the descriptor's current
+// position.
+bool should_fail_write(int fd, int64_t offset, size_t* length) {
   return should_fail_write_with(0, NULL, fd, offset, length);
 }
 
 INTERCEPT(ssize_t, write, int fd, const void* bytes, size_t length) {
-  if (should_fail_write_with(0, bytes, fd, -1, length)) return -1;
+  if (should_fail_write_with(0, bytes, fd, -1, &length)) return -1;
   return real_write ? real_write(fd, bytes, length) : raw_syscall(SYS_write, fd, bytes, length);
 }
 INTERCEPT_ALIAS(__write, write);
 
-INTERCEPT(ssize_t, writev, int fd, const struct iovec* parts, int count) {
-  if (should_fail_write(fd, -1, total_iovec_bytes(parts, count))) return -1;
-  return real_writev ? real_writev(fd, parts, count) : raw_syscall(SYS_writev, fd, parts, count);
-}
-
 INTERCEPT(ssize_t, pwrite, int fd, const void* bytes, size_t length, off_t offset) {
-  return should_fail_write_with(0, bytes, fd, offset, length)
+  return should_fail_write_with(0, bytes, fd, offset, &length)
              ? -1
              : raw_syscall(SYS_pwrite64, fd, bytes, length, offset);
 }
 INTERCEPT_ALIAS(pwrite64, pwrite);
 INTERCEPT_ALIAS(__pwrite64, pwrite);
 
+// Implements writev, pwritev and pwritev2, whose system call is `call`.
+ssize_t write_vector(long call, int fd, const struct iovec* parts, int count, off_t offset,
+                     int flags) {
+  size_t requested = count > UIO_MAXIOV ? 0 : total_iovec_bytes(parts, count), length = requested;
+  if (should_fail_write_with(to_open_flags(flags), NULL, fd, offset, &length)) return -1;
+  struct iovec shortened[length < requested ? count : 1];
+  if (length < requested) {
+    for (count = 0; length; length -= shortened[count++].iov_len) {
+      shortened[count] = parts[count];
+      if (parts[count].iov_len > length) shortened[count].iov_len = length;
+    }
+    parts = shortened;
+  }
+  if (call == SYS_writev && real_writev) return real_writev(fd, parts, count);
+  return raw_syscall6(call, fd, (long)parts, count, offset, 0, (unsigned)flags | COOKIE_BITS);
+}
+
+INTERCEPT(ssize_t, writev, int fd, const struct iovec* parts, int count) {
+  return write_vector(SYS_writev, fd, parts, count, AT_POSITION, 0);
+}
+
 INTERCEPT(ssize_t, pwritev, int fd, const struct iovec* parts, int count, off_t offset) {
-  if (should_fail_write(fd, offset, total_iovec_bytes(parts, count))) return -1;
-  return raw_syscall(SYS_pwritev, fd, parts, count, offset, 0L);
+  return write_vector(SYS_pwritev, fd, parts, count, offset, 0);
 }
 INTERCEPT_ALIAS(pwritev64, pwritev);
 
 INTERCEPT(ssize_t, pwritev2, int fd, const struct iovec* parts, int count, off_t offset,
           int flags) {
-  if (should_fail_write_with(to_open_flags(flags), NULL, fd, offset,
-                             total_iovec_bytes(parts, count)))
-    return -1;
-  return raw_syscall6(SYS_pwritev2, fd, (long)parts, count, offset, 0,
-                      (unsigned)flags | COOKIE_BITS);
+  return write_vector(SYS_pwritev2, fd, parts, count, offset, flags);
 }
 INTERCEPT_ALIAS(pwritev64v2, pwritev2);
 
 // Returns whether a copy between descriptors must fail; see `should_fail_write`. The length is
 // clamped, because callers often request far more than the source contains.
 static bool should_fail_copy(int from, const off_t* from_offset, int to, const off_t* to_offset,
-                             size_t length) {
+                             size_t* length) {
   struct stat source;
   if (!disk) return false;
+  size_t available = *length < INT32_MAX ? *length : INT32_MAX;
   if (raw_syscall(SYS_fstat, from, &source) == 0 && S_ISREG(source.st_mode)) {
     int64_t left = source.st_size - (from_offset ? *from_offset : lseek(from, 0, SEEK_CUR));
-    if (left < 0 || (size_t)left < length) length = left < 0 ? 0 : left;
+    if (left < 0 || (size_t)left < available) available = left < 0 ? 0 : left;
   }
-  return should_fail_write(to, to_offset ? *to_offset : -1,
-                           length < INT32_MAX ? length : INT32_MAX);
+  size_t accepted = available;
+  if (should_fail_write(to, to_offset ? *to_offset : -1, &accepted)) return true;
+  if (accepted < available) *length = accepted;
+  return false;
 }
 
 INTERCEPT(ssize_t, sendfile, int to, int from, off_t* offset, size_t length) {
-  if (should_fail_copy(from, offset, to, NULL, length)) return -1;
+  if (should_fail_copy(from, offset, to, NULL, &length)) return -1;
   return raw_syscall(SYS_sendfile, to, from, offset, length);
 }
 INTERCEPT_ALIAS(sendfile64, sendfile);
@@ -123,7 +138,7 @@ INTERCEPT_ALIAS(sendfile64, sendfile);
 #define INTERCEPT_COPY(name)                                                                      \
   INTERCEPT(ssize_t, name, int from, off_t* from_offset, int to, off_t* to_offset, size_t length, \
             unsigned flags) {                                                                     \
-    if (should_fail_copy(from, from_offset, to, to_offset, length)) return -1;                    \
+    if (should_fail_copy(from, from_offset, to, to_offset, &length)) return -1;                   \
     return raw_syscall6(SYS_##name, from, (long)from_offset, to, (long)to_offset, length, flags); \
   }
 INTERCEPT_COPY(copy_file_range)

@@ -21,20 +21,33 @@ int to_open_flags(int write_flags) {
   return (write_flags & SYNCS ? O_DSYNC : 0) | (write_flags & APPENDS ? O_APPEND : 0);
 }
 
-// Records the bytes that a write overwrites, or fills in `sync` if the write is synchronous.
-// Returns PROCEED, SYNC_FIRST or an error.
-int before_write(const struct OpenFile* file, int64_t offset, size_t length, struct Buffer from,
+// Returns the size that a file can reach on a full disk: the end of its last block.
+int64_t allocated_size(const struct stat* file) {
+  return (file->st_size + FILE_PAGE_BYTES - 1) / FILE_PAGE_BYTES * FILE_PAGE_BYTES;
+}
+
+// Returns the offset at which a write begins.
+int64_t write_offset(const struct OpenFile* file, int64_t offset) {
+  return file->flags & O_APPEND ? file->state.st_size : offset < 0 ? file->position : offset;
+}
+
+// Records the bytes that a write overwrites, or fills in `sync` if the write is synchronous. On a
+// full disk, reduces `length` to the bytes that fit. Returns PROCEED, SYNC_FIRST or an error.
+int before_write(const struct OpenFile* file, int64_t offset, size_t* length, struct Buffer from,
                  struct Sync* sync) {
-  if (!length || (file->flags & O_ACCMODE) == O_RDONLY) return PROCEED;
-  if (file->flags & O_APPEND) offset = file->state.st_size;
-  if (offset < 0) offset = file->position;
-  struct Range range = {offset, offset + length};
-  if (disk->full && range.end > file->state.st_size && inject_error(&disk->failed_writes, ENOSPC))
-    return errno;
+  if (!*length || (file->flags & O_ACCMODE) == O_RDONLY) return PROCEED;
+  offset = write_offset(file, offset);
+  int64_t room = allocated_size(&file->state) - offset;
+  if (disk->full && (room <= 0 || *length > (size_t)room)) {
+    disk->failed_writes++;
+    if (room <= 0) return errno = ENOSPC;
+    *length = room;
+  }
+  struct Range range = {offset, offset + *length};
   if (file->flags & O_DSYNC &&
       begin_synchronous_write(file->fd, range, file->flags & O_APPEND, from, sync))
     return SYNC_FIRST;
-  record_overwrite(file->fd, &file->state, offset, length, false);
+  record_overwrite(file->fd, &file->state, offset, *length, false);
   return PROCEED;
 }
 
@@ -98,7 +111,7 @@ bool should_fail_fallocate(int fd, int mode, int64_t offset, int64_t length) {
   };  // SHIFTS: collapses or inserts a range
   struct stat file;
   if (offset >= 0 && length > 0 && record_tracked_file(fd) && is_data_file(fd, &file)) {
-    if (disk->full && !(mode & (PUNCHES | SHIFTS)) && length > file.st_size - offset)
+    if (disk->full && !(mode & (PUNCHES | SHIFTS)) && length > allocated_size(&file) - offset)
       return inject_error(&disk->failed_writes, ENOSPC);
     if (mode & (PUNCHES | ZEROES)) record_overwrite(fd, &file, offset, length, false);
     if (mode & SHIFTS) record_file_bypass(&file, SHIFTED);

@@ -22,7 +22,9 @@ struct RenamedPaths {
 
 size_t total_iovec_bytes(const struct iovec* parts, int count);
 int to_open_flags(int write_flags);
-int before_write(const struct OpenFile* file, int64_t offset, size_t length, struct Buffer from,
+int64_t allocated_size(const struct stat* file);
+int64_t write_offset(const struct OpenFile* file, int64_t offset);
+int before_write(const struct OpenFile* file, int64_t offset, size_t* length, struct Buffer from,
                  struct Sync* sync);
 bool should_fail_read(int fd, int64_t offset, size_t length);
 void before_ftruncate(int fd, int64_t size);

@@ -5,6 +5,7 @@
 
 // Calls that are newer than some headers. Their numbers are the same on all architectures.
 enum { IO_URING_SETUP = 425, IO_URING_ENTER = 426, CLOSE_RANGE = 436, OPENAT2 = 437 };
+enum { PIDFD_OPEN = 434, PIDFD_GETFD = 438 };
 
 // Copies of the kernel's struct sock_filter, seccomp_notif and seccomp_notif_resp, and of their
 // constants; see seccomp_unotify(2). A compiler for musl often lacks the kernel's headers.

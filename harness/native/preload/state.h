@@ -27,7 +27,7 @@ struct DiskState {
   // Faults set by the harness:
   // - `slow_ms`: the minimum delay of each sync.
   // - `failing_sync`: the next sync of a file fails with EIO.
-  // - `full`: writes that extend a file fail with ENOSPC.
+  // - `full`: a file can only fill its last block; then writes fail with ENOSPC.
   // - `unreadable`: 0 for no fault, or 1 + the readable fraction of each file in millionths.
   SharedInt slow_ms, failing_sync, full, unreadable;
   // Counters. `unrecorded` counts the lines that are missing from the journal of disk writes.

@@ -3,6 +3,7 @@
 #define __NO_INLINE__ 1  // otherwise glibc's headers define some of these functions too
 #include <stdarg.h>
 #include <stdio.h>
+#include <stdio_ext.h>
 #include <string.h>
 
 #include "descriptors.h"
@@ -101,36 +102,100 @@ static size_t set_stream_error(FILE* file) {
   return 0;
 }
 
-#define INTERCEPT_FWRITE(name)                                                             \
-  INTERCEPT(size_t, name, const void* bytes, size_t size, size_t count, FILE* file) {      \
-    LOAD_ORIGINAL(name);                                                                   \
-    struct stat seen;                                                                      \
-    if (disk && disk->full && size && count && is_data_file(descriptor_of(file), &seen) && \
-        inject_error(&disk->failed_writes, ENOSPC))                                        \
-      return set_stream_error(file);                                                       \
-    return real(bytes, size, count, before_stream_write(file, size * count));              \
+// A data file on a full disk, before a call in which the C library may write to it.
+struct FullFile {
+  int fd;  // -1 for any other file
+  struct stat state;
+  int64_t offset;  // where the C library's next write begins
+};
+
+static struct FullFile inspect_full_file(int fd) {
+  struct OpenFile file;
+  if (fd < 0 || !disk || !disk->full || !is_data_file(fd, &file.state))
+    return (struct FullFile){.fd = -1};
+  file.flags = raw_syscall(SYS_fcntl, fd, F_GETFL);
+  file.position = lseek(fd, 0, SEEK_CUR);
+  return (struct FullFile){fd, file.state, write_offset(&file, AT_POSITION)};
+}
+
+// Removes the bytes that the C library has written beyond the file's last block, and returns
+// whether there were any. A stream thus fails when it is flushed, as on a real disk. Failing
+// earlier would mislead a program that checks only `fflush`.
+static bool undo_growth(const struct FullFile* before, FILE* file) {
+  struct stat now;
+  if (before->fd < 0 || raw_syscall(SYS_fstat, before->fd, &now) != 0 || !disk->full) return false;
+  int64_t limit = allocated_size(&before->state);
+  if (now.st_size <= limit || lseek(before->fd, 0, SEEK_CUR) == before->offset) return false;
+  bool fills_block = before->offset < limit;
+  raw_syscall(SYS_ftruncate, before->fd, fills_block ? limit : before->state.st_size);
+  lseek(before->fd, fills_block ? limit : before->offset, SEEK_SET);
+  if (file) __fpurge(file), set_stream_error(file);  // a failed flush discards the buffer
+  return inject_error(&disk->failed_writes, ENOSPC);
+}
+
+// Evaluates `call`, which writes to `fd` through the stream `file`, if any. The result is `failure`
+// if a full disk has no room for the bytes.
+#define UNLESS_FULL(fd, file, call, failure)         \
+  ({                                                 \
+    struct FullFile before = inspect_full_file(fd);  \
+    __auto_type returned = call;                     \
+    undo_growth(&before, file) ? failure : returned; \
+  })
+#define WRITE_STREAM(file, call, failure) \
+  UNLESS_FULL(disk && disk->full ? descriptor_of(file) : -1, file, call, failure)
+
+// Returns how many items of a failed `fwrite` have reached the file, given the number of bytes
+// that preceded them in the stream's buffer.
+static size_t stored_items(const struct FullFile* before, size_t buffered, size_t size) {
+  int64_t stored = allocated_size(&before->state) - before->offset - buffered;
+  return stored > 0 ? stored / size : 0;
+}
+
+#define INTERCEPT_FWRITE(name)                                                                   \
+  INTERCEPT(size_t, name, const void* bytes, size_t size, size_t count, FILE* file) {            \
+    LOAD_ORIGINAL(name);                                                                         \
+    size_t buffered = __fpending(file);                                                          \
+    return WRITE_STREAM(file, real(bytes, size, count, before_stream_write(file, size * count)), \
+                        stored_items(&before, buffered, size));                                  \
   }
 INTERCEPT_FWRITE(fwrite)
 INTERCEPT_FWRITE(fwrite_unlocked)
 
-#define INTERCEPT_FPUTS(name)                                   \
-  INTERCEPT(int, name, const char* text, FILE* file) {          \
-    LOAD_ORIGINAL(name);                                        \
-    return real(text, before_stream_write(file, strlen(text))); \
+#define INTERCEPT_FPUTS(name)                                                            \
+  INTERCEPT(int, name, const char* text, FILE* file) {                                   \
+    LOAD_ORIGINAL(name);                                                                 \
+    return WRITE_STREAM(file, real(text, before_stream_write(file, strlen(text))), EOF); \
   }
 INTERCEPT_FPUTS(fputs)
 INTERCEPT_FPUTS(fputs_unlocked)
 
-#define INTERCEPT_FPUTC(name)                        \
-  INTERCEPT(int, name, int byte, FILE* file) {       \
-    LOAD_ORIGINAL(name);                             \
-    return real(byte, before_stream_write(file, 1)); \
+#define INTERCEPT_FPUTC(name)                                                 \
+  INTERCEPT(int, name, int byte, FILE* file) {                                \
+    LOAD_ORIGINAL(name);                                                      \
+    return WRITE_STREAM(file, real(byte, before_stream_write(file, 1)), EOF); \
   }
 INTERCEPT_FPUTC(fputc)
 INTERCEPT_ALIAS(putc, fputc);
 INTERCEPT_ALIAS(_IO_putc, fputc);
 INTERCEPT_FPUTC(fputc_unlocked)
 INTERCEPT_ALIAS(putc_unlocked, fputc_unlocked);
+
+#define INTERCEPT_FFLUSH(name)                  \
+  INTERCEPT(int, name, FILE* file) {            \
+    LOAD_ORIGINAL(name);                        \
+    return WRITE_STREAM(file, real(file), EOF); \
+  }
+INTERCEPT_FFLUSH(fflush)
+INTERCEPT_FFLUSH(fflush_unlocked)
+
+INTERCEPT(int, fclose, FILE* file) {
+  LOAD_ORIGINAL(fclose);
+  if (!disk || !disk->full || !__fpending(file) || our_fflush(file) == 0) return real(file);
+  int error = errno;
+  real(file);
+  errno = error;
+  return EOF;
+}
 
 static size_t formatted_length(const char* format, va_list values) {
   va_list copy;
@@ -150,28 +215,31 @@ static FILE* before_stream_print(FILE* file, const char* format, va_list values)
 
 // Returns whether formatted output to a descriptor must fail; see `should_fail_write`.
 static bool should_fail_print(int fd, const char* format, va_list values) {
-  return disk && (disk->full || may_overwrite(fd, -1) || is_synchronous(fd)) &&
-         should_fail_write(fd, -1, formatted_length(format, values));
+  if (!disk || !(may_overwrite(fd, -1) || is_synchronous(fd))) return false;
+  return should_fail_write(fd, -1, &(size_t){formatted_length(format, values)});
 }
 
 INTERCEPT(int, vfprintf, FILE* file, const char* format, va_list values) {
   LOAD_ORIGINAL(vfprintf);
-  return real(before_stream_print(file, format, values), format, values);
+  return WRITE_STREAM(file, real(before_stream_print(file, format, values), format, values), -1);
 }
 
 INTERCEPT(int, __vfprintf_chk, FILE* file, int level, const char* format, va_list values) {
   LOAD_ORIGINAL(__vfprintf_chk);
-  return real(before_stream_print(file, format, values), level, format, values);
+  return WRITE_STREAM(file, real(before_stream_print(file, format, values), level, format, values),
+                      -1);
 }
 
 INTERCEPT(int, vdprintf, int fd, const char* format, va_list values) {
   LOAD_ORIGINAL(vdprintf);
-  return should_fail_print(fd, format, values) ? -1 : real(fd, format, values);
+  if (should_fail_print(fd, format, values)) return -1;
+  return UNLESS_FULL(fd, NULL, real(fd, format, values), -1);
 }
 
 INTERCEPT(int, __vdprintf_chk, int fd, int level, const char* format, va_list values) {
   LOAD_ORIGINAL(__vdprintf_chk);
-  return should_fail_print(fd, format, values) ? -1 : real(fd, level, format, values);
+  if (should_fail_print(fd, format, values)) return -1;
+  return UNLESS_FULL(fd, NULL, real(fd, level, format, values), -1);
 }
 
 // The body of a variadic function that forwards to `call`, with its arguments in `values`.

@@ -6,10 +6,11 @@
 // records the operation in the same journal as the LD_PRELOAD library, and then lets the kernel
 // execute it, or returns an injected error. See seccomp_unotify(2).
 //
-// The supervisor never executes a call for the server. A signal, such as Go's SIGURG, can interrupt
-// and restart a suspended call at any time. Recording a call twice is harmless, but executing it
-// twice is not. SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV would prevent most restarts, but a thread
-// that waits for a paused supervisor could then be neither stopped nor frozen.
+// The supervisor executes no call for the server, except for a short write on a full disk. A
+// signal, such as Go's SIGURG, can interrupt and restart a suspended call at any time. Recording a
+// call twice is harmless, but executing it twice is not. SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV
+// would prevent most restarts, but a thread that waits for a paused supervisor could then be
+// neither stopped nor frozen.
 //
 // This file starts the server, forwards signals to it, and exits with its status.
 //

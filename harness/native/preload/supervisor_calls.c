@@ -1,5 +1,5 @@
 // Selects the system calls that the supervisor intercepts, and decodes their arguments for
-// operations.c. Each `on_` function returns an error to inject, PROCEED or SYNC_FIRST.
+// operations.c. Each `on_` function returns an error to inject, PROCEED, SYNC_FIRST or ANSWERED.
 #include "supervisor_calls.h"
 
 #include <sys/mman.h>
@@ -10,6 +10,7 @@
 #include "supervisor_pending.h"
 
 enum { MAY_CHANGE = O_CREAT | O_TRUNC | O_WRONLY | O_RDWR };
+enum { ANSWERED = -2 };  // the call needs no further response
 
 static struct Sync current_sync;  // describes the call that has returned SYNC_FIRST
 
@@ -96,12 +97,55 @@ static size_t requested_bytes(const Call* call, enum Buffers buffers) {
   return clamp_length(total_iovec_bytes(parts, count));
 }
 
+// Copies the first `length` bytes of a write to `offset` in the file `to`.
+static bool copy_written_bytes(const Call* call, enum Buffers buffers, size_t length, int to,
+                               int64_t offset) {
+  char bytes[FILE_PAGE_BYTES];
+  struct iovec part = {(void*)call->args[1], buffers == SINGLE ? length : 0};
+  for (uint64_t next = call->args[1]; length;) {
+    for (; !part.iov_len; next += sizeof part)
+      if (!read_memory(call, next, &part, sizeof part)) return false;
+    size_t count = part.iov_len < length ? part.iov_len : length;
+    if (count > sizeof bytes) count = sizeof bytes;
+    if (!read_memory(call, (uint64_t)part.iov_base, bytes, count) ||
+        pwrite(to, bytes, count, offset) != (ssize_t)count)
+      return false;
+    part.iov_base += count, part.iov_len -= count, offset += count, length -= count;
+  }
+  return true;
+}
+
+// Writes the `length` bytes that fit on a full disk, because seccomp cannot shorten a call. The
+// position and the size are restored if a signal interrupts the call, which then starts again.
+static int write_short(const Call* call, enum Buffers buffers, const struct OpenFile* file,
+                       int64_t offset, size_t length, bool is_synchronous) {
+  bool moves = offset < 0;
+  int to = moves ? open_for_writing(call, call->args[0], true) : -1;
+  if (to < 0 && (!moves || file->flags & O_APPEND))
+    to = open_for_writing(call, call->args[0], false);
+  if (to < 0) return ENOSPC;
+  offset = write_offset(file, offset);
+  if (is_synchronous) record_sync(&current_sync);
+  bool is_done = copy_written_bytes(call, buffers, length, to, offset) &&
+                 (!moves || lseek(to, offset + length, SEEK_SET) >= 0) &&
+                 respond_with_result(call, length);
+  if (!is_done) {
+    raw_syscall(SYS_ftruncate, to, file->state.st_size);
+    if (moves) lseek(to, file->position, SEEK_SET);
+  }
+  close(to);
+  return is_done ? ANSWERED : ENOSPC;
+}
+
 static int on_write(const Call* call, enum Buffers buffers, int64_t offset, int flags) {
   struct OpenFile file;
   if (!find_changed_file(call, call->args[0], &file)) return PROCEED;
   file.flags |= to_open_flags(flags);
   struct Buffer from = {call->thread, buffers == SINGLE ? call->args[1] : 0};
-  return before_write(&file, offset, requested_bytes(call, buffers), from, &current_sync);
+  size_t requested = requested_bytes(call, buffers), length = requested;
+  int outcome = before_write(&file, offset, &length, from, &current_sync);
+  if (length == requested) return outcome;
+  return write_short(call, buffers, &file, offset, length, outcome == SYNC_FIRST);
 }
 
 // `from_pointer` and `to_pointer` are the addresses of the offsets, or 0 for the current positions.
@@ -119,7 +163,9 @@ static int on_copy(const Call* call, int from, uint64_t from_pointer, int to, ui
     int64_t left = source.state.st_size - source.position;
     if (left < 0 || (size_t)left < length) length = left < 0 ? 0 : left;
   }
-  return before_write(&file, offset, clamp_length(length), (struct Buffer){0}, &current_sync);
+  size_t accepted = length = clamp_length(length);
+  int outcome = before_write(&file, offset, &accepted, (struct Buffer){0}, &current_sync);
+  return accepted < length ? ENOSPC : outcome;  // bytes taken from a pipe could not be put back
 }
 
 static int on_read(const Call* call, enum Buffers buffers, int64_t offset) {
@@ -252,5 +298,5 @@ void handle_call(const Call* call) {
   int outcome = on_call(call);
   if (outcome == SYNC_FIRST) hold_sync(call, &current_sync);
   close_borrowed();
-  if (outcome != SYNC_FIRST) respond(call, outcome);
+  if (outcome != SYNC_FIRST && outcome != ANSWERED) respond(call, outcome);
 }

@@ -19,13 +19,21 @@ int listener;
 // The descriptors that were opened for the current call, which has at most two files.
 static int borrowed[2], borrowed_count;
 
-// Lets a call proceed, or makes it fail with `error`. Returns false if it was interrupted.
-bool respond(const Call* call, int error) {
-  struct SeccompResponse response = {
-      .id = call->id, .error = -error, .flags = error ? 0 : CONTINUE};
+static bool send_response(struct SeccompResponse response) {
   while (raw_syscall(SYS_ioctl, listener, SEND, &response) != 0)
     if (errno != EINTR) return false;
   return true;
+}
+
+// Lets a call proceed, or makes it fail with `error`. Returns false if it was interrupted.
+bool respond(const Call* call, int error) {
+  return send_response(
+      (struct SeccompResponse){.id = call->id, .error = -error, .flags = error ? 0 : CONTINUE});
+}
+
+// Makes a call return `result` without executing it. Returns false if it was interrupted.
+bool respond_with_result(const Call* call, uint64_t result) {
+  return send_response((struct SeccompResponse){.id = call->id, .result = result});
 }
 
 static bool is_suspended(const Call* call) {
@@ -86,6 +94,17 @@ int borrow_data_descriptor(const Call* call, int fd) {
   }
   path[length] = 0;
   return data_name(path) ? borrow_descriptor(call, fd) : -1;
+}
+
+// Returns a new descriptor through which the supervisor can write to the thread's `fd`, or -1. With
+// `shares_position`, both have one position, which needs pidfd_getfd.
+int open_for_writing(const Call* call, int fd, bool shares_position) {
+  if (!shares_position) return open_entry(call, "fd", fd, O_WRONLY);
+  int process = raw_syscall(PIDFD_OPEN, process_of(call), 0);
+  if (process < 0) return -1;
+  int copy = raw_syscall(PIDFD_GETFD, process, fd, 0);
+  close(process);
+  return copy;
 }
 
 // Reads the position and the open flags of the thread's `fd`.

@@ -15,9 +15,11 @@ struct Path {
 extern int listener;  // the descriptor on which calls arrive
 
 bool respond(const Call* call, int error);
+bool respond_with_result(const Call* call, uint64_t result);
 void close_borrowed(void);
 int borrow_descriptor(const Call* call, int fd);
 int borrow_data_descriptor(const Call* call, int fd);
+int open_for_writing(const Call* call, int fd, bool shares_position);
 bool read_position(const Call* call, int fd, int64_t* position, int* flags);
 bool read_memory(const Call* call, uint64_t address, void* to, size_t length);
 bool read_path(const Call* call, int dir, uint64_t address, struct Path* path);

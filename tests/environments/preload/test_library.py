@@ -64,25 +64,10 @@ def test_the_same_library_works_with_glibc_and_musl(bench: PreloadedDisk, progra
     bench.order("read", 500_001)
     bench.order("write", 1)
     read, error, _, written = map(int, bench.run(program).split())
-    assert (read, error, written) == (0, 1, 0)
+    assert (read, error, written) == (0, 1, 6)
+    assert bench.files() == {"old": b""}  # the flushes failed
     assert bench.order().failed_writes
     assert bench.order().failed_reads == 1
-
-
-def test_full_disk_accepts_writes_that_need_no_space(bench: PreloadedDisk) -> None:
-    (bench.data / "f").write_bytes(b"abc")
-    bench.order("write", 1)
-    code = """
-fd = os.open('f', os.O_RDWR)
-os.write(fd, b'xy')
-for grows in (lambda: os.write(fd, b'zz'), lambda: os.pwrite(fd, b'z', 3), lambda: os.writev(fd, [b'z', b'z'])):
-    try:
-        grows()
-    except OSError as e:
-        print(e.strerror)
-"""  # noqa: E501
-    assert bench.python(code) == "No space left on device\n" * 3
-    assert bench.files() == {"f": b"xyc"}
 
 
 def test_a_stalled_sync_returns_when_the_fault_is_healed(bench: PreloadedDisk) -> None:

@@ -215,7 +215,7 @@ def test_root_is_not_needed_unless_the_server_is_undumpable(static: str, mode: i
     ("fault", "call", "errors"),
     [
         ("sync", "fsync(f)", "5"),
-        ("write", "write(f, b'xx')", "28 28"),
+        ("write", "pwrite(f, b'x', 4096)", "28 28"),
         ("read", "read(f, 1)", "5 5"),
     ],
 )
