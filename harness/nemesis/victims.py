@@ -174,11 +174,16 @@ def _can_elect_without(process: str, system: System[Any, Any]) -> bool:
     return max(reached, default=0) > len(sentinels) // 2
 
 
+def shard_name(role: str) -> str | None:
+    """Return `s2` for `primary of s2`; None for a role without a shard, and for a process."""
+    found = _ROLE.fullmatch(role)
+    return found[4] if found is not None else None
+
+
 def shard_of(role: str, system: System[Any, Any]) -> Shard:
     """Return the shard that a role names, by default the first. Raises `Skipped`."""
     topology: Topology = system.target.topology()
-    found = _ROLE.fullmatch(role)
-    name = found[4] if found is not None else None
+    name = shard_name(role)
     shard = topology.shards[0] if name is None else topology.shard_named(name)
     if shard is None:
         raise Skipped(f"there is no shard {name}")

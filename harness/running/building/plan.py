@@ -39,6 +39,7 @@ from harness.random_streams import stream
 from harness.running.building.background_plan import with_background_faults
 from harness.running.building.fault_arguments import complete_arguments as complete_arguments
 from harness.running.building.fault_arguments import plan_arguments
+from harness.running.building.overlapping_shards import follow_overlapping_shards
 from harness.running.building.partition_plan import stratify_partitions
 from harness.running.building.request_plan import planned_request, with_requests
 from harness.running.building.storm import generate_storm_plan
@@ -116,7 +117,7 @@ def generate_plan(
     for _ in range(MAX_ATTEMPTS):
         plan = (generate_storm_plan if spec.storm else generate)(spec, system, faults, rng)
         if names.intersection(plan.kinds):
-            return stratify_partitions(plan, spec, system, faults)
+            return follow_overlapping_shards(stratify_partitions(plan, spec, system, faults))
     raise UsageError(
         f"--nemesis {spec.nemesis}: a run of {spec.time_limit_s:g} s is too short for any fault "
         f"that could affect {system.target.name}; increase --time-limit or decrease --interval"
