@@ -103,7 +103,7 @@ class SimulatedEnvironment(SimulatedMachines):
         if call == "sync":
             disk.failing_fsyncs = int(part is not None)
         elif call == "write":
-            disk.capacity = None if part is None else 0
+            disk.is_full = part is not None
         else:
             disk.readable = part
         return disk.failed[call]

@@ -30,6 +30,7 @@ from harness.simulation.process import PROCESS
 
 Note = Callable[[str], None]
 FSYNC_NS = (100_000, 2_000_000)
+BLOCK_BYTES = 4096
 # An append of bytes, or a truncation to a length.
 Change = bytes | int
 
@@ -83,6 +84,7 @@ class SimulatedDisk:
         self._names_synced = 0
         self.fsync_ns = FSYNC_NS  # the range from which each fsync's duration is sampled
         self.capacity: int | None = None  # in bytes
+        self.is_full = False  # if so, a file grows only to the end of its last block
         self.failing_fsyncs = 0  # the number of upcoming fsyncs that fail
         self.readable: float | None = None  # the readable fraction of each file; None for all
         self.fsyncs = 0  # the number of fsyncs so far
@@ -115,6 +117,8 @@ class SimulatedDisk:
         if self.capacity is not None:
             used = sum(len(f.cached) for f in self._files.values())
             fitting = max(0, min(fitting, self.capacity - used))
+        if self.is_full:
+            fitting = min(fitting, -len(file.cached) % BLOCK_BYTES)
         if fitting:
             written = bytes(data[:fitting])
             file.cached += written

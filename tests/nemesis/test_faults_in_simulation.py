@@ -243,6 +243,17 @@ def test_an_az_that_forgets_damaged_records_loses_a_write(tmp_path: Path, seed: 
     assert results.valid is False
 
 
+@pytest.mark.system
+@pytest.mark.parametrize("bug", ["partial-record-kept", None])
+@pytest.mark.parametrize("seed", seeds(1))
+def test_a_partial_record_that_stays_in_the_log_is_corruption(tmp_path, seed, bug):
+    faults = fault("full-disk", 0.5, 1.0, victim="az1"), fault("restart", 1.5, 1.6, victim="az1")
+    load = {"workload": "set", "value_size": 2000, "rate": 40, "time_limit_s": 2}
+    results = simulate(tmp_path, *faults, seed=seed, bug=bug, **load).results
+    assert results.tested.faults["full-disk"].effective
+    assert results.claims["damage"].valid is (bug is None)
+
+
 def test_real_processes_are_damaged_in_their_newest_segment(tmp_path: Path) -> None:
     folder = tmp_path / "data" / "az1"
     folder.mkdir(parents=True)

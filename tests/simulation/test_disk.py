@@ -292,6 +292,17 @@ def test_a_full_disk_writes_what_fits_and_raises_an_error() -> None:
     disk.append("g", b"fgh")
 
 
+def test_the_fault_full_disk_fills_only_the_last_block_of_each_file() -> None:
+    disk = SimulatedDisk(world().loop, "a", random.Random(1), lambda what: None)
+    disk.append("f", bytes(4000))
+    disk.is_full = True
+    disk.append("f", bytes(90))
+    for name in ("f", "new"):
+        with pytest.raises(OSError, match="No space"):
+            disk.append(name, bytes(10))
+    assert (disk.size("f"), disk.size("new")) == (4096, 0)
+
+
 def test_the_duration_of_an_fsync_can_be_set() -> None:
     w = world()
     disk = SimulatedDisk(w.loop, "a", random.Random(1), lambda what: None)

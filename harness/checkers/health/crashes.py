@@ -458,7 +458,7 @@ class UnexplainedDamage:
             why = "no server process reported corrupt data"
             return Verdict(valid=True, judged=False, why=why)
         injected = Faults.of(recorded).injected().where(lambda f: f.fault in self._disk_faults)
-        explained = sorted(injected.names() - injected.tagged("delays-disk").names())
+        explained = sorted(injected.where(lambda f: _may_corrupt(f, recorded)).names())
         if explained:
             why = (
                 "a server process reported corrupt data, which the injected faults "
@@ -471,6 +471,16 @@ class UnexplainedDamage:
                 UNEXPLAINED_CORRUPTION, nodes=[alarm.process], time=event.time, alarm=alarm.what
             )
         return findings.verdict({})
+
+
+def _may_corrupt(fault: FaultSpan, recorded: Recorded) -> bool:
+    """Return whether a disk fault may leave data that a correct server reports as corrupt."""
+    if fault.fault != "full-disk":
+        return not fault.facts.has("delays-disk")
+    # A short write alters no data. A target with a guarantee must handle the partial record.
+    asked = None if recorded.record is None else recorded.record.asked
+    promise = None if asked is None else asked.under.get(fault.fault)
+    return promise is None or not promise.binds
 
 
 class Invariants:

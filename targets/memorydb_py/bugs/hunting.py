@@ -267,6 +267,14 @@ LOG = (
         workloads=COUNTER * 2,
         paced={**STORM_PACE, "time_limit_s": 12.0},
     ),
+    # Large records are written only in part, and a later restart reads the segment.
+    HuntScenario(
+        nemesis="full-disk:victim=helper,restart:victim=helper",
+        nodes=1,
+        options={**NO_SNAPSHOTS, "segment-bytes": "1000000"},  # a new segment accepts nothing
+        workloads=("set",),
+        paced={**SHORT_CYCLES, "value_size": 2000},
+    ),
     HuntScenario(
         nemesis="partition:kind=log-minority", workloads=("replica-reads",), paced=LONG_CYCLES
     ),

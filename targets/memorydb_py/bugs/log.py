@@ -105,6 +105,14 @@ def acknowledged_before_fsync(
     asyncio.get_running_loop().call_soon(sync)
 
 
+@BUGS.replaces(Segments, "_truncate_partial_write")
+def partial_record_kept(right: OriginalMethod, hit: Hit, segments: Segments) -> None:
+    """A log replica appends after the partial record that a full disk left in its segment."""
+    if segments._disk.size(segments[-1]) > segments.size:
+        hit()
+    segments._has_partial_write = False
+
+
 @BUGS.replaces(Leader, "_advance_commit_index")
 def one_az_is_enough(right: OriginalMethod, hit: Hit, leader: Leader) -> None:
     """The transaction log commits entries that only one of its three replicas has stored."""

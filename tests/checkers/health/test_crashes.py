@@ -373,6 +373,20 @@ def test_a_delayed_fsync_does_not_explain_corrupt_data(kind: str, valid: object)
     assert UnexplainedDamage([kind]).check(recorded).valid == valid
 
 
+@pytest.mark.parametrize(
+    ("promises", "valid"),
+    [
+        ({"full_disk": Promise("no write is lost")}, False),
+        ({"full_disk": Promise("anything may happen", binds=False)}, "unknown"),
+        ({}, "unknown"),
+    ],
+)
+def test_a_full_disk_explains_corrupt_data_only_without_a_guarantee(promises, valid):
+    alarm = Alarm(process="n1", what="crc mismatch", damage=True)
+    recorded = recorded_with_events(*fault_events("full-disk"), (30, alarm), **promises)
+    assert UnexplainedDamage(["full-disk"]).check(recorded).valid == valid
+
+
 @pytest.mark.parametrize("checker", [UnexplainedDamage(()), Invariants()])
 def test_checks_of_the_logs_are_unknown_without_the_logs(checker: Any) -> None:
     complete = recorded_with_events()
