@@ -63,12 +63,13 @@ install(DIRECTORY docs/ DESTINATION harness/docs FILES_MATCHING
 # version of one, so that glibc and musl load the same file.
 if(CMAKE_SYSTEM_NAME STREQUAL "Linux" AND CMAKE_SIZEOF_VOID_P EQUAL 8)
   enable_language(C)
-  set(DISK_SOURCES state.c paths.c journal.c contents.c mappings.c directories.c syncs.c operations.c)
+  set(DISK_SOURCES state.c paths.c journal.c contents.c mappings.c directories.c syncs.c operations.c
+    shortages.c)
   list(TRANSFORM DISK_SOURCES PREPEND harness/native/preload/)
   add_library(harness-preload MODULE harness/native/preload/start.c harness/native/preload/clocks.c
     harness/native/preload/files.c harness/native/preload/names.c ${DISK_SOURCES}
     harness/native/preload/descriptors.c harness/native/preload/streams.c
-    harness/native/preload/direct.c)
+    harness/native/preload/direct.c harness/native/preload/processes.c)
   target_compile_options(harness-preload PRIVATE -std=gnu11 -fvisibility=hidden -fno-stack-protector
     -D_GNU_SOURCE -U_FORTIFY_SOURCE -fno-builtin)
   target_link_options(harness-preload PRIVATE -nostdlib -Wl,-Bsymbolic-functions)

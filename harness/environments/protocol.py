@@ -599,7 +599,9 @@ class CanSlowDisks(Environment, Protocol):
         ...
 
 
-DiskCall = Literal["sync", "write", "read"]
+# The calls that fail when a resource other than disk space is exhausted.
+ResourceCall = Literal["open", "directory-sync", "fork", "pipe"]
+DiskCall = Literal["sync", "write", "read", ResourceCall]
 
 
 @runtime_checkable
@@ -608,7 +610,8 @@ class CanFailDisks(Environment, Protocol):
         """Inject disk errors, or stop with `part=None`. Return the number of failed calls so far.
 
         Depending on `call`, the next sync fails, or every write that needs space, or every read
-        beyond the fraction `part` (0 to 1) of a file.
+        beyond the fraction `part` (0 to 1) of a file. Only an environment that preloads the library
+        receives a `ResourceCall`, and then half of those calls fail.
         """
         ...
 

@@ -90,7 +90,7 @@ _REDIS_LOAD_FAILURE: Final = re.compile(
     r"|(?:Bad file format|Unknown command '.*'|Error) reading the append only file"
     r"|FATAL AOF MANIFEST FILE ERROR|AOF loading aborted|The append log file .* doesn't exist"
     r"|Wrong RDB checksum|Short read or OOM loading DB|Internal error in RDB reading"
-    r"|corrupted cluster config file"
+    r"|corrupted cluster config file|Unable to obtain the AOF file .* No such file or directory"
 )
 _GENERIC_LOAD_FAILURE: Final = re.compile(
     r"(?i)\bcorrupt|\b(?:bad|wrong|invalid) checksum|\b(?:checksum|crc) (?:mismatch|error)"

@@ -274,7 +274,7 @@ _EFFECT_FORMATTERS: Final[Mapping[str, Callable[[Any], str]]] = {
     "lost_names": lambda count: (
         f"it undid {format_count(count, 'unsynced directory change')}" if count else ""
     ),
-    "failed_calls": lambda count: f"{format_count(count, 'disk operation')} failed",
+    "failed_calls": lambda count: f"{format_count(count, 'system call')} failed",
     "gave_up": lambda did: "the process exited" if did else "",
     "observed_ms": lambda ms: f"it was observed for {format_duration_ms(ms)}",
     "ended_after_ms": lambda _: "",

@@ -17,6 +17,7 @@ that is over when `inject` returns, such as `process.Restart`, returns a `Comple
 from __future__ import annotations
 
 import contextlib
+import random
 import string
 from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from dataclasses import dataclass
@@ -186,6 +187,12 @@ class Definition:
 
     def validate_arguments(self, given: Arguments) -> None:
         """Raise `UsageError` if the arguments that the user omitted cannot be chosen at random."""
+
+    def with_choices_made(
+        self, arguments: Arguments, rng: random.Random, system: System[Any, Any]
+    ) -> Arguments:
+        """Replace each value that stands for several by one of them, which the plan stores."""
+        return arguments
 
     def injection_ms(self, arguments: Arguments, target: Database) -> int:
         """Return the time that a fault plan reserves for `inject`, in ms.

@@ -4,22 +4,38 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Sequence
+import random
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import Any, ClassVar
+from typing import Annotated, Any, ClassVar, Literal
+
+from msgspec import Meta
 
 from harness.db import Database
+from harness.environments.preload.disk_clock_faults import (
+    LIBRARY_ONLY_CALLS,
+    NO_PROCESS_FAULTS,
+    Preloading,
+)
 from harness.environments.protocol import (
     CanFailDisks,
     CanKill,
     CanSlowDisks,
     DiskCall,
 )
-from harness.errors import EnvironmentFailed
+from harness.errors import EnvironmentFailed, UsageError
 from harness.history.crash_reports import signal_of
+from harness.history.sentences import FaultSentence
 from harness.nemesis import victims
 from harness.nemesis.availability import KILLS, Requirement, environment_can
-from harness.nemesis.definition import Definition, Injection, Parameter, integer, uniform
+from harness.nemesis.definition import (
+    Definition,
+    Injection,
+    Parameter,
+    fill_template,
+    integer,
+    uniform,
+)
 from harness.nemesis.protocol import (
     Arguments,
     DrawContext,
@@ -195,10 +211,14 @@ class DiskError(Definition):
     effective_if = "at least one system call failed with the injected disk error"
     call: ClassVar[DiskCall]
 
+    def failing_call(self, arguments: Arguments) -> DiskCall:
+        return self.call
+
     async def inject(
         self, system: System[CanFailDisks, Database], arguments: Arguments
     ) -> FailingDisk:
-        failing = FailingDisk(system, _resolve_disk_victim(arguments["victim"], system), self.call)
+        process = _resolve_disk_victim(arguments["victim"], system)
+        failing = FailingDisk(system, process, self.failing_call(arguments))
         async with rolled_back_on_failure(failing):
             await failing.begin(0.0)
         return failing
@@ -217,14 +237,83 @@ class FailingSync(DiskError):
     )
 
 
+SPACE, RESOURCES = "space", "resources"
+# The call that fails for each value of the parameter `lacks`, other than `resources`.
+_CALL_BY_SHORTAGE: Mapping[str, DiskCall] = {
+    SPACE: "write",
+    "opens": "open",
+    "directory-syncs": "directory-sync",
+    "forks": "fork",
+    "pipes": "pipe",
+}
+_SENTENCE_BY_CALL = {
+    "open": "{node} sometimes could not open its files",
+    "directory-sync": "{node} sometimes could not sync its directories",
+    "fork": "{node} sometimes could not fork",
+    "pipe": "{node} sometimes could not create a pipe",
+}
+
+
+def _why_no_shortage(lacks: str, system: System[Any, Any]) -> str | None:
+    """Return why the processes cannot be made to lack a resource, or None if they can."""
+    env = system.env
+    if lacks == SPACE:
+        return None
+    if not isinstance(env, Preloading):
+        return (
+            f"lacks={lacks} acts on the system calls of real servers, which target "
+            f"{system.target.name} does not make in the {env.name} environment; use lacks={SPACE}"
+        )
+    needs_library = _CALL_BY_SHORTAGE.get(lacks) in LIBRARY_ONLY_CALLS
+    return NO_PROCESS_FAULTS if needs_library and env.supervises(system.target.executable) else None
+
+
+def _check_shortage(lacks: str, system: System[Any, Any]) -> None:
+    if reason := _why_no_shortage(lacks, system):
+        raise UsageError(reason)
+
+
 class FullDisk(DiskError):
     """Simulate a full disk for one process: a write stores what fits into the file's last block,
-    and then fails."""
+    and then fails. With `lacks=resources`, writes succeed, and opens, directory syncs, forks or
+    pipes fail."""
 
     name = "full-disk"
+    parameters = {
+        "victim": DISK_VICTIM,
+        "lacks": Parameter(
+            Annotated[
+                Literal["space", "resources", "opens", "directory-syncs", "forks", "pipes"],
+                Meta(extra={"check": _check_shortage}),
+            ],
+            "what is exhausted: disk `space` (default), or other `resources`, which chooses one of "
+            "the remaining values for each injection; half of those calls then fail",
+            optional=True,
+        ),
+    }
     call = "write"
     sentence = "the disk of {node} was full"
-    by_hand = "Keep the node's files on a small file system, and fill it."
+    by_hand = (
+        "Keep the node's files on a small file system, and fill it. To make other calls fail, use "
+        "for example strace's `--inject=clone:error=ENOMEM`."
+    )
+
+    def with_choices_made(
+        self, arguments: Arguments, rng: random.Random, system: System[Any, Any]
+    ) -> Arguments:
+        if arguments.get("lacks") != RESOURCES:
+            return arguments
+        kinds = [k for k in _CALL_BY_SHORTAGE if k != SPACE and not _why_no_shortage(k, system)]
+        return {**arguments, "lacks": rng.choice(kinds)}
+
+    def failing_call(self, arguments: Arguments) -> DiskCall:
+        return _CALL_BY_SHORTAGE[arguments.get("lacks", SPACE)]
+
+    @classmethod
+    def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
+        if sentence := _SENTENCE_BY_CALL.get(did.get("fails", "")):
+            return FaultSentence(fill_template(sentence, did), "")
+        return super().describe(did)
 
 
 class UnreadableDisk(DiskError):

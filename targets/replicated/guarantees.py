@@ -41,7 +41,8 @@ PROMISE_BY_FAULT: Final[Mapping[str, Promise]] = {
     ),
     "full-disk": Promise(
         "a server rejects writes until its append-only file can grow again; with appendfsync "
-        "always, the server exits"
+        "always, the server exits; if it lacks other resources, it may reject writes or exit, but "
+        "its files stay loadable"
     ),
     "unreadable-disk": Promise("a server that cannot read its append-only file does not start"),
     "damage": Promise(

@@ -66,7 +66,9 @@ def sequential_fault_options(
     folder: Path, *faults: str, length_s: float = LENGTH_S
 ) -> tuple[str, ...]:
     """Return `sequential_plan` with `set`, the workload that needs the fewest operations."""
-    return "--workload", "set", *sequential_plan(folder, *faults, length_s=length_s)
+    # A full disk has no effect until the writes have filled the last block of a file.
+    padding = ("--value-size", "500") if "full-disk" in faults else ()
+    return "--workload", "set", *padding, *sequential_plan(folder, *faults, length_s=length_s)
 
 
 def lossy_failover(

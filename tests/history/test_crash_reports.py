@@ -129,6 +129,17 @@ CASES = [
         [("data", "Bad file format reading the append only file a.N.incr.aof", True)],
     ),
     (
+        "{p} Unable to obtain the AOF file a.{n}.rdb length. stat: No such file or directory",
+        1,
+        [
+            (
+                "data",
+                "Unable to obtain the AOF file a.N.rdb length. stat: No such file or directory",
+                True,
+            )
+        ],
+    ),
+    (
         "{time} checksum mismatch in {dir}/{n}.wal at {address}",
         1,
         [("data", "checksum mismatch in N.wal at N", True)],
@@ -144,6 +155,7 @@ CASES = [
     (f"{{p}} Wrong RDB checksum\n{READY}", 1, []),
     ("{p} Can't handle RDB format version 12\n{p} Fatal error loading the DB: Invalid", 1, []),
     ("{p} Fatal error loading the DB: Too many open files. Exiting.", 1, []),
+    ("{p} Unable to obtain the AOF file a.rdb length. stat: Input/output error", 1, []),
     ("{p} Out Of Memory allocating {n} bytes!\n{p} Guru Meditation: OUT OF MEMORY #a.c:1", -6, []),
     ("thread 'worker' panicked at src/log.rs:7:9:", None, []),
     ("panic: recovered\n" + "{time} serving\n" * 9, 1, []),

@@ -55,6 +55,16 @@ _CRASH_PATTERNS: Final[Mapping[str, CrashKind]] = {
 # A server may stop deliberately when its disk fails. A Redis 7 replica does so with the panic
 # "Replica was unable to write command to disk", at any time until its next successful save.
 _DISK_ERROR: Final = re.compile(r"(?i)\bto disk\b|no space left|input/output error")
+# The errors of the calls that `full-disk` fails instead of writes, by the detail `fails`.
+_SHORTAGE_ERRORS: Final = {
+    "open": "too many open files",
+    "pipe": "too many open files",
+    "fork": "cannot allocate memory",
+}
+# The calls that a server does not need in order to read its files.
+_CALLS_UNRELATED_TO_LOADING: Final = ("directory-sync", "fork", "pipe")
+# Defects of the files themselves, which a failing write or open during the start cannot explain.
+_FILE_DEFECT: Final = re.compile(r"No such file or directory|Bad file format")
 _UNRECORDED_CAUSE: Final = "an unrecorded cause"
 _CLOCK_ERROR_SIGNALS: Final = ("SIGABRT", "SIGFPE", _UNRECORDED_CAUSE)
 _OUT_OF_MEMORY: Final = "Out Of Memory allocating"
@@ -297,16 +307,19 @@ def _is_refusal_to_start(crash: Crashed, fault: FaultSpan, policy: _FaultPolicy)
     return crash.kind == "restart" and (policy.alters_data or fault.facts.has("reconfigures"))
 
 
+def _may_have_had_failed_calls(crash: Crashed, fault: FaultSpan) -> bool:
+    """Return whether a fault makes calls fail, and the process started before the fault ended."""
+    end = _fault_end(fault)
+    return "fails" in fault.details and (end is None or (crash.after or 0) <= end)
+
+
 def _is_exit_on_disk_error(crash: Crashed, fault: FaultSpan, policy: _FaultPolicy) -> bool:
     """Return whether a process may have stopped deliberately because its disk calls failed.
 
     Stopping is a safe response to a disk error, although it looks like a failed assertion.
     """
-    if "fails" not in fault.details:
+    if not _may_have_had_failed_calls(crash, fault):
         return False
-    end = _fault_end(fault)
-    if end is not None and (crash.after or 0) > end:
-        return False  # the process started after the fault, so none of its calls failed
     if crash.cause == "SIGABRT" and not crash.quote:
         return True  # without a log line, as in earlier releases, any abort may be such a panic
     if crash.kind != "assertion":
@@ -314,7 +327,8 @@ def _is_exit_on_disk_error(crash: Crashed, fault: FaultSpan, policy: _FaultPolic
     # An unknown server may word its panic in any way, so only the time links it to the disk error.
     if policy.guarantee is None and _may_be_during(crash, fault, PANIC_DELAY_NS):
         return True
-    return _DISK_ERROR.search(crash.quote) is not None
+    error = _SHORTAGE_ERRORS.get(str(fault.details["fails"]))
+    return bool(_DISK_ERROR.search(crash.quote) or (error and error in crash.quote.lower()))
 
 
 def _is_unspecified(crash: Crashed, fault: FaultSpan, policy: _FaultPolicy) -> bool:
@@ -356,7 +370,12 @@ def _is_refusal_to_load(crash: Crashed, fault: FaultSpan, policy: _FaultPolicy) 
         return False
     if "file" in fault.details:
         return True
-    return "fails" in fault.details and _may_be_during(crash, fault, EXIT_DELAY_NS)
+    call = fault.details.get("fails")
+    if call in _CALLS_UNRELATED_TO_LOADING:
+        return False
+    if call in ("write", "open") and _FILE_DEFECT.search(crash.quote):
+        return False
+    return _may_have_had_failed_calls(crash, fault) and _may_be_during(crash, fault, EXIT_DELAY_NS)
 
 
 class _CrashRule(NamedTuple):

@@ -44,6 +44,7 @@ class Counters(NamedTuple):
     """The LD_PRELOAD library's counters for a data directory.
 
     Attributes:
+        failed_in_shortage: The number of opens, directory syncs, forks and pipes that failed.
         unrecorded: The number of file operations that could not be written to the library's
             journal.
         unwatched: 1 if the kernel refused to report the server's direct system calls.
@@ -55,6 +56,7 @@ class Counters(NamedTuple):
     failed_syncs: int
     failed_writes: int
     failed_reads: int
+    failed_in_shortage: int
     listens: int
     unrecorded: int
     unwatched: int

@@ -9,11 +9,18 @@ import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
+from typing import get_args
 
 from harness.environments.preload import binaries, control, declarations, inspection, power
 from harness.environments.preload.audit import UNOBSERVED_SYNCS_REASON
 from harness.environments.preload.control import NAME, STATE_DIR, SUPERVISOR, DiskClockController
-from harness.environments.protocol import DiskCall, EnvironmentOptions, LostPower, ProcessSpec
+from harness.environments.protocol import (
+    DiskCall,
+    EnvironmentOptions,
+    LostPower,
+    ProcessSpec,
+    ResourceCall,
+)
 from harness.environments.shell import LocalShell, Shell
 from harness.errors import EnvironmentFailed, UsageError
 from harness.random_streams import stream
@@ -31,6 +38,16 @@ _CHOICES = {
 NO_CLOCK_FAULTS = (
     "clock faults need the LD_PRELOAD library, which cannot be used with a static or Go binary, or "
     f"with --env-option {INTERCEPT_OPTION}=seccomp; choose other faults"
+)
+# In the order of `Shortage` in shortages.h.
+RESOURCE_CALLS: tuple[ResourceCall, ...] = get_args(ResourceCall)
+# The supervisor does not suspend these calls, because a signal could then make them fail with
+# EINTR, which no shell expects.
+LIBRARY_ONLY_CALLS = ("fork", "pipe")
+NO_PROCESS_FAULTS = (
+    "forks and pipes can fail only under the LD_PRELOAD library, which cannot be used with a "
+    f"static or Go binary, or with --env-option {INTERCEPT_OPTION}=seccomp; use lacks=opens or "
+    "lacks=directory-syncs"
 )
 
 
@@ -222,12 +239,23 @@ class Preloading:
         return (await self._require_controller(process).send_command("slow", fsync_ms)).syncs
 
     async def fail_disk(self, process: str, call: DiskCall, part: float | None) -> int:
+        if call in RESOURCE_CALLS:
+            return await self._set_shortage(process, call, is_active=part is not None)
         # 0 turns the fault off, so the fraction is sent in millionths plus one.
         value = 0 if part is None else 1 + round(part * MILLION)
         counters = await self._require_controller(process).send_command(call, value)
         return {"sync": counters.failed_syncs, "write": counters.failed_writes}.get(
             call, counters.failed_reads
         )
+
+    async def _set_shortage(self, process: str, call: DiskCall, *, is_active: bool) -> int:
+        if is_active and call in LIBRARY_ONLY_CALLS and process in self._supervised:
+            raise EnvironmentFailed(f"{process}: {NO_PROCESS_FAULTS}")
+        kinds = (None, *RESOURCE_CALLS)
+        seed = stream(self.given.seed, f"shortage/{process}").getrandbits(32)
+        value = seed * len(kinds) + kinds.index(call) if is_active else 0
+        counters = await self._require_controller(process).send_command("shortage", value)
+        return counters.failed_in_shortage
 
     async def power_off(self, nodes: Sequence[str]) -> LostPower:
         machines = {

@@ -5,6 +5,7 @@
 #include <stdarg.h>
 #include <sys/socket.h>
 
+#include "../preload/simulator.h"
 #include "scheduler.h"
 #include "sockets.h"
 
@@ -106,6 +107,7 @@ INTERCEPT(int, fcntl, int fd, int command, ...) {
 INTERCEPT_ALIAS(fcntl64, fcntl);
 
 INTERCEPT(int, pipe2, int ends[2], int flags) {
+  if (harness_should_fail && harness_should_fail(PIPES)) return -1;
   if (raw_syscall(SYS_pipe2, ends, flags) == -1) ends[0] = -1;
   track_descriptor(ends[0])->is_pipe = true;
   track_descriptor(ends[1])->is_pipe = true;

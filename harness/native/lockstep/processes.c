@@ -5,6 +5,7 @@
 #include <sys/prctl.h>
 #include <sys/wait.h>
 
+#include "../preload/simulator.h"
 #include "descriptors.h"
 #include "driver.h"
 #include "scheduler.h"
@@ -18,6 +19,7 @@ INTERCEPT(pid_t, getpid, void) {
 INTERCEPT(pid_t, fork, void) {
   LOAD_ORIGINAL(fork);
   enter_kernel();
+  if (harness_should_fail && harness_should_fail(FORKS)) return -1;
   struct Task* child = create_task(++kernel->last_pid, 0);
   share_sockets_with_child();
   pid_t real_pid = real();

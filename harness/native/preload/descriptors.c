@@ -9,6 +9,7 @@
 #include "journal.h"
 #include "operations.h"
 #include "paths.h"
+#include "shortages.h"
 
 enum { MAX_TRACKED_FDS = 1 << 16 };
 // The bits of a descriptor's state.
@@ -106,6 +107,7 @@ void track_inherited_descriptors(void) {
 
 // Implements all variants of `open`.
 int open_at(int dir, const char* name, int flags, mode_t mode) {
+  if (should_fail_open(dir, name)) return -1;
   bool is_new = before_open(dir, name, flags);
   return after_open(raw_syscall(SYS_openat, dir, name, flags, mode), flags, is_new);
 }
@@ -152,6 +154,7 @@ INTERCEPT_ALIAS(creat64, creat);
 
 INTERCEPT(int, mkostemps, char* pattern, int suffix, int flags) {
   LOAD_ORIGINAL(mkostemps);
+  if (should_fail_open(AT_FDCWD, pattern)) return -1;
   return after_open(real(pattern, suffix, flags), flags | O_RDWR, true);
 }
 INTERCEPT_ALIAS(mkostemps64, mkostemps);

@@ -26,6 +26,7 @@
 #include "operations.h"
 #include "paths.h"
 #include "seccomp.h"
+#include "shortages.h"
 
 #ifndef AUDIT_ARCH
 void watch_direct_syscalls(void) { disk->unwatched = 1; }
@@ -109,6 +110,7 @@ static long dispatch_syscall(long call, long a, long b, long c, long d, long e, 
     case SYS_rename: return our_renameat2(AT_FDCWD, a, AT_FDCWD, b, 0);
     case SYS_link: return our_linkat(AT_FDCWD, a, AT_FDCWD, b, 0);
     case SYS_unlink: return our_unlinkat(AT_FDCWD, a, 0);
+    case SYS_pipe: if (should_fail_for(PIPES)) return -1; break;
     case SYS_dup2:
 #endif
     case SYS_dup:
@@ -116,6 +118,7 @@ static long dispatch_syscall(long call, long a, long b, long c, long d, long e, 
     case SYS_fcntl: return after_fcntl(a, b, c, raw_syscall(call, a, b, c));
     case SYS_openat: return open_at(a, (const char*)b, c, d);
     case OPENAT2: {
+      if (should_fail_open(a, (const char*)b)) return -1;
       int flags = c ? *(const uint64_t*)c : 0;
       bool is_new = before_open(a, (const char*)b, flags);
       return after_open(raw_syscall(call, a, b, c, d), flags, is_new);
@@ -137,6 +140,7 @@ static long dispatch_syscall(long call, long a, long b, long c, long d, long e, 
     case SYS_splice: return our_splice(a, b, c, d, e, f);
     case SYS_read: if (should_fail_read(a, -1, c)) return -1; break;
     case SYS_pread64: if (should_fail_read(a, d, c)) return -1; break;
+    case SYS_pipe2: if (should_fail_for(PIPES)) return -1; break;
     case SYS_mmap: before_mmap(e, c, d); break;
     case SYS_mprotect: before_mprotect(0, a, b, c); break;
     case SYS_fsync:

@@ -263,9 +263,10 @@ static int perform_sync(const struct Sync* sync, long call, long a, long b, long
 // Implements fsync, fdatasync, syncfs and sync.
 int sync_file(long call, int fd) {
   struct Sync sync;
-  bool is_data = call == SYS_fsync || call == SYS_fdatasync
-                     ? begin_fsync(fd, &sync)
-                     : begin_syncfs(call == SYS_sync ? AT_FDCWD : fd, &sync);
+  bool is_of_file = call == SYS_fsync || call == SYS_fdatasync;
+  if (is_of_file && should_fail_directory_sync(fd)) return -1;
+  bool is_data =
+      is_of_file ? begin_fsync(fd, &sync) : begin_syncfs(call == SYS_sync ? AT_FDCWD : fd, &sync);
   return perform_sync(is_data ? &sync : NULL, call, fd, 0, 0);
 }
 

@@ -1,7 +1,10 @@
-// What this library needs from the simulator's library, if the process runs in the simulator.
+// What this library and the simulator's library need from each other in a simulated process.
 #pragma once
 
-#include "state.h"
+#include "shortages.h"
+
+// `should_fail_for`, for the calls that the simulator implements itself. Defined in processes.c.
+__attribute__((weak, visibility("default"))) bool harness_should_fail(enum Shortage kind);
 
 // Lets virtual time pass for a sync: the usual duration, and then `delay_ns` more, for as long as
 // `slow_ms` is not zero. Defined in lockstep/files.c; NULL in a process that runs in real time.

@@ -48,6 +48,7 @@ static _Noreturn void run_control_command(const char* command) {
   if (IS_COMMAND("sync")) disk->failing_sync = value;
   if (IS_COMMAND("write")) disk->full = value;
   if (IS_COMMAND("read")) disk->unreadable = value;
+  if (IS_COMMAND("shortage")) disk->shortage = value;
   if (IS_COMMAND("drift")) set_clocks(value, clocks->jumped_ns);
   if (IS_COMMAND("jump")) set_clocks(clocks->ppm, clocks->jumped_ns + value);
   if (IS_COMMAND("flush")) record_all_synced(ALL_DEVICES);
@@ -55,15 +56,15 @@ static _Noreturn void run_control_command(const char* command) {
   if (IS_COMMAND("begin")) begin_journal(true);
   if (IS_COMMAND(
           "calm")) {  // Heal all faults. A monotonic clock cannot be set back, so its skew remains.
-    disk->slow_ms = disk->failing_sync = disk->full = disk->unreadable = 0;
+    disk->slow_ms = disk->failing_sync = disk->full = disk->unreadable = disk->shortage = 0;
     set_clocks(0, clocks->jumped_ns);
     set_clocks(0, -clocks->skew_ns);
   }
   long skew = skew_ns(true_monotonic_ns());
-  dprintf(1, "harness %ld %ld %ld %ld %ld %ld %ld %ld %ld\n", (long)disk->syncs,
+  dprintf(1, "harness %ld %ld %ld %ld %ld %ld %ld %ld %ld %ld\n", (long)disk->syncs,
           (long)disk->failed_syncs, (long)disk->failed_writes, (long)disk->failed_reads,
-          (long)disk->listens, (long)disk->unrecorded, (long)disk->unwatched,
-          skew + (long)clocks->jumped_ns, skew);
+          (long)disk->failed_in_shortage, (long)disk->listens, (long)disk->unrecorded,
+          (long)disk->unwatched, skew + (long)clocks->jumped_ns, skew);
   _exit(0);
 }
 

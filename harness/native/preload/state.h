@@ -40,6 +40,9 @@ struct DiskState {
   // - `mapped`: a data file has been mapped for writing.
   // - `failed_file`: the id of a file whose last sync failed, or 0.
   SharedInt bypassed, unwatched, mapped, failed_file;
+  // `shortage` is set by the harness: a `Shortage`, plus a seed times SHORTAGE_KINDS. The counters
+  // are of the calls that shortages have concerned, and of those that failed.
+  SharedInt shortage, calls_in_shortage, failed_in_shortage;
 };
 
 extern struct DiskState* disk;  // NULL until `open_disk` is called

@@ -12,6 +12,7 @@
 #include "journal.h"
 #include "operations.h"
 #include "paths.h"
+#include "shortages.h"
 
 // Converts a mode of fopen to the flags of open.
 static int mode_to_open_flags(const char* mode) {
@@ -41,6 +42,7 @@ static FILE* after_fopen(FILE* file, int flags, bool is_new) {
 
 INTERCEPT(FILE*, fopen, const char* name, const char* mode) {
   LOAD_ORIGINAL(fopen);
+  if (should_fail_open(AT_FDCWD, name)) return NULL;
   bool is_new = before_open(AT_FDCWD, name, mode_to_open_flags(mode));
   return after_fopen(real(name, mode), mode_to_open_flags(mode), is_new);
 }

@@ -7,6 +7,7 @@
 #include "journal.h"
 #include "operations.h"
 #include "paths.h"
+#include "shortages.h"
 #include "supervisor_pending.h"
 
 enum { MAY_CHANGE = O_CREAT | O_TRUNC | O_WRONLY | O_RDWR };
@@ -195,12 +196,19 @@ static int on_fallocate(const Call* call, int fd, int mode, int64_t offset, int6
 
 static int sync_if(bool concerns_data) { return concerns_data ? SYNC_FIRST : PROCEED; }
 
+static int on_fsync(const Call* call, int fd) {
+  int borrowed = borrow_data_descriptor(call, fd);
+  return should_fail_directory_sync(borrowed) ? errno
+                                              : sync_if(begin_fsync(borrowed, &current_sync));
+}
+
 // --- names
 
 static int on_open(const Call* call, int dir, uint64_t name, int flags) {
   struct Path path;
   char absolute[PATH_BYTES];
   if (!(flags & MAY_CHANGE) || !read_path(call, dir, name, &path)) return PROCEED;
+  if (should_fail_open(path.dir, path.name)) return errno;
   if (!before_open(path.dir, path.name, flags)) {
     int fd = openat(path.dir, path.name, O_PATH);
     record_outside_file(fd, false);
@@ -280,7 +288,7 @@ static int on_call(const Call* call) {
     case SYS_mmap: before_mmap(borrow_descriptor(call, e), c, d); break;
     case SYS_mprotect: before_mprotect(call->thread, a, b, c); break;
     case SYS_fsync:
-    case SYS_fdatasync: return sync_if(begin_fsync(borrow_data_descriptor(call, a), &current_sync));
+    case SYS_fdatasync: return on_fsync(call, a);
     case SYS_sync: return sync_if(begin_syncfs(AT_FDCWD, &current_sync));
     case SYS_syncfs: return sync_if(begin_syncfs(borrow_descriptor(call, a), &current_sync));
     case SYS_msync: return sync_if(begin_msync(call->thread, a, b, c, &current_sync));

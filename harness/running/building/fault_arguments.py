@@ -128,4 +128,6 @@ def complete_arguments(
                     meta.extra["check"](arguments[name], system)
     except (msgspec.ValidationError, UsageError) as e:
         raise UsageError(f"{where}: {e}") from e
+    if isinstance(fault, Definition):
+        return fault.with_choices_made(arguments, rng, system)
     return arguments

@@ -17,6 +17,9 @@ from tests.support.replicated_runs import change, decided, read, replicated_run
 NOTHING, SOMETHING = Promise("anything may happen", binds=False), Promise("no data is lost")
 EXCUSED, CRASHED = (UNKNOWN, "crashes"), (INVALID, "crashes")
 DISK = {"node": "n1", "fails": "write"}
+NO_OPENS, NO_FORKS = DISK | {"fails": "open"}, DISK | {"fails": "fork"}
+NO_READS = DISK | {"fails": "read"}
+MISSING, MALFORMED = "stat: No such file or directory", "Bad file format reading the file"
 DISK_PANIC = "Replica was unable to write command to disk"
 
 
@@ -99,6 +102,17 @@ def test_an_excuse_ends_soon_after_the_healing(kind, guarantee, did, crashed, la
         ("full-disk", SOMETHING, DISK, crash(at=50_000, after=20_001, quote=DISK_PANIC), CRASHED),
         ("full-disk", SOMETHING, DISK, crash("signal", cause="SIGABRT"), EXCUSED),
         ("full-disk", SOMETHING, DISK, crash("signal", cause="SIGABRT", quote="free()"), CRASHED),
+        ("full-disk", SOMETHING, DISK, crash("data", 21_000, after=20_000), EXCUSED),
+        ("full-disk", SOMETHING, DISK, crash("data", 21_000, after=20_001), CRASHED),
+        ("full-disk", SOMETHING, NO_OPENS, crash("data", after=12_000), EXCUSED),
+        ("full-disk", SOMETHING, NO_OPENS, crash("data", after=12_000, quote=MISSING), CRASHED),
+        ("full-disk", SOMETHING, DISK, crash("data", after=12_000, quote=MALFORMED), CRASHED),
+        ("unreadable-disk", SOMETHING, NO_READS, crash("data", after=1, quote=MALFORMED), EXCUSED),
+        ("full-disk", SOMETHING, NO_FORKS, crash("data", after=12_000), CRASHED),
+        ("full-disk", SOMETHING, NO_FORKS, crash(quote="pipe == -1"), CRASHED),
+        ("full-disk", SOMETHING, NO_FORKS, crash(quote="Cannot allocate memory"), EXCUSED),
+        ("full-disk", SOMETHING, NO_OPENS, crash(quote="Too many open files"), EXCUSED),
+        ("full-disk", SOMETHING, DISK, crash(quote="Too many open files"), CRASHED),
         ("power", SOMETHING, {"nodes": ["n1"]}, crash(quote=DISK_PANIC), CRASHED),
         ("power", SOMETHING, {"nodes": ["n1"]}, crash("restart", after=12_000), EXCUSED),
         ("power", SOMETHING, {"nodes": ["n1"]}, crash("restart", process="n2"), CRASHED),

@@ -1,0 +1,17 @@
+// Intercepts the creation of processes and pipes, to make it fail during a shortage.
+#include "intercept.h"
+#include "simulator.h"
+
+bool harness_should_fail(enum Shortage kind) { return should_fail_for(kind); }
+
+INTERCEPT(pid_t, fork, void) {
+  LOAD_ORIGINAL(fork);
+  // In a simulation, the simulator's `fork` has already asked, before it created a task.
+  return !harness_simulate_sync && should_fail_for(FORKS) ? -1 : real();
+}
+
+INTERCEPT(int, pipe2, int ends[2], int flags) {
+  return should_fail_for(PIPES) ? -1 : raw_syscall(SYS_pipe2, ends, flags);
+}
+
+INTERCEPT(int, pipe, int ends[2]) { return our_pipe2(ends, 0); }
