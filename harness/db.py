@@ -39,6 +39,7 @@ from harness.history.elections import (
 from harness.history.events import Digests, EventPayload, LogEntry, NodeRole
 from harness.history.global_invariants import InvariantsObserved
 from harness.history.record import Promise, TargetInfo
+from harness.history.reloads import FileReloaded
 from harness.history.replication_polls import ReplicationReply
 from harness.host import Address
 from harness.inputs.credentials import Credentials
@@ -745,6 +746,11 @@ class Probes:
         """Return what a simulated target's observer of global invariants has found, with times by
         `env.now()`; None without an observer. Also called if the run was aborted."""
         return None
+
+    async def reload_files(self, nodes: Sequence[str]) -> Sequence[FileReloaded]:
+        """Make simulated real servers load their files, and compare the result with their data.
+        The run's last observation, because it replaces the data and may stop a server."""
+        return ()
 
     async def delete_keys(self, keys: Sequence[str], prefix: str) -> None:
         """Delete the run's keys from servers that the harness did not start."""

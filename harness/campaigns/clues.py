@@ -9,10 +9,12 @@ from typing import Final, Protocol
 import msgspec
 
 from harness.account.faults import Faults
+from harness.checkers.durability.reloaded_files import RELOAD_CHECK
 from harness.db import TARGETS
 from harness.history.differential_events import Mismatch, MismatchFound, command_family
 from harness.history.events import Crashed, Events, ReplicasCompared
 from harness.history.logged_errors import in_transaction, load_errors, logged_errors
+from harness.history.reloads import FileReloaded
 from harness.judging.violations import Violation
 from harness.pipeline import CheckedRun
 from harness.registry import load
@@ -104,7 +106,11 @@ def clues_of(violation: Violation, checked: CheckedRun) -> Clues:
     record, events = checked.record, checked.recorded.events
     faults = Faults.of(checked.recorded).injected()
     clues, error = Clues(), ""
-    found = next((e.what for e in events.of(MismatchFound) if _reports(violation, e.what)), None)
+    mismatches = [each.what for each in events.of(MismatchFound)]
+    if violation.claim == RELOAD_CHECK:
+        reloads = (e.what for e in events.of(FileReloaded) if e.what.node in violation.nodes)
+        mismatches += [each.found for each in reloads if each.found]
+    found = next((each for each in mismatches if _reports(violation, each)), None)
     if found is not None:
         earlier = [each.fault for each in faults if each.began < found.at]
         clues = _mismatch_clues(found, earlier)

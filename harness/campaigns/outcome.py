@@ -29,6 +29,7 @@ from harness.history.reasons import Reason
 from harness.history.results import Results
 from harness.inputs.credentials import PASSWORD_VARIABLE
 from harness.judging.baseline import KnownFailure
+from harness.judging.failures import internal_checks
 from harness.judging.headline import violation_headline
 from harness.judging.violations import Violation
 from harness.pipeline import CheckedRun
@@ -245,7 +246,8 @@ def outcome_of(judged: CheckedRun, fixed: Collection[str] | None = None) -> RunS
     """Summarize a checked run. See `run_one` for `fixed`."""
     results, record = judged.results, judged.record
     rules = results.claims.get(OBSERVER_CHECK)
-    is_invalid = results.valid is False or (rules is not None and rules.valid is False)
+    internal = filter(None, map(results.claims.get, internal_checks(judged.recorded)))
+    is_invalid = results.valid is False or any(each.valid is False for each in internal)
     found = unexpected_violations(judged, fixed) if is_invalid else []
     worst = results.claims[found[0].claim].headline if found else None
     if found and not results.claims[found[0].claim].judged:

@@ -32,6 +32,9 @@ from harness.judging.violations import Violation
 from harness.lifeline import Lifeline, interrupt_at_eof
 from harness.pipeline import CheckedRun, execute, judge, load_checked_run
 from harness.results import Run, history_hash
+from harness.running.context import RunContext
+from harness.running.execution.auditing import reload_files
+from harness.running.phases import phases_of
 from harness.spec import Spec
 
 CONTEXT_LINES = 10
@@ -173,7 +176,15 @@ def verify(run: Run, spec: Spec, password: str | None) -> bool:
 
 def _execute_again(run: Run, into: Run, binary: str | None = None) -> None:
     record, password = restore_inputs(run, into.path.parent, binary)
-    execute(record.spec, into, plan=record.whole_plan, password=password, trace=True)
+    phases = None if record.asked and record.asked.reloads else [_run_without_reload]
+    execute(record.spec, into, plan=record.whole_plan, password=password, trace=True, phases=phases)
+
+
+async def _run_without_reload(run: RunContext) -> None:
+    """Execute the phases of the releases that did not reload the servers' files."""
+    for phase in phases_of(run.parts):
+        if phase is not reload_files:
+            await phase(run)
 
 
 def _first_trace_difference(run: Run, replayed: Run, folder: Path) -> LineDifference | None:

@@ -31,6 +31,7 @@ from harness.history.global_invariants import InvariantsObserved, ReplicationObs
 from harness.history.observations import BlindSpot, LongComputation, ServiceExamined, StallsSeen
 from harness.history.operations import NEMESIS, Op, Pair
 from harness.history.redundancy import RedundancySeen
+from harness.history.reloads import FileReloaded
 from harness.history.replica_samples import ReplicasSampled
 from harness.history.replication_polls import ReplicationPolled
 from harness.history.session_continuity import SessionContinuity
@@ -574,6 +575,7 @@ RunEventPayload = (
     | SessionContinuity
     | MismatchFound
     | RoundsCompared
+    | FileReloaded
     | BlindSpot
     | StallsSeen
     | LongComputation

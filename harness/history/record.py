@@ -265,6 +265,7 @@ class ResolvedSpec(msgspec.Struct, frozen=True, kw_only=True):
         fails_over: Whether the run watches for the automatic failovers that the target promises.
         manual_failover: How the fault `failover` replaces the primary; see `Features`.
         failover_timeout_ms: When an automatic failover begins; see `Features`.
+        reloads: Whether the run ends by reloading the files of its simulated real servers.
     """
 
     classes: dict[str, str] = {}
@@ -282,6 +283,7 @@ class ResolvedSpec(msgspec.Struct, frozen=True, kw_only=True):
     fails_over: bool = False
     manual_failover: str = ""
     failover_timeout_ms: int = 0
+    reloads: bool = False
 
 
 class DiscoveredServers(msgspec.Struct, frozen=True, kw_only=True):

@@ -23,6 +23,7 @@ from harness.checkers.replication.failover_promises import (
 from harness.errors import UsageError
 from harness.history.recorded import Recorded
 from harness.history.results import Design, Results
+from harness.judging.failures import internal_checks
 from harness.judging.missing_writes import ViolationCause, cause_of
 from harness.judging.restarts import restart_explains, settings_allow_loss
 from harness.judging.violations import Violation
@@ -70,8 +71,8 @@ def attribute(
     from harness.hunting import RunFacts, hunt_config_of  # too slow to import for `harness check`
 
     found, record = cause_of(violation, recorded), recorded.record
-    if violation.claim == OBSERVER_CHECK:
-        return Attribution(found, Design.BUG)  # its rules already allow for the faults
+    if violation.claim in internal_checks(recorded):
+        return Attribution(found, Design.BUG)  # these checks already allow for the faults
     if record is None:
         return Attribution(found, Design.UNDECIDED)
     try:

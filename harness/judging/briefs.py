@@ -125,6 +125,12 @@ def _applied_rules(check: Verdict, _: Checks) -> str:
     return f"{sum(map(bool, counts))} of {len(counts)} rules applied, and they held"
 
 
+def _reloaded_files(check: Verdict, _: Checks) -> str:
+    text = f"the AOF restored the data of {format_count(len(check.evidence['reloaded']), 'node')}"
+    skipped = list(check.evidence["skipped"])
+    return f"{text}; skipped {join_with_and(skipped)}" if skipped else text
+
+
 _FIGURES: Final[Mapping[str, Callable[[Verdict, Checks], str]]] = {
     "availability": _availability,
     "staleness": _staleness,
@@ -135,5 +141,6 @@ _FIGURES: Final[Mapping[str, Callable[[Verdict, Checks], str]]] = {
     "loss": _loss,
     "performance": _performance,
     "global-invariants": _applied_rules,
+    "persistence": _reloaded_files,
     "isolation": lambda check, _: f"satisfies {', '.join(check.evidence['holds']) or 'no level'}",
 }

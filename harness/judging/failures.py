@@ -8,27 +8,39 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from harness.checkers.durability.reloaded_files import RELOAD_CHECK
 from harness.checkers.health.global_invariants import OBSERVER_CHECK
 from harness.history.conclusion import conclude
 from harness.history.recorded import Recorded
+from harness.history.reloads import FileReloaded
 from harness.history.requirements import AppliedRule
 from harness.history.results import Results
 from harness.judging.violations import Violation, violations
+
+
+def internal_checks(recorded: Recorded) -> tuple[str, ...]:
+    """Return the checks of states that no client saw. No design excuses their violations, which
+    are failures even if a plain run only measures them."""
+    return (OBSERVER_CHECK, RELOAD_CHECK) if recorded.events.of(FileReloaded) else (OBSERVER_CHECK,)
 
 
 def failures(results: Results, recorded: Recorded) -> list[Violation]:
     """Return a run's failures, beginning with the one that its outputs lead with.
 
     An unknown check is no failure. A violation that `--expect invalid`, a baseline or a gate on
-    other checks accepts is still one, because it can be reproduced like any other. So is a broken
-    rule of real servers, which only a hunt or a gate acts upon.
+    other checks accepts is still one, because it can be reproduced like any other. So is one of
+    the `internal_checks`, which only a hunt or a gate acts upon.
     """
     rule = recorded.record.applied if recorded.record else AppliedRule()
     results = results.with_gate(rule.gate)
-    claims = results.gated_claims
-    if OBSERVER_CHECK in claims and not claims[OBSERVER_CHECK].judged:
-        claims = {**claims, OBSERVER_CHECK: replace(claims[OBSERVER_CHECK], judged=True)}
+    internal = internal_checks(recorded)
+    claims = {
+        name: replace(check, judged=True) if name in internal else check
+        for name, check in results.gated_claims.items()
+    }
     found = violations(replace(results, claims=claims), recorded)
+    if RELOAD_CHECK in internal:  # its rank may exceed that of the violation in the verdict
+        found.sort(key=lambda each: each.claim == RELOAD_CHECK)
     if not results.gate:
         return found
     leading = conclude(results, rule).check

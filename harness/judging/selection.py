@@ -15,6 +15,7 @@ from harness.account.lost_writes import known_lost_writes
 from harness.checkers.coverage import Coverage
 from harness.checkers.datatypes.expiry import WithoutClockTolerance, has_clock_faults
 from harness.checkers.durability.interference import UnrecordedTraffic
+from harness.checkers.durability.reloaded_files import RELOAD_CHECK, ReloadedFiles
 from harness.checkers.durability.wait_durability import WaitDurability
 from harness.checkers.empty_shards import EmptyShardFaults
 from harness.checkers.health.availability import Availability
@@ -40,6 +41,7 @@ from harness.checkers.written_steps import misdirected_steps
 from harness.history.events import ReplicasCompared
 from harness.history.record import ResolvedSpec, RunRecord, Scope
 from harness.history.recorded import Recorded
+from harness.history.reloads import FileReloaded
 from harness.inputs.description import REPLICA_PROMISES
 from harness.judging.requirements import under_write_concern
 from harness.spec import ALL
@@ -61,7 +63,14 @@ def common_checkers(
         _true_time_checker(own, recorded)
         | sampled_read_checkers(recorded, promised=replicas_converge)
         | _generic_checkers(workload, recorded, record, scope)
+        | _reload_checker(own, recorded)
     )
+
+
+def _reload_checker(own: Mapping[str, Checker], recorded: Recorded) -> dict[str, Checker]:
+    """Return the check of reloaded files, unless the workload has a check with that id."""
+    applies = RELOAD_CHECK not in own and recorded.events.of(FileReloaded)
+    return {RELOAD_CHECK: ReloadedFiles()} if applies else {}
 
 
 def _true_time_checker(

@@ -36,6 +36,7 @@ from harness.history.deployment import ProcessState
 from harness.history.events import Digests, Doubt, Evicted, LogEntry, NodeRole, SlotsRepaired
 from harness.history.global_invariants import InvariantsObserved, ReplicationObserved
 from harness.history.observations import BlindSpot
+from harness.history.reloads import FileReloaded
 from harness.history.replication_polls import ReplicationReply
 from harness.history.sentences import format_count
 from harness.redis.client import ConnectFailed, RedisConnection
@@ -44,6 +45,7 @@ from harness.redis.client.discovery import supports_discovery
 from harness.redis.client.support import PING_ECHO, is_missing, missing_on
 from harness.redis.compatibility import Compatibility, validate_options
 from harness.redis.info import parse_info_fields
+from harness.redis.probes.aof_reload import reload_files
 from harness.redis.probes.clocks import ClockProbe
 from harness.redis.probes.cluster_topology import check_reported_topology
 from harness.redis.probes.command_usage import CommandUsage
@@ -536,6 +538,13 @@ class RedisProbes(Probes):
 
     def observed_invariants(self) -> InvariantsObserved | None:
         return self._database.observed_invariants()
+
+    async def reload_files(self, nodes: Sequence[str]) -> Sequence[FileReloaded]:
+        env = self.run.env
+        if binaries := env.describe().binaries:  # a file can outlast the upgrade of its server
+            self._scope.versions.update(map(str.lower, binaries.versions_by_sha256.values()))
+        open_to = self._readonly_connection
+        return await reload_files(nodes, open_to, env, self._scope, self.run.now())
 
     async def delete_keys(self, keys: Sequence[str], prefix: str) -> None:
         for shard in self._database.topology().shards:

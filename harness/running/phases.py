@@ -1,4 +1,4 @@
-"""The sequence of phases of a run, from starting the servers to searching for crashes."""
+"""The sequence of phases of a run, from starting the servers to reloading their files."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
 from harness.running.building.assembly import RunParts
 from harness.running.context import RunContext
-from harness.running.execution.auditing import audit, look_for_crashes, probe_nodes
+from harness.running.execution.auditing import audit, look_for_crashes, probe_nodes, reload_files
 from harness.running.execution.driving import drive, run_final_reads, run_script
 from harness.running.execution.examination.reads import examine_nodes
 from harness.running.execution.examination.writes import examine_writes
@@ -37,8 +37,9 @@ PHASES: Final[Sequence[Phase]] = (
     audit,
     examine_writes,
     look_for_crashes,
+    reload_files,
 )
-SCRIPTED: Final[Sequence[Phase]] = (start, prepare, run_script, look_for_crashes)
+SCRIPTED: Final[Sequence[Phase]] = (start, prepare, run_script, look_for_crashes, reload_files)
 
 
 def after(phase: Phase, *more: Phase) -> Sequence[Phase]:

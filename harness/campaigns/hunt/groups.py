@@ -21,9 +21,8 @@ from harness.campaigns.outcome import RunFailure, RunSummary, Signature, outcome
 from harness.campaigns.regression_test import write_regression_test
 from harness.campaigns.shrinking.real_trials import ReproductionRate
 from harness.campaigns.workers import unpack
-from harness.checkers.health.global_invariants import OBSERVER_CHECK
 from harness.history.record import RunRecord
-from harness.judging.failures import failures
+from harness.judging.failures import failures, internal_checks
 from harness.pipeline import CheckedRun
 from harness.recordings import redact_long_values
 from harness.results import Run
@@ -341,8 +340,8 @@ class FailureGroups:
         group.shrunk = True if which == SHRUNK else group.shrunk
         signature = self.signature(group)
         check = checked.results.gated_claims.get(signature.claim)
-        if signature.claim == OBSERVER_CHECK and check is not None and not check.judged:
-            group.command += f" --gate {OBSERVER_CHECK}"
+        if signature.claim in internal_checks(checked.recorded) and check and not check.judged:
+            group.command += f" --gate {signature.claim}"
         if which == SHRUNK:
             outcome = outcome_of(checked)
             own = (each.headline for each in outcome.failures if signature.matches(each.signature))

@@ -49,11 +49,10 @@ from harness.campaigns.shrinking.steps import (
 from harness.campaigns.stored_inputs import restore_inputs
 from harness.campaigns.unexpected import design_of, unexpected_violations, unjudged_violations
 from harness.campaigns.workers import pack, unpack
-from harness.checkers.health.global_invariants import OBSERVER_CHECK
 from harness.errors import UsageError
 from harness.history.record import PlannedFault, Results, RunRecord
 from harness.history.results import Design
-from harness.judging.failures import failures
+from harness.judging.failures import failures, internal_checks
 from harness.judging.headline import violation_headline
 from harness.judging.violations import Violation
 from harness.pipeline import CheckedRun
@@ -145,8 +144,9 @@ def shrink(
         stack.callback(shutil.rmtree, inputs, ignore_errors=True)
         stored, password = restore_inputs(run, inputs, binary)
         gate = stored.applied.gate or stored.spec.gate
-        if violation.claim == OBSERVER_CHECK and not checked.results.claims[OBSERVER_CHECK].judged:
-            gate = gate or (OBSERVER_CHECK,)  # otherwise the minimized run would pass
+        is_internal = violation.claim in internal_checks(checked.recorded)
+        if is_internal and not checked.results.claims[violation.claim].judged:
+            gate = gate or (violation.claim,)  # otherwise the minimized run would pass
         spec = msgspec.structs.replace(stored.spec, gate=gate)
         record = msgspec.structs.replace(checked.record, spec=spec)
         original = Candidate(

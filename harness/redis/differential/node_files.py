@@ -11,11 +11,9 @@ from harness.redis.differential.comparisons import ComparisonOutcome, Excuses
 from harness.redis.differential.connection import Interrupted, Rejected
 from harness.redis.differential.node import Node
 from harness.redis.differential.reloading import LoadFailed, await_children, reload
-from harness.redis.known_bugs import Comparison
+from harness.redis.probes.known_differences import AOF_PATHS
 
 QUIET_SETTINGS: Final = {"maxmemory": "0", "repl-ping-slave-period": "3600"}
-# Any earlier rewrite, with or without a preamble, may have written the start of an AOF.
-AOF_PATHS: Final[tuple[Comparison, ...]] = ("aof", "rdb", "aof-rewrite")
 
 
 @contextlib.asynccontextmanager

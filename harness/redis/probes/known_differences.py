@@ -20,6 +20,8 @@ from harness.redis.probes.state_reader import as_text
 from harness.redis.version import Version
 
 Commands = Sequence[Sequence[Any]]
+# Any earlier rewrite, with or without a preamble, may have written the start of an AOF.
+AOF_PATHS: Final[tuple[Comparison, ...]] = ("aof", "rdb", "aof-rewrite")
 
 
 def _explains(

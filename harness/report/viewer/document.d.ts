@@ -589,6 +589,7 @@ declare namespace data {
    *     fails_over: Whether the run watches for the automatic failovers that the target promises.
    *     manual_failover: How the fault `failover` replaces the primary; see `Features`.
    *     failover_timeout_ms: When an automatic failover begins; see `Features`.
+   *     reloads: Whether the run ends by reloading the files of its simulated real servers.
    */
   interface ResolvedSpec {
     classes: Record<string, string>;
@@ -604,6 +605,7 @@ declare namespace data {
     fails_over: boolean;
     manual_failover: string;
     failover_timeout_ms: number;
+    reloads: boolean;
   }
 
   /**

@@ -1,4 +1,4 @@
-"""The last phases of a run: compare the nodes, audit the transaction log, and find crashes."""
+"""The last phases of a run: compare the nodes, audit the log, find crashes, and reload files."""
 
 from __future__ import annotations
 
@@ -6,9 +6,11 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
+from harness.environments.protocol import SimulatesBinaries
 from harness.errors import EnvironmentFailed
 from harness.history.events import Alarm, BugHit, Crashed, Ended, ProcessEnded
 from harness.history.observations import LOGS, BlindSpot
+from harness.history.reloads import FileReloaded
 from harness.running.context import RunContext
 from harness.running.execution.crashes import exits_and_crashes
 from harness.running.execution.invariants import broken_invariants
@@ -57,6 +59,22 @@ async def look_for_crashes(run: RunContext) -> None:
                 run.note(Alarm(process=process, what=f"logged {alarm!r}", damage=damage))
     run.note_observations()
     run.note(Ended())
+
+
+async def reload_files(run: RunContext) -> None:
+    """Compare the data of each simulated real server with its files.
+
+    This follows the end of the run, and its events have the time of that end. So no other check is
+    affected by its duration, or by a server that exits because it cannot load its files.
+    """
+    if not isinstance(run.env, SimulatesBinaries):
+        return
+    ended_at = run.now()
+    # Corrupt bytes may make a server do anything, such as exhaust the machine's memory.
+    damaged = [node for node, each in run.parts.system.damaged.items() if each.is_damaged]
+    reloads = await run.probes.reload_files([n for n in run.env.nodes if n not in damaged])
+    for each in (*reloads, *(FileReloaded(node=node, skipped="damaged") for node in damaged)):
+        run.recorder.note(each, ended_at)
 
 
 def _note_global_invariants(run: RunContext) -> None:

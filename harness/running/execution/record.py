@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 
 import msgspec
 
-from harness.environments.protocol import runs_models
+from harness.environments.protocol import SimulatesBinaries, runs_models
 from harness.history.fault_table import SHADOWABLE
 from harness.history.record import DiscoveredServers, Promise, ResolvedSpec, RunRecord
 from harness.inputs.credentials import PASSWORD_VARIABLE
@@ -125,6 +125,7 @@ def _resolved_spec(run: RunContext) -> ResolvedSpec:
         fails_over=watches_failovers(run),
         manual_failover=run.target.features.manual_failover or usual_failover,
         failover_timeout_ms=features.failover_timeout_ms or features.takeover_ms,
+        reloads=isinstance(run.env, SimulatesBinaries),
     )
 
 

@@ -51,3 +51,14 @@ def server_ignores_asking(variant):
     results = variant.run(target="cluster", binary=binary, **BLOCKING)
     assert variant.broken or results.claims["redirections"].evidence["state_changes"] > 0
     return results
+
+
+@fails("persistence")
+def transactions_are_not_replayed(variant):
+    """With the default user off, Redis 7.0 refuses the transactions in its own AOF."""
+    user = "default off" if variant.broken else "default on nopass ~* &* +@all"
+    options = {"appendonly": "yes", "acl": "yes", "user": user}
+    binary = str(require_server_binary("redis-7.0"))
+    fields = {"workload": "bank", "nodes": 1, "time_limit_s": 2, "rate": 50, "options": options}
+    gated = replace(variant, gate=("persistence",))  # a simulation only measures the check
+    return gated.run(environment="simulated", binary=binary, **fields)

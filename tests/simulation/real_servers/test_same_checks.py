@@ -35,6 +35,10 @@ RUN_DIFFERENCES = {
     "simulated": dict.fromkeys(
         ("check global-invariants", "event ReplicationObserved"),
         "polls in real time are too irregular to show the order of the servers' states",
+    )
+    | dict.fromkeys(
+        ("check persistence", "event FileReloaded"),
+        "the reload replaces the data and may stop a server, which a user may want to inspect",
     ),
 }
 FAULT_DIFFERENCES = {

@@ -1,0 +1,204 @@
+"""Makes servers replace their data with their append-only files, and compares the two states.
+
+A server exits if it cannot load its file, so no other observation of a run may follow this one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import Counter
+from collections.abc import Sequence
+from typing import Any, Final
+
+from harness.environments.protocol import Environment
+from harness.history.crash_reports import failed_start_reason, find_crashes, normalize_log_line
+from harness.history.differential_events import Mismatch, MismatchFound
+from harness.history.logged_errors import logged_errors
+from harness.history.reloads import FileReloaded
+from harness.redis.client.support import NotSent
+from harness.redis.info import parse_info_fields
+from harness.redis.probes.known_differences import AOF_PATHS, excuse
+from harness.redis.probes.replica_data import ConnectionFactory, NodeReader, Scope
+from harness.redis.probes.state import ServerState, StateDifference, differences
+from harness.redis.probes.state_reader import CannotCompare
+
+FIRST_REWRITE_WAIT_S: Final = 5.0
+POLL_S: Final = 0.1  # a server notices the end of a rewrite at this interval
+EXIT_WAIT_S: Final = 0.1
+PAUSE_MS: Final = 60_000
+MAX_TEXT_CHARS: Final = 300  # a line of the history has a size limit
+LOG_MARK: Final = "the harness reloads the AOF"
+_NEW_FILE: Final = "Creating AOF incr file "
+_LOADED_TRUNCATED: Final = "loaded anyway because aof-load-truncated"
+# Hunts slow down loading with these settings, which costs CPU time and could exceed the timeout.
+_FAST_LOADING: Final = (
+    ("CONFIG", "SET", "key-load-delay", 0),
+    ("CONFIG", "SET", "loading-process-events-interval-bytes", "2mb"),
+)
+_INFO: Final = (("INFO", "persistence"), ("INFO", "replication"))
+
+
+async def reload_files(
+    nodes: Sequence[str], open_to: ConnectionFactory, env: Environment, scope: Scope, at: int
+) -> list[FileReloaded]:
+    """Reload the files of the nodes. `at` is the time that a mismatch gets in the history."""
+    reloads = [_Reload(NodeReader(node, open_to), env, scope, at) for node in nodes]
+    try:
+        # No node is paused until all are ready, because a long pause would cause a failover.
+        early = await asyncio.gather(*(each.await_file() for each in reloads))
+        ready = [each for each, result in zip(reloads, early, strict=True) if result is None]
+        compared = iter(await asyncio.gather(*(each.compare() for each in ready)))
+        return [result or next(compared) for result in early]
+    finally:
+        for each in reloads:
+            await each.reader.close()
+
+
+class _Reload:
+    """The reload of one node."""
+
+    def __init__(self, reader: NodeReader, env: Environment, scope: Scope, at: int) -> None:
+        self.reader, self._node = reader, reader.name
+        self._env, self._scope, self._at = env, scope, at
+
+    async def await_file(self) -> FileReloaded | None:
+        """Wait until the node has a complete file. Return the result if it gets none."""
+        try:
+            for _ in range(round(FIRST_REWRITE_WAIT_S / POLL_S)):
+                (reply,) = await self._require(("INFO", "persistence"))
+                info = parse_info_fields(reply)
+                if info.get("aof_enabled") != "1":
+                    return FileReloaded(node=self._node, skipped="no-file")
+                if not await self._may_be_in_first_rewrite(info):
+                    return None
+                await asyncio.sleep(POLL_S)
+        except CannotCompare as e:
+            return self._inconclusive(e)
+        return FileReloaded(node=self._node, skipped="first-rewrite")
+
+    async def _may_be_in_first_rewrite(self, info: dict[str, str]) -> bool:
+        """INFO reports all rewrites alike, but only the first one logs to a temporary file."""
+        if info.get("aof_rewrite_in_progress") != "1":
+            return info.get("aof_rewrite_scheduled") == "1"
+        _, logged, name = (await self._log()).rpartition(_NEW_FILE)
+        return not logged or name.startswith("temp-")
+
+    async def compare(self) -> FileReloaded:
+        try:
+            # The pause suspends expiry, eviction and the commands from the node's primary.
+            await self._require(("DEBUG", "LOG", LOG_MARK), ("CLIENT", "PAUSE", PAUSE_MS, "WRITE"))
+            first, before = await self._status(), await self.reader.read_all()
+            if failure := await self._load():
+                return self._result(before, [failure])
+            after = await self.reader.read_all()
+            found = self._differences(before, after)
+            if found:
+                self._require_undisturbed(first, await self._status())
+        except CannotCompare as e:
+            return self._inconclusive(e)
+        finally:
+            with contextlib.suppress(CannotCompare):
+                await self._require(("CLIENT", "UNPAUSE"))
+        excuses = [self._excuse(each) for each in found]
+        unexcused = [each for each, label in zip(found, excuses, strict=True) if not label]
+        errors = logged_errors("\n".join(await self._log_of_reload())) if unexcused else []
+        mismatches = [_mismatch(each, errors[0] if errors else "") for each in unexcused]
+        return self._result(before, mismatches, Counter(filter(None, excuses)))
+
+    async def _load(self) -> Mismatch | None:
+        """Load the file, and return the failure if the server rejects it or exits."""
+        with contextlib.suppress(CannotCompare):
+            await self._require(*_FAST_LOADING)
+        exits = len(self._env.exits)
+        try:
+            await self._require(("DEBUG", "LOADAOF"))
+            return None
+        except CannotCompare as e:
+            await asyncio.sleep(EXIT_WAIT_S)
+            log = await self._log_of_reload()
+            own = (each.code for each in self._env.exits[exits:] if each.process == self._node)
+            code = next(own, None)
+            if code is None and any(_LOADED_TRUNCATED in line for line in log):
+                return None  # DEBUG reports an error, but a restart would succeed
+            if code is None and " to load " not in str(e):
+                raise
+            crashes = find_crashes(self._node, log, code=code or 1, exited=True, restarted=True)
+            if crashes:
+                cause, quote = crashes[-1].cause, crashes[-1].quote or crashes[-1].cause
+            elif reason := failed_start_reason(log, code or 1):
+                cause, quote = normalize_log_line(reason), reason
+            else:
+                raise  # the machine, such as its lack of memory, may explain the failure
+            return Mismatch(comparison="aof", failure=True, aspect=cause, actual=quote)
+
+    def _differences(self, before: ServerState, after: ServerState) -> list[StateDifference]:
+        # A server caps delivery times at its clock, which a fault may have set back.
+        return [each for each in differences(before, after) if each.aspect != "delivery-time"]
+
+    def _excuse(self, difference: StateDifference) -> str:
+        """Return the label of the known bug that explains a difference, or an empty string."""
+        known = (
+            excuse(difference, version, path, self._scope.commands)
+            for version in sorted(filter(None, self._scope.versions))
+            for path in AOF_PATHS
+        )
+        return next((each.label for each in known if each), "")
+
+    def _require_undisturbed(self, first: dict[str, str], last: dict[str, str]) -> None:
+        """Raise `CannotCompare` if something other than the file may have changed the data."""
+        if last.get("aof_last_write_status") != "ok":
+            raise CannotCompare(f"{self._node} still cannot write to its AOF")
+        fields = ("role", "master_replid", "aof_enabled")
+        links = first.get("master_link_status"), last.get("master_link_status")
+        if links == ("down", "up") or any(first.get(each) != last.get(each) for each in fields):
+            raise CannotCompare(f"{self._node} failed over or resynchronized during the reload")
+
+    async def _status(self) -> dict[str, str]:
+        return parse_info_fields("".join(await self._require(*_INFO)))
+
+    async def _require(self, *commands: Sequence[Any]) -> list[Any]:
+        try:
+            replies = await self.reader.calls(*commands)
+        except NotSent as e:
+            raise CannotCompare(str(e)) from e
+        for command, reply in zip(commands, replies, strict=True):
+            if isinstance(reply, Exception):
+                name = " ".join(command[:2])
+                raise CannotCompare(f"{self._node} returned an error for {name}: {reply}")
+        return replies
+
+    async def _log(self) -> str:
+        return (await self._env.logs()).get(self._node) or ""
+
+    async def _log_of_reload(self) -> list[str]:
+        _, marked, rest = (await self._log()).rpartition(LOG_MARK)
+        return rest.splitlines()[1:] if marked else []
+
+    def _inconclusive(self, error: CannotCompare) -> FileReloaded:
+        return FileReloaded(node=self._node, problem=str(error)[:MAX_TEXT_CHARS])
+
+    def _result(
+        self, before: ServerState, mismatches: Sequence[Mismatch], known: Counter[str] | None = None
+    ) -> FileReloaded:
+        found = (MismatchFound(mismatch=m, at=self._at, nodes=[self._node]) for m in mismatches)
+        return FileReloaded(
+            node=self._node,
+            keys=len(before.keys),
+            found=next(found, None),
+            differences=len(mismatches),
+            known_bugs=dict(known or {}),
+        )
+
+
+def _mismatch(difference: StateDifference, logged: str) -> Mismatch:
+    return Mismatch(
+        comparison="aof",
+        db=difference.db,
+        key=difference.key[:MAX_TEXT_CHARS],
+        type=difference.type,
+        aspect=difference.aspect,
+        expected=difference.expected,
+        actual=difference.actual,
+        logged=logged,
+    )

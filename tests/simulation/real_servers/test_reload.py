@@ -1,0 +1,149 @@
+"""A simulated run ends by reloading each node's AOF."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from harness import pipeline
+from harness.campaigns.outcome import outcome_of
+from harness.campaigns.replay import replay
+from harness.cli.commands import run_command
+from harness.history.record import Plan
+from harness.judging.failures import failures
+from harness.redis.client import RedisConnection
+from harness.results import Run
+from harness.running.execution.auditing import look_for_crashes, reload_files
+from harness.running.phases import PHASES, after
+from tests.simulation.real_servers.binaries import REDIS_7, binary_named
+from tests.simulation.real_servers.runs import failed_checks, fault, run_on, spec_for
+
+pytestmark = pytest.mark.simulated_servers
+
+CHECK = "persistence"
+AOF = {"appendonly": "yes"}
+SLOW_REWRITE = ("CONFIG", "SET", "rdb-key-save-delay", 60_000_000)  # microseconds for each key
+SWITCH_ON = ("CONFIG", "SET", "appendonly", "yes")
+UNLOGGED = "redis.set_repl(redis.REPL_NONE) return redis.call(unpack(ARGV))"
+
+
+def run_with(folder: Path, *commands, faults=(), **fields):
+    """Run with one node by default, and send the commands to n1 just before the reload."""
+
+    async def send(run):
+        connection = RedisConnection(run.env.control_address("n1"), run.credentials, 5)
+        await connection.open()
+        replies = await connection.calls(*commands)
+        await connection.close()
+        assert not any(isinstance(each, Exception) for each in replies), replies
+
+    spec = spec_for(binary_named(REDIS_7), **{"nodes": 1, "options": AOF, **fields})
+    run, plan = Run(folder / "run"), Plan(faults=faults)
+    pipeline.execute(spec, run, plan=plan, phases=after(look_for_crashes, send))
+    return pipeline.judge(run)
+
+
+def unlogged(*command):
+    return "EVAL", UNLOGGED, 0, *command
+
+
+def test_a_server_that_exits_on_its_file_fails_only_this_check(nothing_left: Path, capsys) -> None:
+    """After a rewrite, a short write leaves a hole in the file."""
+    faults = fault("rewrite", 0.2, 0.6, victim="n1", ms=50), fault("full-disk", 1, 1.4, victim="n1")
+    options = {**AOF, "appendfsync": "everysec", "save": "", "auto-aof-rewrite-min-size": "64mb"}
+    fields = {"nodes": 1, "concurrency": 2, "value_size": 5000, "time_limit_s": 3}
+    checked = run_on(binary_named(REDIS_7), nothing_left, *faults, options=options, **fields)
+    assert (checked.results.exit_code, failed_checks(checked)) == (0, {CHECK})
+    assert "Bad file format reading the append only file" in checked.results.claims[CHECK].why
+    assert outcome_of(checked).signature.id == "saved-data-unloadable"
+
+    small = nothing_left / "small"
+    assert run_command(["shrink", str(checked.run.path), "--results", str(small)]) == 0
+    shrunk = pipeline.load_checked_run(Run(small / "latest"))
+    assert (shrunk.record.spec.gate, shrunk.results.exit_code) == ((CHECK,), 1)
+    assert failures(shrunk.results, shrunk.recorded)[0].id == "saved-data-unloadable"
+    assert replay(shrunk.run).identical
+
+
+@pytest.mark.parametrize(
+    ("commands", "difference"),
+    [
+        ([("SET", "k", 1), unlogged("SET", "k", 2)], "string value"),
+        ([("SET", "k", 1, "EX", 100), unlogged("EXPIRE", "k", 200)], "string expiry"),
+        ([("SELECT", 3), unlogged("SET", "k", 1)], "string existence in database 3"),
+        ([("SET", "k", 1, "PX", 1)], None),
+    ],
+)
+def test_the_file_must_hold_the_data(nothing_left: Path, commands, difference) -> None:
+    check = run_with(nothing_left, *commands).results.claims[CHECK]
+    assert check.valid is (difference is None)
+    assert difference is None or f"they differed in {difference}" in check.why
+
+
+@pytest.mark.parametrize("loses_group", [False, True])
+def test_a_known_bug_excuses_only_its_own_difference(nothing_left: Path, loses_group: bool) -> None:
+    """Redis does not log the consumer that an XREADGROUP without a result creates."""
+    commands = [
+        ("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM"),
+        ("XREADGROUP", "GROUP", "g", "reader", "STREAMS", "s", 0),
+        *[unlogged("XGROUP", "CREATE", "s", "other", "$")] * loses_group,
+    ]
+    check = run_with(nothing_left, *commands).results.claims[CHECK]
+    assert check.valid is not loses_group
+    assert [bug.split()[0] for bug in check.evidence["known_bugs"]] == ["empty-read-consumer"]
+
+
+@pytest.mark.parametrize(
+    ("options", "commands", "is_skipped"),
+    [
+        pytest.param({}, [SLOW_REWRITE, SWITCH_ON], True, id="unfinished first rewrite"),
+        pytest.param({}, [SLOW_REWRITE, ("BGSAVE",), SWITCH_ON], True, id="scheduled"),
+        pytest.param({}, [SWITCH_ON], False, id="first rewrite that finishes"),
+        pytest.param(AOF, [SLOW_REWRITE, ("BGREWRITEAOF",)], False, id="unfinished later rewrite"),
+    ],
+)
+def test_only_an_unfinished_first_rewrite_is_skipped(
+    nothing_left: Path, options, commands, is_skipped: bool
+) -> None:
+    checked = run_with(nothing_left, *commands, unlogged("SET", "k", 1), options=options)
+    check = checked.results.claims[CHECK]
+    assert check.valid == ("unknown" if is_skipped else False)
+    assert ("skipped n1, because its first AOF rewrite is unfinished" in check.why) is is_skipped
+
+
+@pytest.mark.parametrize(
+    ("name", "arguments", "skipped"),
+    [
+        ("damage", {"how": "truncate", "files": "*.incr.aof", "seed": 1}, {"n3": "damaged"}),
+        ("wipe", {}, {}),  # the node is replaced, and writes new files
+        ("failing-sync", {}, {"n3": "failed-sync"}),
+    ],
+)
+def test_a_fault_skips_only_the_node_whose_files_it_harmed(
+    nothing_left: Path, name: str, arguments, skipped
+) -> None:
+    harm = fault(name, 0.5, 1.8, victim="n3", **arguments)
+    check = run_on(binary_named(REDIS_7), nothing_left, harm, options=AOF).results.claims[CHECK]
+    assert (check.valid, check.evidence["skipped"]) == (True, skipped)
+    assert {*check.evidence["reloaded"], *skipped} == {"n1", "n2", "n3"}
+    assert ("skipped n3" in check.brief) is bool(skipped)
+
+
+@pytest.mark.parametrize(
+    "fields", [{"options": {**AOF, "enable-debug-command": "no"}}, {"without": ("DEBUG",)}]
+)
+def test_without_debug_the_check_is_not_tested(nothing_left: Path, fields) -> None:
+    results = run_with(nothing_left, ("PING",), **fields).results
+    assert results.claims[CHECK].why.startswith("not tested on n1")
+    assert (results.exit_code, results.with_gate([CHECK]).exit_code) == (0, 2)
+
+
+def test_a_run_of_a_release_without_the_reload_replays_without_it(nothing_left: Path) -> None:
+    run, spec = Run(nothing_left / "run"), spec_for(binary_named(REDIS_7), nodes=1, options=AOF)
+    pipeline.execute(spec, run, phases=[each for each in PHASES if each is not reload_files])
+    record = run.read_record()
+    run.write_record(replace(record, asked=replace(record.asked, reloads=False)))
+    assert CHECK not in pipeline.judge(run).results.claims
+    assert replay(run).identical
