@@ -7,8 +7,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 from collections import Counter
 from collections.abc import Sequence
+from itertools import takewhile
 from typing import Any, Final
 
 from harness.environments.protocol import Environment
@@ -23,14 +25,16 @@ from harness.redis.probes.replica_data import ConnectionFactory, NodeReader, Sco
 from harness.redis.probes.state import ServerState, StateDifference, differences
 from harness.redis.probes.state_reader import CannotCompare
 
-FIRST_REWRITE_WAIT_S: Final = 5.0
+FILE_WAIT_S: Final = 5.0
 POLL_S: Final = 0.1  # a server notices the end of a rewrite at this interval
 EXIT_WAIT_S: Final = 0.1
 PAUSE_MS: Final = 60_000
 MAX_TEXT_CHARS: Final = 300  # a line of the history has a size limit
 LOG_MARK: Final = "the harness reloads the AOF"
 _NEW_FILE: Final = "Creating AOF incr file "
-_LOADED_TRUNCATED: Final = "loaded anyway because aof-load-truncated"
+_SHORT_READ: Final = re.compile(r"short read while loading the AOF file[^!]*")
+# Newer servers survive a failed DEBUG LOADAOF and propagate it, which the pause forbids.
+_PAUSE_ASSERTION: Final = "client_pause_in_transaction"
 # Hunts slow down loading with these settings, which costs CPU time and could exceed the timeout.
 _FAST_LOADING: Final = (
     ("CONFIG", "SET", "key-load-delay", 0),
@@ -65,17 +69,20 @@ class _Reload:
     async def await_file(self) -> FileReloaded | None:
         """Wait until the node has a complete file. Return the result if it gets none."""
         try:
-            for _ in range(round(FIRST_REWRITE_WAIT_S / POLL_S)):
+            for _ in range(round(FILE_WAIT_S / POLL_S)):
                 (reply,) = await self._require(("INFO", "persistence"))
                 info = parse_info_fields(reply)
                 if info.get("aof_enabled") != "1":
                     return FileReloaded(node=self._node, skipped="no-file")
-                if not await self._may_be_in_first_rewrite(info):
+                is_first = await self._may_be_in_first_rewrite(info)
+                if not is_first and info.get("aof_last_write_status") == "ok":
                     return None
                 await asyncio.sleep(POLL_S)
         except CannotCompare as e:
             return self._inconclusive(e)
-        return FileReloaded(node=self._node, skipped="first-rewrite")
+        if is_first:
+            return FileReloaded(node=self._node, skipped="first-rewrite")
+        return FileReloaded(node=self._node, problem=f"{self._node} still cannot write to its AOF")
 
     async def _may_be_in_first_rewrite(self, info: dict[str, str]) -> bool:
         """INFO reports all rewrites alike, but only the first one logs to a temporary file."""
@@ -117,19 +124,11 @@ class _Reload:
         except CannotCompare as e:
             await asyncio.sleep(EXIT_WAIT_S)
             log = await self._log_of_reload()
-            own = (each.code for each in self._env.exits[exits:] if each.process == self._node)
-            code = next(own, None)
-            if code is None and any(_LOADED_TRUNCATED in line for line in log):
-                return None  # DEBUG reports an error, but a restart would succeed
-            if code is None and " to load " not in str(e):
+            code = next((x.code for x in self._env.exits[exits:] if x.process == self._node), None)
+            is_reported = code is not None or " to load " in str(e)
+            if not (failure := is_reported and _failure_in(log, self._node, code or 1)):
                 raise
-            crashes = find_crashes(self._node, log, code=code or 1, exited=True, restarted=True)
-            if crashes:
-                cause, quote = crashes[-1].cause, crashes[-1].quote or crashes[-1].cause
-            elif reason := failed_start_reason(log, code or 1):
-                cause, quote = normalize_log_line(reason), reason
-            else:
-                raise  # the machine, such as its lack of memory, may explain the failure
+            cause, quote = failure
             return Mismatch(comparison="aof", failure=True, aspect=cause, actual=quote)
 
     def _differences(self, before: ServerState, after: ServerState) -> list[StateDifference]:
@@ -147,8 +146,6 @@ class _Reload:
 
     def _require_undisturbed(self, first: dict[str, str], last: dict[str, str]) -> None:
         """Raise `CannotCompare` if something other than the file may have changed the data."""
-        if last.get("aof_last_write_status") != "ok":
-            raise CannotCompare(f"{self._node} still cannot write to its AOF")
         fields = ("role", "master_replid", "aof_enabled")
         links = first.get("master_link_status"), last.get("master_link_status")
         if links == ("down", "up") or any(first.get(each) != last.get(each) for each in fields):
@@ -189,6 +186,20 @@ class _Reload:
             differences=len(mismatches),
             known_bugs=dict(known or {}),
         )
+
+
+def _failure_in(log: Sequence[str], node: str, code: int) -> tuple[str, str] | None:
+    """Return the cause and the quote of a failed load; None if the file may be intact."""
+    is_pause_assertion = any(_PAUSE_ASSERTION in line for line in log)
+    if is_pause_assertion:
+        log, code = list(takewhile(lambda line: "BUG REPORT START" not in line, log)), 1
+    if crashes := find_crashes(node, log, code=code, exited=True, restarted=True):
+        return crashes[-1].cause, crashes[-1].quote or crashes[-1].cause
+    # A restart would drop an incomplete last command, but the next write would corrupt the file.
+    reason = next((found[0] for found in map(_SHORT_READ.search, log) if found), None)
+    if reason is None and not is_pause_assertion:
+        reason = failed_start_reason(log, code)
+    return None if reason is None else (normalize_log_line(reason), reason)
 
 
 def _mismatch(difference: StateDifference, logged: str) -> Mismatch:

@@ -11,13 +11,13 @@ from harness import pipeline
 from harness.campaigns.outcome import outcome_of
 from harness.campaigns.replay import replay
 from harness.cli.commands import run_command
-from harness.history.record import Plan
 from harness.judging.failures import failures
 from harness.redis.client import RedisConnection
 from harness.results import Run
 from harness.running.execution.auditing import look_for_crashes, reload_files
 from harness.running.phases import PHASES, after
-from tests.simulation.real_servers.binaries import REDIS_7, binary_named
+from harness.simulation.sandbox import outside_sandbox
+from tests.simulation.real_servers.binaries import BINARIES, REDIS_7, binary_named
 from tests.simulation.real_servers.runs import failed_checks, fault, run_on, spec_for
 
 pytestmark = pytest.mark.simulated_servers
@@ -29,8 +29,8 @@ SWITCH_ON = ("CONFIG", "SET", "appendonly", "yes")
 UNLOGGED = "redis.set_repl(redis.REPL_NONE) return redis.call(unpack(ARGV))"
 
 
-def run_with(folder: Path, *commands, faults=(), **fields):
-    """Run with one node by default, and send the commands to n1 just before the reload."""
+def run_with(folder: Path, *commands, binary=REDIS_7, appended=b"", **fields):
+    """Run with one node by default, and change n1 and its file just before the reload."""
 
     async def send(run):
         connection = RedisConnection(run.env.control_address("n1"), run.credentials, 5)
@@ -38,10 +38,14 @@ def run_with(folder: Path, *commands, faults=(), **fields):
         replies = await connection.calls(*commands)
         await connection.close()
         assert not any(isinstance(each, Exception) for each in replies), replies
+        if appended:
+            with outside_sandbox():
+                (file,) = folder.rglob("*.incr.aof")
+                file.write_bytes(file.read_bytes() + appended)
 
-    spec = spec_for(binary_named(REDIS_7), **{"nodes": 1, "options": AOF, **fields})
-    run, plan = Run(folder / "run"), Plan(faults=faults)
-    pipeline.execute(spec, run, plan=plan, phases=after(look_for_crashes, send))
+    spec = spec_for(binary_named(binary), **{"nodes": 1, "options": AOF, **fields})
+    run = Run(folder / "run")
+    pipeline.execute(spec, run, phases=after(look_for_crashes, send))
     return pipeline.judge(run)
 
 
@@ -49,7 +53,7 @@ def unlogged(*command):
     return "EVAL", UNLOGGED, 0, *command
 
 
-def test_a_server_that_exits_on_its_file_fails_only_this_check(nothing_left: Path, capsys) -> None:
+def test_a_server_that_exits_on_its_file_fails_only_this_check(nothing_left: Path) -> None:
     """After a rewrite, a short write leaves a hole in the file."""
     faults = fault("rewrite", 0.2, 0.6, victim="n1", ms=50), fault("full-disk", 1, 1.4, victim="n1")
     options = {**AOF, "appendfsync": "everysec", "save": "", "auto-aof-rewrite-min-size": "64mb"}
@@ -65,6 +69,25 @@ def test_a_server_that_exits_on_its_file_fails_only_this_check(nothing_left: Pat
     assert (shrunk.record.spec.gate, shrunk.results.exit_code) == ((CHECK,), 1)
     assert failures(shrunk.results, shrunk.recorded)[0].id == "saved-data-unloadable"
     assert replay(shrunk.run).identical
+
+
+@pytest.mark.parametrize("binary", BINARIES)
+@pytest.mark.parametrize(
+    ("appended", "reason"),
+    [
+        (b"garbage\r\n", "Bad file format reading the append only file"),
+        (b"*1\r\n$2\r\nNO\r\n", "unknown command 'NO'"),
+        (b"*3\r\n$3\r\nSET\r\n", "short read while loading the AOF file"),
+    ],
+    ids=["garbage", "unknown command", "incomplete command"],
+)
+def test_each_server_reports_why_it_cannot_load_its_file(
+    nothing_left: Path, binary: str, appended: bytes, reason: str
+) -> None:
+    checked = run_with(nothing_left, ("PING",), binary=binary, appended=appended)
+    assert (checked.results.exit_code, failed_checks(checked)) == (0, {CHECK})
+    assert reason.lower() in checked.results.claims[CHECK].why.lower()
+    assert outcome_of(checked).signature.id == "saved-data-unloadable"
 
 
 @pytest.mark.parametrize(
