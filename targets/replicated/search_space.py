@@ -17,10 +17,10 @@ from harness.hunting import Hunting, HuntScenario, Variant
 from harness.redis.version import Version
 from targets.replicated import simulated_search
 from targets.replicated.expected_failures import DURABLE_OPTIONS, SAFETY_SETTINGS, WEAKNESSES
+from targets.replicated.simulated_search import EVERYSEC
 
 Options = Mapping[str, str]
 
-EVERYSEC: Final = {"appendonly": "yes", "appendfsync": "everysec"}
 NO_FSYNC: Final = {"appendonly": "yes", "appendfsync": "no"}
 RDB_ONLY: Final = {"appendonly": "no", "save": "1 1"}
 NO_FILES: Final = {"appendonly": "no", "save": "", "rdb-del-sync-files": "yes"}
@@ -249,7 +249,9 @@ def replication(version: str) -> Hunting:
         _scenario("resync,kill", "differential", RDB_ONLY, CHAINED, DISK_SYNC, WRITABLE_REPLICAS),
         _scenario("resync", "blocking", SWAPDB_LOAD, server.rdb_channel),
         _reconfigured("repl-backlog-size", NO_FSYNC, AUTO_REWRITE, then="cut-replication"),
-        _scenario("rewrite,full-disk", "set", EVERYSEC),
+        # Smaller values might all fit into the file's last block.
+        _scenario("rewrite,full-disk", "set", EVERYSEC, value_size=2000),
+        _scenario("full-disk:lacks=resources,resync", "set", AUTO_REWRITE),
         _exclusive("partition,failover", "set", {"chained": "no"}, write_concern="wait=2"),
         _scenario("none", "dialogues", server.io_threads, time_limit_s=4.0),
         _eviction("volatile-lfu", RDB_ONLY),

@@ -132,6 +132,17 @@ RESTARTS: Final = (
     _cycles("throttle,shutdown", "ttl", INTERRUPTING, {"appendonly": "no", "save": "1 1"}),
     _storm("full-disk,rewrite,kill", "queue"),
 )
+# A disk or another resource runs out while a server opens, replaces or sends its files.
+EVERYSEC: Final = {"appendonly": "yes", "appendfsync": "everysec"}
+CONSTANT_REWRITES: Final = {"auto-aof-rewrite-min-size": "1kb", "auto-aof-rewrite-percentage": "1"}
+SHORTAGES: Final = (
+    _cycles("rewrite,full-disk", "set", INTERRUPTING, EVERYSEC, value_size=2000),
+    _storm("full-disk:lacks=forks:victim=primary,resync", "set"),
+    _storm("full-disk,config-set:setting=appendonly", "set", EVERYSEC, value_size=2000),
+    _cycles("full-disk:lacks=directory-syncs,kill", "set", OUTLASTING, CONSTANT_REWRITES),
+    _cycles("resync,full-disk", "list-append", INTERRUPTING, EVERYSEC, value_size=2000),
+    _storm("full-disk:lacks=resources,rewrite,resync,restart", "set", CONSTANT_REWRITES),
+)
 # Full and partial resynchronizations that meet a change of roles, a restart or a limit.
 SYNCHRONIZATIONS: Final = (
     _storm("failover,cut-replication,restart", "commands"),
@@ -216,7 +227,7 @@ def _adapted(
 
 def replication(real: Hunting, *, has_io_threads: bool) -> Hunting:
     """Return the search space for a primary with replicas."""
-    scenarios = interleaved(PLANNED_FAILOVERS, RESTARTS, SYNCHRONIZATIONS)
+    scenarios = interleaved(PLANNED_FAILOVERS, RESTARTS, SYNCHRONIZATIONS, SHORTAGES)
     return _adapted(real, scenarios, (), has_io_threads=has_io_threads)
 
 
@@ -228,7 +239,7 @@ def sentinel(real: Hunting, *, has_io_threads: bool, has_coordinated_failover: b
         _one_of("down-after-milliseconds", 1100, 1300),
         _one_of("failover-timeout", 2000, 3000, 6000),
     )
-    scenarios = interleaved(ELECTIONS, PLANNED_FAILOVERS, RESTARTS, SYNCHRONIZATIONS)
+    scenarios = interleaved(ELECTIONS, PLANNED_FAILOVERS, RESTARTS, SYNCHRONIZATIONS, SHORTAGES)
     found = _adapted(real, scenarios, timeouts, has_io_threads=has_io_threads)
     if not has_coordinated_failover:
         return found
@@ -255,7 +266,9 @@ def cluster(real: Hunting, *, has_io_threads: bool) -> Hunting:
     # With nine nodes, two replicas compete in an election, and the loser has to follow the winner.
     sizes = cycle((THREE_SHARDS, 9))
     elections = [replace(each, nodes=next(sizes)) for each in ELECTIONS]
-    scenarios = interleaved(PLANNED_FAILOVERS, elections, RESHARDINGS, RESTARTS, SYNCHRONIZATIONS)
+    scenarios = interleaved(
+        PLANNED_FAILOVERS, elections, RESHARDINGS, RESTARTS, SYNCHRONIZATIONS, SHORTAGES
+    )
     timeouts = (_one_of("cluster-node-timeout", 500, 700, 1500),)
     found = _adapted(real, scenarios, timeouts, has_io_threads=has_io_threads)
     topologies = (
