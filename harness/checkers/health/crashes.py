@@ -494,9 +494,9 @@ class UnexplainedDamage:
 
 def _may_corrupt(fault: FaultSpan, recorded: Recorded) -> bool:
     """Return whether a disk fault may leave data that a correct server reports as corrupt."""
-    if fault.fault != "full-disk":
+    if fault.details.get("fails") in (None, "sync", "read"):
         return not fault.facts.has("delays-disk")
-    # A short write alters no data. A target with a guarantee must handle the partial record.
+    # A refused call alters no data. A target with a guarantee must handle a partial record.
     asked = None if recorded.record is None else recorded.record.asked
     promise = None if asked is None else asked.under.get(fault.fault)
     return promise is None or not promise.binds
