@@ -80,6 +80,8 @@ class CandidateRunner:
 
     Attributes:
         latest_failing: The most recent candidate that failed, which is the smallest so far.
+        error: Why the latest trial could not run, if it could not.
+        has_run: Whether any trial ran to its end.
     """
 
     def __init__(
@@ -94,6 +96,8 @@ class CandidateRunner:
         self.count = 0
         self._designs = {Design.BUG, Design.UNDECIDED} if undecided else {Design.BUG}
         self.latest_failing: Candidate | None = None
+        self.error: HarnessError | None = None
+        self.has_run = False
         self.wanted, self.by_design = Signature.of(wanted), by_design
         self._notify, self._password = say, password
         self._folder = temporary_folder()
@@ -136,7 +140,9 @@ class CandidateRunner:
             checked = pipeline.judge(folder)
         except HarnessError as e:  # for example, a fault needs a node that was removed
             _raise_if_machine_failed(e, self._folder)
+            self.error = e
             return None
+        self.error, self.has_run = None, True
         if (violation := self.violation_in(checked)) is None:
             return None
         self.latest_failing = candidate

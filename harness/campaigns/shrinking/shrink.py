@@ -169,6 +169,8 @@ def shrink(
             if isinstance(trials, RealTrials):
                 with contextlib.suppress(SearchTimeout):
                     minimize_real(trials, original, ranking)
+                if trials.error is not None and not trials.has_run:
+                    raise trials.error
             else:
                 candidate = _search_simulated(trials, checked, original, ranking)
         except KeyboardInterrupt:
@@ -236,6 +238,8 @@ def _search_simulated(
     # in the original.
     candidate = initial_operations(trials, original, ranking)
     if candidate is None and not trials.fails(original):
+        if trials.error is not None:  # such as a binary that is no server
+            raise trials.error
         raise UsageError(
             f"cannot minimize {checked.run.path}: the failure does not reproduce, so the server, "
             "the code or the machine has changed since that run"

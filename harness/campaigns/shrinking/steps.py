@@ -68,6 +68,8 @@ OPTIONAL_FIELDS = (
     "storm",
 )
 PROMISE_FIELDS = ("write_concern", "max_loss_s")  # these decide which writes must survive
+# With fewer nodes or other timeouts, these checks fail merely because no failover is possible.
+OUTAGE_CHECKS = ("availability", "fails-over", "recovers")
 
 
 def minimize(trials: CandidateRunner, candidate: Candidate, shards: Sequence[Shard]) -> Candidate:
@@ -81,8 +83,9 @@ def minimize(trials: CandidateRunner, candidate: Candidate, shards: Sequence[Sha
     # Coarse reductions, which make all later attempts cheaper to run.
     candidate = _merge_clients(trials, candidate)
     candidate = _with_needed_faults(trials, candidate)
-    candidate = _with_one_shard(trials, candidate, shards)
-    candidate = _with_fewer_nodes(trials, candidate)
+    if trials.wanted.claim not in OUTAGE_CHECKS:
+        candidate = _with_one_shard(trials, candidate, shards)
+        candidate = _with_fewer_nodes(trials, candidate)
     candidate = _with_fewer_operations(trials, candidate)
     candidate = _renumber_clients(trials, candidate)
     candidate = _shorten_idle_gaps(trials, candidate)
@@ -549,8 +552,8 @@ def _is_promise(setting: str, trials: CandidateRunner) -> bool:
         return False
     check = CHECKS.get(trials.wanted.claim)
     is_own_limit = check is not None and check.limit == setting
-    is_option = setting.startswith("--")
-    return setting in PROMISE_FIELDS or is_own_limit or (is_option and trials.by_design)
+    keeps_options = trials.by_design or trials.wanted.claim in OUTAGE_CHECKS
+    return setting in PROMISE_FIELDS or is_own_limit or (setting.startswith("--") and keeps_options)
 
 
 def _non_default_settings(spec: Spec) -> Iterator[str]:
