@@ -18,7 +18,9 @@ from harness.history.results import Design
 from harness.history.sentences import format_count
 from harness.printing import display_path, echo
 from harness.results import Run, find_run, plan_run
+from harness.spec import FLAGS, Spec
 from harness.violations import type_of
+from harness.violations.checks import CHECKS
 
 DESIGN_SENTENCES: Final = {
     Design.ALLOWED: "The target's design allows this failure: it is expected, and no bug.",
@@ -104,13 +106,22 @@ def _print_result(done: ShrinkResult, folder: Run) -> None:
         else:
             echo(f"  {label:8}{size}")
     record = folder.read_record()
-    design = DESIGN_SENTENCES[done.design] if done.is_reproduced else ""
+    design = design_sentence(done.design, done.claim, record.spec) if done.is_reproduced else ""
     if screen.is_verbose() or not done.is_reproduced:
         print_verdict(done.results, folder, record, design=design)
     else:
         print_story(
             done.results, folder, record, check=done.claim, headline=done.headline, design=design
         )
+
+
+def design_sentence(design: Design, check: str, spec: Spec) -> str:
+    """Say whether the design allows a failure. A limit is the user's, and not the target's."""
+    limit = CHECKS[check].limit if check in CHECKS else ""
+    if design is not Design.BUG or getattr(spec, limit, None) is None:
+        return DESIGN_SENTENCES[design]
+    flag = FLAGS.get(limit, limit).replace("_", "-")
+    return f"The run exceeded the limit of --{flag}, which alone shows no bug in the target."
 
 
 def _describe_run_size(size: RunSize) -> str:

@@ -20,10 +20,16 @@ if TYPE_CHECKING:
 
 
 class FaultCommands(NamedTuple):
-    """The lines of Bash that inject a fault, and those that heal it."""
+    """The lines of Bash that inject a fault, and those that heal it.
+
+    Attributes:
+        prepare, resume: The steps of a compound fault before and after its kill.
+    """
 
     inject: Sequence[str]
     heal: Sequence[str] = ()
+    prepare: Sequence[str] = ()
+    resume: Sequence[str] = ()
 
 
 class PlainServers(Protocol):
@@ -55,6 +61,9 @@ class PlainServers(Protocol):
         self, node: str, labels: Sequence[str], how: str | None, *, to_replica: bool
     ) -> str | None:
         """Send an operation's commands over one connection; None if a label is an abbreviation."""
+
+    def probe_writes(self) -> FaultCommands:
+        """Start and stop a writer for each shard, which prints each outage."""
 
     def prefer(self, node: str) -> list[str]:
         """Make the next failover of a node's shard choose that node, if chance could decide."""

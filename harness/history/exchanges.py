@@ -16,12 +16,14 @@ class Exchange(NamedTuple):
         reply: A recorded value, or a string that is shown verbatim.
         certain: Whether the client received the reply even if the operation did not succeed.
         key: For a transaction, the key of the step that the command belongs to, such as `2/1`.
+        literal: The complete commands, if `command` abbreviates them.
     """
 
     command: str
     reply: Any = UNRECORDED
     certain: bool = False
     key: str | None = None
+    literal: tuple[str, ...] = ()
 
 
 def argument_and_result(pair: Pair) -> tuple[Any, Any]:

@@ -32,6 +32,7 @@ class FaultSpan(msgspec.Struct, frozen=True, kw_only=True):
         began, injected: The interval of the injection, in which the fault took effect.
         healing, healed: The interval in which the fault was healed; None if it never was.
         number: The fault's number in a run; None in an imported history.
+        arguments: The fault's parameters in a run.
         details: What the injection did, such as the nodes that it affected.
         effective: False if the fault is known to have had no effect, or was interrupted.
         confirmed: Whether an effect was measured when the fault was healed.
@@ -52,6 +53,7 @@ class FaultSpan(msgspec.Struct, frozen=True, kw_only=True):
     healing: int | None = None
     healed: int | None = None
     number: int | None = None
+    arguments: Mapping[str, Any] = {}
     details: Mapping[str, Any] = {}
     effective: bool = True
     confirmed: bool = False
@@ -226,6 +228,7 @@ def _joined(events: Events, facts_of: FactsOf) -> Iterator[FaultSpan]:
             healing=None if stop is None else stop.time,
             healed=None if stop is None else stop.ended or stop.time,
             number=start.what.number,
+            arguments=start.what.arguments,
             details=details,
             effective=start.happened and fired and (stop is None or stop.what.effective),
             confirmed=stop is not None and stop.what.effective,

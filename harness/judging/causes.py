@@ -65,6 +65,18 @@ def notable_fault(
     return None
 
 
+def stop_of_unreplaced_primary(recorded: Recorded, time: int) -> FaultSpan | None:
+    """Return the fault that kept a primary dead or paused at a time, if it had no successor yet."""
+    changes = PrimaryChanges.of(recorded).changes
+    stops = (
+        each
+        for each in Faults.of(recorded).effective().tagged("down", "paused")
+        if each.details.get("was_primary") and each.overlaps(time, time)
+        if not any(c.old in each.victims and each.began <= c.latest <= time for c in changes)
+    )
+    return next(stops, None)
+
+
 def is_within(change: Change, span: tuple[int, int], exposed_by: str | None) -> bool:
     """Return whether a promotion, or its request, falls within a counterexample.
 

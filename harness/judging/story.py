@@ -20,6 +20,7 @@ from harness.account.loss_causes import Cause, Event
 from harness.account.primaries import Primaries
 from harness.account.primary_changes import Change, PrimaryChanges
 from harness.history.fault_timeline import FaultSpan
+from harness.history.keyed_values import key_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.judging import causes
@@ -33,13 +34,17 @@ OUTAGE_CAUSE_WINDOW_NS: Final = 250_000_000  # a fault this close to an outage's
 MAX_OTHER_FAULTS: Final = 2  # besides those that led to a promotion or a restart
 MAX_OPERATIONS: Final = 40  # of a larger minimized run, only the counterexample is told
 MAX_FINAL_READS: Final = 3
+INSTANT_NS: Final = 20_000_000  # a promotion this soon after its request shares the request's step
 
 
 class Kind(StrEnum):
     """What happened. Of two events at one time, the kind that is listed first comes first."""
 
     HEALING = "healing"
+    PREPARATION = "preparation"  # what a compound fault does before its kill
     FAULT = "fault"
+    RESUMPTION = "resumption"  # of the nodes that a compound fault paused
+    REQUEST = "request"  # of a planned failover
     PROMOTION = "promotion"
     DEMOTION = "demotion"
     OPERATION = "operation"
@@ -58,7 +63,8 @@ class StoryEvent(Struct, frozen=True, kw_only=True):
     """An event of a story.
 
     Attributes:
-        time: When it took effect. For an operation, that is when it was sent.
+        time: When it took effect. For an operation, that is when it was sent. A change of role is
+            only observed afterwards, so it has the time by which it had happened.
         node: The node that served an operation, or that was promoted or demoted.
         role: The role of an operation's node at that time; empty if it is not known.
         fault: The fault that began or was healed, or that requested the promotion.
@@ -78,6 +84,14 @@ class StoryEvent(Struct, frozen=True, kw_only=True):
         """The start of a fault's injection, which may precede its effect; otherwise `time`."""
         return self.fault.began if self.kind is Kind.FAULT and self.fault else self.time
 
+    @property
+    def is_kill(self) -> bool:
+        """Whether the event ended a process. Some faults do so only when they are healed."""
+        if self.fault is None or not self.fault.facts.has("kills"):
+            return False
+        is_late = self.fault.facts.has("kills-when-healed")
+        return self.kind is (Kind.HEALING if is_late else Kind.FAULT)
+
 
 class Story(Struct, frozen=True, kw_only=True):
     """The events that explain a violation.
@@ -92,6 +106,15 @@ class Story(Struct, frozen=True, kw_only=True):
 
     def of_kind(self, *kinds: Kind) -> list[StoryEvent]:
         return [each for each in self.events if each.kind in kinds]
+
+    def unordered_with(self, promotion: StoryEvent) -> list[StoryEvent]:
+        """Return the operations that are listed before a promotion, but may have followed it."""
+        since = promotion.change.earliest if promotion.change else promotion.time
+        return [
+            each
+            for each in self.events
+            if each.operation and each.time < promotion.time and since < each.operation.outcome.time
+        ]
 
     def notable(self, span: tuple[int, int]) -> list[StoryEvent]:
         """Return the events for a headline. A mere candidate must lie within `span`."""
@@ -114,6 +137,8 @@ def story_of(violation: Violation, recorded: Recorded) -> Story:
             teller.add(event, part, since=found.write.written.sent)
         teller.add_faults(found.cause.migrations, Part.CANDIDATE)
         teller.add_faults(causes.faults_that_isolated(found.write.written, recorded))
+    elif found.write is not None and violation.rank != "time":
+        teller.add_unrecorded_promotions_after(found.write.written.sent)
     span = violation.start_ns or 0, violation.end_ns or 0
     if window is not None and not Story(events=teller.events(None)).notable(span):
         _add_coincident(teller, violation, found, window, recorded)
@@ -161,7 +186,23 @@ def _operations_of(violation: Violation, recorded: Recorded) -> list[Pair]:
         if violation.claim == "loss" and final is not None:  # only the final reads show this loss
             reads = [p.invoke.index for p in recorded.primary_pairs if p.invoke.index >= final]
             indices.update(reads[:MAX_FINAL_READS])
+        if final is not None:
+            indices.update(_preparing_writes(indices, final, recorded))
     return [recorded.by_index[index] for index in sorted(indices)]
+
+
+def _preparing_writes(told: set[int], final: int, recorded: Recorded) -> list[int]:
+    """Return the writes that a workload sent in its final phase, before the reads of a story."""
+    keyed = [
+        p for p in recorded.pairs if p.invoke.index >= final and isinstance(p.invoke.value, list)
+    ]
+    reads = [p for p in keyed if p.invoke.index in told]
+    return [
+        each.invoke.index
+        for each in keyed
+        if each.invoke.value[1:] != [None] and each.type != "fail"
+        if any(each.invoke.index < r.invoke.index and key_of(each) == key_of(r) for r in reads)
+    ][:MAX_OPERATIONS]
 
 
 def _window_of(violation: Violation, recorded: Recorded) -> tuple[int, int] | None:
@@ -202,9 +243,17 @@ def _add_coincident(
     fault = causes.notable_fault(
         recorded, *window, node, timed=is_timed and not is_outage, nodes=nodes
     )
+    if fault is None and is_outage:  # idle clients notice an outage late
+        fault = causes.stop_of_unreplaced_primary(recorded, window[0])
     teller.add_faults([fault] if fault else [], Part.COINCIDENT)
     if exposing is not None:
         teller.add_faults_during(*window, nodes=nodes)
+
+
+def _before_end_of_injection(fault: FaultSpan, rest_ms: object) -> int:
+    """Return by when a process was dead, if `rest_ms` of the injection followed. It is rounded."""
+    rest_ns = max(0, round((rest_ms - 0.5) * 1e6)) if isinstance(rest_ms, int | float) else 0
+    return max(fault.began, fault.injected - rest_ns)
 
 
 class _Teller:
@@ -255,6 +304,16 @@ class _Teller:
 
     def add_changes_of_serving_node(self) -> None:
         """Add the promotion by which two successive operations found different primaries."""
+        for change in self._changes_of_serving_node():
+            self.add(change, Part.CONTEXT, since=change.latest)
+
+    def add_unrecorded_promotions_after(self, write_sent: int) -> None:
+        """Add the promotions that only replies show. The search for a cause does not know them."""
+        for change in self._changes_of_serving_node():
+            if change not in self._all_changes.changes and write_sent <= change.earliest:
+                self.add(change, Part.CANDIDATE, since=change.latest)
+
+    def _changes_of_serving_node(self) -> Iterator[Change]:
         served = [p for p in self._pairs if self._recorded.on_primary(p) and node_of(p)]
         for before, after in pairwise(served):
             nodes, end = (node_of(before), node_of(after)), after.outcome.time
@@ -262,10 +321,9 @@ class _Teller:
                 continue
             own = [c for c in self._all_changes.changes if c.new in nodes and c.earliest <= end]
             if own:
-                self.add(own[-1], Part.CONTEXT, since=own[-1].latest)
+                yield own[-1]
             elif self._shows_unrecorded_promotion(before, after):
-                change = Change(nodes[0], nodes[1], before.invoke.time, after.invoke.time)
-                self.add(change, Part.CONTEXT, since=change.latest)
+                yield Change(nodes[0], nodes[1], before.invoke.time, after.invoke.time)
 
     def _shows_unrecorded_promotion(self, before: Pair, after: Pair) -> bool:
         """Routes are not recorded during the final reads, whose replies may name a new primary."""
@@ -287,8 +345,10 @@ class _Teller:
             *(self._promotion(*each) for each in self._changes),
             *(self._injection(*each) for each in self._faults),
         ]
+        events += [*self._requests(Story(events=events)), *self._preparations()]
         last = max([*(e.time for e in events), *(p.outcome.time for p in self._pairs), end or 0])
-        later = [*self._healings(), *(self._demotions() if self._is_whole else ())]
+        later = [*self._healings(), *self._resumptions()]
+        later += self._demotions() if self._is_whole else ()
         events += [each for each in later if each.time < last or each.part is not Part.CONTEXT]
         order = list(Kind)
         return sorted(events, key=lambda each: (each.time, order.index(each.kind)))
@@ -320,19 +380,39 @@ class _Teller:
             change=change,
         )
 
+    def _requests(self, story: Story) -> Iterator[StoryEvent]:
+        for each in story.of_kind(Kind.PROMOTION):
+            if each.fault is None or not each.fault.promoted:
+                continue  # without a known new primary, the event is itself the request
+            if each.time - each.fault.began > INSTANT_NS or story.unordered_with(each):
+                yield StoryEvent(
+                    kind=Kind.REQUEST, time=each.fault.began, fault=each.fault, change=each.change
+                )
+
     def _injection(self, fault: FaultSpan, part: Part) -> StoryEvent:
         """A process runs until its kill or pause is complete, whereas a link may fail at once."""
         time = fault.began
         if fault.facts.has("kills-when-healed") and fault.healing is not None:
             part = Part.CONTEXT  # see `_healings`
-        elif fault.facts.has("down", "paused", "kills-when-injected"):
+        elif fault.facts.has("kills-when-injected"):
+            time = _before_end_of_injection(fault, fault.arguments.get("silent_ms"))
+        elif fault.facts.has("down", "paused", "alters-files"):
             time = fault.injected
         elif fault.facts.has("restarts"):
             # The injection includes the restart, so the last operation may have followed it.
-            time = max(
-                fault.began, min([fault.injected, *(p.invoke.time for p in self._pairs[-1:])])
-            )
+            killed = _before_end_of_injection(fault, fault.effect.get("away_ms"))
+            time = max(fault.began, min([killed, *(p.invoke.time for p in self._pairs[-1:])]))
         return StoryEvent(kind=Kind.FAULT, time=time, part=part, fault=fault)
+
+    def _preparations(self) -> Iterator[StoryEvent]:
+        for fault, _ in self._faults:
+            if fault.facts.has("kills-when-injected") and fault.sentence.detail:
+                yield StoryEvent(kind=Kind.PREPARATION, time=fault.began, fault=fault)
+
+    def _resumptions(self) -> Iterator[StoryEvent]:
+        for fault, _ in self._faults:
+            if fault.facts.has("kills-when-injected") and "paused" in fault.details:
+                yield StoryEvent(kind=Kind.RESUMPTION, time=fault.injected, fault=fault)
 
     def _healings(self) -> Iterator[StoryEvent]:
         for fault, part in self._faults:

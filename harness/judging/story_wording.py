@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Final
 
 from harness.account.primary_changes import Change
 from harness.history.fault_timeline import FaultSpan
 from harness.history.sentences import join_with_and
 from harness.judging.causes import hits
-from harness.judging.story import Kind, Part, Story, StoryEvent
+from harness.judging.story import INSTANT_NS, Kind, Part, Story, StoryEvent
 
 MAX_LABEL_CHARS: Final = 50  # in a headline, a longer partition is only called a partition
 
@@ -20,33 +21,52 @@ def label_of(event: StoryEvent) -> str:
         return f"{event.node} became a replica"
     if fault is None:
         return f"{event.node} became the primary"
+    if event.kind is Kind.REQUEST:
+        command = event.change.command if event.change else ""
+        return f"a failover was requested{f' with {command}' if command else ''}"
+    if event.kind is Kind.RESUMPTION:
+        return f"{_subject(fault.details['paused'])} resumed"
     if event.kind is Kind.HEALING:
         return _describe_healing(fault)
-    return f"{fault.promoted} was promoted" if fault.promoted else fault.label
+    if event.kind is Kind.PREPARATION:
+        return fault.label if fault.blocked_links else fault.sentence.detail.removeprefix("while ")
+    return f"{fault.promoted} was promoted" if fault.promoted else _describe_injection(fault)
+
+
+def _subject(names: Collection[str]) -> str:
+    return f"{join_with_and(sorted(names))} {'were' if len(names) > 1 else 'was'}"
+
+
+def _describe_injection(fault: FaultSpan) -> str:
+    """Also name the return of a process, unless the fault's healing brings it back."""
+    if fault.facts.has("kills-when-injected") and fault.blocked_links and fault.victims:
+        return f"{_subject(fault.victims)} killed"
+    if fault.facts.has("restarts") and fault.facts.has("momentary"):
+        return f"{fault.label} and restarted" if fault.label.endswith(" killed") else fault.label
+    return f"{fault.label} and replaced" if fault.facts.has("replaced") else fault.label
 
 
 def _describe_healing(fault: FaultSpan) -> str:
-    victims = sorted(fault.victims)
-    subject = f"{join_with_and(victims)} {'were' if victims[1:] else 'was'}"
-    if victims and fault.facts.has("down"):
-        return f"{subject} restarted"
+    victims = fault.victims or {*filter(None, [fault.details.get("process")])}
     if victims and fault.facts.has("kills-when-healed"):
-        return f"{subject} killed and restarted"
+        return f"{_subject(victims)} killed and restarted"
+    is_damaged = fault.facts.has("alters-files") and fault.facts.has("restarts")
+    if victims and (is_damaged or fault.facts.has("down", "kills-when-injected")):
+        return f"{_subject(victims)} restarted"
     if victims and fault.facts.has("paused"):
-        return f"{subject} resumed"
+        return f"{_subject(victims)} resumed"
     if fault.facts.has("network-partition"):
-        return f"the partition of {fault.began / 1e9:.3f} s was healed"
+        return _describe_end_of_partition(fault)
     return f"the fault {fault.fault} of {fault.began / 1e9:.3f} s ended"
+
+
+def _describe_end_of_partition(fault: FaultSpan) -> str:
+    return f"the partition of {fault.began / 1e9:.3f} s was healed"
 
 
 def describe_event(event: StoryEvent, story: Story) -> str:
     """Return the label of an event with its details, and with its part in the violation."""
-    text, fault, change = label_of(event), event.fault, event.change
-    if change is not None and change.new:
-        text += f" with {change.command}" if change.command and fault and fault.promoted else ""
-        text += f", in place of {change.old}" if change.old not in (None, change.new) else ""
-    elif fault is not None and _overlaps_an_operation(event, fault.injected, story):
-        text += f" (fully in effect at {fault.injected / 1e9:.3f} s)"
+    text = label_of(event) + _details(event, story)
     if event.part is Part.CANDIDATE:
         return f"{text}  (a candidate for the cause)"
     return (
@@ -54,9 +74,43 @@ def describe_event(event: StoryEvent, story: Story) -> str:
     )
 
 
+def _details(event: StoryEvent, story: Story) -> str:
+    fault, change = event.fault, event.change
+    if event.kind is Kind.DEMOTION:
+        return " (by this time)"
+    if event.kind is Kind.PROMOTION and change is not None and change.new:
+        has_request = any(each.change == change for each in story.of_kind(Kind.REQUEST))
+        names_command = change.command and fault and fault.promoted and not has_request
+        text = f" with {change.command}" if names_command else ""
+        text += f", in place of {change.old}" if change.old not in (None, change.new) else ""
+        return text + ("" if fault and not fault.promoted else _uncertain_time(event, story))
+    if fault is None:
+        return ""
+    if event.kind is Kind.HEALING and fault.blocked_links and fault.facts.has("kills"):
+        return f", and {_describe_end_of_partition(fault)}"
+    if event.kind is not Kind.FAULT or fault.facts.has("kills-when-injected"):
+        return ""
+    # Only the detail of the fault's sentence has these other steps of a fault.
+    detail = fault.sentence.detail if fault.wording is None and fault.happened else ""
+    has_steps = fault.facts.has("alters-files") or detail.startswith(("while ", "after "))
+    text = f", {detail}" if detail and has_steps else ""
+    if _overlaps_an_operation(event, fault.injected, story):
+        state = "back by" if fault.facts.has("restarts") else "fully in effect at"
+        text += f" ({state} {fault.injected / 1e9:.3f} s)"
+    return text
+
+
+def _uncertain_time(promotion: StoryEvent, story: Story) -> str:
+    """The harness polls the roles, so a promotion's time is only an upper bound."""
+    if unordered := story.unordered_with(promotion):
+        return f" (by this time, possibly before the operation of {unordered[0].time / 1e9:.3f} s)"
+    is_exact = promotion.fault and promotion.time - promotion.fault.began <= INSTANT_NS
+    return "" if is_exact else " (by this time)"
+
+
 def _overlaps_an_operation(event: StoryEvent, injected: int, story: Story) -> bool:
     """Return whether an operation may have escaped a fault that was still being injected."""
-    is_slow = event.kind is Kind.FAULT and injected - event.time > 10**6
+    is_slow = injected - event.time > 10**6
     pairs = (each.operation for each in story.events if each.operation)
     return is_slow and any(p.invoke.time < injected and event.time < p.outcome.time for p in pairs)
 
@@ -75,18 +129,21 @@ def _how_it_lost(event: StoryEvent, story: Story) -> str:
         return f"{change.old or 'the old primary'} kept serving reads"
     if change.latest < write.written.sent:
         return f"{writer} kept accepting writes"
+    if writer == change.old and change.earliest < write.written.answered:
+        return f"{writer} accepted the write around this failover, and {change.new} lacked it"
     return f"{change.new} lacked the write"
 
 
 def stale_primary_clause(story: Story, replaced: Change) -> str:
     """Name a replaced primary, its successor, and the fault that led to the failover."""
     clause = f" at the stale primary {replaced.old}, which {replaced.new} had replaced"
-    faults = (e.fault for e in story.of_kind(Kind.FAULT) if e.fault and e.time <= replaced.latest)
-    fault = next((each for each in faults if hits(each, replaced.old)), None)
-    if fault is None:
+    earlier = (each for each in story.of_kind(Kind.FAULT) if each.time <= replaced.latest)
+    event = next((each for each in earlier if each.fault and hits(each.fault, replaced.old)), None)
+    if event is None or event.fault is None:
         return clause
-    is_long = fault.facts.has("network-partition") and len(fault.label) > MAX_LABEL_CHARS
-    return f"{clause} after {'a partition' if is_long else fault.label}"
+    label = label_of(event)
+    is_long = event.fault.facts.has("network-partition") and len(label) > MAX_LABEL_CHARS
+    return f"{clause} after {'a partition' if is_long else label}"
 
 
 def circumstance_clause(story: Story, span: tuple[int, int]) -> str:
@@ -104,14 +161,16 @@ def circumstance_clause(story: Story, span: tuple[int, int]) -> str:
     assert event.fault is not None
     if event.part is Part.CAUSE and story.found.cause.has_second_primary and event.fault.victims:
         return f" after {join_with_and(sorted(event.fault.victims))} returned as a second primary"
+    if event.is_kill and not event.fault.facts.has("lasting"):
+        return f" after {label_of(event)}"
     return f" {fault_clause(event.fault, *story.window)}"
 
 
 def _promotion_clause(change: Change, time: int, story: Story, since: int) -> str:
     faults = [each.fault for each in story.of_kind(Kind.FAULT) if each.fault and each.time <= time]
-    for fault in faults:
-        if fault.facts.has("kills") and change.new in fault.victims and since <= fault.began:
-            return f" after {fault.label} and {change.new} was promoted"
+    for kill in (each for each in story.events if each.is_kill and each.time <= time):
+        if kill.fault and change.new in kill.fault.victims and since <= kill.began:
+            return f" after {label_of(kill)} and {change.new} was promoted"
     is_blocked = any(
         (change.old, change.new) in each.blocked_links and each.certain and time <= each.certain[1]
         for each in faults

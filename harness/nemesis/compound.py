@@ -15,6 +15,8 @@ from typing import Any, ClassVar, Literal
 from harness.db import Database
 from harness.environments.protocol import Grudge
 from harness.errors import EnvironmentFailed
+from harness.history.by_hand import FaultCommands
+from harness.history.fault_timeline import FaultSpan
 from harness.history.sentences import FaultSentence
 from harness.nemesis import grudges, victims
 from harness.nemesis.availability import KILLS, LOG, NODE_LINKS, PAUSES, min_nodes
@@ -408,6 +410,12 @@ class CutAndKill(Compound):
         "Drop the packets on the named links with a firewall, and then send SIGKILL to the node."
     )
 
+    @classmethod
+    def commands_by_hand(cls, fault: FaultSpan) -> FaultCommands:
+        partition, node = Partition.commands_by_hand(fault), fault.details["node"]
+        heal = [f"stop KILL {node}", *partition.heal, f"start {node}"]
+        return FaultCommands(partition.inject, heal)
+
 
 class SplitAndKill(Compound):
     """Partition one transaction log replica from the other log replicas, then kill the primary.
@@ -489,6 +497,20 @@ class PauseAndKill(Compound):
     measures = (*Kill.measures, "replied")
     effective_if = "the primary was confirmed dead, and no paused replica replied"
     sentence, detail = "{victim} was killed", "while {paused:were} paused"
+    by_hand = (
+        "Send SIGSTOP to the replicas, SIGKILL to the primary, and SIGCONT to the replicas. Later "
+        "start the primary again with its files."
+    )
+
+    @classmethod
+    def commands_by_hand(cls, fault: FaultSpan) -> FaultCommands:
+        node, paused = fault.details["node"], fault.details["paused"]
+        return FaultCommands(
+            prepare=[f"signal STOP {each}" for each in paused],
+            inject=[f"stop KILL {node}"],
+            resume=[f"signal CONT {each}" for each in paused],
+            heal=[f"start {node}"],
+        )
 
 
 class MoveAndKill(Compound):

@@ -225,8 +225,7 @@ class Definition:
         if cls.shell is None:
             return None
         names = sorted(fault.victims)
-        inject, heal = ([line.format(n) for line in lines for n in names] for lines in cls.shell)
-        return FaultCommands(inject, heal)
+        return FaultCommands(*([e.format(n) for e in lines for n in names] for lines in cls.shell))
 
 
 def variant_of(fault: Fault, target: Database) -> Fault:

@@ -13,8 +13,9 @@ from typing import Final
 from harness.history.by_hand import PlainServers
 from harness.history.names import use_naming
 from harness.history.record import RunRecord
+from harness.history.recorded import Recorded
 from harness.history.results import Design
-from harness.history.sentences import join_with_and
+from harness.history.sentences import format_count, join_with_and
 from harness.judging.attribution import Attribution, attribute
 from harness.judging.checked_run import CheckedRun
 from harness.judging.headline import violation_headline
@@ -22,6 +23,7 @@ from harness.judging.story import Kind, Story, story_of
 from harness.judging.violations import Violation
 from harness.printing import escape_unprintable
 from harness.report import transcript
+from harness.report.drawings.commands import CommandLabels
 from harness.report.logs import process_logs
 from harness.report.script import (
     MISSING,
@@ -58,7 +60,10 @@ def reproduction_page(checked: CheckedRun, violation: Violation) -> str:
         steps = transcript.story_lines(violation, story, recorded, literal=True)
         headline = violation_headline(violation, recorded)
         servers = plain_servers_of(record)
-        instructions = [] if servers is None else [*_instructions(checked, story, servers)]
+        instructions = (
+            [] if servers is None else [*_instructions(checked, violation, story, servers)]
+        )
+        abbreviations = [*_abbreviations(story, record)]
     attribution = attribute(violation, checked.results, recorded, checked.workload)
     blocks = [
         f"# {escape_markdown(headline)}",
@@ -66,9 +71,8 @@ def reproduction_page(checked: CheckedRun, violation: Violation) -> str:
         "## Setup",
         *_setup(record, servers),
         "## Steps",
-        "Each line begins with the time since the servers were ready. A client's line has the node "
-        "that received the commands over one connection, and a reply follows each arrow.",
-        _code(transcript.format_lines(steps)),
+        *_steps(steps, story, recorded),
+        *abbreviations,
         *_faults_by_hand(story),
         "## Expected and observed",
         *_expectation(checked, violation, attribution),
@@ -132,6 +136,38 @@ def _setup(record: RunRecord, servers: PlainServers | None) -> Iterator[str]:
         yield f"The whole configuration is beside this page, in {join_with_and(files)}."
 
 
+def _untold_operations(story: Story, recorded: Recorded) -> int:
+    """Count the operations before the final reads that are too many for the story."""
+    told = {each.operation.invoke.index for each in story.events if each.operation}
+    indices, final = (each.invoke.index for each in recorded.pairs), recorded.final_index
+    return sum(index not in told and (final is None or index < final) for index in indices)
+
+
+def _steps(steps: Sequence[Line], story: Story, recorded: Recorded) -> Iterator[str]:
+    untold = _untold_operations(story, recorded)
+    if steps:
+        yield (
+            "Each line begins with the time since the servers were ready. A client's line has the "
+            "node that received the commands over one connection, and a reply follows each arrow."
+        )
+        yield _code(transcript.format_lines(steps))
+    elif not untold:
+        yield "Start the servers. The failure occurred without any fault or planned operation."
+    if untold:
+        yield f"The run had {format_count(untold, 'operation')} that this page does not list."
+
+
+def _abbreviations(story: Story, record: RunRecord) -> Iterator[str]:
+    labels, found = CommandLabels(record), dict[str, tuple[str, ...]]()
+    for pair in (each.operation for each in story.events if each.operation):
+        found |= labels.abbreviations(pair)
+    if found:
+        yield "The steps abbreviate these commands:"
+        yield _code(
+            [e for label, sent in found.items() for e in (f"{label}:", *(f"  {c}" for c in sent))]
+        )
+
+
 def _faults_by_hand(story: Story) -> Iterator[str]:
     """Yield a sentence for each kind of fault in the story."""
     faults = {each.fault.fault: each.fault for each in story.events if each.fault is not None}
@@ -145,8 +181,12 @@ def _faults_by_hand(story: Story) -> Iterator[str]:
         )
 
 
-def _instructions(checked: CheckedRun, story: Story, servers: PlainServers) -> Iterator[str]:
-    script = script_of(story, servers, checked.recorded)
+def _instructions(
+    checked: CheckedRun, violation: Violation, story: Story, servers: PlainServers
+) -> Iterator[str]:
+    is_outage = violation.id == "availability"
+    end = violation.end_ns or checked.recorded.ended_at
+    script = script_of(story, servers, checked.recorded, end if is_outage else None)
     programs = join_with_and([f"`{each}`" for each in (*servers.programs, "ip", "iptables")])
     yield "## Reproduce it with plain servers"
     yield (
@@ -163,6 +203,10 @@ def _instructions(checked: CheckedRun, story: Story, servers: PlainServers) -> I
             f"**The script is incomplete.** Replace each `echo {MISSING}` with the step of that "
             "time, for which no literal command is known."
         )
+    if is_outage:
+        yield "The script also writes continuously to the primary, and prints each outage."
+    elif _untold_operations(story, checked.recorded):
+        yield "**The script is incomplete.** It lacks the operations that the steps do not list."
     for name, lines in servers.files.items():
         yield f"`{name}`:"
         yield _settings_block(lines)
@@ -176,9 +220,11 @@ def _expectation(checked: CheckedRun, violation: Violation, found: Attribution) 
     if definition:
         yield f"The test asked: {definition.question}"
     if isinstance(limit, int | float):
-        why = escape_markdown(checked.results.claims[violation.claim].why)
-        stated = "" if f" {limit:g} s" in why else f"Its limit was {limit:g} s. "
-        yield f"{stated}Result: {why}."
+        why = checked.results.claims[violation.claim].why
+        stated = [] if f" {limit:g} s" in why else [f"Its limit was {limit:g} s."]
+        result = [] if why == violation.sentence else [f"Result: {escape_markdown(why)}."]
+        if stated or result:
+            yield " ".join([*stated, *result])
     if found.design is Design.BUG and (changes := found.broken_promises):
         yield (
             f"{changes[0].command} pauses writes until the replica has caught up, so it must lose "

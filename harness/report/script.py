@@ -19,6 +19,7 @@ SCRIPT_FILE: Final = "reproduce.sh"
 MISSING: Final = "MISSING"  # marks a step for which no command is known
 MIN_SLEEP_NS: Final = 20_000_000  # starting a program takes about as long
 BACKGROUND_LEAD_NS: Final = 100_000_000  # lets a background client send before the next step
+PROBE_MARGIN_NS: Final = 3 * 10**9  # plain servers may recover later than those of the run
 # In its own namespaces, the script cannot touch the machine's firewall, and no server outlives it.
 _PREAMBLE: Final = (
     '[ "$1" = inside ] || exec unshare --map-root-user --net --pid --kill-child bash "$0" inside',
@@ -67,8 +68,14 @@ def built_in_definition(fault: FaultSpan) -> Any:
     return load_built_in("harness.faults", fault.fault) if is_built_in else None
 
 
-def script_of(story: Story, servers: PlainServers, recorded: Recorded) -> Script:
+def script_of(
+    story: Story, servers: PlainServers, recorded: Recorded, outage_end: int | None = None
+) -> Script:
+    """Return the script of a story. If it is about an outage, the script measures that."""
     steps = sorted(_steps(story, servers, recorded), key=lambda each: each.time)
+    if outage_end is not None:
+        probe, end = servers.probe_writes(), max([outage_end, *(each.time for each in steps)])
+        steps = [_Step(0, probe.inject), *steps, _Step(end + PROBE_MARGIN_NS, probe.heal)]
     lines = [*_PREAMBLE, "", *servers.setup(), "", "# The steps"]
     now, least_ns = 0, 0
     for step, following in zip(steps, [*steps[1:], None], strict=False):
@@ -107,12 +114,21 @@ def _steps(story: Story, servers: PlainServers, recorded: Recorded) -> Iterator[
                 yield _Step(last_promotion, preference)
             yield from _promotion(event, servers, end)
             last_promotion = event.time
-        elif event.fault is not None:
+        elif event.fault is not None and event.kind is not Kind.REQUEST:  # see `_promotion`
             commands = _commands_of(event.fault, servers)
             if commands is None:
                 yield _Step(event.time, None)
-            elif lines := commands.inject if event.kind is Kind.FAULT else commands.heal:
+            elif lines := _lines_of(event.kind, commands):
                 yield _Step(event.time, lines)
+
+
+def _lines_of(kind: Kind, commands: FaultCommands) -> Sequence[str]:
+    return {
+        Kind.PREPARATION: commands.prepare,
+        Kind.FAULT: commands.inject,
+        Kind.RESUMPTION: commands.resume,
+        Kind.HEALING: commands.heal,
+    }[kind]
 
 
 def _races_a_timeout(event: StoryEvent, story: Story, recorded: Recorded) -> bool:

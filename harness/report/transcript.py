@@ -31,6 +31,7 @@ from harness.report.explanations import Explainer
 MAX_OPERATIONS: Final = 8  # in a transcript of a run that was not minimized
 MAX_LINE_CHARS: Final = 200
 LONG_NS: Final = 100_000_000  # a longer step also has the time of its end
+LOSS_WINDOW: Final = "loss-window"
 
 
 class Line(NamedTuple):
@@ -53,6 +54,8 @@ def with_transcripts(results: Results, recorded: Recorded) -> Results:
         lines = story_lines(violation, story_of(violation, recorded), recorded)
         operations = [each for each in lines if each.node]
         is_minimized = recorded.record is not None and recorded.record.minimized
+        if is_minimized and violation.id == LOSS_WINDOW:  # `shrink` prints no check's reason
+            lines.append(Line(lines[-1].time, "", results.gated_claims[violation.claim].why))
         omitted = [] if is_minimized else operations[:-MAX_OPERATIONS]
         text = format_lines([each for each in lines if each not in omitted], MAX_LINE_CHARS)
         if omitted:
@@ -72,6 +75,9 @@ def story_lines(
         explanation = explainer.violation(violation, story)
         # The counterexample's operations are labelled with their part in the violation.
         labelled = {each.index: each for each in explanation.operations}
+        if violation.id == LOSS_WINDOW:  # no reply is wrong, so each write needs its remark
+            for each in (each for each in violation.operations if each.index in labelled):
+                labelled[each.index] = replace(labelled[each.index], remark=each.what)
         lines = []
         for event in story.events:
             if (pair := event.operation) is None:
@@ -87,7 +93,8 @@ def story_lines(
         for step in explanation.steps
         if step.kind == "did" and not step.operations
     ]
-    if not explanation.operations and lines and not others:
+    # The headline already states an outage in full.
+    if not explanation.operations and lines and not others and violation.id != "availability":
         end = recorded.ended_at if violation.end_ns is None else violation.end_ns
         others.append(Line(end, "", violation.sentence.partition("; ")[0]))  # without statistics
     return sorted([*lines, *others], key=lambda line: line.time)

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import itertools
 import re
 import shlex
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
+
+from redis.crc import REDIS_CLUSTER_HASH_SLOTS, key_slot
 
 from harness.history.by_hand import FaultCommands
 from harness.history.fault_timeline import FaultSpan
 from harness.history.record import RunRecord
 from harness.redis.bindings.literal_commands import literal_commands
 from harness.redis.version import Version
+from harness.topology import Shard
 from targets.replicated.config.base import REPLACED_PASSWORD
 from targets.replicated.config.sentinel import DEFAULT_SENTINELS, PRIMARY_NAME
 from targets.replicated.config.syntax import Directive
@@ -38,6 +42,18 @@ start() {{  # NAME: start a process in its own folder, where it keeps its files 
     --port {port} --bind ${{!1}}{source} || exit
   await $1 PONG PING
 }}"""  # noqa: E501
+_PROBE: Final = r"""
+probe() {{  # KEY NODE...: write to whichever node is the primary, and print each outage
+  local key=$1 last=$(date +%s%3N) failed=; shift
+  until [ -e done ]; do
+    if for node; do timeout 0.3 {cli} -h ${{!node}} SET $key 1 2>&1; done | grep -qx OK; then
+      [ $failed ] && echo "$*  writes failed for $(($(date +%s%3N) - last)) ms"
+      last=$(date +%s%3N) failed=
+    else failed=1; fi
+    sleep 0.05
+  done
+  [ -z $failed ] || echo "$*  writes still fail after $(($(date +%s%3N) - last)) ms"
+}}"""
 
 
 def can_describe(record: RunRecord) -> bool:
@@ -142,6 +158,11 @@ class PlainReplication:
         mode = ["READONLY"] if to_replica and self.routes_by_key else []
         return shlex.join(["send", node, *mode, *commands])
 
+    def probe_writes(self) -> FaultCommands:
+        function = _PROBE.format(cli=self.programs[1]).strip().splitlines()
+        probes = [f"probe {_key_in(each)} {' '.join(each.nodes)} &" for each in self._shards]
+        return FaultCommands([*function, *probes], ["touch done"])
+
     def prefer(self, node: str) -> list[str]:
         return []
 
@@ -209,7 +230,7 @@ class PlainSentinel(PlainReplication):
         known = f"slaves={len(shard.replicas)},sentinels={len(self._sentinels)}"
         return [
             _for_each(self._nodes, "start $name"),
-            _for_each(shard.replicas, follow),
+            *([_for_each(shard.replicas, follow)] if shard.replicas else []),
             *self._await_replicas(),
             _for_each(self._sentinels, "start $name"),
             _for_each(self._sentinels, f"await $name {known} 'INFO sentinel'"),
@@ -273,6 +294,12 @@ class PlainCluster(PlainReplication):
         if node not in self._nodes or not command.startswith("CLUSTER FAILOVER"):
             return None
         return FaultCommands([shlex.join(["send", node, command])])
+
+
+def _key_in(shard: Shard) -> str:
+    slots = shard.slots or [(0, REDIS_CLUSTER_HASH_SLOTS)]
+    keys = (f"probe{number}" for number in itertools.count())
+    return next(k for k in keys if any(a <= key_slot(k.encode()) <= b for a, b in slots))
 
 
 def _for_each(names: Sequence[str], command: str, variable: str = "name") -> str:

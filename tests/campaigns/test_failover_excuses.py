@@ -348,9 +348,12 @@ def test_only_sticky_clients_read_at_a_primary_that_failover_has_demoted(clients
     [
         (
             lambda: Story().promote(11_000).polled(9_000),
-            "n2 became the primary, in place of n1  (the cause: n2 lacked the write)",
+            "primary, in place of n1 (by this time)  (the cause: n2 lacked the write)",
         ),
-        (lambda: Story().promote(11_000), "in place of n1  (a candidate for the cause)"),
+        (
+            lambda: Story().promote(11_000),
+            "of 10.000 s)  (a candidate for the cause)",
+        ),
         (LOSSES["the replica had the write"][0], "is not expected: no failover or restart"),
         (planned, "not expected: the CLUSTER FAILOVER"),
     ],

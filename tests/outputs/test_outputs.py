@@ -12,7 +12,7 @@ from harness.campaigns.unexpected import design_of
 from harness.cli.output import screen
 from harness.cli.output.results import Outputs
 from harness.cli.output.verdict import print_story
-from harness.cli.shrink import DESIGN_SENTENCES
+from harness.cli.shrink import design_sentence
 from harness.judging.checked_run import CheckedRun
 from harness.judging.failures import failures
 from harness.judging.headline import violation_headline
@@ -51,7 +51,7 @@ def print_as_shrink(checked: CheckedRun) -> None:
         checked.record,
         check=violation.claim,
         headline=violation_headline(violation, checked.recorded),
-        design=DESIGN_SENTENCES[design_of(violation, checked)],
+        design=design_sentence(design_of(violation, checked), violation.claim, checked.record.spec),
     )
 
 

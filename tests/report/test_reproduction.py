@@ -90,6 +90,24 @@ def test_plain_servers_accept_the_page(target, follows_script, tmp_path):
 
 
 @pytest.mark.simulated_servers
+@pytest.mark.parametrize(
+    ("workload", "written", "nemesis", "lines"),
+    [
+        ("set", ADD, "cut-and-kill", ["stop KILL n1", "iptables -D", "start n1"]),
+        ("set", ADD, "pause-and-kill", ["signal STOP n2", "stop KILL n1", "signal CONT n2"]),
+        ("queue", operation(0.4, 0, "push", [0, 7]), "restart", ["'RPUSH k0 -1'", "'LRANGE k0"]),
+        ("lock", operation(0.4, 0, "acquire", [0, [7, None]]), "restart", ["2 k0 k0:token 7"]),
+    ],
+)
+def test_a_script_has_every_step(workload, written, nemesis, lines, tmp_path):
+    waits = {"behind_ms": 50, "silent_ms": 100} if nemesis == "pause-and-kill" else {}
+    kill = fault(nemesis, 0.5, 1.0, victim="primary", **waits)
+    page = page_of(tmp_path, kill, target="redis", workload=workload, operations=[written])
+    assert "incomplete" not in page
+    assert re.search(".*".join(["(?s)# The steps", *map(re.escape, lines)]), page)
+
+
+@pytest.mark.simulated_servers
 def test_a_users_text_stays_in_a_block(tmp_path):
     options = {"syslog-ident": "'`<b>$(x) y'"}
     page = page_of(tmp_path, *LOSSES["redis"], target="redis", options=options)
@@ -126,6 +144,7 @@ def test_a_fault_has_its_commands(definition, details, inject):
         (["WATCH k, GET k", "UNWATCH"], ["WATCH k", "GET k", "UNWATCH"]),
         (["MULTI … EXEC", "RPUSH k/1 2"], ["MULTI", "RPUSH k/1 2", "EXEC"]),
         (["EVAL cas k 1 2"], None),
+        (['EVAL "for a, b in c" 0'], ['EVAL "for a, b in c" 0']),
         (["SET k 1", "WAIT"], None),
         (["GET each account of k"], None),
         ([], None),

@@ -467,9 +467,8 @@ def _describe_faults(record: RunRecord, results: Results) -> str:
         return label_faults(
             format_nemesis(record.spec.nemesis, record.spec.fault_parameters), results.tested
         )
-    return (
-        f"{label_faults(','.join(record.faults), results.tested) or 'none'} of {record.spec.plan}"
-    )
+    faults = label_faults(",".join(record.faults), results.tested)
+    return f"{faults} of {record.spec.plan}" if faults else "none"
 
 
 def _checks_to_list(results: Results, record: RunRecord) -> dict[str, Verdict]:

@@ -22,6 +22,7 @@ from harness.history.keyed_values import (
 from harness.history.operations import Op, Pair
 from harness.history.routine_failures import WATCH_ABORT
 from harness.redis.bindings import log_claims
+from harness.redis.bindings.literal_commands import eval_command
 from harness.redis.client import (
     Form,
     RedisConnection,
@@ -31,7 +32,7 @@ from harness.redis.client import (
     with_role,
 )
 from harness.redis.requirements import TRANSACTION, WATCHING, UsesCommands
-from harness.workloads.bank import INITIAL_BALANCE, Bank
+from harness.workloads.bank import ACCOUNTS, INITIAL_BALANCE, Bank
 
 # Moves ARGV[2] from the account KEYS[1] to KEYS[2] if the balance suffices, and appends the
 # transfer's id to KEYS[3]. A missing account has the initial balance ARGV[1].
@@ -84,8 +85,9 @@ class RedisBank(Bank, UsesCommands):
         if pair.invoke.f == "read":
             is_ok = pair.type == "ok"
             seen = ", ".join(map(str, balances_of(pair).values())) if is_ok else ""
+            gets = tuple(f"GET {key}/{account}" for account in range(ACCOUNTS))
             return [
-                Exchange(f"GET each account of {key}", seen),
+                Exchange(f"GET each account of {key}", seen, literal=gets),
                 Exchange(
                     f"LRANGE {key}/done 0 -1",
                     listed_transfers(pair) if has_transfer_list(pair) else None,
@@ -95,10 +97,10 @@ class RedisBank(Bank, UsesCommands):
         source, target = (f"{key}/{account}" for account in (value["from"], value["to"]))
         number, balances = value[NUMBER_FIELD], value.get("balances", ["…", "…"])
         if pair.invoke.f == "transfer-script":
-            command = (
-                f"EVAL transfer {source} {target} {transfer_of(pair.invoke)['amount']} #{number}"
-            )
-            return [Exchange(command, [value["amount"], *balances])]
+            amount, keys = transfer_of(pair.invoke)["amount"], [source, target, f"{key}/done"]
+            sent = eval_command(_TRANSFER, keys, INITIAL_BALANCE, amount, number)
+            command = f"EVAL transfer {source} {target} {amount} #{number}"
+            return [Exchange(command, [value["amount"], *balances], literal=(sent,))]
         if not value["amount"]:
             return [Exchange(f"MGET {source} {target}", balances)]
         return [

@@ -15,8 +15,16 @@ from harness.redis.bindings.write_variants import EXEC_WITH_ERROR, FAILING_SCRIP
 _COMPLETE: Final = re.compile(
     r"MULTI|EXEC|UNWATCH|WAIT \d+ \d+|WAITAOF \d+ \d+ \d+|"
     r"(GET|EXISTS|DEL|WATCH|PTTL|SMEMBERS|LPOP|RPOP) K|(SET|SADD|RPUSH|INCRBY) K -?\d+|"
+    r"MGET( K)+|"
     r"SET K \d+ PX \d+|LRANGE K 0 -1|XADD K \* \w+ \d+|XRANGE K - \+".replace("K", r"[\w:{}/.-]+")
 )
+_SCRIPT: Final = 'EVAL "'
+
+
+def eval_command(script: str, keys: Sequence[str], *arguments: object) -> str:
+    """Return the call of a script that has no comments, on one line."""
+    text = " ".join(script.split()).replace('"', '\\"')
+    return " ".join([f'{_SCRIPT}{text}" {len(keys)}', *keys, *map(str, arguments)])
 
 
 def literal_commands(labels: Sequence[str], how: str | None) -> list[str] | None:
@@ -25,11 +33,14 @@ def literal_commands(labels: Sequence[str], how: str | None) -> list[str] | None
         waits = [each for each in labels if each.startswith("WAIT")]
         labels = ["MULTI", *labels[1 : len(labels) - len(waits)], "EXEC", *waits]
     commands = []
-    for label in (part for each in labels for part in each.split(", ")):
-        command, _, wrapper = label.partition(" in ")
-        if not _COMPLETE.fullmatch(command) or wrapper not in ("", "MULTI", "EVAL"):
-            return None
-        commands += _wrapped(command, wrapper, how) if wrapper else [command]
+    for label in labels:
+        if label.startswith(_SCRIPT):
+            commands.append(label)
+            continue
+        for command, _, wrapper in (part.partition(" in ") for part in label.split(", ")):
+            if not _COMPLETE.fullmatch(command) or wrapper not in ("", "MULTI", "EVAL"):
+                return None
+            commands += _wrapped(command, wrapper, how) if wrapper else [command]
     return commands or None
 
 
@@ -40,5 +51,5 @@ def _wrapped(command: str, wrapper: str, how: str | None) -> list[str]:
         return ["MULTI", command, *([f"HSET {key} f v"] if how == EXEC_WITH_ERROR else []), "EXEC"]
     call = f'redis.call("{name}", KEYS[1], unpack(ARGV))'
     failing = f'{call} redis.call("HSET", KEYS[1], "f", "v")'
-    script = (failing if how == FAILING_SCRIPT else f"return {call}").replace('"', '\\"')
-    return [" ".join([f'EVAL "{script}" 1 {key}', *arguments])]
+    script = failing if how == FAILING_SCRIPT else f"return {call}"
+    return [eval_command(script, [key], *arguments)]

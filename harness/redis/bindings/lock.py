@@ -11,6 +11,7 @@ from harness.history.keyed_values import acquisition_of, optional_number_of
 from harness.history.operations import Op, Pair
 from harness.points import sometimes
 from harness.redis.bindings import log_claims
+from harness.redis.bindings.literal_commands import eval_command
 from harness.redis.client import (
     Form,
     RedisConnection,
@@ -50,8 +51,11 @@ class RedisLock(Lock, UsesCommands):
             return [Exchange(f"GET {key}:token", optional_number_of(pair) or None)]
         argument, result = argument_and_result(pair)
         if pair.invoke.f == "release":
-            return [Exchange(f"EVAL release {key} {argument}", result)]
-        return [Exchange(f"EVAL acquire {key} {argument[0]}", result and f"token {result}")]
+            sent = eval_command(_RELEASE, [key], argument)
+            return [Exchange(f"EVAL release {key} {argument}", result, literal=(sent,))]
+        sent = eval_command(_ACQUIRE, [key, f"{key}:token"], argument[0], self.lease_ms)
+        reply = result and f"token {result}"
+        return [Exchange(f"EVAL acquire {key} {argument[0]}", reply, literal=(sent,))]
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         lock, value = op.value

@@ -18,6 +18,7 @@ from harness.history.operations import Op, Pair
 from harness.history.routine_failures import WATCH_ABORT
 from harness.history.table import depends_only_on_key
 from harness.redis.bindings import cold_keys, log_claims
+from harness.redis.bindings.literal_commands import eval_command
 from harness.redis.bindings.read_variants import VARIANT_COMMANDS, describe_read, send_read
 from harness.redis.checkers.log_audit import auditable_from_columns
 from harness.redis.client import Form, RedisConnection, replies, transaction, with_role
@@ -140,7 +141,8 @@ class RedisRegister(Register, UsesCommands):
             ]
         old, new, seen = (*value, value[0])[:3]
         if f == "cas":
-            return [Exchange(f"EVAL cas {key} {old} {new}", seen)]
+            sent = eval_command(_CAS, [key], old, new)
+            return [Exchange(f"EVAL cas {key} {old} {new}", seen, literal=(sent,))]
         swap = Exchange(f"MULTI, SET {key} {new}, EXEC", "[OK]")
         return [
             Exchange(f"WATCH {key}, GET {key}", seen),

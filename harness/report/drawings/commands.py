@@ -93,7 +93,12 @@ class CommandLabels:
             with_real_key: Use the key's name on the server, which only a single key can have.
         """
         keys = self._workload.keys_of(pair.invoke) if with_real_key and self._workload else [None]
-        return [] if len(keys) != 1 else [each.command for each in self._exchanges(pair, keys[0])]
+        exchanges = self._exchanges(pair, keys[0]) if len(keys) == 1 else []
+        return [command for each in exchanges for command in each.literal or [each.command]]
+
+    def abbreviations(self, pair: Pair) -> dict[str, tuple[str, ...]]:
+        """Return the complete commands of each of an operation's labels that abbreviates them."""
+        return {each.command: each.literal for each in self._exchanges(pair) if each.literal}
 
     def _exchanges(self, pair: Pair, real_key: str | None = None) -> list[Exchange]:
         workload = self._workload

@@ -60,10 +60,15 @@ class FaultMarks:
 def marks_of(story: Story) -> list[Mark]:
     """Return the faults and promotions of a story. A mark also shows when its fault ended."""
     marks = []
-    for event in story.of_kind(Kind.FAULT, Kind.PROMOTION):
-        if event.fault is not None:
-            marks.append(mark_of(event.fault))
-        elif event.change is not None:
+    for event in story.events:
+        if event.fault is not None and event.kind in (Kind.FAULT, Kind.PROMOTION):
+            mark = msgspec.structs.replace(mark_of(event.fault), label=label_of(event))
+            if event.fault.facts.has("kills-when-injected"):  # its preparation has its own mark
+                mark = msgspec.structs.replace(mark, time=event.time, end=None)
+            marks.append(mark)
+        elif event.fault is not None and (event.is_kill or event.kind is Kind.PREPARATION):
+            marks.append(Mark(label=label_of(event), time=event.time, fault=event.fault.number))
+        elif event.kind is Kind.PROMOTION and event.change is not None:
             mark = Mark(label=label_of(event), time=event.time, is_election=True)
             if event.time < event.change.latest:  # the new primary replied before it was seen
                 mark = msgspec.structs.replace(mark, time=event.change.earliest, end=event.time)

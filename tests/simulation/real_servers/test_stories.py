@@ -12,14 +12,16 @@ from harness import pipeline
 from harness.account.faults import Faults
 from harness.account.primaries import Primaries
 from harness.campaigns.shrinking.shrink import shrink
+from harness.errors import UsageError
 from harness.judging.failures import failures
-from harness.judging.story import Kind, story_of
+from harness.judging.story import Kind, Part, story_of
 from harness.judging.story_wording import label_of
 from harness.report.explanations import Explainer
 from harness.report.reproduction import reproduction_page
 from harness.results import plan_run
 from harness.spec import Spec
 from tests.support.exploration import seeds, soak
+from tests.support.scripted_runs import fault, operation, simulate
 
 pytestmark = pytest.mark.simulated_servers
 
@@ -31,6 +33,7 @@ SCENARIOS = {
         {**LOSSY, "nemesis": "kill", "fault_parameters": ON_PRIMARY, "time_limit_s": 4.0},
         {**LOSSY, "nemesis": "restart,partition,failover", "time_limit_s": 5.0},
         {**LOSSY, "nemesis": "cut-and-kill", "time_limit_s": 4.0},
+        {**LOSSY, "nemesis": "pause-and-kill", "time_limit_s": 4.0},
     ],
     "sentinel": [
         {**LOSSY, "nemesis": "partition-primary", "hold_s": 4.0, "time_limit_s": 6.0},
@@ -52,6 +55,7 @@ SCENARIOS = {
         {"nemesis": "partition-primary", "bug": "reply-before-commit", "rate": 60.0},
     ],
 }
+WAITS = {"pause-and-kill": {"behind_ms": 50, "silent_ms": 100}}
 MAX_ATTEMPTS = 6  # random faults may miss the keys in use, and only a failing run has a story
 
 
@@ -67,15 +71,26 @@ def failing_run(target, number, folder):
     raise AssertionError(f"{options} failed in none of {MAX_ATTEMPTS} runs")
 
 
-def assert_no_dead_node_acts(story):
+def assert_no_dead_node_acts(steps):
+    """Read the lines as a user does, so that the wording of every kind of kill counts."""
     dead = set()
-    for event in story.events:
-        if event.kind is Kind.FAULT and event.fault.facts.has("down"):
-            dead |= event.fault.victims
-        elif event.kind is Kind.HEALING:
-            dead -= event.fault.victims
-        elif event.kind is Kind.PROMOTION or (event.operation and event.operation.type == "ok"):
-            assert event.node not in dead, event
+    for line in steps:
+        text = line.partition(" s  ")[2].partition("  (")[0]
+        nodes = set(re.findall(r"\bn\d+", re.split(" was | were | lost ", text)[0]))
+        if re.search(r"(was|were) (killed and )?restarted", text):
+            dead -= nodes
+        elif re.search(r"(was|were) (killed|shut down)|lost power", text):
+            dead |= nodes
+        elif acting := re.match(r"(n\d+) (was promoted|became|.*→ [\[\dO])", text):
+            assert acting[1] not in dead, steps
+
+
+def assert_no_order_is_guessed(story, steps):
+    for event in (each for each in story.of_kind(Kind.PROMOTION) if each.node):
+        lines = " ".join(each for each in steps if label_of(event) in each)
+        earlier = (e.operation for e in story.events[: story.events.index(event)] if e.operation)
+        if any(each.outcome.time > event.change.earliest for each in earlier):
+            assert "possibly before the operation" in lines, steps
 
 
 def assert_promotions_explain_the_serving_nodes(story, recorded):
@@ -101,7 +116,8 @@ def assert_true_story(checked):
     assert {each.index for each in violation.operations} <= {
         each.operation.invoke.index for each in story.of_kind(Kind.OPERATION)
     }
-    assert_no_dead_node_acts(story)
+    assert_no_dead_node_acts(steps)
+    assert_no_order_is_guessed(story, steps)
     assert_promotions_explain_the_serving_nodes(story, recorded)
     for event in story.of_kind(Kind.FAULT):
         line = next(each for each in steps if label_of(event) in each)
@@ -109,7 +125,8 @@ def assert_true_story(checked):
         is_complete = "all others" in line or processes <= set(re.findall(r"\w+", line))
         assert is_complete or not event.fault.facts.has("network-partition"), line
 
-    labels = [label_of(each) for each in story.of_kind(Kind.FAULT, Kind.PROMOTION)]
+    marked = Kind.PREPARATION, Kind.FAULT, Kind.PROMOTION
+    labels = [label_of(each) for each in story.events if each.kind in marked or each.is_kill]
     marks = Explainer(recorded).violation(violation).marks
     assert sorted(each.label for each in marks) == sorted(labels) or not violation.operations
     page = reproduction_page(checked, violation)
@@ -119,10 +136,12 @@ def assert_true_story(checked):
     headline = checked.results.claims[violation.claim].headline
     promoted = {each.node for each in story.of_kind(Kind.PROMOTION)}
     assert set(re.findall(r"(n\d+) (?:was promoted|had replaced)", headline)) <= promoted
-    for fault in re.findall(
+    for named in re.findall(
         r"(?:[Aa]fter|[Ww]hile) (n\d+,? [\w, ]*?was (?:killed|paused))", headline
     ):
-        assert any(label.startswith(fault) for label in labels), headline
+        assert any(label.startswith(named) for label in labels), headline
+    for cause in (each for each in story.events if each.part is Part.CAUSE and each.is_kill):
+        assert label_of(cause) in headline or "second primary" in headline
     return story
 
 
@@ -136,6 +155,59 @@ def assert_true_story(checked):
 )
 def test_a_story_is_true(target, number, tmp_path):
     assert_true_story(failing_run(target, number, tmp_path))
+
+
+@pytest.mark.parametrize(
+    ("nemesis", "told"),
+    [
+        ("restart", ["n1, the primary, was killed and restarted"]),
+        ("cut-and-kill", ["n1 was partitioned from n2 and n3", "n1 was killed and restarted"]),
+        (
+            "pause-and-kill",
+            [
+                "n2 and n3 were paused",
+                "n1, the primary, was killed",
+                "n2 and n3 were resumed",
+                "n1 was restarted",
+            ],
+        ),
+    ],
+)
+def test_a_kill_is_told_with_all_its_steps(nemesis, told, tmp_path):
+    planned = fault(nemesis, 0.5, 1.0, victim="primary", **WAITS.get(nemesis, {}))
+    add = operation(0.4, 0, "add", [0, 7])
+    options = {"target": "redis", "workload": "set", "seed": 1, "time_limit_s": 1.5}
+    run = simulate(tmp_path, planned, operations=[add], **options).run
+    story = assert_true_story(pipeline.judge(run))
+    assert [label_of(each) for each in story.events if each.fault] == told
+
+
+def test_a_write_during_a_planned_failover_has_no_order(tmp_path):
+    add = operation(0.6, 0, "add", [0, 7])
+    options = {"target": "sentinel", "workload": "set", "seed": 1, "time_limit_s": 1.5}
+    run = simulate(tmp_path, fault("failover", 0.1, 1.0), operations=[add], **options).run
+    checked = pipeline.judge(run)
+    assert_true_story(checked)
+    request, write, promotion, _ = checked.results.claims["set"].transcript
+    assert request.endswith("0.100 s  a failover was requested with SENTINEL FAILOVER")
+    assert "SADD" in write
+    assert "possibly before the operation of 0.600 s" in promotion
+    assert "around this failover" in promotion
+
+
+def test_a_minimized_outage_keeps_its_nodes_and_names_its_kill(tmp_path):
+    options = {"target": "sentinel", "workload": "set", "seed": 1, "time_limit_s": 2.0}
+    adds = [operation(at_s, 0, "add", [0, n]) for n, at_s in enumerate([0.6, 1.4])]
+    kill = fault("kill", 0.1, 1.5, victim="primary")
+    run = simulate(tmp_path, kill, operations=adds, max_unavailable_s=0.5, **options).run
+    done = shrink(run, minimized := plan_run(tmp_path, "minimized"))
+    assert done.after.nodes == done.before.nodes == 3
+    assert "after n1, the primary, was killed" in done.headline
+    page = (minimized.path / "reproduction.md").read_text()
+    assert "    probe probe0 n1 n2 n3 &" in page
+    assert "Result:" not in page, "it would repeat the observation"
+    with pytest.raises(UsageError, match="is not an executable file"):
+        shrink(run, plan_run(tmp_path, "other"), binary=str(tmp_path / "nope"))
 
 
 @pytest.mark.parametrize(
