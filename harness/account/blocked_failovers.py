@@ -17,7 +17,7 @@ from harness.history.sentences import join_with_and
 
 MIN_STAGE_NS: Final = 1_000_000_000  # the monitors' views differ briefly in every failover
 MIN_TIMEOUT_OUTAGE_NS: Final = 3_000_000_000  # a shorter outage is an ordinary failover
-LOSS_WARNING: Final = "can lose writes, because a replica was stale or empty"
+LOSS_WARNING: Final = "can lose writes, because the promoted replica may be stale or empty"
 
 
 class Stage(msgspec.Struct, frozen=True, kw_only=True):
@@ -71,11 +71,11 @@ class BlockedFailover(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def remedy(self) -> str:
-        """An instruction that would bring the failover about, or make it come sooner."""
-        text = join_with_and([each.remedy for each in self._decisive])
+        """An instruction that would bring the failover about or hasten it; empty if none would."""
+        text = join_with_and([each.remedy for each in self._decisive if each.remedy])
         if flags := " ".join(f"--option {name}={value}" for name, value in self.options.items()):
             text += f" ({flags})"
-        return f"{text}; the failover {LOSS_WARNING}" if self.may_lose_writes else text
+        return f"{text}; the failover {LOSS_WARNING}" if text and self.may_lose_writes else text
 
     @property
     def _decisive(self) -> Sequence[Obstacle]:
@@ -83,7 +83,7 @@ class BlockedFailover(msgspec.Struct, frozen=True, kw_only=True):
         return max(self.stages, key=lambda each: (each.blocks, each.seconds)).obstacles
 
     def __str__(self) -> str:
-        return f"{self.explanation}. Remedy: {self.remedy}"
+        return f"{self.explanation}. Remedy: {self.remedy}" if self.remedy else self.explanation
 
 
 def blocked_failover(

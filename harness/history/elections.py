@@ -80,7 +80,7 @@ class Obstacle(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         condition: The condition's id.
         text: A clause in the past tense, with the setting behind the condition.
-        remedy: An instruction that removes the condition.
+        remedy: An instruction that removes the condition; empty for a short timeout.
         options: The target options that carry out the remedy, if any do.
         is_timeout: Every failover waits for this condition to pass.
     """

@@ -111,10 +111,8 @@ def failover_step(record: RunRecord, results: Results) -> Advice | None:
     is_late = all(type_of(each.kind, each.id).rank == "time" for each in results.violations)
     if results.valid is False and is_late:
         return next(_failover_advice(record, results), None)
-    if results.valid is False:  # an unexpected violation matters more than an outage
-        is_foremost = blocked.blocks and results.is_expected
-    else:  # a long timeout is no fault, but it can be why a run tested too little
-        is_foremost = blocked.blocks or results.valid == UNKNOWN or not next_step(record, results)
+    # An unexpected violation matters more than an outage.
+    is_foremost = results.valid is not False or (blocked.blocks and results.is_expected)
     return next(_failover_advice(record, results), None) if is_foremost else None
 
 

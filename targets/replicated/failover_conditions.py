@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from harness.history.elections import Obstacle
 
 
@@ -45,8 +47,10 @@ class Condition(NamedTuple):
         )
 
     def timeout(self, timeout_ms: int) -> Obstacle:
-        """Return the wait for a timeout. The option is offered only if it is shorter."""
-        return self.obstacle(timeout=timeout_ms, offers_option=int(self.value) < timeout_ms)
+        """Return the wait for a timeout. A timeout that is already short has no remedy."""
+        is_long = int(self.value) < timeout_ms
+        found = self.obstacle(timeout=timeout_ms, offers_option=is_long)
+        return found if is_long else replace(found, remedy="")
 
 
 DOWN_AFTER: Final = Condition(
@@ -85,6 +89,15 @@ RETRY: Final = Condition(
     "`SENTINEL MASTER` has `o_down`, a replica is eligible, and no Sentinel has a failover in "
     "progress.",
     "the Sentinels waited to retry, which takes twice the failover-timeout ({timeout} ms)",
+    "lower failover-timeout",
+    "failover-timeout",
+    "3000",
+)
+PROMOTION: Final = Condition(
+    "promotion",
+    "The replica that `SENTINEL REPLICAS` flags as `promoted` does not reply, but another does.",
+    "the Sentinels waited for the chosen replica, which did not reply, for up to failover-timeout "
+    "({timeout} ms)",
     "lower failover-timeout",
     "failover-timeout",
     "3000",
@@ -137,7 +150,7 @@ NO_FAILOVER: Final = Condition(
     "no-failover",
     "The replica's own line of `CLUSTER NODES` has the flag `nofailover`.",
     "a replica had cluster-replica-no-failover yes",
-    "let the replicas fail over",
+    "set cluster-replica-no-failover to no",
     "cluster-replica-no-failover",
     "no",
 )
@@ -147,7 +160,7 @@ VALIDITY: Final = Condition(
     "`cluster-replica-validity-factor` allows.",
     "a replica had not synchronized {period}, so cluster-replica-validity-factor ({factor}) barred "
     "it from the election",
-    "let a stale replica stand for election",
+    "set cluster-replica-validity-factor to 0",
     "cluster-replica-validity-factor",
     "0",
 )
@@ -159,6 +172,7 @@ CONDITIONS: Final[Mapping[str, tuple[Condition, ...]]] = {
         QUORUM,
         SENTINEL_MAJORITY,
         RETRY,
+        PROMOTION,
         NO_REPLICA,
         PRIORITY,
         LINK_DOWN,

@@ -51,16 +51,20 @@ class ReplicaView(NamedTuple):
 
 
 def of_sentinels(
-    poll: SentinelPoll, *, running: int, down_after_ms: int, down_ms: int
+    poll: SentinelPoll, *, running: int | None, down_after_ms: int, down_ms: int
 ) -> list[Obstacle]:
     """Return what keeps the Sentinels from replacing a primary that has been down for a time.
 
     Args:
         poll: The replies of the Sentinels that watch this primary, and not a former one.
-        running: The number of Sentinels that no fault has stopped.
+        running: The number of Sentinels that no fault has stopped; None if one stopped with its
+            host, as further Sentinels on that host would.
     """
-    furthest = max(map(_progress, poll.views), default=[])
-    leading = (each for each in poll.views if _progress(each) == furthest)
+    # An isolated Sentinel is often the first to miss the primary, but it decides nothing.
+    most = max(map(_connected_sentinels, poll.views), default=0)
+    deciding = [each for each in poll.views if _connected_sentinels(each) == most]
+    furthest = max(map(_progress, deciding), default=[])
+    leading = (each for each in deciding if _progress(each) == furthest)
     found = _fewest(_of_sentinel(each, poll.tilted, running) for each in leading)
     if poll.tilted and not poll.views:
         found = [conditions.TILT.obstacle()]
@@ -98,10 +102,14 @@ def _is_connected(instance: Fields) -> bool:
     return _flags(instance).isdisjoint({"s_down", "disconnected"})
 
 
-def _of_sentinel(view: SentinelView, tilted: int, running: int) -> list[Obstacle]:
+def _connected_sentinels(view: SentinelView) -> int:
+    return 1 + sum(map(_is_connected, view.peers))
+
+
+def _of_sentinel(view: SentinelView, tilted: int, running: int | None) -> list[Obstacle]:
     primary, flags = view.primary, _flags(view.primary)
     if primary.get("failover-state", "wait_start") not in ("wait_start", "select_slave"):
-        return []  # it has chosen a replica
+        return _of_promotion(view)
     found, no_replica = [*_of_voters(view, tilted, running)], conditions.NO_REPLICA.obstacle()
     refusals = ([*_refusals(each, primary)] for each in view.replicas if _replies(each))
     found += _fewest(refusals) if any(map(_replies, view.replicas)) else [no_replica]
@@ -110,9 +118,20 @@ def _of_sentinel(view: SentinelView, tilted: int, running: int) -> list[Obstacle
     return found
 
 
-def _of_voters(view: SentinelView, tilted: int, running: int) -> Iterator[Obstacle]:
+def _of_promotion(view: SentinelView) -> list[Obstacle]:
+    """Return the obstacles of a Sentinel that has chosen a replica."""
+    is_waiting = view.primary["failover-state"] in ("send_slaveof_noone", "wait_promotion")
+    chosen = (each for each in view.replicas if "promoted" in _flags(each))
+    if not is_waiting or all(map(_replies, chosen)):
+        return []
+    if not any(map(_replies, view.replicas)):
+        return [conditions.NO_REPLICA.obstacle()]
+    return [conditions.PROMOTION.timeout(int(view.primary["failover-timeout"]))]
+
+
+def _of_voters(view: SentinelView, tilted: int, running: int | None) -> Iterator[Obstacle]:
     quorum, known = int(view.primary["quorum"]), len(view.peers) + 1
-    connected, majority = 1 + sum(map(_is_connected, view.peers)), known // 2 + 1
+    connected, majority = _connected_sentinels(view), known // 2 + 1
     counts = {"connected": connected, "known": known, "quorum": quorum, "majority": majority}
     if connected < majority:
         # Further Sentinels outnumber the stopped ones, but a partition would divide them too.

@@ -566,9 +566,10 @@ class Sentinel(Vanilla):
             in (None, shard.primary)
         ]
         timeouts = (int(each["down-after-milliseconds"]) for each in self._reports.values())
+        hosts = (self.env.processes.get(each) for each in self.sentinels if each not in running)
         found = of_sentinels(
             poll._replace(views=views),
-            running=len(running),
+            running=None if any(map(self._is_silent, hosts)) else len(running),
             down_after_ms=max(timeouts, default=0),
             down_ms=down_ms,
         )

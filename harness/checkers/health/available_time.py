@@ -236,6 +236,6 @@ def low_availability_warning(
     )
     if by_driver:
         return f"{warning}; the driver program may be the cause: see logs/driver.log"
-    if blocked_failover_of({"availability": verdict}):
+    if (blocked := blocked_failover_of({"availability": verdict})) and blocked.remedy:
         return f"{warning}: apply the remedy for the longest outage"
     return f"{warning}: {remedies.fewer_faults(spec) if faults else 'see the server logs'}"

@@ -212,7 +212,8 @@ def _problem(
     blocked = _blocked(outage, recorded)
     # A timeout does not explain an overdue failover, so the monitors' own words say more.
     blocked = blocked if blocked and blocked.blocks else None
-    reason = describe_stages(blocked.stages) if blocked else status.reason
+    # A headline may end after the first stage, and the usual timeout is part of the expected time.
+    reason = describe_stages(e for e in blocked.stages if e.blocks) if blocked else status.reason
     why = (
         f"{_describe(outage)}{' late' if outage.replaced_by else ''}"
         f"{reason and ': '}{reason}; "
@@ -221,7 +222,7 @@ def _problem(
     )
     evidence = {"node": wait.primary, "from": wait.since, "to": wait.until, "limit_ms": limit_ms}
     if blocked:
-        why += f"; the remedy is to {blocked.remedy}"
+        why += blocked.remedy and f"; the remedy is to {blocked.remedy}"
         evidence[BLOCKED] = msgspec.to_builtins(blocked)
     verdict = Verdict(valid=False, why=why, evidence=evidence)
     if status.is_permanent and waited_ms >= timing.expected_ms:

@@ -71,6 +71,7 @@ class _Term:
 
     Attributes:
         in_sync: The replicas that were connected to the primary when a monitor last reached it.
+        was_cut_off: Whether the link to a replica was blocked when the primary last ran.
         wait: The index of the current wait in `FailoverWatch.waits`.
         voters: The monitors that have been connected throughout that wait.
         excused: The index of the current interval in `FailoverWatch.excused`.
@@ -79,6 +80,7 @@ class _Term:
 
     primary: str
     in_sync: Collection[str] = ()
+    was_cut_off: bool = False
     wait: int | None = None
     voters: Set[str] = frozenset()
     excused: int | None = None
@@ -155,6 +157,8 @@ class FailoverWatch:
         voters = await self._voters(shard, term, policy, state)
         is_down = await self._is_down(term.primary, policy, state)
         stopped = self._system.down | self._system.paused
+        if term.primary not in stopped:
+            term.was_cut_off = any((term.primary, each) in state.blocked for each in shard.replicas)
         running = set(policy.monitors) - stopped
         asked = voters or (running - {term.primary} if is_down else running)
         status = await self._target.failover_status(shard, asked) if asked else FailoverStatus()
@@ -199,7 +203,9 @@ class FailoverWatch:
         # A primary that is only partitioned goes on acknowledging writes.
         is_partitioned = is_down and term.primary not in stopped
         in_sync = set(term.in_sync).intersection(policy.candidates or ())
-        is_stale = is_partitioned or bool(set(shard.replicas) - stopped - in_sync)
+        is_stale = (
+            is_partitioned or term.was_cut_off or bool(set(shard.replicas) - stopped - in_sync)
+        )
         if index is None or self.blocked[index].obstacles != obstacles:
             index = len(self.blocked)
             self.blocked.append(

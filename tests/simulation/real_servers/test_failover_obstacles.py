@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from itertools import chain
 from typing import NamedTuple
 
 import msgspec
@@ -12,6 +13,7 @@ from harness import pipeline
 from harness.account.primaries import Primaries
 from harness.checkers.health.longest_outage import LONGEST_OUTAGE, blocked_failover_of
 from harness.cli import run_command
+from harness.history.elections import FailoverBlocked
 from harness.report.run_summary import summarize
 from harness.results import Run
 from targets.replicated.failover_conditions import CONDITIONS
@@ -38,9 +40,9 @@ def kill(victim, at_s=1.0, until_s=9.5):
     return fault("kill", at_s, until_s, victim=victim)
 
 
-def cut(node, others, until_s):
+def cut(node, others, until_s, at_s=0.5):
     grudge = {node: others, **{each: [node] for each in others}}
-    return fault("partition", 0.5, until_s, kind="bridge", grudge=grudge)
+    return fault("partition", at_s, until_s, kind="bridge", grudge=grudge)
 
 
 SCENARIOS = {
@@ -65,6 +67,15 @@ SCENARIOS = {
         hold_s=11.0,
         is_stale=True,
     ),
+    # The Sentinels choose n2 before they notice its pause. They need a recent INFO for that, which
+    # they request only every 10 s until they know that its link is down.
+    "sentinel promotion": Scenario(
+        "promotion retry",
+        [fault("pause", 12.5, 40.5, victim="n2")],
+        [kill("n3", 2.1, 14.5), {"down-after-milliseconds": "11000", "failover-timeout": "10000"}],
+        hold_s=38.0,
+        is_stale=True,
+    ),
     "sentinel no-replica": Scenario("no-replica", [kill("n2")], [kill("n3", 1.1)]),
     "sentinel priority": Scenario("priority", {"replica-priority": "0"}),
     "sentinel link-down": Scenario(
@@ -73,6 +84,9 @@ SCENARIOS = {
         {"repl-timeout": "2", "sentinels": "1", "quorum": "1"},  # it shares the host of n1
         at_s=22.0,
         is_stale=True,
+    ),
+    "sentinel priority of lagging replicas": Scenario(
+        "priority", {"replica-priority": "0"}, [cut("n1", ["n2", "n3"], 9.5, 1.4)], is_stale=True
     ),
     "sentinel two at once": Scenario(
         "quorum priority", {"replica-priority": "0", "quorum": "3"}, [kill("sentinel3")]
@@ -88,8 +102,8 @@ SCENARIOS = {
 
 def run(binary, folder, name, *parts):
     scenario, faults, options = SCENARIOS[name], [], dict(DURABLE)
-    for part in parts:
-        options.update(part) if isinstance(part, dict) else faults.extend(part)
+    for part in chain.from_iterable([each] if isinstance(each, dict) else each for each in parts):
+        options.update(part) if isinstance(part, dict) else faults.append(part)
     until_s = scenario.at_s + scenario.hold_s
     faults.append(kill("n1", scenario.at_s, until_s))
     folder.mkdir()
@@ -137,7 +151,7 @@ def test_a_condition_is_named_and_its_remedy_works(name, server, tmp_path):
     twin = run(binary, tmp_path / "twin", name, scenario.background)
     assert replaced_at(twin) < (scenario.at_s + scenario.hold_s) * 1e9
     usual = blocked_failover_of(twin.results.claims)
-    assert usual is None or not (usual.blocks or usual.options)
+    assert usual is None or not (usual.blocks or usual.options == blocked.options)
 
     if blocked.options:
         step = summarize(checked.record, checked.results).next
@@ -148,3 +162,23 @@ def test_a_condition_is_named_and_its_remedy_works(name, server, tmp_path):
             replaced_at(checked), (scenario.at_s + scenario.hold_s) * 1e9
         )
         assert lost_writes(repeated) <= lost_writes(checked) or "can lose writes" in step.text
+
+
+def test_an_isolated_sentinel_that_misses_the_primary_first_blocks_nothing(tmp_path):
+    """With two nodes, sentinel1 and sentinel3 share the host of n1, and they are a majority."""
+    faults = cut("n2", ["n1"], 4.0), kill("n1", 3.0, 9.0)
+    fields = {"target": "sentinel", "nodes": 2, "rate": 15, "concurrency": 3, "time_limit_s": 10}
+    checked = run_on(binary_named(REDIS_7), tmp_path, *faults, **fields)
+    periods = (each.what for each in checked.recorded.events.of(FailoverBlocked))
+    named = {obstacle.condition for each in periods for obstacle in each.obstacles}
+    assert named
+    assert "sentinel-majority" not in named
+
+
+def test_no_further_sentinels_are_offered_for_a_host_that_lost_power(tmp_path):
+    fields = {"target": "sentinel", "nodes": 2, "rate": 15, "concurrency": 3, "time_limit_s": 8}
+    power = fault("power", 2.0, 7.0, victim="n1")
+    checked = run_on(binary_named(REDIS_7), tmp_path, power, beyond_tolerance=True, **fields)
+    blocked = blocked_failover_of(checked.results.claims)
+    assert "only 1 of 3 Sentinels were connected" in blocked.explanation
+    assert blocked.options == {}
