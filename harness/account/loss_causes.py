@@ -139,7 +139,10 @@ class _Lineage:
             else:
                 root = next(each for each in own if each not in line)
                 found.append(self._displacing(root, origin, line))
-                has_second_primary |= any(self._terms[e].restart for e in (root, found[-1]))
+                # A primary that restarted before the promotion had not been replaced yet.
+                abandoned, displacing = self._terms[root], self._terms[found[-1]]
+                has_returned = abandoned.restart is not None and abandoned.since > displacing.after
+                has_second_primary |= has_returned or displacing.restart is not None
         events = [self._terms[e].restart or self._changes.by_term[e] for e in sorted({*found})]
         return Cause(events, is_measured=True, has_second_primary=has_second_primary)
 

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from harness.account.faults import Faults
 from harness.account.loss_causes import Cause, Event
 from harness.account.primary_changes import Change, PrimaryChanges
+from harness.checkers.datatypes.queue import ELEMENT_LOST
 from harness.checkers.health.global_invariants import OBSERVER_CHECK
 from harness.checkers.replication.failover_promises import (
     REPLICATION_FAILOVER,
@@ -26,7 +27,7 @@ from harness.history.results import Design, Results
 from harness.judging.failures import internal_checks
 from harness.judging.missing_writes import ViolationCause, cause_of
 from harness.judging.restarts import restart_explains, settings_allow_loss
-from harness.judging.violations import Violation
+from harness.judging.violations import Violation, violations
 from harness.spec import NONE, Spec
 from harness.violations.wording import node_of
 
@@ -68,6 +69,25 @@ def attribute(
     Args:
         workload: The run's workload, which lists the lost writes that no violation shows.
     """
+    found = _attribute_alone(violation, results, recorded, workload, spec)
+    if found.design is not Design.BUG or violation.id != ELEMENT_LOST.id:
+        return found
+    # The check lists all missing elements, although each pop without a reply may have taken one.
+    open_pops = results.claims[violation.claim].evidence.get("pops_unknown", 0)
+    siblings = (
+        each
+        for each in (violations(results, recorded) if open_pops else ())
+        if (each.claim, each.id, each.key) == (violation.claim, violation.id, violation.key)
+    )
+    designs = [_attribute_alone(e, results, recorded, workload, spec).design for e in siblings]
+    bugs = designs.count(Design.BUG)
+    may_be_taken = bugs < len(designs) and bugs <= open_pops
+    return found._replace(design=Design.UNDECIDED) if may_be_taken else found
+
+
+def _attribute_alone(
+    violation: Violation, results: Results, recorded: Recorded, workload: object, spec: Spec | None
+) -> Attribution:
     from harness.hunting import RunFacts, hunt_config_of  # too slow to import for `harness check`
 
     found, record = cause_of(violation, recorded), recorded.record

@@ -20,7 +20,7 @@ def visit(node, at):
     return Visit(node, at * MS, (at + 1) * MS)
 
 
-def cause(
+def find_cause(
     polls,
     *,
     writer="n1",
@@ -31,7 +31,7 @@ def cause(
     gone_by=29_000,
     settings=None,
 ):
-    """Return the cause of a write at 10.1 s, as the node and second of each event."""
+    """Return the cause of a write at 10.1 s."""
     run = set_run()
     given = [Setting(name=name, value=value, origin="") for name, value in (settings or {}).items()]
     change(run, "target", settings=given)
@@ -44,7 +44,12 @@ def cause(
     write = MissingWrite(
         written, visit(*held) if held else written, gone_by * MS, missed and visit(*missed)
     )
-    found = cause_of_loss(write, run.recorded)
+    return cause_of_loss(write, run.recorded)
+
+
+def cause(polls, **options):
+    """Return the node and second of each event of a measured cause."""
+    found = find_cause(polls, **options)
     names = [
         f"{'promotion ' + e.new if hasattr(e, 'new') else 'restart ' + e.node} {e.time // 10**9}"
         for e in found.events
@@ -190,3 +195,13 @@ TO_N2 = {"following": "n1", "fork": 4_000}
 )
 def test_the_first_term_without_a_write_is_its_cause(polls, options, expected):
     assert cause(polls, **options) == expected
+
+
+@pytest.mark.parametrize(("promoted_at", "is_second"), [(8_000, True), (11_000, False)])
+def test_a_restarted_primary_is_a_second_one_only_if_it_had_been_replaced(promoted_at, is_second):
+    """n1 restarts at 9 s and accepts the write, while n2 has the data from before the restart."""
+    polls = nodes().promote(promoted_at, "n2", following="n1", fork=7_000)
+    polls.silence(7_000, "n1").new_id(9_000, "n1").follow(12_000, "n1", "n2")
+    found = find_cause(polls, last="n2", kills=[("n1", 7_000, 9_000)])
+    assert found.event.new == "n2"
+    assert found.has_second_primary is is_second

@@ -26,7 +26,7 @@ from harness.running.resolution.resolving import workload_of
 from harness.topology import Shard, Topology
 from tests.support.exploration import seeds
 from tests.support.history_builders import MS
-from tests.support.judged_runs import ELEMENTS, FINAL_MS, set_run
+from tests.support.judged_runs import ELEMENTS, FINAL_MS, HandMadeRun, set_run
 from tests.support.polled_nodes import PolledNodes
 
 NODES = ["n1", "n2", "n3"]
@@ -494,3 +494,24 @@ def test_a_broken_rule_fails_a_hunt_and_a_gate_but_no_plain_run():
     assert [(v.cause, v.basis) for v in unexpected_violations(checked)] == [
         ("best-replica", "heuristic")
     ]
+
+
+@pytest.mark.parametrize(("unexplained", "expected"), [(1, NOT_JUDGED), (2, REPORTED)])
+def test_a_pop_without_a_reply_may_have_taken_one_unexplained_element(unexplained, expected):
+    """A failover loses the pushes at 10 s. The pop at 5 s shows that earlier ones were gone."""
+    story = Story()
+    run = story.run = HandMadeRun(workload="queue")
+    run.record = replace(Story().run.record, spec=run.record.spec)
+    run.operation(900, "pop", [0, None], type="info", until=2000)
+    for element in range(unexplained):
+        run.operation(1000 + 2 * element, "push", [0, element])
+    run.operation(5000, "pop", [0, None])
+    for element in (10, 11):
+        run.operation(10_000 + element, "push", [0, element])
+    run.finish()
+    run.operation(FINAL_MS + 1, "read", [0, None], [0, []], served_by="n2")
+    story.final_reply = run._operations[-1]
+    checked = story.cut(9000, 13_000).promote(12_000).polled(9000).check()
+    reported, unjudged = unexpected_violations(checked), unjudged_violations(checked)
+    found = reported if expected == REPORTED else unjudged
+    assert sum(each.id == "queue-element-lost" for each in found) == unexplained
