@@ -96,6 +96,7 @@ class RunFailure(msgspec.Struct, frozen=True, omit_defaults=True):
     Attributes:
         reproduction: The counterexample as client commands, if the workload has minimized it.
         fingerprint: Identifies that counterexample; see `independent.fingerprint`.
+        needs_gate: Whether a plain run only measures the failed check.
     """
 
     signature: Signature
@@ -104,6 +105,7 @@ class RunFailure(msgspec.Struct, frozen=True, omit_defaults=True):
     fingerprint: str = ""
     clues: Clues = Clues()
     difference: FailedComparison | None = None
+    needs_gate: bool = False
 
 
 class UnknownCause(msgspec.Struct, frozen=True):
@@ -318,6 +320,7 @@ def _independent_failures(judged: CheckedRun, found: list[Violation]) -> list[Ru
             fingerprint(each.reproduction, each.keys),
             clues_of(each, judged),
             each.difference,
+            needs_gate=not judged.results.gated_claims[each.claim].judged,
         )
         for each in independent_violations(found, lambda i: keys_of(recorded.by_index[i].invoke))
     ]

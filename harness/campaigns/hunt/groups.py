@@ -215,7 +215,8 @@ class FailureGroups:
             path = self._folder / group.folder / COMMANDS
             path.parent.mkdir(parents=True, exist_ok=True)
             with path.open("w" if group.times == 1 else "a") as file:
-                file.write(f"{outcome.spec.command()}\n")
+                gate = f" --gate {signature.claim}" if failure.needs_gate else ""
+                file.write(f"{outcome.spec.command()}{gate}\n")
             if files and group.times <= self._max_stored:
                 run = self._stored_run(group, stored_run_name(group.times))
                 if stored is None:
