@@ -127,7 +127,7 @@ def _applied_rules(check: Verdict, _: Checks) -> str:
 
 def _reloaded_files(check: Verdict, _: Checks) -> str:
     text = f"the AOF restored the data of {format_count(len(check.evidence['reloaded']), 'node')}"
-    skipped = list(check.evidence["skipped"])
+    skipped = [f"{node} ({why})" for node, why in check.evidence["skipped"].items()]
     return f"{text}; skipped {join_with_and(skipped)}" if skipped else text
 
 

@@ -21,6 +21,7 @@ from harness.violations import TYPES
 RELOAD_CHECK: Final = "persistence"
 _FAILED_SYNC: Final = "failed-sync"
 _SKIPS: Final = {
+    "no-file": "its AOF is off",
     "damaged": "a fault damaged its files",
     _FAILED_SYNC: "a fault made its sync fail",
     "first-rewrite": "its first AOF rewrite is unfinished",
@@ -36,8 +37,9 @@ class ReloadedFiles:
     """
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        events = (event.what for event in recorded.events.of(FileReloaded))
-        reloads = [each for each in events if each.skipped != "no-file"]
+        reloads = [event.what for event in recorded.events.of(FileReloaded)]
+        if all(each.skipped == "no-file" for each in reloads):
+            reloads = []  # there is no need to name each node
         unsynced = _nodes_with_failed_syncs(recorded)
         skipped = {
             each.node: each.skipped or _FAILED_SYNC
@@ -66,7 +68,7 @@ class ReloadedFiles:
             verdict,
             judged=False,
             why="; ".join([verdict.why, *skips]),
-            exemptions=exempt(Excuse.KNOWN_BUG, "violated", known.total(), "difference"),
+            exemptions=exempt(Excuse.KNOWN_BUG, "violated", known.total(), "known difference"),
         )
 
 
@@ -79,8 +81,9 @@ def _without_violation(
     if not compared:
         why = "no node's AOF could be reloaded" if skipped else "no node has an AOF"
         return Verdict(valid=UNKNOWN, why=f"not tested: {why}")
-    nodes = join_with_and([each.node for each in compared])
-    keys = format_count(sum(each.keys for each in compared), "key")
+    if not (count := sum(each.keys for each in compared)):
+        return Verdict(valid=UNKNOWN, why="not tested: the nodes held no keys")
+    nodes, keys = join_with_and([each.node for each in compared]), format_count(count, "key")
     return Verdict(valid=True, why=f"reloading the AOF of {nodes} restored {keys}")
 
 
@@ -94,7 +97,7 @@ def _nodes_with_failed_syncs(recorded: Recorded) -> set[str]:
 
 
 def _report(findings: Findings, found: MismatchFound, differences: int) -> None:
-    mismatch = found.mismatch
+    mismatch, node = found.mismatch, found.nodes[0]
     what = f"{mismatch.type} {mismatch.aspect}".strip()
     notes = [f"the server logged {mismatch.logged}"] if mismatch.logged else []
     notes += [f"one of {differences:,} differences"] if differences > 1 else []
@@ -106,7 +109,7 @@ def _report(findings: Findings, found: MismatchFound, differences: int) -> None:
         cause=mismatch.logged or ("" if mismatch.aspect in _CONTENTS else what),
         noun="library" if mismatch.type == "function" else "key",
         mismatch=mismatch,
-        copy=f"replayed AOF of {found.nodes[0]}",
+        copy=f"AOF on {node}" if mismatch.failure else f"replayed AOF of {node}",
         what=what,
         where=f" in database {mismatch.db}" if mismatch.db > 0 else "",
         after="",

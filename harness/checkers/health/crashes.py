@@ -487,7 +487,11 @@ class UnexplainedDamage:
         for event in alarms:
             alarm = event.what
             findings.report(
-                UNEXPLAINED_CORRUPTION, nodes=[alarm.process], time=event.time, alarm=alarm.what
+                UNEXPLAINED_CORRUPTION,
+                nodes=[alarm.process],
+                time=event.time,
+                alarm=alarm.what,
+                faults=join_with_and(sorted(injected.names())),
             )
         return findings.verdict({})
 

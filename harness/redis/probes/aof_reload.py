@@ -32,6 +32,8 @@ PAUSE_MS: Final = 60_000
 MAX_TEXT_CHARS: Final = 300  # a line of the history has a size limit
 LOG_MARK: Final = "the harness reloads the AOF"
 _NEW_FILE: Final = "Creating AOF incr file "
+_FIRST_REWRITE_SCHEDULED: Final = "AOF was enabled but there is already"
+_ADVICE: Final = ": make a backup"  # the rest of a server's message does not describe the file
 _SHORT_READ: Final = re.compile(r"short read while loading the AOF file[^!]*")
 # Newer servers survive a failed DEBUG LOADAOF and propagate it, which the pause forbids.
 _PAUSE_ASSERTION: Final = "client_pause_in_transaction"
@@ -74,22 +76,28 @@ class _Reload:
                 info = parse_info_fields(reply)
                 if info.get("aof_enabled") != "1":
                     return FileReloaded(node=self._node, skipped="no-file")
-                is_first = await self._may_be_in_first_rewrite(info)
-                if not is_first and info.get("aof_last_write_status") == "ok":
+                is_first = await self._is_in_first_rewrite(info)
+                if is_first is False and info.get("aof_last_write_status") == "ok":
                     return None
                 await asyncio.sleep(POLL_S)
         except CannotCompare as e:
             return self._inconclusive(e)
+        if is_first is None:
+            problem = f"the log of {self._node} does not show whether its AOF is complete yet"
+            return FileReloaded(node=self._node, problem=problem)
         if is_first:
             return FileReloaded(node=self._node, skipped="first-rewrite")
         return FileReloaded(node=self._node, problem=f"{self._node} still cannot write to its AOF")
 
-    async def _may_be_in_first_rewrite(self, info: dict[str, str]) -> bool:
-        """INFO reports all rewrites alike, but only the first one logs to a temporary file."""
-        if info.get("aof_rewrite_in_progress") != "1":
-            return info.get("aof_rewrite_scheduled") == "1"
-        _, logged, name = (await self._log()).rpartition(_NEW_FILE)
-        return not logged or name.startswith("temp-")
+    async def _is_in_first_rewrite(self, info: dict[str, str]) -> bool | None:
+        """INFO reports all rewrites alike, so the log decides. Return None if it does not."""
+        is_running = info.get("aof_rewrite_in_progress") == "1"
+        if not is_running and info.get("aof_rewrite_scheduled") != "1":
+            return False
+        _, logged, rest = (await self._log()).rpartition(_NEW_FILE)
+        if not is_running:
+            return _FIRST_REWRITE_SCHEDULED in rest or None
+        return rest.startswith("temp-") if logged else None  # only the first has a temporary file
 
     async def compare(self) -> FileReloaded:
         try:
@@ -129,7 +137,8 @@ class _Reload:
             if not (failure := is_reported and _failure_in(log, self._node, code or 1)):
                 raise
             cause, quote = failure
-            return Mismatch(comparison="aof", failure=True, aspect=cause, actual=quote)
+            reason = quote.partition(_ADVICE)[0]
+            return Mismatch(comparison="aof", failure=True, aspect=cause, actual=reason)
 
     def _differences(self, before: ServerState, after: ServerState) -> list[StateDifference]:
         # A server caps delivery times at its clock, which a fault may have set back.

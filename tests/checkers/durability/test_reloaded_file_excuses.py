@@ -49,11 +49,12 @@ RELOADS = table(
     the_same_data=([SAME], VALID),
     a_node_without_a_file=([SAME, FileReloaded(node="n1", skipped="no-file")], VALID),
     only_nodes_without_files=([FileReloaded(node="n1", skipped="no-file")], UNKNOWN),
+    no_keys=([FileReloaded(node="n1")], UNKNOWN),
     a_skipped_node=([SAME, FileReloaded(node="n1", skipped="damaged")], VALID),
     only_skipped_nodes=([FileReloaded(node="n1", skipped="first-rewrite")], UNKNOWN),
     a_node_that_was_not_compared=([SAME, FileReloaded(node="n1", problem="no DEBUG")], UNKNOWN),
     a_failure_beside_it=([failed(LOST_KEY), FileReloaded(node="n2", problem="no DEBUG")], INVALID),
-    a_known_bug=([FileReloaded(node="n1", known_bugs={"history-read": 2})], VALID),
+    a_known_bug=([FileReloaded(node="n1", keys=1, known_bugs={"history-read": 2})], VALID),
 )
 
 
@@ -72,6 +73,11 @@ def test_a_plain_run_passes_but_has_a_failure_for_hunts(mismatch, id):
     results = run.judge()
     assert (results.exit_code, results.claims[CHECK].valid) == (VALID, False)
     assert [(each.claim, each.id) for each in failures(results, run.recorded)] == [(CHECK, id)]
+
+
+def test_a_node_without_a_file_is_named_if_another_has_one():
+    check = gated(SAME, FileReloaded(node="n1", skipped="no-file")).assert_result(CHECK, VALID)
+    assert check.why.endswith("skipped n1, because its AOF is off")
 
 
 def test_a_run_without_reloads_has_no_such_check():

@@ -13,14 +13,17 @@ import pytest
 from tests.conftest import skip_unless_available
 from tests.environments.preload.conftest import PreloadedDisk, SupervisedDisk
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the library is for Linux")
+pytestmark = [
+    pytest.mark.skipif(sys.platform != "linux", reason="the library is for Linux"),
+    pytest.mark.build,  # it compiles a program, and needs user namespaces
+]
 
 # The differences that docs/reference/disks-and-clocks.md lists.
 DIFFERENCES = {"hole", "freed"}
 SUPERVISOR_DIFFERENCES = DIFFERENCES | {"sendfile", "copy_file_range", "splice"}
 
 
-@pytest.fixture(scope="module", params=["cc", pytest.param("musl-gcc", marks=pytest.mark.build)])
+@pytest.fixture(scope="module", params=["cc", "musl-gcc"])
 def program(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> str:
     skip_unless_available(shutil.which(request.param) is not None, f"{request.param} is missing")
     path = str(tmp_path_factory.mktemp("full-disk") / "program")

@@ -61,7 +61,8 @@ def test_a_server_that_exits_on_its_file_fails_only_this_check(nothing_left: Pat
     checked = run_on(binary_named(REDIS_7), nothing_left, *faults, options=options, **fields)
     assert (checked.results.exit_code, failed_checks(checked)) == (0, {CHECK})
     assert "Bad file format reading the append only file" in checked.results.claims[CHECK].why
-    assert outcome_of(checked).signature.id == "saved-data-unloadable"
+    (failure,) = outcome_of(checked).failures
+    assert (failure.signature.id, failure.needs_gate) == ("saved-data-unloadable", True)
 
     small = nothing_left / "small"
     assert run_command(["shrink", str(checked.run.path), "--results", str(small)]) == 0
@@ -134,6 +135,13 @@ def test_only_an_unfinished_first_rewrite_is_skipped(
     check = checked.results.claims[CHECK]
     assert check.valid == ("unknown" if is_skipped else False)
     assert ("skipped n1, because its first AOF rewrite is unfinished" in check.why) is is_skipped
+
+
+@pytest.mark.parametrize(("level", "before"), [("warning", "PING"), ("notice", "BGSAVE")])
+def test_a_rewrite_that_may_be_the_first_is_not_tested(nothing_left: Path, level, before) -> None:
+    commands = SLOW_REWRITE, (before,), ("BGREWRITEAOF",)
+    checked = run_with(nothing_left, *commands, options={**AOF, "loglevel": level})
+    assert checked.results.claims[CHECK].why.startswith("not tested on n1")
 
 
 @pytest.mark.parametrize(
