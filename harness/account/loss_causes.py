@@ -71,11 +71,31 @@ class Cause(NamedTuple):
 def cause_of_loss(write: MissingWrite, recorded: Recorded) -> Cause:
     changes, tree = PrimaryChanges.of(recorded), polled_lineage(recorded)
     migrations = changes.migrations(write.written.sent, write.gone_by)
+    cause = None
     if tree is not None and not migrations:
-        measured = _Lineage(tree, changes, Primaries.of(recorded)).cause_of(write)
-        if measured is not None:
-            return measured
-    return Cause(_candidates(write, migrations, recorded), migrations=migrations)
+        cause = _Lineage(tree, changes, Primaries.of(recorded)).cause_of(write)
+    if cause is None:
+        cause = Cause(_candidates(write, migrations, recorded), migrations=migrations)
+    carrier = _migration_to_reader(write, changes)
+    if carrier is None or carrier in migrations:
+        return cause
+    # The events decide what a hunt excuses, so this migration must not add to them.
+    is_measured = cause.is_measured and not cause.events
+    return cause._replace(migrations=[carrier, *migrations], is_measured=is_measured)
+
+
+def _migration_to_reader(write: MissingWrite, changes: PrimaryChanges) -> FaultSpan | None:
+    """Return the last migration before a read in another shard than that of the write.
+
+    The servers may complete an interrupted migration long after its fault was healed.
+    """
+    if write.missed is None or not (earlier := changes.migrations(0, write.missed.answered)):
+        return None
+    shards = {changes.shard_of(each.node, each.answered) for each in (write.written, write.missed)}
+    if None in shards or len(shards) == 1:
+        return None
+    between = [e for e in earlier if {e.details.get("source"), e.details.get("target")} == shards]
+    return (between or earlier)[-1]
 
 
 def earlier_events(end: int, recorded: Recorded) -> Cause:

@@ -104,15 +104,21 @@ class PrimaryChanges:
 
         Slots and nodes that moved after `time` are ignored.
         """
-        shard, others = self._routed_shard(change), self._routed_shard(other)
+        shard, others = (self._routed_shard(each.old, each.latest) for each in (change, other))
         if shard and others and shard != others:
             return True
         return not self.may_share_data(change.old, other.new, time)
 
-    def _routed_shard(self, change: Change) -> str | None:
-        """Return the shard whose clients were last sent to the old primary before a promotion."""
-        routes = self._primaries.routes_to(change.old) if change.old else []
-        return next((each.shard for each in reversed(routes) if each.since <= change.latest), None)
+    def _routed_shard(self, node: str | None, time: int) -> str | None:
+        """Return the shard whose clients were last sent to a node by a time."""
+        routes = self._primaries.routes_to(node) if node else []
+        return next((each.shard for each in reversed(routes) if each.since <= time), None)
+
+    def shard_of(self, node: str, time: int) -> str | None:
+        """Return the shard that a node last served by a time, or else its initial shard."""
+        found = self._recorded.record and self._recorded.record.found
+        initial = (each.name for each in (found.shards if found else ()) if node in each.nodes)
+        return self._routed_shard(node, time) or next(initial, None)
 
     def may_share_data(self, node: str | None, other: str | None, time: int) -> bool:
         """Return False if two nodes have been in different shards until a time."""

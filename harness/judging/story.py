@@ -16,7 +16,7 @@ from typing import Final
 from msgspec import Struct
 
 from harness.account.faults import Faults
-from harness.account.loss_causes import Cause, Event
+from harness.account.loss_causes import Cause, Event, MissingWrite
 from harness.account.primaries import Primaries
 from harness.account.primary_changes import Change, PrimaryChanges
 from harness.history.fault_timeline import FaultSpan
@@ -68,6 +68,7 @@ class StoryEvent(Struct, frozen=True, kw_only=True):
         node: The node that served an operation, or that was promoted or demoted.
         role: The role of an operation's node at that time; empty if it is not known.
         fault: The fault that began or was healed, or that requested the promotion.
+        earliest: The time after which a promotion happened, by all the evidence of the run.
     """
 
     kind: Kind
@@ -78,11 +79,14 @@ class StoryEvent(Struct, frozen=True, kw_only=True):
     operation: Pair | None = None
     fault: FaultSpan | None = None
     change: Change | None = None
+    earliest: int = 0
 
     @property
     def began(self) -> int:
         """The start of a fault's injection, which may precede its effect; otherwise `time`."""
-        return self.fault.began if self.kind is Kind.FAULT and self.fault else self.time
+        if self.kind is Kind.FAULT and self.fault and not has_preparation(self.fault):
+            return self.fault.began
+        return self.time
 
     @property
     def is_kill(self) -> bool:
@@ -109,11 +113,11 @@ class Story(Struct, frozen=True, kw_only=True):
 
     def unordered_with(self, promotion: StoryEvent) -> list[StoryEvent]:
         """Return the operations that are listed before a promotion, but may have followed it."""
-        since = promotion.change.earliest if promotion.change else promotion.time
         return [
             each
             for each in self.events
-            if each.operation and each.time < promotion.time and since < each.operation.outcome.time
+            if each.operation and each.time < promotion.time
+            if promotion.earliest < each.operation.outcome.time
         ]
 
     def notable(self, span: tuple[int, int]) -> list[StoryEvent]:
@@ -121,24 +125,29 @@ class Story(Struct, frozen=True, kw_only=True):
         return [
             each
             for each in self.events
+            if each.kind is not Kind.PREPARATION  # its kill stands for the whole fault
             if each.part is Part.CAUSE or each.fault is None or each.fault.effective
             if each.part in (Part.CAUSE, Part.COINCIDENT)
             or (each.part is Part.CANDIDATE and span[0] <= each.began and each.time <= span[1])
         ]
 
 
+def has_preparation(fault: FaultSpan) -> bool:
+    """Return whether a fault's injection ends with its kill, and begins with another step."""
+    return fault.facts.has("kills-when-injected") or lags_log_replica(fault)
+
+
+def lags_log_replica(fault: FaultSpan) -> bool:
+    """Return whether a fault makes one log replica lag, harms a second and cuts off a third."""
+    return fault.facts.has("kills") and {"behind", "cut_off"} <= fault.details.keys()
+
+
 def story_of(violation: Violation, recorded: Recorded) -> Story:
     """Return the story of a violation. That of a minimized run has everything that happened."""
     found, window = cause_of(violation, recorded), _window_of(violation, recorded)
     teller = _Teller(recorded, _operations_of(violation, recorded))
-    if found.write is not None and found.cause.events and violation.rank != "time":
-        part = Part.CANDIDATE if found.cause.event is None else Part.CAUSE
-        for event in found.cause.events:
-            teller.add(event, part, since=found.write.written.sent)
-        teller.add_faults(found.cause.migrations, Part.CANDIDATE)
-        teller.add_faults(causes.faults_that_isolated(found.write.written, recorded))
-    elif found.write is not None and violation.rank != "time":
-        teller.add_unrecorded_promotions_after(found.write.written.sent)
+    if found.write is not None and violation.rank != "time":
+        teller.add_cause(found.cause, found.write)
     span = violation.start_ns or 0, violation.end_ns or 0
     if window is not None and not Story(events=teller.events(None)).notable(span):
         _add_coincident(teller, violation, found, window, recorded)
@@ -266,6 +275,23 @@ class _Teller:
         self._faults: list[tuple[FaultSpan, Part]] = []
         self._is_whole = False
 
+    def add_cause(self, cause: Cause, write: MissingWrite) -> None:
+        """Add the cause of a missing write, or the candidates that preceded its disappearance."""
+        events = [e for e in cause.events if cause.is_measured or self._began(e) <= write.gone_by]
+        for event in events:
+            part = Part.CANDIDATE if cause.event is None else Part.CAUSE
+            self.add(event, part, since=write.written.sent)
+        self.add_faults(cause.migrations, Part.CANDIDATE)
+        if events:
+            self.add_faults(causes.faults_that_isolated(write.written, self._recorded))
+        else:
+            self._add_unrecorded_promotions_after(write.written.sent)
+
+    def _began(self, event: Event) -> int:
+        if isinstance(event, Change):
+            return self._promotion(event, Part.CONTEXT).earliest
+        return event.time
+
     def add(self, event: Event, part: Part, *, since: int) -> None:
         """Add a restart, or a promotion with the faults that led to it."""
         if not isinstance(event, Change):
@@ -307,7 +333,7 @@ class _Teller:
         for change in self._changes_of_serving_node():
             self.add(change, Part.CONTEXT, since=change.latest)
 
-    def add_unrecorded_promotions_after(self, write_sent: int) -> None:
+    def _add_unrecorded_promotions_after(self, write_sent: int) -> None:
         """Add the promotions that only replies show. The search for a cause does not know them."""
         for change in self._changes_of_serving_node():
             if change not in self._all_changes.changes and write_sent <= change.earliest:
@@ -319,7 +345,7 @@ class _Teller:
             nodes, end = (node_of(before), node_of(after)), after.outcome.time
             if nodes[0] == nodes[1] or not self._all_changes.may_share_data(*nodes, end):
                 continue
-            own = [c for c in self._all_changes.changes if c.new in nodes and c.earliest <= end]
+            own = [c for c in self._all_changes.changes if c.new in nodes and self._began(c) <= end]
             if own:
                 yield own[-1]
             elif self._shows_unrecorded_promotion(before, after):
@@ -364,21 +390,42 @@ class _Teller:
 
     def _promotion(self, change: Change, part: Part) -> StoryEvent:
         """The harness sees a promotion late, so the new primary may have served before that."""
+        earliest = change.earliest
+        if change.request is None and change.old:  # it followed the old primary's own promotion
+            seen = (each.latest for each in self._all_changes.changes if each.new == change.old)
+            earliest = max([earliest, *(time for time in seen if time < change.latest)])
         served = (
-            max(each.invoke.time, change.earliest)
+            each.invoke.time
             for each in self._pairs
             if node_of(each) == change.new and each.type == "ok" and self._recorded.on_primary(each)
-            if each.invoke.time >= change.earliest
+            if each.invoke.time >= earliest
         )
         latest = change.latest if change.new or not change.request else change.request.injected
+        time = min([latest, *served])
+        if change.request is None:
+            earliest = max(earliest, self._disturbed_at(change, earliest, time))
         return StoryEvent(
             kind=Kind.PROMOTION,
-            time=min([latest, *served]),
+            time=time,
+            earliest=earliest,
             part=part,
             node=change.new or "",
             fault=change.request,
             change=change,
         )
+
+    def _disturbed_at(self, change: Change, since: int, until: int) -> int:
+        """Return when the first fault behind an election hit the old primary; 0 if none did.
+
+        Without polled ids, `Change.earliest` is only a generous allowance for late discovery.
+        """
+        times = []
+        for fault in causes.faults_behind(change, self._recorded):
+            if causes.hits(fault, change.old) and since <= fault.possibly_until:
+                is_cut = any(change.old in link for link in fault.blocked_process_links)
+                is_late = has_preparation(fault) and not is_cut
+                times.append(self._injection(fault, Part.CONTEXT).time if is_late else fault.began)
+        return min((each for each in times if each <= until), default=0)
 
     def _requests(self, story: Story) -> Iterator[StoryEvent]:
         for each in story.of_kind(Kind.PROMOTION):
@@ -396,7 +443,7 @@ class _Teller:
             part = Part.CONTEXT  # see `_healings`
         elif fault.facts.has("kills-when-injected"):
             time = _before_end_of_injection(fault, fault.arguments.get("silent_ms"))
-        elif fault.facts.has("down", "paused", "alters-files"):
+        elif fault.facts.has("down", "paused", "alters-files") or lags_log_replica(fault):
             time = fault.injected
         elif fault.facts.has("restarts"):
             # The injection includes the restart, so the last operation may have followed it.
@@ -405,9 +452,11 @@ class _Teller:
         return StoryEvent(kind=Kind.FAULT, time=time, part=part, fault=fault)
 
     def _preparations(self) -> Iterator[StoryEvent]:
-        for fault, _ in self._faults:
-            if fault.facts.has("kills-when-injected") and fault.sentence.detail:
-                yield StoryEvent(kind=Kind.PREPARATION, time=fault.began, fault=fault)
+        for fault, part in self._faults:
+            if has_preparation(fault) and fault.sentence.detail:
+                may_lose = part is Part.CANDIDATE and fault.facts.has("reshards")
+                own = part if may_lose else Part.CONTEXT
+                yield StoryEvent(kind=Kind.PREPARATION, time=fault.began, part=own, fault=fault)
 
     def _resumptions(self) -> Iterator[StoryEvent]:
         for fault, _ in self._faults:

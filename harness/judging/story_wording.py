@@ -9,7 +9,7 @@ from harness.account.primary_changes import Change
 from harness.history.fault_timeline import FaultSpan
 from harness.history.sentences import join_with_and
 from harness.judging.causes import hits
-from harness.judging.story import INSTANT_NS, Kind, Part, Story, StoryEvent
+from harness.judging.story import INSTANT_NS, Kind, Part, Story, StoryEvent, lags_log_replica
 
 MAX_LABEL_CHARS: Final = 50  # in a headline, a longer partition is only called a partition
 
@@ -29,12 +29,20 @@ def label_of(event: StoryEvent) -> str:
     if event.kind is Kind.HEALING:
         return _describe_healing(fault)
     if event.kind is Kind.PREPARATION:
-        return fault.label if fault.blocked_links else fault.sentence.detail.removeprefix("while ")
+        return _describe_preparation(fault)
     return f"{fault.promoted} was promoted" if fault.promoted else _describe_injection(fault)
 
 
 def _subject(names: Collection[str]) -> str:
     return f"{join_with_and(sorted(names))} {'were' if len(names) > 1 else 'was'}"
+
+
+def _describe_preparation(fault: FaultSpan) -> str:
+    if lags_log_replica(fault):
+        return f"{fault.details['behind']} was briefly partitioned from all others"
+    if fault.blocked_links:
+        return fault.label
+    return fault.sentence.detail.removeprefix("while ").removeprefix("after ")
 
 
 def _describe_injection(fault: FaultSpan) -> str:
@@ -47,6 +55,8 @@ def _describe_injection(fault: FaultSpan) -> str:
 
 
 def _describe_healing(fault: FaultSpan) -> str:
+    if lags_log_replica(fault):
+        return f"the partition of {fault.details['cut_off']} was healed"
     victims = fault.victims or {*filter(None, [fault.details.get("process")])}
     if victims and fault.facts.has("kills-when-healed"):
         return f"{_subject(victims)} killed and restarted"
@@ -123,13 +133,13 @@ def _how_it_lost(event: StoryEvent, story: Story) -> str:
         return "a replaced primary returned as a second primary"
     if change is None:
         return "the restart did not restore the write"
-    if change.new == writer and change.earliest <= write.written.answered:
+    if change.new == writer and event.earliest <= write.written.answered:
         if write.is_lost:
             return f"this failover was abandoned after {writer} had accepted the write"
         return f"{change.old or 'the old primary'} kept serving reads"
     if change.latest < write.written.sent:
         return f"{writer} kept accepting writes"
-    if writer == change.old and change.earliest < write.written.answered:
+    if writer == change.old and event.earliest < write.written.answered:
         return f"{writer} accepted the write around this failover, and {change.new} lacked it"
     return f"{change.new} lacked the write"
 
@@ -150,6 +160,7 @@ def circumstance_clause(story: Story, span: tuple[int, int]) -> str:
     """Return a clause such as ` after n2 was promoted`; "" if no event stands out."""
     named = story.notable(span)
     losing = [e for e in named if e.change or (e.fault and not e.fault.facts.has("reshards"))]
+    losing = [each for each in losing if not any(_led_to(each, other) for other in losing)]
     if losing[1:]:
         kinds = "failovers or restarts" if any(each.change for each in losing) else "restarts"
         return f" after {len(losing)} {kinds} of the primary"
@@ -164,6 +175,14 @@ def circumstance_clause(story: Story, span: tuple[int, int]) -> str:
     if event.is_kill and not event.fault.facts.has("lasting"):
         return f" after {label_of(event)}"
     return f" {fault_clause(event.fault, *story.window)}"
+
+
+def _led_to(kill: StoryEvent, promotion: StoryEvent) -> bool:
+    """Return whether a promotion replaced the victim of a kill, so that both count as one event."""
+    fault, change = kill.fault, promotion.change
+    if kill.change is not None or fault is None or change is None or not change.new:
+        return False
+    return change.old in fault.victims and fault.overlaps(promotion.earliest, promotion.time)
 
 
 def _promotion_clause(change: Change, time: int, story: Story, since: int) -> str:

@@ -540,7 +540,7 @@ class MoveAndKill(Compound):
     }
     records = ("node", "was_primary", *MoveSlots.records)
     measures, effective_if = Kill.measures, Kill.effective_if
-    sentence, detail = "{node} was killed", f"while {MoveSlots.sentence}"
+    sentence, detail = "{node} was killed", f"after {MoveSlots.sentence}"
 
     def draw(self, chance: DrawContext, system: System[Any, Any]) -> Arguments:
         """Choose the slots to migrate, which shard's primary to kill, and when."""

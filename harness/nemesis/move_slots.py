@@ -87,7 +87,7 @@ class MoveSlots(Definition):
     records = ("first", "last", "source", "target")
     measures = ("moves", "taken_back", "goes_on")
     effective_if = "at least one slot moved to another shard"
-    sentence = "slots {first} to {last} migrated from {source} to {target}"
+    sentence = "slots {first} to {last} began to migrate from {source} to {target}"
     by_hand = "Migrate the named slots, for example with CLUSTER SETSLOT and MIGRATE."
 
     async def inject(

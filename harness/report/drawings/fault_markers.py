@@ -12,7 +12,7 @@ import msgspec
 
 from harness.history.fault_timeline import FaultSpan
 from harness.history.recorded import Recorded
-from harness.judging.story import Kind, Story, story_of_operations
+from harness.judging.story import Kind, Story, has_preparation, story_of_operations
 from harness.judging.story_wording import label_of
 from harness.judging.violation_time import LossWindow
 from harness.report.drawings.bars import Operation
@@ -63,7 +63,7 @@ def marks_of(story: Story) -> list[Mark]:
     for event in story.events:
         if event.fault is not None and event.kind in (Kind.FAULT, Kind.PROMOTION):
             mark = msgspec.structs.replace(mark_of(event.fault), label=label_of(event))
-            if event.fault.facts.has("kills-when-injected"):  # its preparation has its own mark
+            if has_preparation(event.fault):  # its preparation has its own mark
                 mark = msgspec.structs.replace(mark, time=event.time, end=None)
             marks.append(mark)
         elif event.fault is not None and (event.is_kill or event.kind is Kind.PREPARATION):
@@ -71,7 +71,7 @@ def marks_of(story: Story) -> list[Mark]:
         elif event.kind is Kind.PROMOTION and event.change is not None:
             mark = Mark(label=label_of(event), time=event.time, is_election=True)
             if event.time < event.change.latest:  # the new primary replied before it was seen
-                mark = msgspec.structs.replace(mark, time=event.change.earliest, end=event.time)
+                mark = msgspec.structs.replace(mark, time=event.earliest, end=event.time)
             marks.append(mark)
     return sorted(marks, key=lambda each: each.time)
 

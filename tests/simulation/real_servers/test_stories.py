@@ -11,10 +11,12 @@ import pytest
 from harness import pipeline
 from harness.account.faults import Faults
 from harness.account.primaries import Primaries
+from harness.account.primary_changes import Change, PrimaryChanges
 from harness.campaigns.shrinking.shrink import shrink
 from harness.errors import UsageError
 from harness.judging.failures import failures
-from harness.judging.story import Kind, Part, story_of
+from harness.judging.missing_writes import cause_of
+from harness.judging.story import Kind, Part, story_of, story_of_operations
 from harness.judging.story_wording import label_of
 from harness.report.explanations import Explainer
 from harness.report.reproduction import reproduction_page
@@ -85,12 +87,19 @@ def assert_no_dead_node_acts(steps):
             assert acting[1] not in dead, steps
 
 
-def assert_no_order_is_guessed(story, steps):
+def assert_no_order_is_guessed(story, steps, recorded):
     for event in (each for each in story.of_kind(Kind.PROMOTION) if each.node):
         lines = " ".join(each for each in steps if label_of(event) in each)
         earlier = (e.operation for e in story.events[: story.events.index(event)] if e.operation)
-        if any(each.outcome.time > event.change.earliest for each in earlier):
+        if any(each.outcome.time > event.earliest for each in earlier):
             assert "possibly before the operation" in lines, steps
+        # Only an earlier fault or promotion may rule out a part of the change's interval.
+        changes = PrimaryChanges.of(recorded).changes
+        evidence = {each.latest for each in changes if each.new == event.change.old}
+        evidence |= {time for each in Faults.of(recorded) for time in (each.began, each.injected)}
+        evidence |= {each.time for each in story.events if each.is_kill}
+        assert event.earliest in {event.change.earliest, *(() if event.fault else evidence)}
+        assert event.change.earliest <= event.earliest <= event.time
 
 
 def assert_promotions_explain_the_serving_nodes(story, recorded):
@@ -117,7 +126,7 @@ def assert_true_story(checked):
         each.operation.invoke.index for each in story.of_kind(Kind.OPERATION)
     }
     assert_no_dead_node_acts(steps)
-    assert_no_order_is_guessed(story, steps)
+    assert_no_order_is_guessed(story, steps, recorded)
     assert_promotions_explain_the_serving_nodes(story, recorded)
     for event in story.of_kind(Kind.FAULT):
         line = next(each for each in steps if label_of(event) in each)
@@ -193,6 +202,56 @@ def test_a_write_during_a_planned_failover_has_no_order(tmp_path):
     assert "SADD" in write
     assert "possibly before the operation of 0.600 s" in promotion
     assert "around this failover" in promotion
+
+
+def headline_and_steps(checked):
+    """Return the headline and the steps of a run's first failure, without the steps' times."""
+    assert_true_story(checked)
+    claim = checked.results.claims[failures(checked.results, checked.recorded)[0].claim]
+    return claim.headline, [each.partition(" s  ")[2] for each in claim.transcript]
+
+
+def test_a_kill_and_its_election_are_one_event_after_the_write(tmp_path):
+    split = fault("split-and-kill", 1.0, 1.8, victim="primary", number=1, after_ms=44)
+    kill = fault("kill", 2.8, 3.0, victim="primary")
+    options = {"workload": "set", "bug": "reply-before-commit", "seed": 1, "time_limit_s": 3.2}
+    headline, steps = headline_and_steps(
+        pipeline.judge(simulate(tmp_path, split, kill, rate=100, **options).run)
+    )
+    assert re.search(r"after n\d was promoted", headline)
+    (promotion,) = (each for each in steps if "became the primary" in each)
+    assert "(by this time)" in promotion
+    assert "SMEMBERS" in steps[-1]
+
+
+def test_a_loss_across_shards_has_its_interrupted_migration(tmp_path):
+    slots = {"slot": 2457, "count": 2269, "to": 0, "aimed": True}
+    move = fault("move-and-kill", 0.565, 1.135, whose="source", after_ms=1, **slots)
+    kill = fault("kill", 2.7, 3.0, victim="n1")
+    options = {"workload": "set", "bug": "unfinished-moves-committed", "options": {"shards": "2"}}
+    run = simulate(tmp_path, move, kill, rate=100, seed=1, time_limit_s=3.2, **options).run
+    checked = pipeline.judge(run)
+    _, steps = headline_and_steps(checked)
+    assert steps[0].endswith("began to migrate from s2 to s1  (a candidate for the cause)")
+    assert "SMEMBERS" in steps[-1]
+    found = cause_of(failures(checked.results, checked.recorded)[0], checked.recorded)
+    assert all(isinstance(e, Change) for e in found.cause.events), "a restart could excuse the loss"
+
+
+@pytest.mark.parametrize(
+    ("nemesis", "arguments"), [("wipe-behind", {}), ("damage-behind", {"place": 225682})]
+)
+def test_a_log_replica_restarts_after_another_has_lagged(nemesis, arguments, tmp_path):
+    planned = fault(nemesis, 0.2, 0.7, number=1, behind_ms=300, **arguments)
+    adds = [operation(at_s, 0, "add", [0, n]) for n, at_s in enumerate([0.1, 0.6, 0.9])]
+    options = {"workload": "set", "seed": 1, "time_limit_s": 1.0}
+    recorded = simulate(tmp_path, planned, operations=adds, **options).recorded
+    story = story_of_operations([recorded.pairs[0], recorded.pairs[-1]], recorded)
+    lag, restart, healing = (each for each in story.events if each.fault)
+    assert label_of(lag) == "az1 was briefly partitioned from all others"
+    assert label_of(restart).startswith("az2 restarted with")
+    assert restart.time - lag.time >= 300 * 10**6
+    assert label_of(healing) == "the partition of az3 was healed"
 
 
 def test_a_minimized_outage_keeps_its_nodes_and_names_its_kill(tmp_path):
