@@ -449,7 +449,7 @@ def test_every_command_of_a_page_is_tested_or_marked(page: str) -> None:
         ]
         for command in commands + block.values("before") + block.values("after"):
             assert_local(command)
-        if page.startswith("docs/findings/") and "redis-cli" in block.text:
+        if page.startswith("docs/findings/") and re.search("(redis|valkey)-cli", block.text):
             # A server bug's reproduction is a script with loops and functions.
             subprocess.run(["bash", "-n"], input=block.text, text=True, check=True)
         else:

@@ -168,6 +168,7 @@ def test_clients_follow_redirects_during_slot_migration(
     )
     failed = {name for name, claim in results.claims.items() if claim.valid is not True}
     failed -= {"global-invariants"}  # none of its rules applies to a migration
+    failed -= {"persistence"}  # the nodes have no AOF
     if moves == "atomic" and failed:
         # Valkey pauses only writes at the source. Until the source learns that the target owns the
         # slots, it serves reads that miss the first writes at the target.
