@@ -15,6 +15,7 @@ from harness.history.recorded import Recorded
 from harness.history.reloads import FileReloaded
 from harness.history.requirements import AppliedRule
 from harness.history.results import Results
+from harness.history.sentences import join_with_and
 from harness.judging.violations import Violation, violations
 
 
@@ -22,6 +23,19 @@ def internal_checks(recorded: Recorded) -> tuple[str, ...]:
     """Return the checks of states that no client saw. No design excuses their violations, which
     are failures even if a plain run only measures them."""
     return (OBSERVER_CHECK, RELOAD_CHECK) if recorded.events.of(FileReloaded) else (OBSERVER_CHECK,)
+
+
+def measured_failure_warnings(results: Results, recorded: Recorded) -> list[str]:
+    """Return one warning if internal checks failed, but the run only measures them."""
+    checks = results.gated_claims
+    internal = [name for name in internal_checks(recorded) if name in checks]
+    failed = [name for name in internal if checks[name].valid is False and not checks[name].judged]
+    if not failed:
+        return []
+    return [
+        f"{join_with_and(failed)} found a violation, but the verdict does not count it, because "
+        f"it is only measured by default; pass --gate {','.join(failed)} to fail the run"
+    ]
 
 
 def failures(results: Results, recorded: Recorded) -> list[Violation]:

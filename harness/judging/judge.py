@@ -32,6 +32,7 @@ from harness.judging.briefs import with_briefs
 from harness.judging.caveats import related_guarantees, run_caveats, scope_caveats
 from harness.judging.clock_exemptions import with_clock_exemptions
 from harness.judging.expected_loss import expected_loss_warnings, with_cause
+from harness.judging.failures import measured_failure_warnings
 from harness.judging.headline import with_headlines
 from harness.judging.long_computations import describe_long_computations, excuse_long_computations
 from harness.judging.missing_writes import cause_of
@@ -141,6 +142,7 @@ def judge(
     results.claims = with_briefs(results.claims, checkers.all)
     results.guarantees = related_guarantees(_guarantees(record), results, recorded)
     results = with_cause(results, record, recorded, workload)
+    results.warnings[:0] = measured_failure_warnings(results, recorded)
     results.warnings += expected_loss_warnings(results, record, fenced=recorded.fenced)
     # The application's result is separate, and its sentence joins the finished headline.
     return with_application_result(results, spec)
