@@ -5,6 +5,8 @@ which each process has its own address. A target's `setup` defines these names f
 
     $n1                   the address of the process n1
     $bus_port             the port of the cluster bus, if there is one
+    n1/data               the folder of its data, without its log
+    send n1 PING          sends commands to a node over one connection
     start n1              starts a process, or restarts it with its files
     signal STOP n1        sends a signal to a process
     stop KILL n1          sends a signal, and waits until the process has exited
@@ -12,7 +14,7 @@ which each process has its own address. A target's `setup` defines these names f
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 if TYPE_CHECKING:
@@ -24,12 +26,14 @@ class FaultCommands(NamedTuple):
 
     Attributes:
         prepare, resume: The steps of a compound fault before and after its kill.
+        mounts: The lines that mount file systems for the fault, before any process starts.
     """
 
     inject: Sequence[str]
     heal: Sequence[str] = ()
     prepare: Sequence[str] = ()
     resume: Sequence[str] = ()
+    mounts: Sequence[str] = ()
 
 
 class PlainServers(Protocol):
@@ -58,9 +62,22 @@ class PlainServers(Protocol):
         """Define the functions, start all processes, and wait until the topology is complete."""
 
     def send(
-        self, node: str, labels: Sequence[str], how: str | None, *, to_replica: bool
+        self,
+        node: str,
+        labels: Sequence[str],
+        how: str | None,
+        *,
+        to_replica: bool,
+        padding: Callable[[int], int],
     ) -> str | None:
-        """Send an operation's commands over one connection; None if a label is an abbreviation."""
+        """Send an operation's commands over one connection; None if a label is an abbreviation.
+
+        Args:
+            padding: Returns how many bytes followed a number in its stored value.
+        """
+
+    def reload(self, node: str) -> FaultCommands:
+        """Make a node load its files, and show the result. `prepare` precedes the node's start."""
 
     def probe_writes(self) -> FaultCommands:
         """Start and stop a writer for each shard, which prints each outage."""

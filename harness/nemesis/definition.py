@@ -227,6 +227,11 @@ class Definition:
         return FaultSentence(fill_template(sentence, did), detail)
 
     @classmethod
+    def hint_by_hand(cls, fault: FaultSpan) -> str:
+        """Return the sentence `by_hand` that fits an injection."""
+        return cls.by_hand
+
+    @classmethod
     def commands_by_hand(cls, fault: FaultSpan) -> FaultCommands | None:
         """Return the lines that repeat an injection in a script (see `history.by_hand`), if any."""
         if cls.shell is None:

@@ -24,7 +24,9 @@ from harness.environments.protocol import (
     DiskCall,
 )
 from harness.errors import EnvironmentFailed, UsageError
+from harness.history.by_hand import FaultCommands
 from harness.history.crash_reports import signal_of
+from harness.history.fault_timeline import FaultSpan
 from harness.history.sentences import FaultSentence
 from harness.nemesis import victims
 from harness.nemesis.availability import KILLS, Requirement, environment_can
@@ -252,6 +254,12 @@ _SENTENCE_BY_CALL = {
     "fork": "{node} sometimes could not fork",
     "pipe": "{node} sometimes could not create a pipe",
 }
+_STRACE_INJECTION_BY_CALL = {
+    "open": "`--inject=openat:error=EMFILE`, and `-P` for the node's files",
+    "directory-sync": "`--inject=fsync,fdatasync:error=EIO`, and `-P` for the node's directories",
+    "fork": "`--inject=clone:error=ENOMEM`",
+    "pipe": "`--inject=pipe,pipe2:error=EMFILE`",
+}
 
 
 def _why_no_shortage(lacks: str, system: System[Any, Any]) -> str | None:
@@ -293,9 +301,11 @@ class FullDisk(DiskError):
     }
     call = "write"
     sentence = "the disk of {node} was full"
-    by_hand = (
-        "Keep the node's files on a small file system, and fill it. To make other calls fail, use "
-        "for example strace's `--inject=clone:error=ENOMEM`."
+    by_hand = "Keep the node's files on a small file system, and fill it."
+    shell = FaultCommands(
+        ["cat /dev/zero >{}/data/filler 2>&-"],
+        ["rm {}/data/filler"],
+        mounts=["mkdir -p {0}/data && mount -t tmpfs -o size=64m tmpfs {0}/data || exit"],
     )
 
     def with_choices_made(
@@ -314,6 +324,22 @@ class FullDisk(DiskError):
         if sentence := _SENTENCE_BY_CALL.get(did.get("fails", "")):
             return FaultSentence(fill_template(sentence, did), "")
         return super().describe(did)
+
+    @classmethod
+    def hint_by_hand(cls, fault: FaultSpan) -> str:
+        if injection := _STRACE_INJECTION_BY_CALL.get(fault.details.get("fails", "")):
+            return f"Make some of those calls fail, for example with strace's {injection}."
+        return cls.by_hand
+
+    @classmethod
+    def commands_by_hand(cls, fault: FaultSpan) -> FaultCommands | None:
+        commands = super().commands_by_hand(fault)
+        if commands is None or fault.details.get("fails") != cls.call:
+            return None
+        if fault.effect.get("gave_up"):  # healing restarted the process
+            node = fault.details["node"]
+            return commands._replace(heal=[*commands.heal, f"start {node}"])
+        return commands
 
 
 class UnreadableDisk(DiskError):

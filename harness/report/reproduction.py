@@ -10,10 +10,13 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
+from harness.checkers.durability.reloaded_files import RELOAD_CHECK
 from harness.history.by_hand import PlainServers
+from harness.history.fault_timeline import FaultSpan
 from harness.history.names import use_naming
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
+from harness.history.reloads import FileReloaded
 from harness.history.results import Design
 from harness.history.sentences import format_count, join_with_and
 from harness.judging.attribution import Attribution, attribute
@@ -37,6 +40,7 @@ from harness.report.transcript import Line
 from harness.results.runs import OWN_FILES
 from harness.spec import NONE
 from harness.violations.checks import CHECKS
+from harness.workloads.values import LONG_PAYLOAD_LENGTH, Values
 
 CRASH_LOG_LINES: Final = 30
 LOG_MARGIN_NS: Final = 50_000_000
@@ -49,6 +53,7 @@ _DESIGN_NOTES: Final = {
     ],
     Design.BUG: [],
 }
+_RELOAD: Final = "DEBUG LOADAOF  (loads the append-only file, as a restart would)"
 _ABSOLUTE_PATH: Final = re.compile(r"(?<![\w/.])(?:/[^\s/'\"]+)+/(?=[^\s/])")
 
 
@@ -58,12 +63,14 @@ def reproduction_page(checked: CheckedRun, violation: Violation) -> str:
     with use_naming(recorded.naming):
         story = story_of(violation, recorded)
         steps = transcript.story_lines(violation, story, recorded, literal=True)
+        reloads = [Line(recorded.ended_at, n, _RELOAD) for n in _reloaded(violation, recorded)]
+        steps = sorted([*reloads, *steps], key=lambda line: line.time)
         headline = violation_headline(violation, recorded)
         servers = plain_servers_of(record)
         instructions = (
             [] if servers is None else [*_instructions(checked, violation, story, servers)]
         )
-        abbreviations = [*_abbreviations(story, record)]
+        abbreviations = [*_abbreviations(story, record), *_padding(story, record)]
     attribution = attribute(violation, checked.results, recorded, checked.workload)
     blocks = [
         f"# {escape_markdown(headline)}",
@@ -168,17 +175,39 @@ def _abbreviations(story: Story, record: RunRecord) -> Iterator[str]:
         )
 
 
+def _reloaded(violation: Violation, recorded: Recorded) -> Sequence[str]:
+    """Return the nodes whose reload at the end of the run showed the violation."""
+    is_reload = violation.claim == RELOAD_CHECK and recorded.events.of(FileReloaded)
+    return violation.nodes if is_reload else ()
+
+
+def _padding(story: Story, record: RunRecord) -> Iterator[str]:
+    """Yield how the stored values differ from the numbers in the steps, if they may."""
+    size, labels = record.spec.value_size, CommandLabels(record)
+    pairs = [each.operation for each in story.events if each.operation]
+    shown = "The steps show each value as a number. Except in counters and balances, the run padded"
+    if size and pairs:
+        yield f"{shown} each value to {size:,} bytes."
+    elif size is None:
+        sent = " ".join(e for pair in pairs for e in labels.commands(pair, with_real_key=False))
+        values, numbers = Values(record.spec.seed), re.findall(r"(?<= )-?\d+\b", sent)
+        if any(values.padding(int(each)) for each in numbers):
+            yield f"{shown} some values with up to {LONG_PAYLOAD_LENGTH[1]:,} bytes."
+
+
 def _faults_by_hand(story: Story) -> Iterator[str]:
     """Yield a sentence for each kind of fault in the story."""
-    faults = {each.fault.fault: each.fault for each in story.events if each.fault is not None}
-    unknown = "No way to cause it by hand is documented; its step states what it did."
-    if faults:
+    faults = [each.fault for each in story.events if each.fault is not None]
+    items = dict.fromkeys(f"- {escape_markdown(each.fault)}: {_hint(each)}" for each in faults)
+    if items:
         yield "To cause the faults by hand:"
-        yield "\n".join(
-            f"- {escape_markdown(name)}: "
-            f"{getattr(built_in_definition(fault), 'by_hand', '') or unknown}"
-            for name, fault in faults.items()
-        )
+        yield "\n".join(items)
+
+
+def _hint(fault: FaultSpan) -> str:
+    definition = built_in_definition(fault)
+    hint: str = definition.hint_by_hand(fault) if hasattr(definition, "hint_by_hand") else ""
+    return hint or "No way to cause it by hand is documented; its step states what it did."
 
 
 def _instructions(
@@ -186,7 +215,8 @@ def _instructions(
 ) -> Iterator[str]:
     is_outage = violation.id == "availability"
     end = violation.end_ns or checked.recorded.ended_at
-    script = script_of(story, servers, checked.recorded, end if is_outage else None)
+    reloaded = _reloaded(violation, checked.recorded)
+    script = script_of(story, servers, checked.recorded, end if is_outage else None, reloaded)
     programs = join_with_and([f"`{each}`" for each in (*servers.programs, "ip", "iptables")])
     yield "## Reproduce it with plain servers"
     yield (
@@ -196,6 +226,10 @@ def _instructions(
         "each command and reply, which you can compare with the steps. The servers' files and logs "
         "remain in the folder `run.XXXX`."
     )
+    if script.has_mounts:
+        yield "The data of a node whose disk fills up is on a tmpfs, which ends with the script."
+    if any(_padding(story, checked.record)):
+        yield "The script pads a value, with underscores, only where it calls `printf` for that."
     if servers.routes_by_key:
         yield "The steps abbreviate the keys. The script has their names, which decide the slots."
     if not script.is_complete:

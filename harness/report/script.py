@@ -14,6 +14,7 @@ from harness.history.recorded import Recorded
 from harness.judging.story import Kind, Story, StoryEvent
 from harness.registry import load, load_built_in
 from harness.report.drawings.commands import CommandLabels
+from harness.workloads.values import Values
 
 SCRIPT_FILE: Final = "reproduce.sh"
 MISSING: Final = "MISSING"  # marks a step for which no command is known
@@ -21,8 +22,10 @@ MIN_SLEEP_NS: Final = 20_000_000  # starting a program takes about as long
 BACKGROUND_LEAD_NS: Final = 100_000_000  # lets a background client send before the next step
 PROBE_MARGIN_NS: Final = 3 * 10**9  # plain servers may recover later than those of the run
 # In its own namespaces, the script cannot touch the machine's firewall, and no server outlives it.
+_UNSHARE: Final = (
+    '[ "$1" = inside ] || exec unshare --map-root-user --net --pid{} --kill-child bash "$0" inside'
+)
 _PREAMBLE: Final = (
-    '[ "$1" = inside ] || exec unshare --map-root-user --net --pid --kill-child bash "$0" inside',
     "trap exit INT",
     "PATH=$PATH:/usr/sbin:/sbin",
     "ip link set lo up && iptables -S >/dev/null || exit",
@@ -49,6 +52,7 @@ class _Step(NamedTuple):
 class Script(NamedTuple):
     lines: list[str]
     is_complete: bool
+    has_mounts: bool
 
 
 def plain_servers_of(record: RunRecord) -> PlainServers | None:
@@ -69,14 +73,28 @@ def built_in_definition(fault: FaultSpan) -> Any:
 
 
 def script_of(
-    story: Story, servers: PlainServers, recorded: Recorded, outage_end: int | None = None
+    story: Story,
+    servers: PlainServers,
+    recorded: Recorded,
+    outage_end: int | None = None,
+    reloaded: Sequence[str] = (),
 ) -> Script:
-    """Return the script of a story. If it is about an outage, the script measures that."""
+    """Return the script of a story. If it is about an outage, the script measures that.
+
+    Args:
+        reloaded: The nodes that load their files at the end.
+    """
     steps = sorted(_steps(story, servers, recorded), key=lambda each: each.time)
+    reloads = [servers.reload(node) for node in reloaded]
+    steps += [_Step(recorded.ended_at, each.inject) for each in reloads]
+    faults = (_commands_of(each.fault, servers) for each in story.events if each.fault)
+    mounts = [*dict.fromkeys(line for each in faults if each for line in each.mounts)]
     if outage_end is not None:
         probe, end = servers.probe_writes(), max([outage_end, *(each.time for each in steps)])
         steps = [_Step(0, probe.inject), *steps, _Step(end + PROBE_MARGIN_NS, probe.heal)]
-    lines = [*_PREAMBLE, "", *servers.setup(), "", "# The steps"]
+    lines = [_UNSHARE.format(" --mount" if mounts else ""), *_PREAMBLE, *mounts]
+    lines += [line for each in reloads for line in each.prepare]
+    lines += ["", *servers.setup(), "", "# The steps"]
     now, least_ns = 0, 0
     for step, following in zip(steps, [*steps[1:], None], strict=False):
         due = now if step.is_early else max(now, step.time)
@@ -91,18 +109,23 @@ def script_of(
         note = f"{step.time / 1e9:.3f} s"
         note += " in the run; sent early, before any timeout" if step.is_early else ""
         lines += [first if "# " in first else f"{first}  # {note}", *others]
-    return Script([*lines, "wait"], all(each.lines is not None for each in steps))
+    is_complete = all(each.lines is not None for each in steps)
+    return Script([*lines, "wait"], is_complete, has_mounts=bool(mounts))
 
 
 def _steps(story: Story, servers: PlainServers, recorded: Recorded) -> Iterator[_Step]:
     labels, last_promotion = CommandLabels(recorded.record), 0
     end = max((each.time for each in story.events), default=0)
+    spec = recorded.record.spec if recorded.record else None
+    values = Values(spec.seed, spec.value_size) if spec else Values(size=0)
     for event in story.events:
         if (pair := event.operation) is not None:
             if event.node:  # otherwise the client reached no server
                 sent = labels.commands(pair, with_real_key=servers.routes_by_key)
                 to_replica = not recorded.on_primary(pair)
-                line = servers.send(event.node, sent, pair.invoke.how, to_replica=to_replica)
+                line = servers.send(
+                    event.node, sent, pair.invoke.how, to_replica=to_replica, padding=values.padding
+                )
                 # A client that timed out in the run may wait longer here.
                 until = recorded.ended_at if pair.type == "info" else pair.outcome.time
                 is_early = _races_a_timeout(event, story, recorded)

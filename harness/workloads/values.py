@@ -82,6 +82,10 @@ class Values:
             return number
         return self._stored_text(number).encode("latin-1")
 
+    def padding(self, number: int) -> int:
+        """Return how many bytes follow a number in its stored value."""
+        return len(self._stored_text(number)) - len(str(number))
+
     def number(self, command: str, reply: Any) -> int | None:
         """Return the number that a stored value encodes, or None for nil. Raises `WrongReply`."""
         if reply is None:

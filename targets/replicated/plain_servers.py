@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 import re
 import shlex
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final
 
 from redis.crc import REDIS_CLUSTER_HASH_SLOTS, key_slot
@@ -24,21 +24,23 @@ PORT: Final = 6379  # of every process, because each has its own address
 FIRST_HOST: Final = 11  # 127.0.0.1 is the address of the clients
 DEFAULT_PRIORITY: Final = 100  # the servers' default of replica-priority
 _CHOICE: Final = "elect the same replica as the original run"
+_STORING_COMMANDS: Final = ("SADD", "RPUSH", "XADD")  # their last argument is a value
 _FUNCTIONS: Final = r"""
 signal() {{ kill -"$1" "$(cat "$2/pid")"; }}
 stop() {{ local pid=$(cat "$2/pid"); kill -"$1" $pid; while kill -0 $pid 2>&-; do sleep 0.01; done; }}
 send() {{  # NODE COMMAND...: send the commands over one new connection, and print the replies
   local node=$1 IFS=';'; shift
-  echo "$node  $* → $(printf '%s\n' "$@" | timeout 30 {cli} --no-raw -h ${{!node}} | paste -sd ';')"
+  echo "$node  $* → $(printf '%s\n' "$@" | timeout 30 {cli} --no-raw -h ${{!node}} | paste -sd ';')" |
+    tr -s _  # abbreviates the padding of values
 }}
 await() {{  # NODE PATTERN COMMAND: repeat the command until its reply matches
   for _ in $(seq 1200); do {cli} -h ${{!1}} $3 2>&1 | grep -q "$2" && return; sleep 0.1; done
   echo "$1: $3 never returned $2"; exit 1
 }}
 start() {{  # NAME: start a process in its own folder, where it keeps its files and its log
-  mkdir -p $1; [ -f $1/conf ] || cp ../{file} $1/conf
+  mkdir -p $1/data; [ -f $1/conf ] || cp ../{file} $1/conf
   {server} "$PWD/$1/conf"{role} \
-    --dir "$PWD/$1" --daemonize yes --pidfile pid --logfile log \
+    --dir "$PWD/$1/data" --daemonize yes --pidfile "$PWD/$1/pid" --logfile "$PWD/$1/log" \
     --port {port} --bind ${{!1}}{source} || exit
   await $1 PONG PING
 }}"""  # noqa: E501
@@ -150,13 +152,38 @@ class PlainReplication:
         return [_for_each(replicas, command)] if replicas else []
 
     def send(
-        self, node: str, labels: Sequence[str], how: str | None, *, to_replica: bool
+        self,
+        node: str,
+        labels: Sequence[str],
+        how: str | None,
+        *,
+        to_replica: bool,
+        padding: Callable[[int], int],
     ) -> str | None:
         commands = literal_commands(labels, how)
         if commands is None or node not in self._nodes:
             return None
         mode = ["READONLY"] if to_replica and self.routes_by_key else []
-        return shlex.join(["send", node, *mode, *commands])
+        words = (self._quote_and_pad(each, padding) for each in commands)
+        return " ".join(["send", node, *mode, *words])
+
+    def _quote_and_pad(self, command: str, padding: Callable[[int], int]) -> str:
+        """Return a command as a word of Bash, with its value as long as it was in the run."""
+        spec = self._record.spec
+        name, last = command.partition(" ")[0], command.rpartition(" ")[2]
+        # Other workloads also use SET for bare numbers, such as balances.
+        is_stored = name in _STORING_COMMANDS or (name, spec.workload) == ("SET", "register")
+        length = padding(int(last)) if is_stored else 0
+        suffix = f"$(printf %{length}s | tr ' ' _)" if length else ""
+        return shlex.quote(command) + suffix
+
+    def reload(self, node: str) -> FaultCommands:
+        """A restart would let a replica resynchronize, which hides what its file holds."""
+        settings = f"{{ cat ../redis.conf; echo enable-debug-command yes; }} >{node}/conf"
+        return FaultCommands(
+            [f"send {node} 'DEBUG DIGEST' 'DEBUG LOADAOF' 'DEBUG DIGEST'", f"tail -n 5 {node}/log"],
+            prepare=[f"mkdir -p {node}; {settings}"] if self._version.since((7, 0), (0, 0)) else [],
+        )
 
     def probe_writes(self) -> FaultCommands:
         function = _PROBE.format(cli=self.programs[1]).strip().splitlines()

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from harness import pipeline
 from harness.history.fault_timeline import FaultSpan
 from harness.judging.failures import failures
+from harness.nemesis.disk import FullDisk
 from harness.nemesis.partition import Partition
 from harness.nemesis.process import Restart
 from harness.redis.bindings.literal_commands import literal_commands
@@ -78,7 +79,8 @@ def test_plain_servers_accept_the_page(target, follows_script, tmp_path):
     assert "MISSING" not in page
     assert 1 <= len(re.findall(r" s  \w+  \d+:[MSX] ", page)) <= 6, "only the events' log lines"
     if follows_script:
-        assert re.search(r"(?s)SADD \S+ 7 → \(integer\) 1.*→ \(empty array\)", run_script(tmp_path))
+        output = run_script(tmp_path)
+        assert re.search(r"(?s)SADD \S+ 7_? → \(integer\) 1.*→ \(empty array\)", output)
         return
     subprocess.run(["bash", "-n", tmp_path / "reproduce.sh"], check=True)
     assert_starts(tmp_path / "redis.conf")
@@ -135,6 +137,24 @@ def test_a_users_text_stays_in_a_block(tmp_path):
 def test_a_fault_has_its_commands(definition, details, inject):
     span = FaultSpan(fault=definition.name, began=0, injected=0, details=details)
     assert definition.commands_by_hand(span).inject == inject
+
+
+@pytest.mark.parametrize(
+    ("call", "hint"), [("write", "fill it"), ("fork", "=clone"), ("pipe", "=pipe")]
+)
+def test_only_a_lack_of_space_is_scripted(call, hint):
+    span = FaultSpan(fault="full-disk", began=0, injected=0, details={"node": "n1", "fails": call})
+    assert hint in FullDisk.hint_by_hand(span)
+    assert ("strace" in FullDisk.hint_by_hand(span)) is (call != "write")
+    assert (FullDisk.commands_by_hand(span) is None) is (call != "write")
+
+
+@pytest.mark.simulated_servers
+@pytest.mark.parametrize("size", [0, 300])
+def test_the_page_has_the_padding_of_values(size, tmp_path):
+    page = page_of(tmp_path, *LOSSES["redis"], target="redis", value_size=size)
+    assert ("padded each value to 300 bytes" in page) is bool(size)
+    assert ("'SADD k0 7'$(printf %299s " in page) is bool(size)
 
 
 @pytest.mark.parametrize(

@@ -24,7 +24,9 @@ from typing import Any, NamedTuple
 
 from harness.environments.protocol import Environment, runs_models
 from harness.errors import EnvironmentFailed
+from harness.history.by_hand import FaultCommands
 from harness.history.events import LINGERS_MS
+from harness.history.fault_timeline import FaultSpan
 from harness.history.faults import ENDED_AFTER_MS, OBSERVED_MS
 from harness.nemesis import victims
 from harness.nemesis.availability import STARTS
@@ -51,6 +53,9 @@ STABLE_NS = 200 * 10**6  # an unchanged number of keys counts as stable after th
 SLEEP_OVERHEAD_US, MAX_SLEEP_OVERHEAD_US = 50, 150
 POLL_S, OBSERVE_INTERVAL_S = 0.01, 0.05  # before and after the fork
 FILLER_REPLICATION_TIMEOUT_NS = 10**9
+FILLER_STEM_BY_HAND = (
+    "temporary{0}:"  # as long as in a simulated run, so that files have equal sizes
+)
 FILLER_TTL_MS = 3000  # in addition to the wait for replicas
 # How long to wait for a replica to reconnect. A replica retries once a second.
 RESYNC_START_TIMEOUT_NS = 3 * 10**9
@@ -78,6 +83,21 @@ class Rewrite(Definition):
     effective_if = f"a rewrite was observed, and {LASTS_LONG_ENOUGH}"
     sentence = "{node} rewrote its append-only file"
     by_hand = "Send BGREWRITEAOF to the node."
+
+    @classmethod
+    def commands_by_hand(cls, fault: FaultSpan) -> FaultCommands:
+        """The deletion of the filler keys matters too, because it begins the new file."""
+        node, delay = fault.details["node"], f"CONFIG SET {SAVE_DELAY_SETTING}"
+        key_us = fault.details["ms"] * 1000 // FILLER_KEYS
+        keys = f"{FILLER_STEM_BY_HAND}{{0..{FILLER_KEYS - 1}}}"
+        return FaultCommands(
+            [
+                f"send {node} \"MSET $(printf '%s 1 ' {keys})\" >/dev/null",
+                "# Those temporary keys and a delay for each key make the rewrite slow",
+                f"send {node} '{delay} {key_us}' BGREWRITEAOF '{delay} 0'",
+                f'send {node} "DEL $(echo {keys})" >/dev/null',
+            ]
+        )
 
     async def inject(self, system: SystemWithCommands, arguments: Arguments) -> _SlowSave:
         node = victims.resolve(arguments["victim"], system)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -13,6 +14,8 @@ from harness.campaigns.replay import replay
 from harness.cli.commands import run_command
 from harness.judging.failures import failures
 from harness.redis.client import RedisConnection
+from harness.report.advice import advice
+from harness.report.run_summary import summarize
 from harness.results import Run
 from harness.running.execution.auditing import look_for_crashes, reload_files
 from harness.running.phases import PHASES, after
@@ -64,12 +67,23 @@ def test_a_server_that_exits_on_its_file_fails_only_this_check(nothing_left: Pat
     (failure,) = outcome_of(checked).failures
     assert (failure.signature.id, failure.needs_gate) == ("saved-data-unloadable", True)
 
+    assert checked.results.warnings[0].startswith("persistence found a violation")
+    assert "--gate persistence" in summarize(checked.record, checked.results).next.command
+    assert advice(checked.record, checked.results)[0].command == "harness shrink FOLDER"
+
     small = nothing_left / "small"
     assert run_command(["shrink", str(checked.run.path), "--results", str(small)]) == 0
     shrunk = pipeline.load_checked_run(Run(small / "latest"))
     assert (shrunk.record.spec.gate, shrunk.results.exit_code) == ((CHECK,), 1)
     assert failures(shrunk.results, shrunk.recorded)[0].id == "saved-data-unloadable"
     assert replay(shrunk.run).identical
+    assert not any("found a violation" in each for each in shrunk.results.warnings)
+
+    page = (shrunk.run.path / "reproduction.md").read_text()
+    assert not re.search("MISSING|strace", page)
+    steps = ["n1  DEBUG LOADAOF", "padded", "--mount", "mount -t tmpfs", "BGREWRITEAOF"]
+    steps += ["/dev/zero", "$(printf %", "rm n1/data/filler", "'DEBUG LOADAOF'"]
+    assert re.search("(?s)" + ".*".join(map(re.escape, steps)), page)
 
 
 @pytest.mark.parametrize("binary", BINARIES)
