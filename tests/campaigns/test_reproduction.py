@@ -181,7 +181,7 @@ def test_the_regression_test_of_a_servers_bug_passes_on_a_server_without_it(caps
     original = fail(f"{options} --rate 200 --time-limit 2.5", faults, 0)
     failure = leading_failure(original)
     moved = minimize_and_move(original)
-    assert "was promoted with CLUSTER FAILOVER" in (moved / "reproduction.md").read_text()
+    assert "requested with CLUSTER FAILOVER" in (moved / "reproduction.md").read_text()
     assert_each_step_cites(failure, moved, capsys)
     run_command(["replay", str(moved), "--binary", str(valkey)])
     assert "\ndifferent  no longer fails" in capsys.readouterr().out
