@@ -92,6 +92,8 @@ _REDIS_LOAD_FAILURE: Final = re.compile(
     r"|Wrong RDB checksum|Short read or OOM loading DB|Internal error in RDB reading"
     r"|corrupted cluster config file|Unable to obtain the AOF file .* No such file or directory"
 )
+# The report of redis-check-rdb, which Redis runs between rejecting a snapshot and exiting.
+_SNAPSHOT_REPORT: Final = re.compile(r"\[(?:offset \d+|(?:additional )?info)\] |--- RDB ERROR")
 _GENERIC_LOAD_FAILURE: Final = re.compile(
     r"(?i)\bcorrupt|\b(?:bad|wrong|invalid) checksum|\b(?:checksum|crc) (?:mismatch|error)"
     r"|\b(?:can't|cannot|could not|failed to|unable to) (?:load|recover|replay|restore)\b"
@@ -308,7 +310,8 @@ def failed_start_reason(log: Sequence[str], code: int) -> str | None:
     ):
         return None
     # Redis ends every failure to load a snapshot with the same message, and logs the reason before.
-    reasons = [*filter(_REDIS_LOAD_FAILURE.search, lines[-LOG_TAIL_LINES:]), *lines[-1:]]
+    tail = [line for line in lines if not _SNAPSHOT_REPORT.match(line)][-LOG_TAIL_LINES:]
+    reasons = [*filter(_REDIS_LOAD_FAILURE.search, tail), *lines[-1:]]
     return _quote(reasons[0]) if reasons else f"exit code {code}"
 
 

@@ -196,6 +196,8 @@ def test_a_failed_start_is_explained_by_the_reason_for_rejecting_a_snapshot() ->
     reason = "Internal error in RDB reading offset 0, function at rdb.c:3347 -> bad entry count"
     last = "Terminating server after rdb file reading failure."
     assert failed_start_reason([READY, reason, last], 1) == reason
+    report = ["[offset 0] Checking RDB file", "--- RDB ERROR DETECTED ---", "[info] 4 keys read"]
+    assert failed_start_reason([READY, reason, *report, last], 1) == reason
     assert failed_start_reason([reason, *[READY] * 3, "no peers"], 1) == "no peers"
 
 

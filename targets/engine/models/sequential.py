@@ -500,7 +500,12 @@ class CommandModel(EngineModel):
         after = self.step(state, "write", (first, observed[0] if known else None, *times), known)
         if after is INCONSISTENT or (known and observed[1] is None):
             return after
-        touched = key.encode() in self._execute_on_copy(state, first, times).writes
+        call = self._execute_on_copy(state, first, times)
+        # A key that is absent before and after has not changed. Newer servers never store the value
+        # of a SET whose expiry time has passed, so EXEC may succeed.
+        touched = key.encode() in call.writes and (
+            key.encode() in call.state.values or self.contents(state, key, call.time_ms) is not None
+        )
         if known and touched:
             return INCONSISTENT  # the write to the watched key must abort EXEC
         reply = observed[1][0] if known else None

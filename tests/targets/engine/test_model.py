@@ -125,6 +125,15 @@ def test_transaction_must_abort_if_its_watched_key_was_modified() -> None:
     assert model.step(done, "read", (read, "ab"), True) == done
 
 
+def test_a_set_with_a_past_expiry_time_must_abort_only_if_the_key_existed() -> None:
+    model = CommandModel()
+    args = ("WATCH", "k", ("SET", "k", "v", "PXAT", "1000"), ("APPEND", "k", "b"))
+    present = model.step(model.init(), "write", (("SET", "k", "a"), "OK"), True)
+    for reply in ((1,), None):
+        assert model.step(model.init(), "watched", (args, ("OK", reply)), True) is not INCONSISTENT
+    assert model.step(present, "watched", (args, ("OK", (1,))), True) is INCONSISTENT
+
+
 def test_arguments_and_replies_of_any_bytes_fit_a_history_line() -> None:
     model = CommandModel()
     for word in (["\x00\xff\r\n", 100_000], ["\x80"], "é"):
