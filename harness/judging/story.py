@@ -200,12 +200,12 @@ def _operations_of(violation: Violation, recorded: Recorded) -> list[Pair]:
     return [recorded.by_index[index] for index in sorted(indices)]
 
 
-def _preparing_writes(told: set[int], final: int, recorded: Recorded) -> list[int]:
+def _preparing_writes(listed: set[int], final: int, recorded: Recorded) -> list[int]:
     """Return the writes that a workload sent in its final phase, before the reads of a story."""
     keyed = [
         p for p in recorded.pairs if p.invoke.index >= final and isinstance(p.invoke.value, list)
     ]
-    reads = [p for p in keyed if p.invoke.index in told]
+    reads = [p for p in keyed if p.invoke.index in listed]
     return [
         each.invoke.index
         for each in keyed

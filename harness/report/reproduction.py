@@ -145,9 +145,9 @@ def _setup(record: RunRecord, servers: PlainServers | None) -> Iterator[str]:
 
 def _untold_operations(story: Story, recorded: Recorded) -> int:
     """Count the operations before the final reads that are too many for the story."""
-    told = {each.operation.invoke.index for each in story.events if each.operation}
+    listed = {each.operation.invoke.index for each in story.events if each.operation}
     indices, final = (each.invoke.index for each in recorded.pairs), recorded.final_index
-    return sum(index not in told and (final is None or index < final) for index in indices)
+    return sum(index not in listed and (final is None or index < final) for index in indices)
 
 
 def _steps(steps: Sequence[Line], story: Story, recorded: Recorded) -> Iterator[str]:

@@ -2,20 +2,16 @@
 
 from __future__ import annotations
 
-import itertools
 import re
 import shlex
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final
-
-from redis.crc import REDIS_CLUSTER_HASH_SLOTS, key_slot
 
 from harness.history.by_hand import FaultCommands
 from harness.history.fault_timeline import FaultSpan
 from harness.history.record import RunRecord
 from harness.redis.bindings.literal_commands import literal_commands
 from harness.redis.version import Version
-from harness.topology import Shard
 from targets.replicated.config.base import REPLACED_PASSWORD
 from targets.replicated.config.sentinel import DEFAULT_SENTINELS, PRIMARY_NAME
 from targets.replicated.config.syntax import Directive
@@ -187,7 +183,11 @@ class PlainReplication:
 
     def probe_writes(self) -> FaultCommands:
         function = _PROBE.format(cli=self.programs[1]).strip().splitlines()
-        probes = [f"probe {_key_in(each)} {' '.join(each.nodes)} &" for each in self._shards]
+        probes = [
+            f"probe {each.key_with_prefix('probe')} {' '.join(each.nodes)} &"
+            for each in self._shards
+            if each.slots
+        ]
         return FaultCommands([*function, *probes], ["touch done"])
 
     def prefer(self, node: str) -> list[str]:
@@ -321,12 +321,6 @@ class PlainCluster(PlainReplication):
         if node not in self._nodes or not command.startswith("CLUSTER FAILOVER"):
             return None
         return FaultCommands([shlex.join(["send", node, command])])
-
-
-def _key_in(shard: Shard) -> str:
-    slots = shard.slots or [(0, REDIS_CLUSTER_HASH_SLOTS)]
-    keys = (f"probe{number}" for number in itertools.count())
-    return next(k for k in keys if any(a <= key_slot(k.encode()) <= b for a, b in slots))
 
 
 def _for_each(names: Sequence[str], command: str, variable: str = "name") -> str:

@@ -26,7 +26,7 @@ _SKIPS: Final = {
     _FAILED_SYNC: "a fault made its sync fail",
     "first-rewrite": "its first AOF rewrite is unfinished",
 }
-# A missing command shows in any of these aspects, so they do not tell causes apart.
+# A missing command shows in any of these aspects, so they do not distinguish causes.
 _CONTENTS: Final = ("existence", "type", "value")
 
 

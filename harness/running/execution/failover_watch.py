@@ -200,7 +200,7 @@ class FailoverWatch:
             self.blocked[index] = replace(self.blocked[index], until=now)
         if not obstacles:
             return
-        # A primary that is only partitioned goes on acknowledging writes.
+        # A primary that is only partitioned keeps acknowledging writes.
         is_partitioned = is_down and term.primary not in stopped
         in_sync = set(term.in_sync).intersection(policy.candidates or ())
         is_stale = (

@@ -1,4 +1,4 @@
-"""`full-disk` with other exhausted resources exposes real bugs, and accuses no correct server."""
+"""`full-disk` with other exhausted resources exposes real bugs, and no correct server fails."""
 
 from __future__ import annotations
 
