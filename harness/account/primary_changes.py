@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from itertools import pairwise
 from typing import Final, NamedTuple
@@ -33,7 +34,8 @@ class Change(NamedTuple):
     @property
     def command(self) -> str:
         """The command that requested the promotion, such as `CLUSTER FAILOVER`, if it is known."""
-        return "" if self.request is None else str(self.request.details.get("how", ""))
+        how = "" if self.request is None else str(self.request.details.get("how", ""))
+        return re.sub(r"^FAILOVER TO \S+ \d+", "FAILOVER", how)  # `new` names the replica
 
     @property
     def time(self) -> int:

@@ -29,6 +29,7 @@ from targets.replicated.operator import FSYNC_ALWAYS_ADVICE, OperatorFailover
 MAX_LAG: Final = "min-replicas-max-lag"
 CLUSTER_SETTINGS: Final = (
     "cluster-node-timeout",
+    "cluster-manual-failover-timeout",
     "cluster-replica-validity-factor",
     "cluster-replica-no-failover",
     "cluster-require-full-coverage",

@@ -24,12 +24,17 @@ from harness.history.global_invariants import (
 ID_CHARS: Final = 8
 KEPT_POLLS: Final = 12
 RECORDS_PER_EVENT: Final = 16  # a line of the history is limited to 4 KiB
+# Valkey's formats `logfmt` and `json` quote the message, so it need not end the line.
 _VOTE: Final = re.compile(
-    r"(?:Failover auth granted to|\+vote-for-leader) ([0-9a-f]{40})(?:.* for epoch)? (\d+)$",
-    re.MULTILINE,
+    r"(?:Failover auth granted to|\+vote-for-leader) ([0-9a-f]{40})(?:.* for epoch)? (\d+)\b"
 )
 
 Info = Mapping[str, str]
+
+
+def directives_that_log_votes(log_level: str | None) -> dict[str, list[str]]:
+    """Return the directive that overrides a voter's log level, if that level may hide its votes."""
+    return {"loglevel": ["notice"]} if (log_level or "").lower() in ("warning", "nothing") else {}
 
 
 class _Poll(NamedTuple):

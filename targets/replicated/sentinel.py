@@ -53,6 +53,7 @@ from targets.replicated.config.sentinel import (
 from targets.replicated.discovery import discover_sentinel_nodes
 from targets.replicated.failover_obstacles import SentinelPoll, no_sentinel, of_sentinels
 from targets.replicated.observed_settings import SENTINEL_SETTINGS
+from targets.replicated.observer import directives_that_log_votes
 from targets.replicated.plain_servers import PlainReplication, PlainSentinel
 from targets.replicated.recovery import RecoveryCheck
 from targets.replicated.sentinel_attaching import MonitoredServers, attach_to_sentinels
@@ -238,7 +239,10 @@ class Sentinel(Vanilla):
         if self._balancer is not None and node == PROCESS:
             return self._balancer.spec(self.sentinels, PRIMARY_NAME, login.password, login.username)
         if node in self.sentinels:
-            lines = [f"{name} {value}" for name, (value,) in self._simulation_directives().items()]
+            forced = dict(self._simulation_directives())
+            if self._observer is not None:
+                forced |= directives_that_log_votes(self.sentinel_config.value("loglevel"))
+            lines = [f"{name} {value}" for name, (value,) in forced.items()]
             return self._processes.sentinel_spec(node, login, [*lines, *self._login_directives()])
         directives = self._config_directives(node)
         self.config.list_forced(directives)

@@ -149,6 +149,13 @@ def restart(story, at, node="n1"):
     return story.fault("kill", at, at + 100, node=node, was_primary=node == "n1")
 
 
+def late(how, demoted_after, **timeouts):
+    """A planned failover during a partition that delays it, but starts no election."""
+    settings = {name.replace("_", "-"): str(ms) for name, ms in timeouts.items()}
+    return planned(how, demoted_after, settings=settings).cut(9_000, 30_000, ["n3"], ["n1"])
+
+
+COORDINATED = "SENTINEL FAILOVER COORDINATED"
 DURABLE = {"appendonly": "yes", "appendfsync": "always"}
 LOSSES = {
     "no event": (lambda: Story(), REPORTED),
@@ -218,7 +225,7 @@ LOSSES = {
     "a restart before the write": (lambda: restart(Story(), 9_000), REPORTED),
     "CLUSTER FAILOVER": (planned, REPORTED),
     "FAILOVER": (lambda: planned("FAILOVER"), REPORTED),
-    "coordinated": (lambda: planned("SENTINEL FAILOVER COORDINATED"), REPORTED),
+    "coordinated": (lambda: planned(COORDINATED), REPORTED),
     "in real time": (lambda: planned(simulated=False), REPORTED),
     "FORCE": (lambda: planned("CLUSTER FAILOVER FORCE"), EXCUSED),
     "SENTINEL FAILOVER": (lambda: planned("SENTINEL FAILOVER"), EXCUSED),
@@ -229,6 +236,37 @@ LOSSES = {
         EXCUSED,
     ),
     "in time under that fault": (lambda: planned().cut(9_000, 14_000, ["n3"], ["n1"]), REPORTED),
+    "within a short timeout": (
+        lambda: late("CLUSTER FAILOVER", 900, cluster_manual_failover_timeout=1000),
+        REPORTED,
+    ),
+    "beyond a short timeout": (
+        lambda: late("CLUSTER FAILOVER", 901, cluster_manual_failover_timeout=1000),
+        EXCUSED,
+    ),
+    "within a long timeout": (
+        lambda: late("CLUSTER FAILOVER", 9_000, cluster_manual_failover_timeout=10_000),
+        REPORTED,
+    ),
+    "late without a fault, with a sufficient timeout": (
+        lambda: planned(demoted_after=3_000, settings={"cluster-manual-failover-timeout": "2000"}),
+        REPORTED,
+    ),
+    "late without a fault, with too short a timeout": (
+        lambda: planned(demoted_after=3_000, settings={"cluster-manual-failover-timeout": "1999"}),
+        EXCUSED,
+    ),
+    "within the Sentinels' timeout": (
+        lambda: late(COORDINATED, 9_000, failover_timeout=10_000),
+        REPORTED,
+    ),
+    "beyond the Sentinels' timeout": (
+        lambda: late(COORDINATED, 1_801, failover_timeout=2_000),
+        EXCUSED,
+    ),
+    "FAILOVER has no deadline": (lambda: late("FAILOVER", 9_000), REPORTED),
+    "FAILOVER with an address": (lambda: planned("FAILOVER TO ::1 6380"), REPORTED),
+    "FAILOVER with FORCE": (lambda: planned("FAILOVER TO ::1 6380 FORCE"), EXCUSED),
     "the old primary was cut off": (lambda: planned().cut(8_000, 9_500), EXCUSED),
     "it was cut off long before": (lambda: planned().cut(8_000, 8_900), REPORTED),
     "TCP still backed off": (lambda: planned().backing_off().cut(6_000, 7_400), EXCUSED),
@@ -419,12 +457,23 @@ def election(how=None, settings=None, **rival):
     return story.promote(20_000, how).observe(promotions=[seen])
 
 
+def delayed(process):
+    return election().fault("slow", 19_000, 21_000, node=process, delay_ms=1)
+
+
+def separated(one, other, healed=21_000, **rival):
+    """An election of n2 after a partition between two groups of processes."""
+    grudge = dict.fromkeys(one, other) | dict.fromkeys(other, one)
+    return election(**rival).fault("partition", 12_000, healed, grudge=grudge)
+
+
 def resharded_with_election(shard, old, new):
     """A planned failover of s0 loses a write while a replica is elected, long after a migration."""
     story = planned(shards=CLUSTER, demoted_after=1_000).fault("move-slots", 200, 300)
     return story.promote(10_500, old=old, new=new, shard=shard)
 
 
+HOST_1, HOST_2, HOST_3 = ([f"n{n}", f"sentinel{n}"] for n in (1, 2, 3))
 IN_CLUSTER = {"cluster-node-timeout": "500"}
 RULES = {
     "a planned failover loses": (planned, "planned-failover"),
@@ -466,6 +515,25 @@ RULES = {
     "another history": (lambda: election(history="b"), None),
     "a requested failover": (lambda: election("SENTINEL FAILOVER"), None),
     "it was paused": (lambda: election().fault("pause", 12_000, 13_000, node="n3"), None),
+    "the better replica was delayed": (lambda: delayed("n3"), None),
+    "a Sentinel was delayed": (lambda: delayed("sentinel2"), None),
+    "the old primary was delayed": (lambda: delayed("n1"), "best-replica"),
+    "the winner was delayed": (lambda: delayed("n2"), "best-replica"),
+    "the winner's host was cut from the primary": (
+        lambda: separated(HOST_1, HOST_2),
+        "best-replica",
+    ),
+    "that partition had healed": (lambda: separated(HOST_1, HOST_2, 17_700), "best-replica"),
+    "it may have held the promotion back": (lambda: separated(HOST_1, HOST_2, 17_800), None),
+    "a Sentinel reached only the winner": (lambda: separated(HOST_1, HOST_3), None),
+    "a Sentinel reached neither": (lambda: separated(HOST_1, HOST_2 + HOST_3), "best-replica"),
+    "it reached them again": (lambda: separated(HOST_1, HOST_2 + HOST_3, 19_000), None),
+    "the replicas were separated": (lambda: separated(["n2"], ["n3"], 13_000), None),
+    "a Sentinel was down": (
+        lambda: election().fault("power", 15_000, 21_000, nodes=HOST_1),
+        "best-replica",
+    ),
+    "it had restarted": (lambda: election().fault("power", 15_000, 19_000, nodes=HOST_1), None),
     "long before": (lambda: election().fault("pause", 2_000, 3_000, node="n3"), "best-replica"),
 }
 
@@ -474,6 +542,12 @@ RULES = {
 def test_a_rule_is_broken_only_where_it_applies(name):
     story, rule = RULES[name]
     assert story().broken_rules() == {rule} - {None}
+
+
+@pytest.mark.parametrize(("offset", "count"), [(99, 1), (101, 0)])
+def test_an_election_counts_if_the_sentinels_reached_the_better_replica(offset, count):
+    results = separated(HOST_1, HOST_3, offset=offset, ahead_ms=None).check().results
+    assert results.claims["global-invariants"].evidence["evaluations"]["best-replica"] == count
 
 
 @pytest.mark.parametrize(("wrote", "is_broken"), [(True, True), (None, False)])

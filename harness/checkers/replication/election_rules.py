@@ -11,8 +11,13 @@ from typing import Final
 
 from harness.account.faults import Faults
 from harness.account.primaries import Primaries
-from harness.account.primary_changes import PrimaryChanges
-from harness.checkers.replication.failover_promises import Evaluation, disturbs
+from harness.account.primary_changes import Change, PrimaryChanges
+from harness.checkers.replication.failover_promises import (
+    RETRANSMISSION_NS,
+    Evaluation,
+    disturbs,
+    silence_end,
+)
 from harness.history.fault_timeline import FaultSpan
 from harness.history.global_invariants import (
     ConfigurationSeen,
@@ -26,7 +31,8 @@ from harness.history.recorded import Recorded
 ONE_VOTE: Final = "one-vote"
 NEWER_EPOCH: Final = "newer-epoch"
 BEST_REPLICA: Final = "best-replica"
-# How long a replica must have been ahead for its voters to know. Sentinels poll once a second.
+# How long a replica must have been ahead for its voters to know. Once the primary is objectively
+# down, Sentinels query each replica whose last reply is older than a second.
 CLUSTER_LEAD_MS: Final = 250
 SENTINEL_LEAD_MS: Final = 1500
 HEALTHY_FOR_NS: Final = 10_000_000_000  # monitors distrust a replica that was recently silent
@@ -101,13 +107,13 @@ def _candidates(promotion: PromotionSeen, recorded: Recorded) -> Iterator[Evalua
     recent = Faults.of(recorded).possibly_active(time - HEALTHY_FOR_NS, time)
     if recent.where(lambda each: each.facts.moves_primary or each.facts.has("reshards")):
         return
-    # Only the old primary may be affected, as any other fault can keep a replica from winning.
-    if not all(_affects_only(each, change.old) for each in recent if disturbs(each, None)):
-        return
     rivals = [
         each
         for each in promotion.others
         if (each.role, each.history, each.priority) == ("replica", winner.history, winner.priority)
+        if _is_fair_to(
+            each.node if each.offset >= winner.offset else winner.node, change, recent, recorded
+        )
     ]
     settings = recorded.record.target.common_settings if recorded.record else {}
     lead_ms = CLUSTER_LEAD_MS if "cluster-node-timeout" in settings else SENTINEL_LEAD_MS
@@ -122,8 +128,33 @@ def _candidates(promotion: PromotionSeen, recorded: Recorded) -> Iterator[Evalua
         yield Evaluation(BEST_REPLICA, violation)
 
 
-def _affects_only(fault: FaultSpan, node: str | None) -> bool:
-    """Return whether a fault hits no other process than `node`, and blocks only its links."""
-    links = fault.blocked_process_links
-    is_own = all(node in link for link in links)
-    return is_own and fault.victims <= {node} and bool(links or fault.victims)
+def _is_fair_to(better: str, change: Change, recent: Faults, recorded: Recorded) -> bool:
+    """Return whether no recent fault can have kept the better replica from winning an election."""
+    nodes = set(recorded.record.nodes if recorded.record else ())
+    # Faults that hit a node's host also hit the Sentinel on that host.
+    irrelevant = {change.old} | (_unable_to_promote(change, recent) - nodes)
+    for fault in recent:
+        victims, links = fault.victims - irrelevant, fault.blocked_process_links
+        if not disturbs(fault, None):
+            # A Sentinel chooses without waiting for the replies to its latest queries, so even a
+            # short delay can make it use an offset that is seconds old.
+            if better in victims or victims - nodes:
+                return False
+            continue
+        if victims or not (links or fault.victims):
+            return False
+        # A link to the winner may have held back a promotion that was decided much earlier.
+        is_holding = silence_end(fault, recorded) + RETRANSMISSION_NS >= change.earliest
+        needed = {better, change.new} if is_holding else {better}
+        for link in links:
+            if irrelevant.isdisjoint(link) and (nodes.issuperset(link) or needed & {*link}):
+                return False
+    return True
+
+
+def _unable_to_promote(change: Change, faults: Faults) -> set[str]:
+    """Return the processes that were down, or could not reach the winner, during its promotion."""
+    active = faults.certainly_active(change.earliest, change.latest)
+    links = (link for each in active for link in each.blocked_links)
+    down = {process for each in active.tagged("down") for process in each.victims}
+    return down | {sender for sender, receiver in links if receiver == change.new}

@@ -25,12 +25,17 @@ from harness.history.sentences import format_count
 PLANNED_FAILOVER: Final = "planned-failover"
 ISOLATED_PRIMARY: Final = "isolated-primary"
 REPLICATION_FAILOVER: Final = "FAILOVER"
-PAUSING_COMMANDS: Final = (
-    REPLICATION_FAILOVER,
-    "CLUSTER FAILOVER",
-    "SENTINEL FAILOVER COORDINATED",
-)
-PAUSE_NS: Final = 4_500_000_000  # the servers pause writes for 5 s, and roles are polled
+# The setting that limits how long each command pauses writes. FAILOVER needs no limit, because it
+# is aborted if its replica has not caught up in time.
+PAUSING_COMMANDS: Final = {
+    REPLICATION_FAILOVER: None,
+    "CLUSTER FAILOVER": "cluster-manual-failover-timeout",
+    "SENTINEL FAILOVER COORDINATED": "failover-timeout",
+}
+DEFAULT_PAUSE_MS: Final = 5000  # Redis has no setting for CLUSTER FAILOVER
+CERTAIN_PAUSE_PERCENT: Final = 90  # the rest is a margin, because roles are polled
+# Latency, replication lag and the servers' timers can use up a shorter pause without any fault.
+MIN_SUFFICIENT_PAUSE_MS: Final = 2000
 POLL_NS: Final = 500_000_000  # from a promotion until the poll that shows it has ended
 SUSPICION_NS: Final = 1_000_000_000  # an election may follow a fault that has just ended
 # A silence outlasts its fault by about this much, unless TCP backs off.
@@ -77,28 +82,41 @@ def loses_no_write(change: Change, recorded: Recorded) -> bool:
         or _settings(recorded).get("replica-read-only") == "no"
     ):
         return False
-    faults, deadline = Faults.of(recorded), change.earliest + PAUSE_NS
+    faults, setting = Faults.of(recorded), PAUSING_COMMANDS[change.command]
+    pause_ms = _pause_ms(setting, recorded)
+    deadline = change.earliest + pause_ms * 10**6 * CERTAIN_PAUSE_PERCENT // 100
     end = max(PrimaryChanges.of(recorded).demoted_at(change, change.old), change.latest)
-    until = int(min(end, deadline))
+    until = int(min(end, max(deadline, change.latest)))
     if _meets_unplanned_promotion(change, until, recorded):
         return False
     earlier = faults.possibly_active(0, until)
     recent = earlier.where(
-        lambda each: _silence_end(each, recorded) >= change.earliest - SUSPICION_NS
+        lambda each: silence_end(each, recorded) >= change.earliest - SUSPICION_NS
     )
     if change.command != REPLICATION_FAILOVER and any(
         _may_cause_election(each, change.old, until, recorded) for each in recent
     ):
         return False
-    during = earlier.where(lambda each: _silence_end(each, recorded) >= change.earliest)
-    if end > deadline:  # without a fault, a correct server is not late
-        return not during.where(lambda each: disturbs(each, None))
+    during = earlier.where(lambda each: silence_end(each, recorded) >= change.earliest)
+    if setting and end > deadline:  # given enough time and no fault, a correct server is not late
+        is_sufficient = pause_ms >= MIN_SUFFICIENT_PAUSE_MS
+        return is_sufficient and not during.where(lambda each: disturbs(each, None))
     # A restart, a clock or CLIENT UNPAUSE can end the pause early.
     return not any(
         not each.facts.keeps_memory or each.facts.has("clock", "holds-writes")
         for each in during
         if disturbs(each, change.old) or disturbs(each, change.new)
     )
+
+
+def _pause_ms(setting: str | None, recorded: Recorded) -> int:
+    """Return the shortest pause that any process is configured for."""
+    if setting is None or (record := recorded.record) is None:
+        return DEFAULT_PAUSE_MS
+    values = [each.value for each in record.target.settings if each.name == setting]
+    # The runs of earlier releases may have the value only among their options.
+    values = values or [record.spec.options.get(setting, "")]
+    return min((int(each) for each in values if each.isdecimal()), default=DEFAULT_PAUSE_MS)
 
 
 def _meets_unplanned_promotion(change: Change, until: int, recorded: Recorded) -> bool:
@@ -118,7 +136,7 @@ def _meets_unplanned_promotion(change: Change, until: int, recorded: Recorded) -
     return False
 
 
-def _silence_end(fault: FaultSpan, recorded: Recorded) -> float:
+def silence_end(fault: FaultSpan, recorded: Recorded) -> float:
     """Return until when a fault may have kept a connection silent.
 
     If TCP doubles its waits, the next retransmission can take as long again as the silence has
@@ -143,7 +161,7 @@ def _may_cause_election(fault: FaultSpan, old: str | None, until: int, recorded:
     """Return whether voters may have replaced a primary because of a fault, by a time."""
     settings, found = _settings(recorded), recorded.record and recorded.record.found
     timeout_ms = settings.get("cluster-node-timeout") or settings.get("down-after-milliseconds")
-    silence = min(_silence_end(fault, recorded), until) - fault.began + RETRANSMISSION_NS
+    silence = min(silence_end(fault, recorded), until) - fault.began + RETRANSMISSION_NS
     is_brief = silence < int(timeout_ms or 0) * 10**6 and not fault.facts.has("clock")
     if is_brief or not disturbs(fault, old):
         return False

@@ -58,6 +58,7 @@ from targets.replicated.config.server import REQUIRED_SETTINGS, ServerConfig
 from targets.replicated.discovery import discover_cluster_nodes, make_query_function
 from targets.replicated.failover_obstacles import ReplicaView, of_cluster
 from targets.replicated.guarantees import CLUSTER_HUNTING
+from targets.replicated.observer import directives_that_log_votes
 from targets.replicated.plain_servers import PlainCluster, PlainReplication
 from targets.replicated.vanilla import SHORT_RUN_SETTINGS, Vanilla
 
@@ -236,6 +237,8 @@ class Cluster(Vanilla):
             "cluster-announce-port": [str(port)],
             "cluster-announce-bus-port": [str(announced_bus)],
         }
+        if self._observer is not None:
+            settings |= directives_that_log_votes(self.config.value("loglevel"))
         # By default the bus listens on the client port plus 10000.
         if bus != self.env.control_address(node)[1] + 10_000:
             settings["cluster-port"] = [str(bus)]

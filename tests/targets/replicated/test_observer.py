@@ -7,7 +7,7 @@ from msgspec import json
 
 from harness.history.events import operations
 from harness.history.global_invariants import VoteSeen
-from targets.replicated.observer import ReplicationObserver
+from targets.replicated.observer import ReplicationObserver, directives_that_log_votes
 
 MS = 10**6
 
@@ -64,16 +64,24 @@ def test_a_reply_that_overlaps_an_earlier_one_is_ignored():
     assert [(each.epoch, each.since) for each in seen] == [(7, 5), (8, 15)]
 
 
-def test_votes_come_from_the_logs_of_each_release():
+def test_votes_come_from_the_logs_of_each_release_and_format():
     name = "c" * 40
     logs = {
         "n1": f"1:M # Failover auth granted to {name} for epoch 7\n",
         "n2": f"1:M * Failover auth granted to {name} (db 2) for epoch 8\n",
         "s1": f"1:X # +vote-for-leader {name} 9\n",
+        "s2": f'pid=1 level=warning message="+vote-for-leader {name} 10"\n',
+        "v1": f'{{"pid":1,"message":"Failover auth granted to {name} () for epoch 11"}}\n',
+        "v2": f"1:M * Failover auth denied to {name} (): already voted for epoch 11\n",
     }
     seen = [v for event in events_of(ReplicationObserver(int), logs) for v in event.votes]
-    expected = zip(logs, (7, 8, 9), strict=True)
+    expected = zip(logs, (7, 8, 9, 10, 11), strict=False)
     assert seen == [VoteSeen(voter=each, candidate="c" * 8, epoch=n) for each, n in expected]
+
+
+@pytest.mark.parametrize("level", [None, "debug", "verbose", "notice", "WARNING", "nothing"])
+def test_only_a_log_level_that_hides_votes_is_overridden(level):
+    assert bool(directives_that_log_votes(level)) == (level in ("WARNING", "nothing"))
 
 
 def test_a_large_cluster_fits_into_the_lines_of_a_history():
