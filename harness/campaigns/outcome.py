@@ -4,15 +4,20 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
 
 import msgspec
 
 from harness import pipeline
 from harness.account.faults import Faults
-from harness.campaigns.clues import Clues, clues_of
-from harness.campaigns.independent import fingerprint, independent_violations
+from harness.campaigns.clues import Clues, clues_of, crash_error
+from harness.campaigns.independent import (
+    fingerprint,
+    follows_from,
+    independent_violations,
+    without_incidental_causes,
+)
 from harness.campaigns.load import cpu_time
 from harness.campaigns.unexpected import (
     count_judged_changes,
@@ -106,6 +111,19 @@ class RunFailure(msgspec.Struct, frozen=True, omit_defaults=True):
     clues: Clues = Clues()
     difference: FailedComparison | None = None
     needs_gate: bool = False
+
+    @property
+    def signature_text(self) -> str:
+        """The check, type, cause and logged error as one text; empty without a specific cause."""
+        signature, error = self.signature, self.clues.error
+        cause = crash_error(signature.cause) if signature.type.rank == "crash" else signature.cause
+        logged = f" [{error}]" if error and error != cause else ""
+        return cause and f"{signature.claim}/{signature.type.id}: {cause}{logged}"
+
+    def accepted_by(self, baseline: Sequence[KnownFailure], spec: Spec) -> list[KnownFailure]:
+        """Return the entries that accept this failure in a run."""
+        bug = self.clues.bug or self.signature_text
+        return [entry for entry in baseline if entry.accepts(bug, spec)]
 
 
 class UnknownCause(msgspec.Struct, frozen=True):
@@ -202,6 +220,20 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
         claim, kind = self.violations[0]
         return self.signatures[0] if self.signatures else Signature(claim=claim, kind=kind)
 
+    def failures_to_group(self, baseline: Sequence[KnownFailure]) -> list[RunFailure]:
+        """Return the failures of a run with a violation.
+
+        The application's failure counts only if no failure of the database fails the hunt.
+        """
+        if not self.failures:
+            return [RunFailure(self.signature, self.headline)]
+        if not all(each.accepted_by(baseline, self.spec) for each in self.failures):
+            return self.failures
+        failed = [each for each in self.signatures if each.claim in checks_that_warn()][:1]
+        return self.failures + [
+            RunFailure(each, _application_failed(each.claim)) for each in failed
+        ]
+
     def without_accepted(self, baseline: Sequence[KnownFailure]) -> RunSummary:
         """Return the outcome without the application's failures that the baseline lists."""
         failed = [claim for claim, _ in self.violations if claim in checks_that_warn()]
@@ -209,17 +241,27 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
         violations = [(claim, kind) for claim, kind in self.violations if claim not in accepted]
         headline = self.headline
         if violations and self.signature.claim in accepted:
-            headline = f"The application failed the check {violations[0][0]}"
+            headline = _application_failed(violations[0][0])
         signatures = [each for each in self.signatures if each.claim not in accepted]
         return msgspec.structs.replace(
             self, violations=violations, signatures=signatures, headline=headline
         )
 
 
-def run_one(spec: Spec, folder: Path, fixed: Collection[str] | None = None) -> RunSummary:
+def _application_failed(check: str) -> str:
+    return f"The application failed the check {check}"
+
+
+def run_one(
+    spec: Spec,
+    folder: Path,
+    fixed: Collection[str] | None = None,
+    baseline: Sequence[KnownFailure] = (),
+) -> RunSummary:
     """Execute and check a run in a new folder. Raises `UsageError` for an impossible spec.
 
-    `fixed` names the fields of the spec that the user chose; None means all.
+    `fixed` names the fields of the spec that the user chose; None means all. The bugs that
+    `baseline` accepts remain among the failures, but hide no other failure.
     """
     run, watch = Run(folder), CommandWatch()
     began_cpu, began = cpu_time(), time.monotonic()
@@ -228,7 +270,7 @@ def run_one(spec: Spec, folder: Path, fixed: Collection[str] | None = None) -> R
             pipeline.execute(
                 spec, run, password=os.environ.get(PASSWORD_ENV_VAR), phases=watch.phases
             )
-            outcome = outcome_of(pipeline.judge(run), fixed)
+            outcome = outcome_of(pipeline.judge(run), fixed, baseline)
         except UsageError:
             raise
         except HarnessError as e:  # for example, the target does not start
@@ -244,8 +286,10 @@ def run_one(spec: Spec, folder: Path, fixed: Collection[str] | None = None) -> R
     )
 
 
-def outcome_of(judged: CheckedRun, fixed: Collection[str] | None = None) -> RunSummary:
-    """Summarize a checked run. See `run_one` for `fixed`."""
+def outcome_of(
+    judged: CheckedRun, fixed: Collection[str] | None = None, baseline: Sequence[KnownFailure] = ()
+) -> RunSummary:
+    """Summarize a checked run. See `run_one` for `fixed` and `baseline`."""
     results, record = judged.results, judged.record
     rules = results.claims.get(OBSERVER_CHECK)
     internal = filter(None, map(results.claims.get, internal_checks(judged.recorded)))
@@ -260,6 +304,10 @@ def outcome_of(judged: CheckedRun, fixed: Collection[str] | None = None) -> RunS
         failed = [name for name in application.checks if name in results.required_checks]
         signatures += [Signature(claim=name, id=name, kind=name) for name in failed]
         worst = worst or application.headline
+    failures = _independent_failures(judged, found, baseline)
+    fails_hunt = not all(each.accepted_by(baseline, record.spec) for each in failures)
+    # An accepted bug may keep any check from deciding, for example if its server stays down.
+    needed = set(results.claims) if failures else requested_checks(results, fixed)
     return RunSummary(
         spec=record.spec,
         verdict=False if found else results.valid,
@@ -271,11 +319,11 @@ def outcome_of(judged: CheckedRun, fixed: Collection[str] | None = None) -> RunS
         crashed=bool(judged.recorded.events.of(ProcessEnded)),
         application="" if application is None else application.label,
         application_undecided=results.application_exit_code == UNDECIDED,
-        failures=_independent_failures(judged, found),
+        failures=failures,
         faults=sorted(Faults.of(judged.recorded).injected().names()),
         known_bugs=_bug_labels(judged, "known_bugs", "avoided_bugs"),
         occurred_bugs=_bug_labels(judged, "known_bugs"),
-        unknown_cause=None if found else _unknown_cause(results, requested_checks(results, fixed)),
+        unknown_cause=None if fails_hunt else _unknown_cause(results, needed),
         server=record.target.version,
         primary_changes=count_judged_changes(judged),
         is_unjudged=is_invalid and not found and bool(unjudged_violations(judged)),
@@ -310,17 +358,42 @@ def _bug_labels(judged: CheckedRun, *fields: str) -> list[str]:
     return sorted({bug for v in verdicts for field in fields for bug in v.evidence.get(field, ())})
 
 
-def _independent_failures(judged: CheckedRun, found: list[Violation]) -> list[RunFailure]:
-    recorded, keys_of = judged.recorded, judged.workload.keys_of
-    return [
-        RunFailure(
-            Signature.of(each),
-            violation_headline(each, recorded),
-            each.reproduction,
-            fingerprint(each.reproduction, each.keys),
-            clues_of(each, judged),
-            each.difference,
-            needs_gate=not judged.results.gated_claims[each.claim].judged,
-        )
-        for each in independent_violations(found, lambda i: keys_of(recorded.by_index[i].invoke))
-    ]
+def _independent_failures(
+    judged: CheckedRun, found: list[Violation], baseline: Sequence[KnownFailure]
+) -> list[RunFailure]:
+    """Return the failures that suggest separate bugs, the most severe first.
+
+    The violations of documented and accepted bugs are set apart first. Otherwise the heuristics of
+    `independent_violations` would take a new failure for their consequence.
+    """
+    recorded = judged.recorded
+
+    def keys_of(index: int) -> Iterable[str]:
+        return judged.workload.keys_of(recorded.by_index[index].invoke)
+
+    found = without_incidental_causes(found)
+    described = [(each, _without_headline(each, judged)) for each in found]
+    known = [v for v, f in described if f.clues.bug or f.accepted_by(baseline, judged.record.spec)]
+    others = [v for v in found if v not in known]
+    others = [v for v in others if not any(follows_from(v, each, keys_of) for each in known)]
+    selected = known + independent_violations(others, keys_of)
+    distinct: dict[tuple[Signature, str, str], RunFailure] = {}
+    for violation, failure in described:
+        identity = failure.signature, failure.clues.bug, failure.clues.error
+        if identity not in distinct and violation in selected:
+            headline = violation_headline(violation, recorded)
+            distinct[identity] = msgspec.structs.replace(failure, headline=headline)
+    return list(distinct.values())
+
+
+def _without_headline(violation: Violation, judged: CheckedRun) -> RunFailure:
+    """A run may have hundreds of violations, of which only a few need a headline."""
+    return RunFailure(
+        Signature.of(violation),
+        "",
+        violation.reproduction,
+        fingerprint(violation.reproduction, violation.keys),
+        clues_of(violation, judged),
+        violation.difference,
+        needs_gate=not judged.results.gated_claims[violation.claim].judged,
+    )

@@ -85,7 +85,9 @@ HELP_DEFAULTS = {
     help="Start no run after this much time. For simulated runs this is CPU time, otherwise "
     "wall-clock time.  [default: 10min; unlimited with --runs]",
 )
-@click.option("--until-invalid", is_flag=True, help="Stop at the first failure.")
+@click.option(
+    "--until-invalid", is_flag=True, help="Stop at the first failure that is not accepted."
+)
 @click.option(
     "--no-shrink", is_flag=True, help="Do not minimize the first failing run of each group."
 )
@@ -108,8 +110,8 @@ HELP_DEFAULTS = {
 @click.option(
     "--baseline",
     type=click.Path(path_type=Path),
-    help="TOML file of known failures, as for `harness run`. A hunt applies only the entries for "
-    "the application's checks.",
+    help="TOML file of accepted bugs, which do not affect the exit code, such as the "
+    "baseline.toml of an earlier hunt. Entries with `claim` apply only to an application.",
 )
 @SCHEDULER_OPTION
 @click.option(
@@ -139,8 +141,9 @@ def command(
     also has, such as --workload, applies to every run; the workload, faults and settings that you
     omit are chosen at random. FILE is a test file, as for `harness run`.
 
-    The exit code is 1 if a violation was found. Otherwise it is 0, or 2 if most runs were
-    inconclusive. With --application-must-pass, a failed application counts as a violation.
+    The exit code is 1 if a violation was found that --baseline does not accept. Otherwise it is 0,
+    or 2 if most runs were inconclusive. With --application-must-pass, a failed application counts
+    as a violation.
     """
     budget: dict[str, Any] = {} if runs is for_s is None else {"runs": runs, "for_s": for_s}
     if resume is not None:
@@ -162,6 +165,7 @@ def command(
                 until_invalid=until_invalid,
                 shrinks=not no_shrink,
                 baseline=[] if baseline is None else read_baseline(baseline),
+                baseline_path=str(baseline or ""),
                 **budget or {"for_s": DEFAULT_BUDGET_S},
             )
         )

@@ -19,7 +19,10 @@ _JEPSEN_RUN_FILES: Final = frozenset({"jepsen.log", "results.edn", "test.fressia
 # a field that distinguishes it from a history with the same name, and patterns for the other files
 # that the same command writes.
 _STATE_FILES: Final[Mapping[str, tuple[str, tuple[str, ...]]]] = {
-    "hunt.json": ("asked", ("runs.jsonl", "index.html", "*/again.txt", "*/test_*")),
+    "hunt.json": (
+        "asked",
+        ("runs.jsonl", "index.html", "baseline.toml", "*/again.txt", "*/test_*"),
+    ),
     "matrix.json": ("matrices", ("failed.json", "index.html")),
     "selftest.jsonl": ("bug", ()),
     "bench.json": ("plan", ("bench.html",)),

@@ -3,10 +3,13 @@
 A baseline lists individual checks rather than runs, so that a new violation still fails a run that
 also has a known failure. A known failure that did not occur is reported but is not an error,
 because faults do not trigger it in every run.
+
+An entry may name one bug instead of a check. Only hunts identify bugs and apply such entries.
 """
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -26,14 +29,25 @@ from harness.judging.application_result import possible_of
 from harness.spec import Spec
 from harness.verdicts import UNKNOWN, worst_code
 
+# The name of a documented bug. Its label adds a reference, which a later release may correct.
+_BUG_LABEL = re.compile(r"([\w.-]+)( \(.*\))?")
+_SIGNATURE = re.compile(r"[^/*]+/[^:*]+: .+", re.DOTALL)
+
+
+def bug_name(bug: str) -> str:
+    """Return the label of a bug without its reference. A signature is returned unchanged."""
+    return label[1] if (label := _BUG_LABEL.fullmatch(bug)) else bug
+
 
 class KnownFailure(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A baseline entry: checks that are known to fail in some runs.
+    """A baseline entry: checks that are known to fail in some runs, or one bug that hunts find.
 
-    All fields except `why` are patterns in which `*` matches anything.
+    All fields except `bug` and `why` are patterns in which `*` matches anything.
 
     Attributes:
         claim: The id of the check.
+        bug: Instead of `claim`: the name or label of a documented bug, or the signature of a
+            group of failures that has no name.
         target: The run's target.
         workload: The run's workload.
         nemesis: The run's faults; `plan` for a run with `--plan`.
@@ -41,12 +55,32 @@ class KnownFailure(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
         why: An explanation to print with the result.
     """
 
-    claim: str
+    claim: str = ""
+    bug: str = ""
     target: str = "*"
     workload: str = "*"
     nemesis: str = "*"
     variant: str = "*"
     why: str = ""
+
+    def __post_init__(self) -> None:
+        if bool(self.claim) == bool(self.bug):
+            raise ValueError("an entry needs either `claim` or `bug`, and cannot have both")
+        if self.bug and not (_BUG_LABEL.fullmatch(self.bug) or _SIGNATURE.fullmatch(self.bug)):
+            raise ValueError(
+                f"`bug` must be one bug's name or signature, as in the baseline.toml of a hunt, "
+                f"not {self.bug!r}"
+            )
+
+    def accepts(self, bug: str, spec: Spec) -> bool:
+        """Return whether this entry accepts a bug, given by its label or signature, in a run."""
+        return bool(bug) and bug_name(self.bug) == bug_name(bug) and self.applies_to(spec)
+
+    def as_toml(self) -> str:
+        """Return the entry as a `[[known]]` table, without the keys that have their defaults."""
+        values = ((f.name, getattr(self, f.name), f.default) for f in msgspec.structs.fields(self))
+        lines = [f"{key} = {toml_string(text)}" for key, text, usual in values if text != usual]
+        return "\n".join(["[[known]]", *lines])
 
     def applies_to(self, spec: Spec | None) -> bool:
         """Return whether this entry applies to a run or, without a spec, to a history file."""
@@ -74,6 +108,11 @@ class KnownFailure(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     def claims(self, names: Iterable[str]) -> list[str]:
         """Return the check ids in `names` that this entry matches."""
         return [name for name in names if fnmatchcase(name, self.claim)]
+
+
+def toml_string(text: str) -> str:
+    """Quote any text on one line. Unlike JSON, TOML also forbids a literal DEL character."""
+    return json.dumps(text, ensure_ascii=False).replace("\x7f", "\\u007f")
 
 
 FORMAT = 1  # Version of the baseline file format; also assumed for a file that has no `format` key.
@@ -105,6 +144,7 @@ class BaselineOutcome:
         known: The baseline entry of each check that failed as expected.
         passed: The baseline entries whose checks all passed in this run.
         absent: The baseline entries that match no check of this run.
+        has_bug_entries: Whether the baseline names bugs, which a single run does not accept.
     """
 
     code: int
@@ -113,6 +153,7 @@ class BaselineOutcome:
     known: Mapping[str, KnownFailure]
     passed: Sequence[KnownFailure] = ()
     absent: Sequence[KnownFailure] = ()
+    has_bug_entries: bool = False
 
     @property
     def notes(self) -> list[str]:
@@ -127,6 +168,8 @@ class BaselineOutcome:
             "if it always passes, remove it from the baseline"
             for known in self.passed
         ]
+        if self.has_bug_entries:
+            notes.append("the baseline's entries with `bug` were ignored: they apply only to hunts")
         return notes + [
             f"the baseline lists {k.claim}, but this run has no such check" for k in self.absent
         ]
@@ -157,6 +200,7 @@ class Gate:
         """Return the outcome of a run, or of a history file, which has no spec."""
         claims = results.deciding_checks
         entries = [k for k in self.baseline if results.expect != "invalid" and k.applies_to(spec)]
+        entries = [k for k in entries if k.claim]
         matches = [(k, k.claims(claims)) for k in entries]
         known = {name: k for k, ids in matches for name in ids if claims[name].valid is False}
         clean = {n for n, claim in claims.items() if claim.valid is True and not possible_of(claim)}
@@ -177,4 +221,5 @@ class Gate:
             known=known,
             passed=[k for k, ids in matches if ids and clean.issuperset(ids)],
             absent=[k for k in entries if not k.claims(results.claims)],
+            has_bug_entries=any(k.bug for k in self.baseline),
         )

@@ -380,12 +380,20 @@ def blocks_in_ci(page: str) -> list[Block]:
     return found
 
 
+def blocks_with_baseline(page: str) -> list[Block]:
+    """Return the block of the hunting guide that shows a CI job."""
+    (block,) = (each for each in shell_blocks(page) if "--baseline" in each.text)
+    return [block]
+
+
 def page_test_cases() -> Iterator[object]:
     """Yield a test case per page, plus a nightly full-length case if it has shortened runs."""
     for page in PAGES:
         shell = [b for b in shell_blocks(page) if any(map(b.is_run, b.commands()))]
         if page in LONG_GUIDES:
             yield pytest.param(page, blocks_in_ci, set(), id=f"{page} to its first run")
+        if page == "docs/guides/hunting.md":
+            yield pytest.param(page, blocks_with_baseline, set(), id=f"{page} with a baseline")
         if shell:
             marks = [] if page in GUIDES and page not in LONG_GUIDES else [pytest.mark.soak]
             yield pytest.param(page, blocks, set(), id=page, marks=marks)

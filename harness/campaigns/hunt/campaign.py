@@ -24,6 +24,7 @@ from harness import pipeline
 from harness.campaigns.clues import catalogue_of
 from harness.campaigns.engine import Executor, Job, execute
 from harness.campaigns.hunt.avoidance import Avoidance, avoided_in
+from harness.campaigns.hunt.baseline_file import unused_entries, write_baseline
 from harness.campaigns.hunt.gaps import Unexercised, unknown_reason
 from harness.campaigns.hunt.generator import MAX_ATTEMPTS, SpecGenerator
 from harness.campaigns.hunt.groups import PROGRESS, FailureGroups, Group
@@ -38,7 +39,7 @@ from harness.campaigns.shrinking.shrink import REAL_BUDGET_S, shrink
 from harness.campaigns.workers import SCHEDULER_LOST, isolated, pack, unpack
 from harness.errors import ChoiceRefused, Unreachable, UsageError
 from harness.history.differential_events import SWEEP_OPTION, SweepCoverage
-from harness.history.sentences import format_count
+from harness.history.sentences import format_count, join_with_and
 from harness.inputs.stored_secrets import exported_secrets, exporting
 from harness.inputs.user_errors import describe_exception
 from harness.judging.baseline import KnownFailure
@@ -65,10 +66,11 @@ class HuntOptions(msgspec.Struct, frozen=True, kw_only=True):
         fixed: The fields of `spec` that are not randomized.
         runs: The maximum number of runs.
         for_s: The time budget: CPU time for simulated runs, otherwise wall-clock time.
-        until_invalid: Whether to stop at the first failure.
+        until_invalid: Whether to stop at the first failure that the baseline does not accept.
         shrinks: Whether to minimize the first failure of each group.
         unsupported: The reason for each `workload=NAME` or `fault=NAME` that the server cannot run.
-        baseline: Known failures. Those of the application's checks do not count as violations.
+        baseline: The accepted bugs, and the accepted failures of the application's checks.
+        baseline_path: The value of --baseline.
         unsimulated: The name of the target's code that the hunt cannot test, as it is simulated.
         password_variables: The environment variables that must supply the login after --resume.
     """
@@ -84,6 +86,7 @@ class HuntOptions(msgspec.Struct, frozen=True, kw_only=True):
     baseline: list[KnownFailure] = []
     unsimulated: str = ""
     password_variables: list[str] = []
+    baseline_path: str = ""
 
     @property
     def simulation_gap(self) -> str:
@@ -127,6 +130,8 @@ class HuntState(msgspec.Struct, kw_only=True):
         primary_changes: The number of promotions that were judged by the target's design.
         unjudged: The number of invalid runs with a loss whose cause could not be established.
         unreached_limits: The number of runs that could not have exceeded each limit, by option.
+        rules: How often each rule of the check `global-invariants` applied.
+        unused_entries: The bug or check of each baseline entry that accepted nothing, by reason.
     """
 
     format: int = FORMAT
@@ -158,6 +163,39 @@ class HuntState(msgspec.Struct, kw_only=True):
     primary_changes: int = 0
     unjudged: int = 0
     unreached_limits: dict[str, int] = {}
+    rules: dict[str, int] = {}
+    unused_entries: dict[str, list[str]] = {}
+
+    @property
+    def failing_groups(self) -> list[Group]:
+        """The groups that the baseline does not accept."""
+        return [group for group in self.groups if not group.accepted]
+
+    @property
+    def answer(self) -> list[str]:
+        """The phrases that begin a summary: new failures, known bugs, and failures by design."""
+        new = sum(group.is_new for group in self.groups)
+        phrases = [format_count(new, "new failure") if new else "No new failures"]
+        if self.lack_of_evidence and not self.failing_groups:
+            phrases = [self.lack_of_evidence]
+        if known := len(self.groups) - new:
+            accepted = len(self.groups) - len(self.failing_groups)
+            status = {known: "accepted", 0: "not accepted"}.get(accepted, f"{accepted} accepted")
+            phrases.append(f"{format_count(known, 'known bug')} ({status})")
+        if self.by_design:
+            runs = format_count(self.by_design, "run")
+            phrases.append(f"{runs} with only losses or anomalies that the design allows")
+        if self.unjudged:
+            phrases.append(f"{format_count(self.unjudged, 'invalid run')} not judged")
+        return phrases
+
+    @property
+    def rule_counts(self) -> list[str]:
+        """A phrase about the rules that applied, and one about the rules that never did."""
+        counts = [f"{rule} {format_count(n, 'time')}" for rule, n in self.rules.items() if n]
+        never = [rule for rule, n in self.rules.items() if not n]
+        phrases = {"applied": ", ".join(counts), "never applied": join_with_and(never)}
+        return [f"{label}: {text}" for label, text in phrases.items() if text]
 
     @property
     def untested(self) -> list[str]:
@@ -240,14 +278,19 @@ class HuntState(msgspec.Struct, kw_only=True):
 
     def verdict(self, *, interrupted: bool = False) -> Valid:
         """Return the verdict of the hunt. An interrupted hunt is at best unknown."""
-        if self.groups:
+        if self.failing_groups:
             return False
         return UNKNOWN if self.lack_of_evidence or interrupted else True
 
     def label(self, *, interrupted: bool = False) -> str:
-        """Return the name of the verdict, or `failed` if only an application failed."""
-        if self.groups and self.applications and not self.verdicts[VERDICT_NAMES[False]]:
+        """Return the name of the verdict, unless it would misdescribe the database.
+
+        The label is `failed` if only an application failed, and `passed` if all bugs are accepted.
+        """
+        if self.failing_groups and self.applications and not self.verdicts[VERDICT_NAMES[False]]:
             return "failed"
+        if self.groups and self.verdict(interrupted=interrupted) is True:
+            return "passed"
         return VERDICT_NAMES[self.verdict(interrupted=interrupted)]
 
     @property
@@ -331,7 +374,9 @@ class Hunt:
             refused=dict(state.refused),
             unexercised=Unexercised.of(generator.choices(), generator.marks()),
         )
-        self._groups = FailureGroups(folder, simulated=state.asked.simulated)
+        self._groups = FailureGroups(
+            folder, simulated=state.asked.simulated, baseline=state.asked.baseline
+        )
         self._avoidance, self._sweep = Avoidance(), SweepSchedule(state.asked.fixed)
         self._server = ""  # its name and version
         self._skipped = 0  # generated runs with a refused choice; they do not count for --runs
@@ -378,12 +423,16 @@ class Hunt:
         self._add_overhead(self._own_cpu_s - before)
         self._state.groups = self._groups.distinct()
         labels = {*self._state.known_bugs, *(g.bug for g in self._state.groups if g.bug)}
-        if labels and (catalogue := catalogue_of(self._options.spec.target)):
-            summaries = catalogue.summaries().items()
-            self._state.bug_summaries = {bug: text for bug, text in summaries if bug in labels}
+        baseline, summaries = self._options.baseline, {}
+        if (labels or baseline) and (catalogue := catalogue_of(self._options.spec.target)):
+            summaries = catalogue.summaries()
+            self._state.bug_summaries = {b: text for b, text in summaries.items() if b in labels}
             fixes = catalogue.fixes(self._server) if hasattr(catalogue, "fixes") else {}
             self._state.bug_fixes = {bug: fix for bug, fix in fixes.items() if bug in labels}
+        self._state.unused_entries = unused_entries(baseline, self._groups.used_entries, summaries)
         STATE.write(self._folder, self._state)
+        if len(self._groups):
+            write_baseline(self._folder, baseline, self._groups)
 
     def _add_overhead(self, cpu_s: float) -> None:
         self._state.cpu_s = round(self._state.cpu_s + cpu_s, 3)
@@ -418,10 +467,8 @@ class Hunt:
                     spec = self._sweep.apply(spec, number, self._specs.values())
                     spec = self._specs[number] = self._avoidance.apply(spec)
                     last_started = number
-                    yield Job(
-                        number,
-                        partial(isolated, run_job, spec, self._options.fixed, exported_secrets()),
-                    )
+                    options = self._options.fixed, exported_secrets(), self._options.baseline
+                    yield Job(number, partial(isolated, run_job, spec, *options))
                 number += 1
             else:
                 yield None
@@ -446,7 +493,7 @@ class Hunt:
     def _has_budget(self, number: int) -> bool:
         options = self._options
         return not (
-            (options.until_invalid and len(self._groups))
+            (options.until_invalid and not all(group.accepted for group in self._groups))
             or (options.runs is not None and number - self._skipped >= options.runs)
             or (options.for_s is not None and self._spent_s() >= options.for_s)
         )
@@ -480,7 +527,8 @@ class Hunt:
     def _queue_shrink(self, group: Group) -> None:
         options = self._options
         is_possible = options.simulated or can_repeat(options.spec)
-        if options.shrinks and is_possible and group.shrunk is None and not group.reproduction:
+        is_wanted = options.shrinks and not group.accepted
+        if is_wanted and is_possible and group.shrunk is None and not group.reproduction:
             self._shrink_queue.append(self._groups.signature(group))
 
     def _shrink_candidates(self) -> list[Signature]:
@@ -571,6 +619,8 @@ class Hunt:
         state.spent_s = entry.spent_s
         state.cpu_s += outcome.cpu_s
         state.primary_changes += outcome.primary_changes
+        for rule, count in outcome.rules.items():
+            state.rules[rule] = state.rules.get(rule, 0) + count
         self._record_known_bugs(outcome)
         if self._generator.simulates_binaries:
             state.simulated_server = self._server
@@ -615,11 +665,14 @@ class Hunt:
 
 
 def run_job(
-    spec: Spec, fixed: Sequence[str] | None = None, secrets: Mapping[str, str] = {}
+    spec: Spec,
+    fixed: Sequence[str] | None = None,
+    secrets: Mapping[str, str] = {},
+    baseline: Sequence[KnownFailure] = (),
 ) -> tuple[RunSummary, bytes]:
     """Return the outcome of a run, and its files if they may be stored."""
     with exporting(secrets), tempfile.TemporaryDirectory(prefix="harness-hunt-") as folder:
-        outcome = run_one(spec, Path(folder) / "run", fixed)
+        outcome = run_one(spec, Path(folder) / "run", fixed, baseline)
         # A simulated run can be repeated, but a real run's files are its only evidence.
         is_unexplained = outcome.is_inconclusive and spec.environment != SIMULATED
         is_notable = outcome.violations or outcome.crashed or (is_unexplained and not outcome.error)

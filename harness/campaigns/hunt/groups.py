@@ -8,7 +8,7 @@ of every run in the group. Real runs do not repeat, so `found-2` to `found-10` h
 from __future__ import annotations
 
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -22,7 +22,8 @@ from harness.campaigns.regression_test import write_regression_test
 from harness.campaigns.shrinking.real_trials import ReproductionRate
 from harness.campaigns.workers import unpack
 from harness.history.record import RunRecord
-from harness.judging.failures import failures, internal_checks
+from harness.judging.baseline import KnownFailure, bug_name, toml_string
+from harness.judging.failures import failures
 from harness.pipeline import CheckedRun
 from harness.recordings import redact_long_values
 from harness.results import Run
@@ -35,6 +36,7 @@ PROGRESS = "minimizing.txt"  # holds the latest progress message while a failure
 CRASHED = "crashed"  # the folder for runs with a crash but no violation
 UNKNOWN_RUNS = "unknown"  # the folder for the first real run with each reason to be unknown
 MAX_STORED_RUNS = 10  # per group of real runs
+NO_CAUSE = "it has no specific cause, so an entry would also accept other bugs"
 
 
 def stored_run_name(position: int) -> str:
@@ -66,6 +68,10 @@ class Group(msgspec.Struct, kw_only=True):
         harm: The worst class of harm, including that of the merged groups; a key of `HARMS`.
         replays: Whether a replay of the first run was identical. None until it has been tried,
             which is only with real servers in the simulator.
+        signature: The check, type, cause and logged error as one text, by which a baseline accepts
+            a group without a `bug`. Empty if the group has no specific cause.
+        accepted: Whether the baseline accepts the group, which then does not fail the hunt.
+        why: The explanation of the baseline's entry.
     """
 
     claim: str
@@ -88,9 +94,29 @@ class Group(msgspec.Struct, kw_only=True):
     difference: FailedComparison | None = None
     harm: str = ""
     replays: bool | None = None
+    signature: str = ""
+    accepted: bool = False
+    why: str = ""
 
     def __post_init__(self) -> None:
         self.harm = self.harm or type_of(self.kind, self.id).rank
+
+    @property
+    def is_new(self) -> bool:
+        return not (self.bug or self.accepted)
+
+    @property
+    def status(self) -> str:
+        return "accepted" if self.accepted else "known" if self.bug else "new"
+
+    @property
+    def baseline_note(self) -> str:
+        """Whether a baseline accepts the group or could do so, as a phrase."""
+        if self.accepted:
+            return ": ".join(filter(None, ["accepted by the baseline", self.why]))
+        if bug := bug_name(self.bug) or self.signature:
+            return f"not accepted; a baseline accepts it with bug = {toml_string(bug)}"
+        return f"cannot be accepted: {NO_CAUSE}"
 
     @property
     def replay_note(self) -> str:
@@ -120,13 +146,22 @@ class _Example(NamedTuple):
 
     clarity: tuple[bool, ...]
     clues: Clues
+    gate_option: str
+
+
+def _gate_option(failure: RunFailure) -> str:
+    """Return the option without which `harness run` would only measure the failed check."""
+    return f" --gate {failure.signature.claim}" if failure.needs_gate else ""
 
 
 class FailureGroups:
     """The failure groups of a hunt, and their files in the hunt's folder."""
 
-    def __init__(self, folder: Path, *, simulated: bool = True) -> None:
-        self._folder = folder
+    def __init__(
+        self, folder: Path, *, simulated: bool = True, baseline: Sequence[KnownFailure] = ()
+    ) -> None:
+        self._folder, self._baseline = folder, baseline
+        self.used_entries: set[KnownFailure] = set()
         self._groups: dict[Signature, Group] = {}
         self._max_stored = 1 if simulated else MAX_STORED_RUNS
         # By the group's folder: the numbers of its runs, and its minimized counterexample.
@@ -145,7 +180,10 @@ class FailureGroups:
         return len(self._groups)
 
     def distinct(self) -> list[Group]:
-        """Return one group for each apparent bug, with its duplicates, the most harmful first."""
+        """Return one group for each apparent bug, with its duplicates.
+
+        New failures come first and accepted bugs last, and the most harmful leads each part.
+        """
         merged = [
             msgspec.structs.replace(
                 first,
@@ -160,13 +198,14 @@ class FailureGroups:
             )
             for first, *others in self.by_bug()
         ]
-        return sorted(merged, key=lambda group: (harm_order(group.harm), bool(group.bug)))
+        return sorted(merged, key=lambda g: (g.accepted, not g.is_new, harm_order(g.harm)))
 
     def by_bug(self) -> list[list[Group]]:
         """Partition the groups by shared clues. Each part begins with its clearest group."""
-        parts: list[set[str]] = []
+        parts: list[set[tuple[str, bool]]] = []
         for group in self:
-            links = self._links(group)
+            # Shared clues only suggest one bug, so an accepted group absorbs no other group.
+            links = {(link, group.accepted) for link in self._links(group)}
             at = next((i for i, part in enumerate(parts) if part & links), len(parts))
             joined = links.union(*(part for part in parts if part & links))
             parts = [part for part in parts if not part & links]
@@ -175,7 +214,7 @@ class FailureGroups:
             self, key=lambda g: (bool(g.shrunk), self._examples[g.folder].clarity), reverse=True
         )
         clearest.sort(key=lambda group: not group.reproduction)
-        return [[group for group in clearest if group.folder in part] for part in parts]
+        return [[g for g in clearest if (g.folder, g.accepted) in part] for part in parts]
 
     def _links(self, group: Group) -> set[str]:
         """Return the group's folder, and the texts that it may share with its duplicates."""
@@ -203,20 +242,24 @@ class FailureGroups:
             files: The archive of the run; empty if it was stored before the hunt was resumed.
         """
         new, stored = [], None
-        for failure in outcome.failures or [RunFailure(outcome.signature, outcome.headline)]:
-            origin = failure.clues.bug or failure.clues.error
+        for failure in outcome.failures_to_group(self._baseline):
+            entries = failure.accepted_by(self._baseline, outcome.spec)
+            self.used_entries.update(entries)
+            # An entry may accept a bug in some runs only, such as those of one workload.
+            origin = (failure.clues.bug or failure.clues.error) + " (accepted)" * bool(entries)
             signature = msgspec.structs.replace(failure.signature, origin=origin)
             group = self._find(signature) or self._create(signature, number, outcome, spent_s)
             if number in self._runs[group.folder]:
                 continue
             self._runs[group.folder].add(number)
             group.times += 1
+            if entries:
+                group.accepted, group.why = True, entries[0].why
             self._offer_example(group, failure, outcome)
             path = self._folder / group.folder / COMMANDS
             path.parent.mkdir(parents=True, exist_ok=True)
             with path.open("w" if group.times == 1 else "a") as file:
-                gate = f" --gate {signature.claim}" if failure.needs_gate else ""
-                file.write(f"{outcome.spec.command()}{gate}\n")
+                file.write(f"{outcome.spec.command()}{_gate_option(failure)}\n")
             if files and group.times <= self._max_stored:
                 run = self._stored_run(group, stored_run_name(group.times))
                 if stored is None:
@@ -238,14 +281,16 @@ class FailureGroups:
         clarity = bool(clues.trigger), bool(failure.reproduction), outcome.faults == []
         if best is not None and clarity <= best.clarity:
             return
-        self._examples[group.folder] = _Example(clarity, clues)
+        self._examples[group.folder] = _Example(clarity, clues, _gate_option(failure))
+        group.signature = failure.signature_text
         group.error, group.bug, group.reproduction = clues.error, clues.bug, failure.reproduction
         if failure.difference is not None:
             group.difference, group.harm = failure.difference, failure.difference.harm
         if failure.reproduction:
             self._fingerprints[group.folder] = failure.fingerprint
         if not group.shrunk:
-            group.headline, group.command = failure.headline, outcome.spec.command()
+            group.headline = failure.headline
+            group.command = outcome.spec.command() + _gate_option(failure)
 
     def _find(self, signature: Signature) -> Group | None:
         # Release 0.3 grouped failures by the text `kind`, and two kinds may map to the same
@@ -338,11 +383,9 @@ class FailureGroups:
         """Set a group's one-line verdict and command from a run, and write its regression test."""
         record = checked.record
         group.command = checked.run.command_to_repeat(record)
+        group.command += self._examples[group.folder].gate_option
         group.shrunk = True if which == SHRUNK else group.shrunk
         signature = self.signature(group)
-        check = checked.results.gated_claims.get(signature.claim)
-        if signature.claim in internal_checks(checked.recorded) and check and not check.judged:
-            group.command += f" --gate {signature.claim}"
         if which == SHRUNK:
             outcome = outcome_of(checked)
             own = (each.headline for each in outcome.failures if signature.matches(each.signature))

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 from urllib.parse import quote
 
+from harness.campaigns.hunt.baseline_file import BASELINE
 from harness.campaigns.hunt.campaign import LOG, HuntOptions, HuntState, RunEntry, latest_unknown
 from harness.campaigns.hunt.groups import (
     COMMANDS,
@@ -83,10 +84,7 @@ def write_page(state: HuntState, folder: Path, *, interrupted: bool = False) -> 
             ["harness", "hunt", "--resume", str(folder), "--for", _resume_budget(state)]
         ),
         failures=[_failure_with_links(group, folder) for group in state.groups],
-        excused=sum(
-            r.outcome.verdict is False and not (r.outcome.violations or r.outcome.is_unjudged)
-            for r in runs
-        ),
+        baseline_file=BASELINE if (folder / BASELINE).exists() else None,
         judgement=state.judgement,
         unknown=latest_unknown(runs),
         workloads=_verdicts_by_workload(runs),
@@ -125,6 +123,8 @@ def command(asked: HuntOptions) -> str:
         args.append("--until-invalid")
     if not asked.shrinks:
         args.append("--no-shrink")
+    if asked.baseline_path:
+        args += ["--baseline", asked.baseline_path]
     return command_line(args)
 
 

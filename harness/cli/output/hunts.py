@@ -7,6 +7,7 @@ import shlex
 from collections.abc import Sequence
 from pathlib import Path
 
+from harness.campaigns.hunt.baseline_file import BASELINE
 from harness.campaigns.hunt.campaign import LOG, HuntState, RunEntry, latest_unknown
 from harness.campaigns.hunt.generator import could_simulate_binaries
 from harness.campaigns.hunt.groups import CRASHED, PROGRESS, Group
@@ -67,6 +68,8 @@ class HuntProgress:
         return f" ({', '.join(trials)})" if any(trials) else ""
 
     def on_group(self, group: Group, report: Path) -> None:
+        if group.accepted:  # only the summary lists it
+            return
         self._line("")
         label = Styled("found", "red", bold=True)
         text = group.what if group.difference else f"{group.what}: {group.headline}"
@@ -99,13 +102,17 @@ def _format_verdicts(state: HuntState) -> str:
 
 
 def print_hunt(state: HuntState, folder: Path, *, interrupted: bool = False) -> None:
-    """Print the failures that fuzzing found, by harm, then totals and the report's path."""
+    """Print the answer, the new failures and the known bugs, then totals and the report's path."""
     crashes = f"a process exited unexpectedly in {format_count(state.crashed, 'run')}"
+    echo()
+    _print_rows("summary", state.answer)
     for position, group in enumerate(state.groups):
         _print_group(group, state, position)
     echo()
-    if len(state.groups) > 1:
-        _print_rows("failures", [format_harm_counts(group.harm for group in state.groups)])
+    if len(state.failing_groups) > 1:
+        _print_rows("failures", [format_harm_counts(g.harm for g in state.failing_groups)])
+    if any(g.bug or g.signature for g in state.failing_groups) and (folder / BASELINE).exists():
+        _print_rows("baseline", [display_path(folder / BASELINE)], copyable=True)
     if screen.is_terminal():
         _print_for_terminal(state, folder, crashes, interrupted=interrupted)
         return
@@ -114,7 +121,7 @@ def print_hunt(state: HuntState, folder: Path, *, interrupted: bool = False) -> 
         _print_rows("crashed", [crashes, display_path(folder / CRASHED)], copyable=True)
     _print_cost_and_gaps(state)
     _print_unknown_and_error(state, folder)
-    if state.lack_of_evidence and not state.groups:
+    if state.lack_of_evidence and not state.failing_groups:
         _print_rows("verdict", [f"unknown: {_why_unknown(state)}"])
     echo(f"report      {display_path(folder / PAGE)}")
     if not interrupted:
@@ -127,13 +134,12 @@ def _reason(state: HuntState) -> str:
 
 
 def _describe_findings(state: HuntState) -> str:
-    if state.groups:
-        kinds = format_count(len(state.groups), "distinct failure")
-        worst = state.groups[0]
-        return f"Found {kinds}. The worst: {worst.what if worst.difference else worst.headline}"
-    if state.lack_of_evidence:
-        return _why_unknown(state)
-    return f"No {'unexpected ' if state.by_design + state.unjudged else ''}violation was found."
+    answer = "; ".join(state.answer)
+    if state.failing_groups:
+        first = state.failing_groups[0]
+        lead = "The worst new failure" if first.is_new else "Not accepted"
+        return f"{answer}. {lead}: {first.what if first.difference else first.headline}"
+    return _why_unknown(state) if state.lack_of_evidence else f"{answer}."
 
 
 def _why_unknown(state: HuntState) -> str:
@@ -165,12 +171,17 @@ def _print_group(group: Group, state: HuntState, position: int) -> None:
     if position == MAX_DETAILED and not is_detailed(position):
         screen.show(labelled_rows("", [MORE_DETAILS]), [()])
     heading = f"{group.what} [{harm_label(group.harm)}, {format_count(group.times, 'run')}]"
+    if group.accepted:
+        bug = state.describe_bug(group.bug) if group.bug else ""
+        _print_rows("accepted", [*filter(None, [heading, bug, group.why])])
+        return
     if screen.is_terminal():
         screen.show(paragraph(Styled("failed", "red"), Styled(heading, bold=True)))
     else:
         _print_rows("failed", [heading])
     screen.show(value_lines(group.difference) or labelled_rows("", [group.headline]))
     _print_rows("matches", [state.describe_bug(group.bug)] if group.bug else [])
+    _print_rows(group.status, [group.baseline_note])
     _print_rows("warning", [group.replay_note] if group.replays is False else [])
     if not is_detailed(position):
         return
@@ -207,6 +218,9 @@ def _print_cost_and_gaps(state: HuntState) -> None:
     if state.unjudged:
         runs = format_count(state.unjudged, "invalid run")
         _print_rows("not judged", [f"{runs} in which several events may have caused a loss"])
+    _print_rows("rules", state.rule_counts)
+    entries = [f"{why}: {', '.join(names)}" for why, names in state.unused_entries.items()]
+    _print_rows("unused", [f"baseline entries {each}" for each in entries])
     if state.jobs and state.cpu_s and not state.asked.simulated:
         jobs = format_count(state.jobs, "parallel job")
         _print_rows("cpu", [f"{state.cpu_s:,.0f} s including local servers, with up to {jobs}"])
@@ -256,7 +270,7 @@ def _print_for_terminal(state: HuntState, folder: Path, crashes: str, *, interru
     subject = f"{state.asked.spec.system}, {_format_hunt_totals(state)}"
     screen.show(
         copyable_line("report", display_path(folder / PAGE)),
-        closing_block(verdict, subject, reason),
+        closing_block(verdict, subject, reason, colour="green" if verdict == "passed" else None),
     )
 
 

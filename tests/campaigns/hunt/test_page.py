@@ -23,7 +23,7 @@ def test_the_page_counts_runs_and_describes_each_group(tmp_path: Path) -> None:
     path = write_hunt(tmp_path, headline="A lost write on key <b>")
     text = read_page_text(path)
     for part in (
-        "1 group of failures in 4 runs",
+        "1 new failure in 4 runs; 1 run with only losses or anomalies that the design allows",
         "4 runs in 4 s of CPU time: 1 valid, 3 invalid. In 1 invalid run, only checks failed",
         "harness hunt --target memorydb --seed 5 --runs 4",
         "copies: differ 2 runs wrong result A lost write on key <b>",
@@ -34,7 +34,7 @@ def test_the_page_counts_runs_and_describes_each_group(tmp_path: Path) -> None:
         "bank 2 0 2 0 set 2 1 1 0",
     ):
         assert part in text
-    links = re.findall(r'<a href="([^"]*)"', path.read_text())
+    links = re.findall(r'<a href="([^"#][^"]*)"', path.read_text())
     assert len(links) == 6
     assert all((tmp_path / link).is_file() for link in links)
 
@@ -68,6 +68,7 @@ def test_the_latest_unknown_run_and_unsupported_choices_are_explained(
         "--target redis-model --nodes 3 --concurrency 2n --storm --for 90s --until-invalid",
         "--target memorydb --option lease-ms=300 --bug short-backoff --rate 50 --no-shrink",
         "--target memorydb --application 'sleep 1'",
+        "--target memorydb --baseline known.toml",
     ],
 )
 def test_the_command_on_the_page_repeats_the_hunt(
@@ -81,6 +82,7 @@ def test_the_command_on_the_page_repeats_the_hunt(
         return found
 
     monkeypatch.chdir(tmp_path)
+    Path("known.toml").write_text('[[known]]\nbug = "a-bug"')
     monkeypatch.setattr(hunt, "_hunt_with_workers", plan_only)
     run_command(["hunt", *shlex.split(options), "--at-once", "1"])
     run_command([*shlex.split(page.command(parsed_options[0]))[1:], "--at-once", "1"])

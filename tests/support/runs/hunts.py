@@ -137,7 +137,8 @@ def write_hunt(folder: Path, headline: str = "A lost write on key 1") -> Path:
         append_entry(folder / LOG, RunEntry(number, 1, outcome))
     options = HuntOptions(spec=Spec(target="memorydb", seed=5), fixed=[], simulated=True, runs=4)
     verdicts = {"valid": 1, "invalid": 3, "unknown": 0}
-    page.write_page(HuntState(asked=options, verdicts=verdicts, spent_s=4, groups=[group]), folder)
+    state = HuntState(asked=options, verdicts=verdicts, spent_s=4, groups=[group], by_design=1)
+    page.write_page(state, folder)
     return folder / page.PAGE
 
 
