@@ -28,6 +28,7 @@ from harness.history import Op, events
 from harness.history.record import Setting
 from harness.history.results import Results, Verdict, ViolationRecord
 from harness.nemesis import catalogue
+from harness.redis.track_record import SYMPTOMS
 from harness.registry import load, names
 from harness.running.resolution.resolving import workload_class
 from harness.violations import TYPES, ViolationType
@@ -187,6 +188,36 @@ def failover_conditions_table() -> str:
     return markdown_table(("topology", "condition", "wording", "evidence", "remedy"), rows)
 
 
+def recognized_bugs_table() -> str:
+    rows = (
+        [
+            f"`{bug.id}`",
+            f"{bug.summary[0].upper()}{bug.summary[1:]} ({_link_to_report(bug.reference)}).",
+            "; ".join(
+                f"{product.capitalize()} {_describe_range(each)}"
+                for product, ranges in bug.versions.items()
+                for each in ranges.split()
+            ),
+            inspect.cleandoc(has_symptoms.__doc__ or "").split("\n\n")[0],
+        ]
+        for bug, has_symptoms in SYMPTOMS.items()
+    )
+    return markdown_table(("name", "bug", "versions", "symptoms"), rows)
+
+
+def _link_to_report(reference: str) -> str:
+    if reference.startswith("docs/findings/"):
+        return f"[details]({reference.removeprefix('docs/findings/')})"
+    project, number = reference.split()
+    repository = {"redis": "redis/redis", "valkey": "valkey-io/valkey"}[project]
+    return f"[{reference}](https://github.com/{repository}/issues/{number})"
+
+
+def _describe_range(versions: str) -> str:
+    first, end = versions.split("..")
+    return f"from {first}, before {end}" if first else f"before {end}"
+
+
 def environment_options_table() -> str:
     found = {name: environment_option_help(name) for name in names("harness.environments")}
     return markdown_table(("environment", "option", "description"), _merged_option_rows(found))
@@ -245,6 +276,7 @@ TABLES: Mapping[str, Callable[[], str]] = {
     "target options": target_options_table,
     "thresholds": thresholds_table,
     "failover conditions": failover_conditions_table,
+    "recognized bugs": recognized_bugs_table,
     "environment options": environment_options_table,
     "history fields": partial(fields_table, Op),
     "result fields": partial(fields_table, Results),

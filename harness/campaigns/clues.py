@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
-from typing import Final, Protocol
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final, NamedTuple, Protocol
+from weakref import WeakKeyDictionary
 
 import msgspec
 
@@ -12,18 +13,33 @@ from harness.account.faults import Faults
 from harness.checkers.durability.reloaded_files import RELOAD_CHECK
 from harness.db import TARGETS
 from harness.history.differential_events import Mismatch, MismatchFound, command_family
-from harness.history.events import Crashed, Events, ReplicasCompared
+from harness.history.events import Crashed, Events, ReplicasCompared, RoutesSeen
 from harness.history.logged_errors import in_transaction, load_errors, logged_errors
+from harness.history.operations import Pair
+from harness.history.recorded import Recorded
 from harness.history.reloads import FileReloaded
 from harness.judging.violations import Violation
 from harness.pipeline import CheckedRun
 from harness.registry import load
+from harness.report.logs import MARGIN_S, process_logs
 from harness.violations import Rank
 
 # Unrelated crashes share these causes.
 _VAGUE_CRASH: Final = re.compile(r"SIG\w+|signal [\w ]+|exit code -?\d+|data rejected")
 # Replicas and the AOF receive the same commands, so one bug shows in both.
 _COPIES: Final = dict.fromkeys(("replica", "aof"), "copy")
+
+
+class LogLine(NamedTuple):
+    """A line of a process's log. Its time is in ns, and negative before the clients began."""
+
+    time: int
+    text: str
+
+
+_Logs = Mapping[str, Sequence[LogLine]]
+# A run may have hundreds of violations, and each needs the logs.
+_LOGS_BY_RUN: Final[WeakKeyDictionary[Recorded, _Logs]] = WeakKeyDictionary()
 
 
 class FailureFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -38,8 +54,16 @@ class FailureFacts(msgspec.Struct, frozen=True, kw_only=True):
         fault_tags: The tags of all injected faults.
         settings: The target's options, and the settings that are in force on all nodes.
         write_concern: The value of --write-concern.
-        mismatch: The failed comparison, in a run of `differential`.
+        mismatch: The failed comparison, if the violation reports one.
         script: The minimized counterexample, as lines for the database's command-line client.
+        id, cause, start_ns, end_ns: As in `ViolationRecord`.
+        views: The wrong states that nodes reported. Most checks state only one, in their sentence.
+        nodes: The processes that the violation or its views name.
+        logs: The log of each process.
+        power_failures: When each power failure had been injected, in ns.
+        operations: The counterexample.
+        lost: The acknowledged write that is missing, if the violation identifies one.
+        history: All operations of the run's `workload`.
     """
 
     server: str
@@ -53,6 +77,18 @@ class FailureFacts(msgspec.Struct, frozen=True, kw_only=True):
     write_concern: str
     mismatch: Mismatch | None
     script: list[str]
+    id: str = ""
+    cause: str = ""
+    start_ns: int | None = None
+    end_ns: int | None = None
+    views: Sequence[str] = ()
+    nodes: Sequence[str] = ()
+    logs: _Logs = {}
+    power_failures: Sequence[int] = ()
+    operations: Sequence[Pair] = ()
+    lost: Pair | None = None
+    workload: str = ""
+    history: Sequence[Pair] = ()
 
 
 class BugCatalogue(Protocol):
@@ -103,45 +139,86 @@ def crash_error(cause: str) -> str:
 
 
 def clues_of(violation: Violation, checked: CheckedRun) -> Clues:
-    record, events = checked.record, checked.recorded.events
-    faults = Faults.of(checked.recorded).injected()
-    clues, error = Clues(), ""
+    events = checked.recorded.events
+    clues, error, mismatch = Clues(), "", None
     mismatches = [each.what for each in events.of(MismatchFound)]
     if violation.claim == RELOAD_CHECK:
         reloads = (e.what for e in events.of(FileReloaded) if e.what.node in violation.nodes)
         mismatches += [each.found for each in reloads if each.found]
     found = next((each for each in mismatches if _reports(violation, each)), None)
     if found is not None:
+        faults = Faults.of(checked.recorded).injected()
         earlier = [each.fault for each in faults if each.began < found.at]
-        clues = _mismatch_clues(found, earlier)
-    elif violation.claim == "copies" and violation.cause:
-        clues = _divergence_clues(violation, events)
+        clues, mismatch = _mismatch_clues(found, earlier), found.mismatch
+    elif violation.claim == "copies" and (mismatch := _divergence(violation, events)):
+        # The key's last write is no clue, because it may have followed the divergence.
+        symptom = _data_symptom(_COPIES["replica"], mismatch.type, mismatch.aspect)
+        clues = Clues(symptoms=(symptom,) if violation.cause else ())
     if violation.rank == "crash":
         error = crash_error(violation.cause)
     elif found is not None:
         error = found.mismatch.logged
     elif violation.claim == "damage":
-        error = _first_logged(load_errors, checked)
+        error = _first_logged(load_errors, checked, violation.nodes)
     elif violation.rank == "lost" or (violation.rank == "wrong" and not violation.cause):
         error = _first_logged(logged_errors, checked)
-    failure = FailureFacts(
+    bug = ""
+    if catalogue := catalogue_of(checked.record.spec.target):
+        facts = _facts_of(violation, checked, found, mismatch, error)
+        bug = catalogue.identify(facts)
+    # Many bugs need the same command or event, so a documented bug must not absorb the others.
+    return msgspec.structs.replace(clues, error=error, bug=bug, links=() if bug else clues.links)
+
+
+def _facts_of(
+    violation: Violation,
+    checked: CheckedRun,
+    found: MismatchFound | None,
+    mismatch: Mismatch | None,
+    error: str,
+) -> FailureFacts:
+    record, recorded = checked.record, checked.recorded
+    faults, logs = Faults.of(recorded).injected(), _logs_of(checked)
+    views = [violation.sentence]
+    if violation.claim == "routes":
+        views = recorded.events.of(RoutesSeen)[-1].what.wrong
+    named = [each for each in logs if re.search(rf"\b{re.escape(each)}\b", " ".join(views))]
+    lost = violation.first if violation.rank == "lost" else None
+    return FailureFacts(
         server=record.target.version,
         check=violation.claim,
         rank=violation.rank,
         error=violation.cause if violation.rank == "crash" else error,
-        quote=_crash_quote(violation, found, events),
-        trigger=clues.trigger,
+        quote=_crash_quote(violation, found, recorded.events),
+        trigger="" if found is None else found.trigger,
         fault_tags=frozenset(tag for each in faults for tag in each.facts.tags),
         settings=record.spec.options | record.target.common_settings,
         write_concern=record.spec.write_concern,
-        mismatch=None if found is None else found.mismatch,
+        mismatch=mismatch,
         # A script that is not minimized may contain the commands of any bug by chance.
         script=violation.reproduction if found is not None and found.last_write else [],
+        id=violation.id,
+        cause=violation.cause,
+        start_ns=violation.start_ns,
+        end_ns=violation.end_ns,
+        views=views,
+        nodes=violation.nodes or named,
+        logs=logs,
+        power_failures=[each.injected for each in faults.tagged("cuts-power")],
+        operations=[recorded.by_index[each.index] for each in violation.operations],
+        lost=None if lost is None else recorded.by_index[lost],
+        workload=record.spec.workload,
+        history=recorded.pairs,
     )
-    catalogue = catalogue_of(record.spec.target)
-    bug = catalogue.identify(failure) if catalogue else ""
-    # Many bugs need the same command or event, so a documented bug must not absorb the others.
-    return msgspec.structs.replace(clues, error=error, bug=bug, links=() if bug else clues.links)
+
+
+def _logs_of(checked: CheckedRun) -> _Logs:
+    recorded, margin_ns = checked.recorded, MARGIN_S * 10**9
+    if recorded not in _LOGS_BY_RUN:
+        end = recorded.ended_at + margin_ns
+        logs = process_logs(checked.run.path, checked.record, end, start=-margin_ns)
+        _LOGS_BY_RUN[recorded] = {name: [*map(LogLine._make, log)] for name, log in logs.items()}
+    return _LOGS_BY_RUN[recorded]
 
 
 def _reports(violation: Violation, found: MismatchFound) -> bool:
@@ -159,20 +236,31 @@ def _crash_quote(violation: Violation, found: MismatchFound | None, events: Even
     return next((e.what.quote for e in events.of(Crashed) if e.what.cause == violation.cause), "")
 
 
-def _divergence_clues(violation: Violation, events: Events) -> Clues:
-    """The key's last write is no clue, because it may have followed the divergence."""
+def _divergence(violation: Violation, events: Events) -> Mismatch | None:
+    """Return the difference between a replica and its primary that a violation reports."""
     for event in events.of(ReplicasCompared):
         for each in event.what.differences:
             time = event.time if each.time is None else each.time
             if (each.key, time) == (violation.key, violation.start_ns) and (
                 {each.node, each.primary} == {*violation.nodes}
             ):
-                return Clues(symptoms=(_data_symptom(_COPIES["replica"], each.type, each.aspect),))
-    return Clues()
+                return Mismatch(
+                    comparison="replica",
+                    aspect=each.aspect,
+                    key=each.key,
+                    type=each.type,
+                    expected=each.at_primary,
+                    actual=each.at_node,
+                )
+    return None
 
 
-def _first_logged(errors_in: Callable[[str], list[str]], checked: CheckedRun) -> str:
+def _first_logged(
+    errors_in: Callable[[str], list[str]], checked: CheckedRun, nodes: Sequence[str] = ()
+) -> str:
+    """Return the first error in the logs of some nodes, or else of all."""
     logs = sorted(checked.run.path.glob("logs/*/*.log"))
+    logs = [log for log in logs if not nodes or log.stem in nodes]
     return next((error for log in logs for error in errors_in(log.read_text("latin-1"))), "")
 
 

@@ -311,7 +311,9 @@ def failed_start_reason(log: Sequence[str], code: int) -> str | None:
         return None
     # Redis ends every failure to load a snapshot with the same message, and logs the reason before.
     tail = [line for line in lines if not _SNAPSHOT_REPORT.match(line)][-LOG_TAIL_LINES:]
-    reasons = [*filter(_REDIS_LOAD_FAILURE.search, tail), *lines[-1:]]
+    # The report repeats the reason, which matters if the log's tail begins within the report.
+    report = [_SNAPSHOT_REPORT.sub("", line) for line in lines if _SNAPSHOT_REPORT.match(line)]
+    reasons = [*filter(_REDIS_LOAD_FAILURE.search, [*tail, *report]), *lines[-1:]]
     return _quote(reasons[0]) if reasons else f"exit code {code}"
 
 

@@ -1,162 +1,218 @@
-"""The bugs in docs/findings/track-record.md that hunts recognize. They remain violations.
+"""The bugs that hunts recognize, from which docs/findings/track-record.md lists them.
 
-A match compares symptoms, so it suggests a bug without proving it. If the release with a fix is
+A match suggests a bug without proving it, and remains a violation. If the release with a fix is
 unknown, a range ends at the first release that passed, or that is untested.
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final
 
-from harness.history.differential_events import CONTINUED, REPLIES
 from harness.redis.known_bugs import KNOWN_BUGS, KnownBug
+from harness.redis.symptoms import commands, failovers, persistence, replication
 from harness.redis.version import Version
 
 if TYPE_CHECKING:
     from harness.campaigns.clues import FailureFacts
 
-_PROPAGATION_PAGE: Final = "docs/findings/redis-propagation.md"
-_COPY_CHECKS: Final = ("replication", "persistence")
+_SINCE_REDIS_7: Final = {"redis": "7.0..8.9", "valkey": "..9.2"}
 
-
-def _reported(failure: FailureFacts, text: str) -> bool:
-    """Return whether the server's error or crash report contains a text."""
-    return text in failure.error or text in failure.quote
-
-
-def _sent(failure: FailureFacts, *patterns: str) -> bool:
-    """Return whether each regular expression matches from the start of a line of the script."""
-    script = "\n".join(failure.script)
-    return all(re.search(f"^(?:{each})", script, re.M) for each in patterns)
-
-
-def _copy_differs(failure: FailureFacts, type: str, *aspects: str) -> bool:
-    """Return whether the data of a replica or of a reloaded file differs in one of the aspects."""
-    found = failure.mismatch
-    if found is None or failure.check not in _COPY_CHECKS or found.comparison == CONTINUED:
-        return False
-    return found.type == type and found.aspect in aspects
-
-
-def _differs_from_model(failure: FailureFacts, command: str) -> bool:
-    """Return whether a command's reply is wrong. Earlier releases did not record the command."""
-    found = failure.mismatch
-    # A difference between two binaries has its class of harm as its type.
-    if found is None or found.comparison != REPLIES or found.failure or found.type:
-        return False
-    return found.command in (command, "")
-
-
-# For each bug, whether a failure has its symptoms.
+# For each bug, whether a failure has its symptoms. The first match names the failure.
 SYMPTOMS: Final[Mapping[KnownBug, Callable[[FailureFacts], bool]]] = {
+    # The AOF and snapshots
     KnownBug(
-        id="default-user-off",
-        summary="with the default user off, a restart drops the transactions in the AOF",
-        reference="valkey 3983",
-        versions={"redis": "6.2..8.8", "valkey": "..9.2"},
-    ): lambda f: (
-        f.error.startswith("'NOPERM") and f.settings.get("user", "").startswith("default off")
-    ),
+        id="io-threads-reply-before-fsync",
+        summary="writes are acknowledged before they are on disk, so a power failure can lose "
+        "them; set io-threads 1",
+        reference="docs/findings/redis-io-threads.md",
+        versions={"redis": "8.0..8.9"},
+    ): persistence.early_reply_of_io_threads,
     KnownBug(
         id="waitaof-before-fsync",
         summary="WAITAOF returns before the fsync",
         reference="redis 13793",
         versions={"redis": "7.2..8.2", "valkey": "7.2..9.2"},
-    ): lambda f: (
-        f.rank == "lost"
-        and f.write_concern.startswith("waitaof=1")
-        and f.settings.get("appendfsync") != "always"
-        and "cuts-power" in f.fault_tags
-    ),
+    ): persistence.early_waitaof,
     KnownBug(
-        id="empty-stream-node",
-        summary="a stream cannot be loaded after XDEL and trimming by MINID",
-        reference="redis 15808",
-        versions={"redis": "8.8..8.9"},
-    ): lambda f: (
-        (f.rank == "crash" or f.check == "damage")
-        and (
-            _reported(f, "Stream listpack bad entry count")
-            or _sent(f, r"XDEL(?s:.*)^X(TRIM|ADD) .*MINID")
-        )
-    ),
+        id="default-user-off",
+        summary="with the default user off, a restart drops the transactions in the AOF",
+        reference="valkey 3983",
+        versions={"redis": "6.2..8.8", "valkey": "..9.2"},
+    ): persistence.default_user_off,
     KnownBug(
-        id="vector-set-rewrite",
-        summary="an AOF rewrite crashes on vector sets",
-        reference="redis 15387",
-        versions={"redis": "8.0..8.9"},
-    ): lambda f: (
-        f.error.startswith(("SIG", "signal"))
-        and _sent(f, "VADD ", ".*aof-use-rdb-preamble no", "BGREWRITEAOF")
-    ),
+        id="torn-transaction",
+        summary="after a power failure, half of a transaction can appear at the second restart",
+        reference="valkey 4342",
+        versions={"redis": "7.0..8.9", "valkey": "..9.1.2"},
+    ): persistence.torn_transaction,
     KnownBug(
-        id="vector-update",
-        summary="VADD of an existing element is not propagated",
-        reference="docs/findings/redis-vector-sets.md",
-        versions={"redis": "8.0..8.9"},
-    ): lambda f: (
-        f.check in _COPY_CHECKS
-        and f.rank == "wrong"
-        and f.trigger.startswith("VADD")
-        and _sent(f, r"VADD (\S+) .*\nVADD \1 ")
-    ),
+        id="aof-hole",
+        summary="a briefly full disk corrupts the AOF",
+        reference="docs/findings/aof-hole.md",
+        versions=_SINCE_REDIS_7,
+    ): persistence.aof_hole,
     KnownBug(
-        id="empty-vector-attribute",
-        summary="an empty attribute of a vector is not saved",
-        reference="docs/findings/redis-vector-sets.md",
-        versions={"redis": "8.0..8.9"},
-    ): lambda f: (
-        f.check in _COPY_CHECKS
-        and f.mismatch is not None
-        and (f.mismatch.type, f.mismatch.aspect) == ("vectorset", "attributes")
-        and _sent(f, r'VADD .* (?i:SETATTR) ""')
-    ),
+        id="aof-deleted-base",
+        summary="a failed rewrite deletes the base file that its manifest names",
+        reference="docs/findings/aof-deleted-base.md",
+        versions=_SINCE_REDIS_7,
+    ): persistence.deleted_base_file,
     KnownBug(
-        id="hpersist-after-expiry",
-        summary="a copy that applies HPERSIST after the original expiry time loses the field",
-        reference=_PROPAGATION_PAGE,
-        versions={"redis": "7.4..8.9"},
-    ): lambda f: (
-        _copy_differs(f, "hash", "existence", "value") and f.trigger.startswith("HPERSIST")
-    ),
+        id="aof-switched-on",
+        summary="writes stay blocked if the disk is full while the AOF is switched on",
+        reference="docs/findings/aof-switched-on.md",
+        versions=_SINCE_REDIS_7,
+    ): persistence.blocked_after_first_rewrite,
     KnownBug(
-        id="approximate-trim",
-        summary="approximate trimming with DELREF or ACKED is not propagated",
-        reference=_PROPAGATION_PAGE,
-        versions={"redis": "8.2..8.9"},
-    ): lambda f: (
-        _copy_differs(f, "stream", "value")
-        and _sent(f, r"X(TRIM|ADD) (?=.*MINID ~).*(DELREF|ACKED)")
-    ),
+        id="aof-failed-fsync",
+        summary="writes stay blocked after one failed background fsync",
+        reference="docs/findings/aof-failed-fsync.md",
+        versions=_SINCE_REDIS_7,
+    ): persistence.blocked_after_failed_fsync,
+    # Replication
     KnownBug(
-        id="msetex-repeated-ttl",
-        summary="copies reject an MSETEX with a repeated TTL",
-        reference=_PROPAGATION_PAGE,
-        versions={"redis": "8.4..8.9", "valkey": "9.1..9.2"},
-    ): lambda f: (
-        f.check in _COPY_CHECKS
-        and (
-            ("syntax error" in f.error and f.error.endswith("MSETEX"))
-            or _sent(f, r"MSETEX .* ([EP]X(AT)?) \d+ .*\1 ")
-        )
-    ),
+        id="wait-for-empty-replica",
+        summary="WAIT counts a replica that has loaded nothing",
+        reference="docs/findings/wait-and-watch.md",
+        versions=_SINCE_REDIS_7,
+    ): replication.wait_for_empty_replica,
     KnownBug(
-        id="keepttl-on-expired-field",
-        summary="HSETEX KEEPTTL retains an expired field's expiry time, so the write is lost",
-        reference="docs/findings/wrong-replies.md",
-        versions={"redis": "8.6..8.9"},
-    ): lambda f: (
-        _differs_from_model(f, "HGETALL")
-        and _sent(f, r"HPEXPIRE (\S+) 1 .*\nDEBUG SLEEP .*\nHSETEX \1 .*KEEPTTL")
-    ),
+        id="failed-fork",
+        summary="a primary aborts after one failed fork",
+        reference="docs/findings/valkey-failed-fork.md",
+        versions={"valkey": "8.0..9.2"},
+    ): replication.failed_fork,
+    KnownBug(
+        id="dual-channel-aof",
+        summary="a replica's AOF misses the writes of a dual-channel synchronization",
+        reference="docs/findings/valkey-dual-channel-aof.md",
+        versions={"valkey": "9.1..9.2"},
+    ): replication.gap_in_replica_aof,
+    KnownBug(
+        id="dual-channel-field-ttl",
+        summary="a replica cannot synchronize while a hash field has a TTL",
+        reference="valkey 4103",
+        versions={"valkey": "9.1..9.1.2"},
+    ): replication.field_ttl_blocks_synchronization,
+    KnownBug(
+        id="dual-channel-exit",
+        summary="a replica exits if its main connection ends while it loads an intact snapshot",
+        reference="docs/findings/valkey-dual-channel-stops.md",
+        versions={"valkey": "9.0..9.2"},
+    ): replication.exit_on_intact_snapshot,
+    KnownBug(
+        id="dual-channel-crash",
+        summary="a replica crashes if its main connection is reset just before the snapshot",
+        reference="docs/findings/valkey-dual-channel-stops.md",
+        versions={"valkey": "9.0..9.2"},
+    ): replication.crash_after_reset,
+    KnownBug(
+        id="new-primary-during-load",
+        summary="a cluster replica that learns of a new primary while it loads a snapshot "
+        "misreads the replication stream, or crashes",
+        reference="redis 4250",
+        versions={"redis": "..8.9"},
+    ): replication.new_primary_during_load,
+    # Failovers
+    KnownBug(
+        id="sentinels-disagree",
+        summary="Sentinels disagree forever after a failover and its reversal",
+        reference="redis 7145",
+        versions={"redis": "..8.9", "valkey": "..9.2"},
+    ): failovers.sentinels_disagree,
+    KnownBug(
+        id="sub-replica",
+        summary="after a planned failover, a replica follows the demoted primary",
+        reference="redis 15472",
+        versions={"redis": "7.2..8.9"},
+    ): failovers.replica_of_demoted_primary,
+    KnownBug(
+        id="repeated-failover",
+        summary="a repeated CLUSTER FAILOVER reuses old votes and loses writes",
+        reference="redis 8753",
+        versions={"redis": "..8.9"},
+    ): failovers.reused_votes,
+    KnownBug(
+        id="stale-gossip",
+        summary="a delayed message of a promoted replica gives its slots back to the old primary "
+        "for a moment",
+        reference="valkey 1015",
+        versions={"redis": "..7.2"},
+    ): failovers.stale_gossip,
+    KnownBug(
+        id="returning-importer",
+        summary="a restarted primary that was importing a slot takes its shard back",
+        reference="docs/findings/valkey-returning-importer.md",
+        versions={"valkey": "8.0..9.2"},
+    ): failovers.returning_importer,
+    KnownBug(
+        id="paused-slot-deletion",
+        summary="a paused primary crashes while it deletes the keys of a lost slot",
+        reference="valkey 1131",
+        versions={"redis": "7.0..8.9", "valkey": "..8.0.2"},
+    ): failovers.crash_in_paused_primary,
     KnownBug(
         id="damaged-nodes-conf",
         summary="a power failure damages nodes.conf",
         reference="redis 13353",
         versions={"redis": "..8.9", "valkey": "..9.2"},
-    ): lambda f: "corrupted cluster config file" in f.error and "cuts-power" in f.fault_tags,
+    ): failovers.corrupt_nodes_conf,
+    KnownBug(
+        id="empty-nodes-conf",
+        summary="a cluster node loses its identity in a power failure",
+        reference="docs/findings/nodes-conf.md",
+        versions={"redis": "..8.9", "valkey": "..9.2"},
+    ): failovers.empty_nodes_conf,
+    # Commands
+    KnownBug(
+        id="empty-stream-node",
+        summary="a stream cannot be loaded after XDEL and trimming by MINID",
+        reference="redis 15808",
+        versions={"redis": "8.8..8.9"},
+    ): commands.empty_stream_node,
+    KnownBug(
+        id="vector-set-rewrite",
+        summary="an AOF rewrite crashes on vector sets",
+        reference="redis 15387",
+        versions={"redis": "8.0..8.9"},
+    ): commands.vector_set_rewrite,
+    KnownBug(
+        id="vector-update",
+        summary="VADD of an existing element is not propagated",
+        reference="docs/findings/redis-vector-sets.md",
+        versions={"redis": "8.0..8.9"},
+    ): commands.vector_update,
+    KnownBug(
+        id="empty-vector-attribute",
+        summary="an empty attribute of a vector is not saved",
+        reference="docs/findings/redis-vector-sets.md",
+        versions={"redis": "8.0..8.9"},
+    ): commands.empty_vector_attribute,
+    KnownBug(
+        id="hpersist-after-expiry",
+        summary="a copy that applies HPERSIST after the original expiry time loses the field",
+        reference="docs/findings/redis-propagation.md",
+        versions={"redis": "7.4..8.9"},
+    ): commands.hpersist_after_expiry,
+    KnownBug(
+        id="approximate-trim",
+        summary="approximate trimming with DELREF or ACKED is not propagated",
+        reference="docs/findings/redis-propagation.md",
+        versions={"redis": "8.2..8.9"},
+    ): commands.approximate_trim,
+    KnownBug(
+        id="msetex-repeated-ttl",
+        summary="copies reject an MSETEX with a repeated TTL",
+        reference="docs/findings/redis-propagation.md",
+        versions={"redis": "8.4..8.9", "valkey": "9.1..9.2"},
+    ): commands.msetex_repeated_ttl,
+    KnownBug(
+        id="keepttl-on-expired-field",
+        summary="HSETEX KEEPTTL retains an expired field's expiry time, so the write is lost",
+        reference="docs/findings/wrong-replies.md",
+        versions={"redis": "8.6..8.9"},
+    ): commands.keepttl_on_expired_field,
 }
 
 

@@ -102,13 +102,15 @@ def logs(
     return Logs(files=files, packed=packed(text.encode(errors="replace")))
 
 
-def process_logs(folder: Path, record: RunRecord, end: int) -> dict[str, list[tuple[int, str]]]:
-    """Return the lines that each process logged from time zero until `end`, with times in ns."""
+def process_logs(
+    folder: Path, record: RunRecord, end: int, start: int = 0
+) -> dict[str, list[tuple[int, str]]]:
+    """Return the lines that each process logged from `start` until `end`, with times in ns."""
     return {
         path.stem: [
             (line.time * 1000, line.text)
             for line in _align_lines(_read_tail(path).splitlines(), 0, record, end / 1e9)
-            if 0 <= line.time * 1000 <= end and line.text.strip()
+            if start <= line.time * 1000 <= end and line.text.strip()
         ]
         for path in sorted(folder.glob("logs/*/*.log"))
     }

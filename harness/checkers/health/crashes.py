@@ -490,6 +490,7 @@ class UnexplainedDamage:
                 UNEXPLAINED_CORRUPTION,
                 nodes=[alarm.process],
                 time=event.time,
+                cause=alarm.what,
                 alarm=alarm.what,
                 faults=join_with_and(sorted(injected.names())),
             )

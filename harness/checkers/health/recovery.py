@@ -12,6 +12,7 @@ from harness.account.attempts import may_have_written
 from harness.account.faults import Faults
 from harness.checkers.coverage import most_common_failure
 from harness.checkers.deadlines import Deadline
+from harness.checkers.general_causes import general_cause
 from harness.checkers.health.recovery_times import OutagesOf, with_service_time
 from harness.checkers.health.stalls import MAX_STALLED_SHARE, Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
@@ -82,7 +83,8 @@ class Recovers:
         if not deadline.is_explicit:  # the reads of some workloads are retried only briefly
             deadline = Deadline(min(deadline.seconds, round(after_s)))
         outcome = deadline.outcome(failed.time - (recorded.healed_at or 0))
-        verdict = deadline.apply(replace(verdict, why=why), outcome)
+        evidence = verdict.evidence | {"cause": general_cause(failed.what.problems[0], recorded)}
+        verdict = deadline.apply(replace(verdict, why=why, evidence=evidence), outcome)
         return Stalls(recorded).excuse(verdict, failed.what.since, failed.time)
 
     def _check_settling(self, recorded: Recorded, event: Event[Settled]) -> Verdict:
@@ -137,7 +139,8 @@ class Recovers:
             f"the database did not recover within {limit_s:g} s after {recorded.healing_clause}: "
             f"{what}"
         )
-        return deadline.apply(Verdict(valid=False, why=why, evidence=evidence))
+        cause = {"cause": general_cause(event.error, recorded)} if event.error else {}
+        return deadline.apply(Verdict(valid=False, why=why, evidence=evidence | cause))
 
     def _has_timely_write(self, recorded: Recorded, limit_s: float) -> bool:
         """Return whether a write began after the last fault and succeeded within the limit."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from harness.checkers.deadlines import SLOT_AGREEMENT_TIMEOUT_S, Deadline, max_recovery_of
+from harness.checkers.general_causes import general_cause
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import RoutesSeen
 from harness.history.reasons import Reason
@@ -35,7 +36,8 @@ class CorrectTopology:
                 else ""
             )
             why = f"{after}, {seen.wrong[0]}{more}"
-            verdict = Verdict(valid=False, why=why, evidence=evidence)
+            cause = {"cause": general_cause(seen.wrong[0], recorded)}
+            verdict = Verdict(valid=False, why=why, evidence=evidence | cause)
             deadline = Deadline.at_least(SLOT_AGREEMENT_TIMEOUT_S, max_recovery_of(recorded))
             return deadline.apply(verdict, deadline.outcome(seen.after_ms * 1e6))
         if not seen.nodes:

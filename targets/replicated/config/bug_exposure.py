@@ -39,13 +39,7 @@ def _has_aof(values: Values) -> bool:
 
 _EXPOSURES: Final = (
     _Exposure(
-        KnownBug(
-            id="io-threads-reply-before-fsync",
-            summary="writes are acknowledged before they are on disk, so a power failure can lose "
-            "them; set io-threads 1",
-            reference="docs/findings/redis-io-threads.md",
-            versions={"redis": "8.0..8.9"},
-        ),
+        _RECOGNIZED["io-threads-reply-before-fsync"],
         "io-threads",
         "io-threads above 1 and appendfsync always",
         lambda v: (
@@ -53,12 +47,7 @@ _EXPOSURES: Final = (
         ),
     ),
     _Exposure(
-        KnownBug(
-            id="torn-transaction",
-            summary="after a power failure, half of a transaction can appear at the second restart",
-            reference="valkey 4342",
-            versions={"redis": "7.0..8.9", "valkey": "..9.1.2"},
-        ),
+        _RECOGNIZED["torn-transaction"],
         "appendonly",
         "appendonly yes",
         _has_aof,
@@ -98,12 +87,7 @@ _EXPOSURES: Final = (
         lambda v: v.get("min-replicas-to-write", "0") != "0",
     ),
     _Exposure(
-        KnownBug(
-            id="dual-channel-field-ttl",
-            summary="a replica cannot synchronize while a hash field has a TTL",
-            reference="valkey 4103",
-            versions={"valkey": "9.1..9.1.2"},
-        ),
+        _RECOGNIZED["dual-channel-field-ttl"],
         "dual-channel-replication-enabled",
         "dual-channel-replication-enabled yes",
         lambda v: v.get("dual-channel-replication-enabled") == "yes",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import pickle
 import random
 from pathlib import Path
@@ -10,7 +11,7 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from harness.campaigns.clues import Clues, FailureFacts, catalogue_of, clues_of
+from harness.campaigns.clues import Clues, clues_of
 from harness.campaigns.engine import IN_PROCESS
 from harness.campaigns.hunt import campaign, page
 from harness.campaigns.hunt.avoidance import avoided_in
@@ -19,6 +20,7 @@ from harness.campaigns.hunt.gaps import unknown_reason
 from harness.campaigns.hunt.groups import FailureGroups
 from harness.campaigns.journal import read_entries
 from harness.campaigns.outcome import RunFailure, RunSummary, Signature
+from harness.checkers.health.crashes import UnexplainedDamage
 from harness.checkers.replication.divergence import ReplicasMatchPrimary
 from harness.cli.output.hunts import print_hunt
 from harness.errors import ChoiceRefused, UsageError
@@ -27,12 +29,10 @@ from harness.history.crash_reports import find_crashes
 from harness.history.differential_events import Mismatch, MismatchFound
 from harness.history.logged_errors import logged_errors
 from harness.history.operations import History
-from harness.history.record import TargetInfo
+from harness.history.record import EnvironmentInfo, RunRecord, TargetInfo
 from harness.history.recorded import Recorded
 from harness.judging.violations import violations
-from harness.nemesis.process import PowerLoss
 from harness.redis.differential.checker import CHECKS, NoMismatches
-from harness.redis.track_record import SYMPTOMS
 from harness.spec import Spec
 from targets.replicated.expected_failures import COMPARISONS
 from tests.support.runs.hunts import RecordingListener, SeedOnlyGenerator, read_page_text, run_hunt
@@ -177,11 +177,6 @@ def test_occurred_and_avoided_bugs_are_separate(tmp_path: Path, capsys) -> None:
             assert part in text
 
 
-def test_recognized_bugs_are_in_the_track_record() -> None:
-    text = (Path(__file__).parents[3] / "docs/findings/track-record.md").read_text()
-    assert [b.id for b in SYMPTOMS if b.reference.removeprefix("docs/findings/") not in text] == []
-
-
 def test_a_logged_error_is_quoted_with_its_command() -> None:
     log = (
         "1:S 31 Dec 2026 08:20:53.322 # == CRITICAL == This replica is sending an error to its "
@@ -201,8 +196,14 @@ def redis_8_run(*found: object, version: str = "Redis 8.8.0") -> Mock:
     for each in found:
         history += events.operations(each, None, len(history), 0)
     checked = Mock(recorded=Recorded(history), results=Mock(violations=[]))
-    checked.record.spec = Spec(target="redis")
-    checked.record.target = TargetInfo(target="redis", version=version)
+    checked.run.path = Path(os.devnull)  # a folder without logs
+    checked.record = RunRecord(
+        spec=Spec(target="redis"),
+        command="",
+        target=TargetInfo(target="redis", version=version),
+        environment=EnvironmentInfo(environment="simulated"),
+        clients_began="2026-12-31T08:59:50+00:00",
+    )
     return checked
 
 
@@ -235,7 +236,6 @@ def with_script(script: str, **mismatch) -> MismatchFound:
     )
 
 
-POWER = PowerLoss.tags
 KEEPTTL = "HPEXPIRE k 1 FIELDS 1 f; DEBUG SLEEP 0.003; HSETEX k KEEPTTL FIELDS 1 f v"
 SCRIPTED_BUGS = {
     "empty-stream-node": with_script(
@@ -317,40 +317,6 @@ def test_a_wrong_reply_of_an_earlier_release_is_recognized_without_its_command()
 def test_the_text_of_a_server_identifies_a_bug_without_a_script(fields, id: str) -> None:
     mismatch = Mismatch(comparison="aof", aspect="data rejected", **fields)
     assert bug_of(MismatchFound(mismatch=mismatch, at=1)).partition(" ")[0] == id
-
-
-@pytest.mark.parametrize(
-    ("reference", "symptoms", "other_values"),
-    [
-        (
-            "13793",
-            {"rank": "lost", "fault_tags": POWER, "write_concern": "waitaof=1,0", "settings": {}},
-            ["wrong", {"kills"}, "waitaof=0,1", {"appendfsync": "always"}],
-        ),
-        ("3983", {"error": "'NOPERM' for EXEC", "settings": {"user": "default off"}}, ["", {}]),
-        ("13353", {"error": "corrupted cluster config file", "fault_tags": POWER}, ["", set()]),
-    ],
-)
-def test_a_match_needs_the_faults_and_settings(reference: str, symptoms, other_values) -> None:
-    identify = catalogue_of("redis").identify
-    unrelated = FailureFacts(
-        server="Valkey 9.1.0",
-        check="durable",
-        rank="wrong",
-        error="",
-        quote="",
-        trigger="",
-        fault_tags=frozenset(),
-        settings={},
-        write_concern="none",
-        mismatch=None,
-        script=[],
-    )
-    found = replace(unrelated, **symptoms)
-    assert reference in identify(found)
-    assert not identify(replace(found, server="Valkey 99.0.0"))
-    for name, value in zip(symptoms, other_values, strict=True):
-        assert not identify(replace(found, **{name: value}))
 
 
 def clues_of_mismatches(*found: MismatchFound) -> dict[str, Clues]:
@@ -435,7 +401,9 @@ def test_corrupt_data_has_the_error_of_a_failed_start(tmp_path: Path, reason: st
     (tmp_path / "logs/n2/n2.log").write_text(f"Ready to accept connections\n{line}\nChecking RDB")
     checked = redis_8_run()
     checked.run.path = tmp_path
-    clues = clues_of(Mock(claim="damage", cause="", reproduction=[]), checked)
+    alarm = events.Alarm(process="n2", what="logged 'Checking RDB file'", damage=True)
+    checked.recorded = redis_8_run(alarm).recorded
+    (clues,) = checked_clues(checked, "damage", UnexplainedDamage(()))
     (crash,) = find_crashes("n2", [line], code=1, exited=True, restarted=True)
     assert clues.error == crash.cause
     assert ("15808" in clues.bug) == ("Stream" in reason)

@@ -1,0 +1,149 @@
+"""The symptoms of bugs in the AOF and in snapshots."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Final
+
+from harness.checkers.accesses import is_transaction
+from harness.redis.symptoms.logs import (
+    STARTING,
+    episodes,
+    follows,
+    logged,
+    stopped_with,
+    text_of,
+    without,
+)
+
+if TYPE_CHECKING:
+    from harness.campaigns.clues import FailureFacts
+
+# A write stays unsynced for at most the period of `everysec` and one sync of the fault `slow-disk`.
+MAX_UNSYNCED_NS: Final = 2 * 10**9
+# The violations that show a part of a transaction, or its commands in another order.
+_PARTIAL_TRANSACTION: Final = ("G1b", "incompatible-order", "dependency-cycle")
+_REVERTED: Final = "Revert incomplete MULTI/EXEC"
+_SHORT_READ: Final = "short read while loading the AOF"
+_REWRITTEN: Final = "Background AOF rewrite finished successfully"
+_LOADED: Final = "DB loaded from append only file"
+_WRITES_BLOCKED: Final = "Errors writing to the AOF file"
+
+
+def _is_wrong_data(failure: FailureFacts) -> bool:
+    """Return whether a violation concerns the contents of keys, and not the servers' health."""
+    return failure.rank != "crash" and bool(failure.operations or failure.mismatch)
+
+
+def default_user_off(failure: FailureFacts) -> bool:
+    """The default user is off, and a node logs NOPERM while it replays its AOF."""
+    is_off = failure.settings.get("user", "").startswith("default off")
+    if failure.error.startswith("'NOPERM"):
+        return is_off
+    replays = episodes(failure, "AOF-loading-client: '-?NOPERM")
+    return is_off and _is_wrong_data(failure) and any(follows(failure, e) for e in replays)
+
+
+def _was_unsynced(failure: FailureFacts) -> bool:
+    """Return whether a lost write had been acknowledged just before a power failure."""
+    if failure.rank != "lost":
+        return False
+    writes = failure.operations if failure.lost is None else [failure.lost]
+    return any(
+        write.invoke.time <= power_failure <= write.done.time + MAX_UNSYNCED_NS
+        for write in writes
+        if write.done is not None
+        for power_failure in failure.power_failures
+    )
+
+
+def early_waitaof(failure: FailureFacts) -> bool:
+    """A power failure loses a write that WAITAOF has just confirmed, with periodic syncs."""
+    is_confirmed = failure.write_concern.startswith("waitaof=1")
+    is_periodic = failure.settings.get("appendfsync") != "always"
+    return is_confirmed and is_periodic and _was_unsynced(failure)
+
+
+def early_reply_of_io_threads(failure: FailureFacts) -> bool:
+    """A power failure loses a write that was just acknowledged, with `appendfsync always` and I/O
+    threads."""
+    settings = failure.settings
+    is_synced = (settings.get("appendonly"), settings.get("appendfsync")) == ("yes", "always")
+    return is_synced and settings.get("io-threads", "1") != "1" and _was_unsynced(failure)
+
+
+def torn_transaction(failure: FailureFacts) -> bool:
+    """A node truncates its AOF without reverting a transaction. At its next load it logs a nested
+    MULTI or reverts that transaction, or else a part of a transaction appears."""
+    # The line about a reverted transaction replaces the line about a short read.
+    for cut in episodes(failure, rf"{_SHORT_READ}[^\n]*\n[^\n]*Truncating the AOF"):
+        later = text_of([line for line in failure.logs[cut.node] if line.time >= cut.until])
+        is_reloaded = failure.check == "persistence" or later.count(_LOADED) > 1
+        if not (_is_wrong_data(failure) and follows(failure, cut) and is_reloaded):
+            continue
+        if "MULTI calls can not be nested" in later or _reverts_earlier_part(later):
+            return True
+        # Valkey logs nothing about the nested MULTI.
+        is_partial = failure.id in (*_PARTIAL_TRANSACTION, "reloaded-data-mismatch")
+        if is_partial and failure.server.startswith("Valkey") and _has_transactions(failure):
+            return True
+    return False
+
+
+def _reverts_earlier_part(log: str) -> bool:
+    """Return whether a later truncation cuts the same file before the end of the first one."""
+    cuts = re.findall(r"Truncating the AOF (\S+) at offset (\d+)", log)
+    return _REVERTED in log and any(
+        file == cuts[0][0] and int(offset) < int(cuts[0][1]) for file, offset in cuts
+    )
+
+
+def _has_transactions(failure: FailureFacts) -> bool:
+    """Return whether a transaction got no reply, so that the AOF may end within it."""
+    values = (pair.value for pair in failure.history if pair.type == "info")
+    # The value may begin with the number of an independent set of keys.
+    return any(is_transaction(v) or (isinstance(v, list) and is_transaction(v[-1])) for v in values)
+
+
+def aof_hole(failure: FailureFacts) -> bool:
+    """A node logs `Short write while writing to the AOF file`, and later `Bad file format`."""
+    unloadable = "Bad file format reading the append only file"
+    # Only a rewrite that starts after the short write replaces the file with the hole.
+    started = "Background append only file rewriting started"
+    unrepaired = f"{without(started)}(?:{started}{without(_REWRITTEN)})?"
+    return stopped_with(failure, unloadable) and logged(
+        failure, f"Short write while writing to the AOF file{unrepaired}{unloadable}"
+    )
+
+
+def deleted_base_file(failure: FailureFacts) -> bool:
+    """A node fails to sync the AOF's directory, and later logs `Unable to obtain the AOF file`
+    for a base file."""
+    unloadable = "Unable to obtain the AOF file"
+    return stopped_with(failure, unloadable) and logged(
+        failure, rf"Fail to fsync AOF directory{without(_REWRITTEN)}{unloadable} \S+\.base\."
+    )
+
+
+def _stays_blocked_after(failure: FailureFacts, pattern: str) -> bool:
+    until_the_end = without(STARTING, "AOF write error looks solved") + r"\Z"
+    is_blocked = failure.check == "recovers" and _WRITES_BLOCKED in failure.cause
+    return is_blocked and logged(failure, pattern + until_the_end)
+
+
+def blocked_after_first_rewrite(failure: FailureFacts) -> bool:
+    """A node still replies MISCONF after a write to the AOF and the rewrite that switches the AOF
+    on have both failed."""
+    during = without(_REWRITTEN, STARTING)
+    return _stays_blocked_after(
+        failure,
+        f"Creating AOF incr file temp-{during}(?:Error|Short write while) writing to the AOF file"
+        f"{during}Background AOF rewrite terminated with error",
+    )
+
+
+def blocked_after_failed_fsync(failure: FailureFacts) -> bool:
+    """A node still replies MISCONF after `Fail to fsync the AOF file`, and no write has failed."""
+    return _stays_blocked_after(failure, "Fail to fsync the AOF file") and not (
+        _stays_blocked_after(failure, "(?:Error|Short write while) writing to the AOF file")
+    )

@@ -1,0 +1,393 @@
+"""Each bug in files, replication and failovers matches its own failure, and no similar one.
+
+The logs are shortened from real runs. test_command_symptoms.py covers the bugs in commands.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import pytest
+from msgspec.structs import replace
+
+from harness.campaigns.clues import FailureFacts, LogLine
+from harness.history.differential_events import Mismatch
+from harness.history.operations import Op, Pair
+from harness.redis.symptoms import commands
+from harness.redis.track_record import SYMPTOMS, RedisBugs
+
+S = 10**9
+REDIS, VALKEY = "Redis 8.8.0", "Valkey 9.1.0"
+START = "oO0OoO0OoO0Oo Redis is starting oO0OoO0OoO0Oo"
+READY = "Ready to accept connections tcp"
+LOADED = "DB loaded from append only file: 0.1 seconds"
+LOADING = "MASTER <-> REPLICA sync: Loading DB in memory"
+SYNCED = "MASTER <-> REPLICA sync: Finished with success"
+REWRITING = "Background append only file rewriting started by pid 7"
+REWRITTEN = "Background AOF rewrite finished successfully"
+DEMOTED = "Configuration change detected. Reconfiguring myself as a replica of 9ed9 ()"
+REQUESTED = "Manual failover user request accepted."
+ELECTION = "Starting a failover election for epoch 7."
+WON = "Failover election won: I'm the new master."
+
+
+def log(*texts, since_s=1, step_s=1.0):
+    return [LogLine(round((since_s + i * step_s) * S), text) for i, text in enumerate(texts)]
+
+
+def on_n1(*texts, **times):
+    return {"logs": {"n1": log(*texts, **times)}}
+
+
+def operation(at_s, type="ok", value=1):
+    invoke = Op(0, round(at_s * S), "invoke", 0, "add", value)
+    return Pair(invoke, Op(1, invoke.time + 1000, type, 0, "add", value, node="n1"))
+
+
+def lost(at_s):
+    write = operation(at_s)
+    return {"check": "set", "rank": "lost", "lost": write, "operations": [write], "end_ns": 60 * S}
+
+
+def crash(text):
+    return {"check": "crashes", "rank": "crash", "error": text, "quote": text}
+
+
+def unrecovered(cause):
+    return {"check": "recovers", "rank": "time", "cause": cause, "error": "", "quote": ""}
+
+
+RELOAD = {
+    "check": "persistence",
+    "id": "reloaded-data-mismatch",
+    "mismatch": Mismatch(comparison="aof", aspect="value", key="k", type="list"),
+}
+
+
+class Case(NamedTuple):
+    """The facts of a failure with a bug, and changes of which each must prevent the match."""
+
+    bug: str
+    server: str
+    facts: dict
+    similar: dict[str, dict]
+
+
+SHORT_READ = "!!! Warning: short read while loading the AOF file a.1.incr.aof!!!"
+CUT = "!!! Truncating the AOF a.1.incr.aof at offset 900 !!!"
+REVERT = "Revert incomplete MULTI/EXEC transaction in AOF file a.1.incr.aof"
+NESTED = "sending an error to its AOF-loading-client: 'MULTI calls can not be nested'"
+ANOMALY = {"check": "isolation", "id": "G1b", "operations": [operation(1)], "end_ns": 60 * S}
+SHORT_WRITE = "Short write while writing to the AOF file: (nwritten=135, expected=2033)"
+BAD_FORMAT = "Bad file format reading the append only file a.2.incr.aof"
+UNSYNCED_DIRECTORY = "Fail to fsync AOF directory a.manifest: Input/output error."
+NO_BASE = "Unable to obtain the AOF file a.2.base.rdb length. stat: No such file or directory"
+MISCONF = unrecovered("shard sN does not accept writes: a node: Errors writing to the AOF file: X")
+SWITCHED_ON = "Creating AOF incr file temp-appendonly.aof.incr on background rewrite"
+WRITE_ERROR = "Error writing to the AOF file: No space left on device"
+REWRITE_ERROR = "Background AOF rewrite terminated with error"
+FSYNC_ERROR = "Fail to fsync the AOF file: Input/output error"
+SOLVED = "AOF write error looks solved, Redis can write again."
+BACKLOG = "Replication backlog created, my new replication IDs are 'a' and 'b'"
+PIPE = "rdb.c:3728 'server.rdb_pipe_read == -1 && server.rdb_child_exit_pipe == -1' is not true"
+STREAMED = "Dual channel replication: Successfully streamed replication data into memory"
+REUSED = "Reused RDB file from primary sync as AOF base file: a.2.base.rdb"
+UNSTORABLE = "Can't store key 'h' (db 0) in RDB version 11"
+ABORTED = "Dual channel replication: Aborting dual channel sync"
+EOF = "# Internal error in RDB reading offset 8375 -> Unexpected EOF reading RDB file"
+REJECTED = {"check": "damage", "cause": "logged 'Checking RDB file'"}
+RESET = f"{ABORTED}. Main channel psync result -1 -Writing to master: Connection reset by peer"
+SEGV = "valkey 9.1.0 crashed by signal: 11, si_code: 1"
+PROTOCOL_ERROR = "This replica is sending an error to its master: 'Protocol error: expected '$''"
+TO_N1, TO_N2 = (f"+switch-master s1 10.0.0.{3 - n} 6379 10.0.0.{n} 6379" for n in (1, 2))
+OVERTAKEN = "+promoted-slave slave", "+new-epoch 2", "+failover-end master", TO_N2
+FAILED_OVER = "A failover occurred in shard 4bcc; node a () lost 5461 slot(s) to node b ()"
+SUB_REPLICA = "ROLE on n1 lists n2 as its primary, but n2 is not a primary"
+CLEARED = "Slot 1 is no longer being imported from node a; Clear my importing source for the slot."
+BUMPED = "New configEpoch set to 8"
+PAUSED = "Manual failover requested by replica 9ed9 ()."
+IN_PAUSE = "server.c:1 '!(isPausedActions(A) && (!server.client_pause_in_transaction))' is not true"
+NO_CONFIG = "No cluster configuration found, I'm dc7a"
+ALWAYS = {"appendonly": "yes", "appendfsync": "always"}
+
+
+def older_epoch(observer):
+    return [f"at 3 s, {observer} replaced n2 (epoch 7) with n1 (epoch 1) as the primary of slot 0"]
+
+
+CASES = [
+    Case(
+        "io-threads-reply-before-fsync",
+        REDIS,
+        lost(5) | {"power_failures": [5.1 * S], "settings": ALWAYS | {"io-threads": "2"}},
+        {
+            "one thread": {"settings": ALWAYS},
+            "an old write": {"power_failures": [9 * S]},
+            "a write after the power failure": {"power_failures": [4 * S]},
+            "a stale read": {"rank": "wrong"},
+        },
+    ),
+    Case(
+        "waitaof-before-fsync",
+        VALKEY,
+        lost(5) | {"power_failures": [5.9 * S], "write_concern": "waitaof=1,0"},
+        {
+            "a sync for each write": {"settings": ALWAYS},
+            "a wait for a replica": {"write_concern": "waitaof=0,1"},
+            "an old write": {"power_failures": [9 * S]},
+        },
+    ),
+    Case(
+        "default-user-off",
+        VALKEY,
+        lost(1) | {"error": "'NOPERM' for EXEC", "settings": {"user": "default off"}},
+        {"the user is on": {"settings": {}}, "no replay was refused": {"error": ""}},
+    ),
+    Case(
+        "torn-transaction",
+        REDIS,
+        ANOMALY | on_n1(SHORT_READ, CUT, LOADED, NESTED, LOADED),
+        {
+            "a reverted transaction": on_n1(REVERT, CUT, LOADED, LOADED),
+            "a cut outside a transaction": on_n1(SHORT_READ, CUT, LOADED, LOADED),
+            "another node": {"nodes": ["n2"]},
+            "before the cut": {"end_ns": S // 2},
+            "a crash": crash("SIGSEGV"),
+        },
+    ),
+    Case(
+        "torn-transaction",
+        VALKEY,
+        ANOMALY
+        | on_n1(SHORT_READ, CUT, LOADED, LOADED)
+        | {"history": [operation(1, "info", [["append", 1, 2]])]},
+        {
+            "a single restart": on_n1(SHORT_READ, CUT, LOADED),
+            "no transaction in flight": {"history": [operation(1, "info")]},
+            "a lost write": {"id": "lost-write", "rank": "lost"},
+        },
+    ),
+    Case(
+        "torn-transaction",
+        VALKEY,
+        lost(4) | on_n1(SHORT_READ, CUT, LOADED, REVERT, CUT.replace("900", "800"), LOADED),
+        {
+            "a later transaction": on_n1(
+                SHORT_READ, CUT, LOADED, REVERT, CUT.replace("900", "950"), LOADED
+            )
+        },
+    ),
+    Case(
+        "aof-hole",
+        REDIS,
+        crash(BAD_FORMAT) | on_n1(REWRITING, SHORT_WRITE, REWRITTEN, BAD_FORMAT),
+        {
+            "no short write": on_n1(REWRITING, REWRITTEN, BAD_FORMAT),
+            "a repaired file": on_n1(SHORT_WRITE, REWRITING, REWRITTEN, BAD_FORMAT),
+            "another node": {"nodes": ["n2"]},
+            "another crash": crash("SIGSEGV"),
+        },
+    ),
+    Case(
+        "aof-hole",
+        REDIS,
+        unrecovered("a node exited") | on_n1(SHORT_WRITE, START, BAD_FORMAT),
+        {
+            "a later start": on_n1(SHORT_WRITE, START, BAD_FORMAT, START, READY),
+            "another cause": {"cause": "no node reports that it is the primary"},
+        },
+    ),
+    Case(
+        "aof-deleted-base",
+        REDIS,
+        crash(NO_BASE) | on_n1(UNSYNCED_DIRECTORY, NO_BASE),
+        {
+            "no failed sync": on_n1(NO_BASE),
+            "a later rewrite": on_n1(UNSYNCED_DIRECTORY, REWRITTEN, NO_BASE),
+            "an incremental file": on_n1(UNSYNCED_DIRECTORY, NO_BASE.replace("base", "incr")),
+        },
+    ),
+    Case(
+        "aof-switched-on",
+        REDIS,
+        MISCONF | on_n1(SWITCHED_ON, WRITE_ERROR, REWRITE_ERROR, REWRITTEN),
+        {
+            "a later rewrite": on_n1(SWITCHED_ON, REWRITTEN, WRITE_ERROR, REWRITE_ERROR),
+            "a solved error": on_n1(SWITCHED_ON, WRITE_ERROR, REWRITE_ERROR, SOLVED),
+            "another error": {"cause": "shard sN does not accept writes: a node: OOM"},
+        },
+    ),
+    Case(
+        "aof-failed-fsync",
+        REDIS,
+        MISCONF | on_n1(FSYNC_ERROR),
+        {
+            "a failed write": on_n1(FSYNC_ERROR, WRITE_ERROR),
+            "a restart": on_n1(FSYNC_ERROR, START, READY),
+        },
+    ),
+    Case(
+        "wait-for-empty-replica",
+        "Redis 7.0.15",
+        lost(1.5) | on_n1(READY, BACKLOG) | {"write_concern": "wait=1"},
+        {"a write with an offset": lost(2.5), "no WAIT": {"write_concern": "none"}},
+    ),
+    Case("failed-fork", VALKEY, crash(PIPE), {"another assertion": crash("rdb.c:3728 'x == 1'")}),
+    Case(
+        "dual-channel-aof",
+        VALKEY,
+        RELOAD | on_n1(LOADING, STREAMED, REUSED),
+        {
+            "a single channel": on_n1(LOADING, REUSED),
+            "a later rewrite": on_n1(LOADING, STREAMED, REUSED, REWRITTEN),
+            "before any write": on_n1(LOADING, STREAMED, REUSED, since_s=-5),
+            "the primary's AOF": {"nodes": ["n2"]},
+            "the replica's memory": {"check": "copies", "id": "replica-diverged"},
+        },
+    ),
+    Case(
+        "dual-channel-field-ttl",
+        VALKEY,
+        unrecovered("the replication link from a node to an address is down")
+        | on_n1(UNSTORABLE)
+        | {"settings": {"dual-channel-replication-enabled": "yes"}},
+        {
+            "no error": on_n1(READY),
+            "a later snapshot": on_n1(
+                UNSTORABLE, "Background RDB transfer terminated with success"
+            ),
+            "a single channel": {"settings": {}},
+            "another cause": {"cause": "no node reports that it is the primary"},
+        },
+    ),
+    Case(
+        "dual-channel-exit",
+        VALKEY,
+        REJECTED | on_n1(LOADING, ABORTED, EOF),
+        {
+            "a truncated snapshot": on_n1(LOADING, EOF),
+            "a second error": on_n1(LOADING, ABORTED, EOF, EOF.replace("Unexpected EOF", "Bad")),
+        },
+    ),
+    Case(
+        "dual-channel-crash",
+        VALKEY,
+        crash(SEGV) | on_n1(RESET, ABORTED, SEGV, step_s=0),
+        {"a later crash": on_n1(RESET, ABORTED, SEGV), "no reset": on_n1(ABORTED, SEGV, step_s=0)},
+    ),
+    Case(
+        "new-primary-during-load",
+        REDIS,
+        {"check": "damage", "cause": 'logged "to its master: \'Protocol error"'}
+        | on_n1(LOADING, DEMOTED, SYNCED, PROTOCOL_ERROR),
+        {
+            "after the load": on_n1(LOADING, SYNCED, DEMOTED, PROTOCOL_ERROR),
+            "after another load": on_n1(LOADING, DEMOTED, SYNCED, LOADING, SYNCED, PROTOCOL_ERROR),
+            "a corrupt file": {"cause": "logged 'Wrong RDB checksum'"},
+        },
+    ),
+    Case(
+        "sentinels-disagree",
+        REDIS,
+        unrecovered("sentinelN names an address as the primary, not a node")
+        | {"logs": {"sentinel1": log(*OVERTAKEN), "sentinel2": log(TO_N2, TO_N1)}},
+        {
+            "equal views": {"logs": {"sentinel1": log(*OVERTAKEN), "sentinel2": log(TO_N2)}},
+            "a missed update": {"logs": {"sentinel1": log(TO_N2), "sentinel2": log(TO_N2, TO_N1)}},
+            "another cause": {"cause": "sentinelN knows only N of N replicas"},
+        },
+    ),
+    Case(
+        "sub-replica",
+        REDIS,
+        {"check": "routes", "views": [SUB_REPLICA]} | on_n1(FAILED_OVER),
+        {
+            "a later reconfiguration": on_n1(FAILED_OVER, DEMOTED),
+            "a further wrong view": {"views": [SUB_REPLICA, "slot 1 is served by no node"]},
+        },
+    ),
+    Case(
+        "repeated-failover",
+        REDIS,
+        lost(2.5) | on_n1(REQUESTED, WON, DEMOTED),
+        {
+            "an election": on_n1(REQUESTED, ELECTION, WON, DEMOTED, step_s=0.5),
+            "an earlier write": lost(0.5),
+            "a later write": lost(9),
+        },
+    ),
+    Case(
+        "stale-gossip",
+        "Redis 7.0.15",
+        {"check": "global-invariants", "cause": "newer-epoch", "views": older_epoch("n3")}
+        | {"start_ns": 3 * S, "logs": {"n2": log(REQUESTED, ELECTION, WON)}},
+        {
+            "the old primary's own view": {"views": older_epoch("n1")},
+            "long after the failover": {"start_ns": 9 * S},
+            "another rule": {"cause": "one-vote"},
+        },
+    ),
+    Case(
+        "returning-importer",
+        VALKEY,
+        unrecovered("several nodes each claim to be the primary (split brain)")
+        | on_n1(READY, CLEARED, BUMPED),
+        {
+            "no restart": on_n1(READY, CLEARED, BUMPED, since_s=-1),
+            "other nodes": {"nodes": ["n2", "n3"]},
+            "another cause": {"cause": "a node has not caught up with the primary a node"},
+        },
+    ),
+    Case(
+        "paused-slot-deletion",
+        REDIS,
+        crash(IN_PAUSE) | on_n1(PAUSED, IN_PAUSE) | {"fault_tags": {"reshards"}},
+        {"no migration": {"fault_tags": set()}, "another pause": on_n1(IN_PAUSE)},
+    ),
+    Case(
+        "damaged-nodes-conf",
+        REDIS,
+        crash("corrupted cluster config file") | {"fault_tags": {"cuts-power"}},
+        {"no power failure": {"fault_tags": set()}, "another error": crash(BAD_FORMAT)},
+    ),
+    Case(
+        "empty-nodes-conf",
+        REDIS,
+        {"check": "routes", "views": ["slot 1 is served by no node"], "power_failures": [1.5 * S]}
+        | on_n1(READY, START, NO_CONFIG),
+        {
+            "a replaced node": {"power_failures": [0.5 * S]},
+            "a first start": on_n1(START, NO_CONFIG),
+            "a lost write": lost(1),
+        },
+    ),
+]
+
+
+def failure_of(case, changes):
+    empty = {
+        "error": "",
+        "quote": "",
+        "trigger": "",
+        "settings": {},
+        "script": [],
+        "mismatch": None,
+    }
+    usual = {"check": "", "rank": "wrong", "fault_tags": set(), "write_concern": "none"}
+    return FailureFacts(
+        server=case.server, **empty | usual | {"nodes": ["n1"]} | case.facts | changes
+    )
+
+
+@pytest.mark.parametrize("case", CASES, ids=lambda case: case.bug)
+def test_a_bug_matches_its_failure_and_no_similar_one(case) -> None:
+    identify = RedisBugs().identify
+    assert identify(failure_of(case, {})).startswith(f"{case.bug} (")
+    assert not identify(replace(failure_of(case, {}), server=case.server.split()[0] + " 99.0.0"))
+    matches = {name: identify(failure_of(case, each)) for name, each in case.similar.items()}
+    assert matches == dict.fromkeys(case.similar, "")
+
+
+def test_every_bug_has_a_similar_failure() -> None:
+    bugs = {bug.id for bug, test in SYMPTOMS.items() if test.__module__ != commands.__name__}
+    assert bugs == {case.bug for case in CASES if case.similar}
