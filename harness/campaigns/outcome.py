@@ -306,8 +306,7 @@ def outcome_of(
         worst = worst or application.headline
     failures = _independent_failures(judged, found, baseline)
     fails_hunt = not all(each.accepted_by(baseline, record.spec) for each in failures)
-    # An accepted bug may keep any check from deciding, for example if its server stays down.
-    needed = set(results.claims) if failures else requested_checks(results, fixed)
+    needed = _checks_beside_accepted(results) if failures else requested_checks(results, fixed)
     return RunSummary(
         spec=record.spec,
         verdict=False if found else results.valid,
@@ -331,6 +330,19 @@ def outcome_of(
         unreached_limits=[each.option for each in results.unreached_limits],
         sweep=next((e.what.sweep for e in judged.recorded.events.of(RoundsCompared)), None),
     )
+
+
+def _checks_beside_accepted(results: Results) -> set[str]:
+    """Return the checks that must decide for a run with only accepted bugs to be conclusive.
+
+    Such a bug may keep any check from deciding, for example if its server stays down.
+    """
+    checks = results.claims
+    recovers, coverage = checks.get("recovers"), checks.get("coverage")
+    never_recovered = recovers is not None and recovers.valid is False
+    if never_recovered and coverage is not None and {*coverage.reasons} == {Reason.NOT_RECOVERED}:
+        return {*checks} - {"coverage"}  # it only repeats the accepted failure
+    return {*checks}
 
 
 def _unknown_cause(results: Results, requested: Collection[str]) -> UnknownCause | None:

@@ -125,7 +125,8 @@ def print_hunt(state: HuntState, folder: Path, *, interrupted: bool = False) -> 
         _print_rows("verdict", [f"unknown: {_why_unknown(state)}"])
     echo(f"report      {display_path(folder / PAGE)}")
     if not interrupted:
-        print_closing_line(state.exit_code, f"{state.label()}. {_reason(state)}")
+        label = "" if state.label() == "passed" else f"{state.label()}. "  # the line begins with it
+        print_closing_line(state.exit_code, label + _reason(state))
 
 
 def _reason(state: HuntState) -> str:

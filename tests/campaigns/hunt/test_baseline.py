@@ -17,6 +17,7 @@ from harness.campaigns.outcome import RunFailure, RunSummary, Signature, outcome
 from harness.cli.output import screen
 from harness.cli.output.hunts import print_hunt
 from harness.errors import UsageError
+from harness.history.reasons import Reason
 from harness.history.results import Results, Verdict
 from harness.judging.baseline import Gate, KnownFailure, read_baseline
 from harness.judging.violations import Violation
@@ -169,11 +170,23 @@ def test_only_evidence_makes_a_violation_part_of_an_accepted_bug(
     assert reported == [other.claim] * is_reported
 
 
-@pytest.mark.parametrize(("valid", "code"), [(True, 0), ("unknown", 2)])
+OUTAGE = violation("recovers", "time", bug=LABEL)
+
+
+@pytest.mark.parametrize(
+    ("accepted", "reasons", "code"),
+    [
+        (CRASH, (), 0),
+        (CRASH, (Reason.NOT_RECOVERED,), 2),
+        (OUTAGE, (Reason.NOT_RECOVERED,), 0),
+        (OUTAGE, (Reason.NOT_RECOVERED, Reason.INCOMPLETE_RUN), 2),
+    ],
+)
 def test_an_accepted_bug_is_no_evidence_for_other_checks(
-    tmp_path, monkeypatch, valid, code
+    tmp_path: Path, monkeypatch, accepted: Violation, reasons, code: int
 ) -> None:
-    run = summarize(monkeypatch, [CRASH], ACCEPT, recovers=Verdict(valid=valid, why="n1 is down"))
+    coverage = Verdict(valid="unknown" if reasons else True, why="", reasons=reasons)
+    run = summarize(monkeypatch, [accepted], ACCEPT, coverage=coverage)
     fields = invalid(*run.failures) | {"unknown_cause": run.unknown_cause}
     assert hunt_of(tmp_path, fields, baseline=ACCEPT).exit_code == code
 
