@@ -383,7 +383,8 @@ class FailureGroups:
         """Set a group's one-line verdict and command from a run, and write its regression test."""
         record = checked.record
         group.command = checked.run.command_to_repeat(record)
-        group.command += self._examples[group.folder].gate_option
+        if not record.spec.gate:  # a minimized run has the gate that it needs
+            group.command += self._examples[group.folder].gate_option
         group.shrunk = True if which == SHRUNK else group.shrunk
         signature = self.signature(group)
         if which == SHRUNK:
