@@ -26,6 +26,7 @@ _PARTIAL_TRANSACTION: Final = ("G1b", "incompatible-order", "dependency-cycle")
 _REVERTED: Final = "Revert incomplete MULTI/EXEC"
 _SHORT_READ: Final = "short read while loading the AOF"
 _REWRITTEN: Final = "Background AOF rewrite finished successfully"
+_SOLVED: Final = "AOF write error looks solved"
 _LOADED: Final = "DB loaded from append only file"
 _WRITES_BLOCKED: Final = "Errors writing to the AOF file"
 
@@ -106,14 +107,16 @@ def _has_transactions(failure: FailureFacts) -> bool:
 
 
 def aof_hole(failure: FailureFacts) -> bool:
-    """A node logs `Short write while writing to the AOF file`, and later `Bad file format`."""
+    """A node logs `Bad file format` for a file to which a write had failed: `Short write`, or
+    `AOF write error looks solved`."""
     unloadable = "Bad file format reading the append only file"
+    # The server logs one write error in 30 s, but the end of every such error.
+    failed_write = f"Short write while writing to the AOF file|{_SOLVED}"
     # Only a rewrite that starts after the short write replaces the file with the hole.
     started = "Background append only file rewriting started"
     unrepaired = f"{without(started)}(?:{started}{without(_REWRITTEN)})?"
-    return stopped_with(failure, unloadable) and logged(
-        failure, f"Short write while writing to the AOF file{unrepaired}{unloadable}"
-    )
+    pattern = f"(?:{failed_write}){unrepaired}{unloadable}"
+    return stopped_with(failure, unloadable) and logged(failure, pattern)
 
 
 def deleted_base_file(failure: FailureFacts) -> bool:
@@ -126,7 +129,7 @@ def deleted_base_file(failure: FailureFacts) -> bool:
 
 
 def _stays_blocked_after(failure: FailureFacts, pattern: str) -> bool:
-    until_the_end = without(STARTING, "AOF write error looks solved") + r"\Z"
+    until_the_end = without(STARTING, _SOLVED) + r"\Z"
     is_blocked = failure.check == "recovers" and _WRITES_BLOCKED in failure.cause
     return is_blocked and logged(failure, pattern + until_the_end)
 

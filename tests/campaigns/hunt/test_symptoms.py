@@ -191,7 +191,7 @@ CASES = [
     Case(
         "aof-hole",
         REDIS,
-        unrecovered("a node exited") | on_n1(SHORT_WRITE, START, BAD_FORMAT),
+        unrecovered("a node exited") | on_n1(SOLVED, START, BAD_FORMAT),
         {
             "a later start": on_n1(SHORT_WRITE, START, BAD_FORMAT, START, READY),
             "another cause": {"cause": "no node reports that it is the primary"},
