@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final
 
-from harness.redis.known_bugs import KNOWN_BUGS, KnownBug
+from harness.redis.known_bugs import DELETED_PENDING_ENTRY, KNOWN_BUGS, KnownBug
 from harness.redis.symptoms import commands, failovers, persistence, replication
 from harness.redis.version import Version
 
@@ -190,11 +190,31 @@ SYMPTOMS: Final[Mapping[KnownBug, Callable[[FailureFacts], bool]]] = {
         versions={"redis": "8.0..8.9"},
     ): commands.empty_vector_attribute,
     KnownBug(
+        id="vector-set-unloadable-aof",
+        summary="a write to a vector set can leave an AOF that cannot be loaded",
+        reference="docs/findings/redis-vector-sets.md",
+        versions={"redis": "8.8..8.9"},
+    ): commands.blocked_aof_client,
+    KnownBug(
         id="hpersist-after-expiry",
         summary="a copy that applies HPERSIST after the original expiry time loses the field",
         reference="docs/findings/redis-propagation.md",
         versions={"redis": "7.4..8.9"},
     ): commands.hpersist_after_expiry,
+    KnownBug(
+        id="revived-field",
+        summary="HEXPIRE and HPERSIST revive expired fields in copies",
+        reference="valkey 4732",
+        versions={"valkey": "9.1..9.2"},
+    ): commands.revived_field,
+    # Comparisons of data excuse this bug, but the model of replies does not.
+    DELETED_PENDING_ENTRY: commands.deleted_pending_entry,
+    KnownBug(
+        id="bitfield-saturation",
+        summary="BITFIELD k OVERFLOW SAT SET i5 2 -9223372036854775808 stores 15 instead of -16",
+        reference="docs/findings/track-record.md",
+        versions=_SINCE_REDIS_7,
+    ): commands.bitfield_saturation,
     KnownBug(
         id="approximate-trim",
         summary="approximate trimming with DELREF or ACKED is not propagated",
@@ -207,6 +227,42 @@ SYMPTOMS: Final[Mapping[KnownBug, Callable[[FailureFacts], bool]]] = {
         reference="docs/findings/redis-propagation.md",
         versions={"redis": "8.4..8.9", "valkey": "9.1..9.2"},
     ): commands.msetex_repeated_ttl,
+    KnownBug(
+        id="hsetex-repeated-ttl",
+        summary="copies reject an HSETEX with a repeated TTL",
+        reference="docs/findings/sort-and-xreadgroup.md",
+        versions={"valkey": "9.1..9.2"},
+    ): commands.hsetex_repeated_ttl,
+    KnownBug(
+        id="msetex-on-expired-key",
+        summary="MSETEX XX with a repeated key and a past expiry time has no effect on copies",
+        reference="docs/findings/redis-propagation.md",
+        versions={"redis": "8.8..8.9", "valkey": "9.1..9.2"},
+    ): commands.msetex_on_expired_key,
+    KnownBug(
+        id="fnx-on-expired-field",
+        summary="HSETEX FNX on a hash whose only field has expired drops the key's TTL in copies",
+        reference="docs/findings/redis-propagation.md",
+        versions={"redis": "8.8..8.9"},
+    ): commands.fnx_on_expired_field,
+    KnownBug(
+        id="keepttl-drops-key-ttl",
+        summary="HSETEX KEEPTTL on a hash whose fields have expired drops the key's TTL in copies",
+        reference="docs/findings/sort-and-xreadgroup.md",
+        versions={"valkey": "9.1..9.2"},
+    ): commands.keepttl_drops_key_ttl,
+    KnownBug(
+        id="restore-ttl-overflow",
+        summary="the largest TTL of RESTORE overflows, and copies reject the command",
+        reference="redis 15756",
+        versions={"redis": "7.4..8.8"},
+    ): commands.restore_ttl_overflow,
+    KnownBug(
+        id="hexpire-on-expired-field",
+        summary="HPEXPIRE revives a field that has expired but is not deleted yet",
+        reference="docs/findings/track-record.md",
+        versions={"redis": "7.4..8.9"},
+    ): commands.hexpire_on_expired_field,
     KnownBug(
         id="keepttl-on-expired-field",
         summary="HSETEX KEEPTTL retains an expired field's expiry time, so the write is lost",

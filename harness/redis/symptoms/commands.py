@@ -6,12 +6,18 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from harness.history.differential_events import CONTINUED, REPLIES
-from harness.redis.symptoms.logs import rejected_snapshots
+from harness.redis.symptoms import field_ttls, replays
+from harness.redis.symptoms.logs import rejected_snapshots, stopped_with
 
 if TYPE_CHECKING:
     from harness.campaigns.clues import FailureFacts
 
 _COPY_CHECKS: Final = ("replication", "persistence")
+_CHANGES_FIELD_TTL: Final = "HP?EXPIRE(?:AT)?|HPERSIST"
+# A line that gives a field a TTL below 100 ms, or a near expiry time. It captures the key.
+_SHORT_FIELD_TTL: Final = (
+    r"(?:HPEXPIRE(?= \S+ \d\d? )|H[SG]ETEX(?=.* PX \d\d? )|# sent at Unix time .*\nH\w+) (\S+) "
+)
 
 
 def _sent(failure: FailureFacts, *patterns: str) -> bool:
@@ -28,13 +34,40 @@ def _copy_differs(failure: FailureFacts, type: str, *aspects: str) -> bool:
     return found.type == type and found.aspect in aspects
 
 
-def _differs_from_model(failure: FailureFacts, command: str) -> bool:
+def _differs_from_model(failure: FailureFacts, *commands: str) -> bool:
     """Return whether a command's reply is wrong. Earlier releases did not record the command."""
     found = failure.mismatch
     # A difference between two binaries has its class of harm as its type.
     if found is None or found.comparison != REPLIES or found.failure or found.type:
         return False
-    return found.command in (command, "")
+    return found.command in (*commands, "")
+
+
+def _meets_expired_field(failure: FailureFacts, name: str, option: str = "") -> bool:
+    """Return whether the script sends a command to a hash after a short TTL of a field."""
+    return _sent(failure, rf"{_SHORT_FIELD_TTL}(?s:.*)^(?:{name}) \1 .*{option}")
+
+
+def _field_surplus(failure: FailureFacts) -> int:
+    """Return how many more fields a copy has, or 0 unless one hash is a subset of the other."""
+    if failure.mismatch is None or not _copy_differs(failure, "hash", "existence", "value"):
+        return 0
+    texts = failure.mismatch.expected, failure.mismatch.actual
+    original, copy = (field_ttls.fields_in(text).items() for text in texts)
+    return len(copy) - len(original) if original <= copy or copy <= original else 0
+
+
+def _copy_lacks_key_ttl(failure: FailureFacts) -> bool:
+    found = failure.mismatch
+    if found is None or not _copy_differs(failure, "hash", "expiry"):
+        return False
+    return found.expected.startswith(f"{found.actual}, expires at ")
+
+
+def _rejected(failure: FailureFacts, error: str, command: str) -> bool:
+    """Return whether a copy logged an error for a propagated command."""
+    is_logged = error in failure.error and failure.error.endswith(command)
+    return is_logged and failure.check in _COPY_CHECKS
 
 
 def empty_stream_node(failure: FailureFacts) -> bool:
@@ -69,10 +102,36 @@ def empty_vector_attribute(failure: FailureFacts) -> bool:
 
 
 def hpersist_after_expiry(failure: FailureFacts) -> bool:
-    """A copy lacks a hash field after HPERSIST."""
-    return _copy_differs(failure, "hash", "existence", "value") and failure.trigger.startswith(
-        "HPERSIST"
+    """A copy lacks only hash fields from which HPERSIST removed a TTL that has since ended."""
+    return field_ttls.lacks_persisted_fields(failure) or (
+        _field_surplus(failure) < 0 and failure.trigger.startswith("HPERSIST")
     )
+
+
+def revived_field(failure: FailureFacts) -> bool:
+    """A copy has hash fields that had expired when HEXPIRE or HPERSIST named them together with a
+    live field."""
+    return field_ttls.has_revived_fields(failure) or (
+        _field_surplus(failure) > 0
+        and re.match(_CHANGES_FIELD_TTL, failure.trigger) is not None
+        and _meets_expired_field(failure, _CHANGES_FIELD_TTL)
+    )
+
+
+def deleted_pending_entry(failure: FailureFacts) -> bool:
+    """A node loads a rewritten AOF without a preamble. A later reply is right only without the
+    pending entries that had been deleted from the stream before that rewrite."""
+    return replays.dropped_pending_entries_explain(failure)
+
+
+def bitfield_saturation(failure: FailureFacts) -> bool:
+    """A reply is right only if a SET of a hugely negative number under OVERFLOW SAT stored the
+    field's maximum."""
+    if not _differs_from_model(failure, "GET", "BITFIELD"):
+        return replays.wrong_saturation_explains(failure)
+    # A minimized script needs each of its arguments, and ends with the faulty command.
+    command = tuple(failure.script[-1].split() if failure.script else ())
+    return command[:1] == ("BITFIELD",) and replays.saturated_upwards(command) != command
 
 
 def approximate_trim(failure: FailureFacts) -> bool:
@@ -84,10 +143,60 @@ def approximate_trim(failure: FailureFacts) -> bool:
 
 def msetex_repeated_ttl(failure: FailureFacts) -> bool:
     """A copy logs a syntax error for MSETEX, or differs after an MSETEX with two TTLs."""
-    return failure.check in _COPY_CHECKS and (
-        ("syntax error" in failure.error and failure.error.endswith("MSETEX"))
-        or _sent(failure, r"MSETEX .* ([EP]X(AT)?) \d+ .*\1 ")
+    return _rejected(failure, "syntax error", "MSETEX") or (
+        failure.check in _COPY_CHECKS and _sent(failure, r"MSETEX .* ([EP]X(AT)?) \d+ .*\1 ")
     )
+
+
+def hsetex_repeated_ttl(failure: FailureFacts) -> bool:
+    """A copy logs a syntax error for an HSETEX with two TTLs, or lacks its fields."""
+    return (_rejected(failure, "syntax error", "HSETEX") or _field_surplus(failure) < 0) and _sent(
+        failure, r"HSETEX .* ([EP]X(AT)?) \d+ .*\1 \d+ .*FIELDS "
+    )
+
+
+def msetex_on_expired_key(failure: FailureFacts) -> bool:
+    """A copy retains a key after an MSETEX XX that repeats a key and has a past expiry time."""
+    found, pairs = failure.mismatch, r"(?:\S+ \S+ )*"
+    if found is None or found.expected != "nothing":
+        return False
+    return _copy_differs(failure, found.type, "existence") and _sent(
+        failure, rf"MSETEX (?=.* XX\b)(?=.* [EP]XAT \d{{1,9}}\b)\d+ {pairs}(\S+) \S+ {pairs}\1 "
+    )
+
+
+def fnx_on_expired_field(failure: FailureFacts) -> bool:
+    """A copy lacks only a hash's own TTL after HSETEX FNX on a field that has expired."""
+    return _copy_lacks_key_ttl(failure) and _meets_expired_field(failure, "HSETEX", "FNX")
+
+
+def keepttl_drops_key_ttl(failure: FailureFacts) -> bool:
+    """A copy lacks only a hash's own TTL after HSETEX KEEPTTL on a field that has expired."""
+    return _copy_lacks_key_ttl(failure) and _meets_expired_field(failure, "HSETEX", "KEEPTTL")
+
+
+def restore_ttl_overflow(failure: FailureFacts) -> bool:
+    """A copy logs `Invalid TTL value` for a RESTORE whose TTL has 19 digits."""
+    return _rejected(failure, "Invalid TTL value", "RESTORE") and _sent(
+        failure, r"RESTORE \S+ 9\d{18} "
+    )
+
+
+def hexpire_on_expired_field(failure: FailureFacts) -> bool:
+    """HEXPIRE or a variant returns 1 instead of -2 for a field that has expired."""
+    found = failure.mismatch
+    return (
+        found is not None
+        and _differs_from_model(failure, "HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT")
+        and found.expected == "[-2]"
+        and found.actual.startswith("[1] ")
+        and _meets_expired_field(failure, found.command)
+    )
+
+
+def blocked_aof_client(failure: FailureFacts) -> bool:
+    """A server fails the assertion `(fakeClient->flags & CLIENT_BLOCKED) == 0`."""
+    return stopped_with(failure, "(fakeClient->flags & CLIENT_BLOCKED) == 0")
 
 
 def keepttl_on_expired_field(failure: FailureFacts) -> bool:

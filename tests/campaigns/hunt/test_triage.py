@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import os
 import pickle
 import random
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -28,13 +26,11 @@ from harness.history import events
 from harness.history.crash_reports import find_crashes
 from harness.history.differential_events import Mismatch, MismatchFound
 from harness.history.logged_errors import logged_errors
-from harness.history.operations import History
-from harness.history.record import EnvironmentInfo, RunRecord, TargetInfo
-from harness.history.recorded import Recorded
 from harness.judging.violations import violations
 from harness.redis.differential.checker import CHECKS, NoMismatches
 from harness.spec import Spec
 from targets.replicated.expected_failures import COMPARISONS
+from tests.support.runs.clues import checked_clues, redis_8_run
 from tests.support.runs.hunts import RecordingListener, SeedOnlyGenerator, read_page_text, run_hunt
 
 
@@ -189,134 +185,6 @@ def test_an_unknown_reason_continues_after_its_context() -> None:
     headline = "Inconclusive: on the scratch servers: no reply within 10 s; more"
     outcome = RunSummary(spec=Spec(), verdict="unknown", headline=headline)
     assert unknown_reason(outcome) == "on the scratch servers: no reply within N s"
-
-
-def redis_8_run(*found: object, version: str = "Redis 8.8.0") -> Mock:
-    history = History()
-    for each in found:
-        history += events.operations(each, None, len(history), 0)
-    checked = Mock(recorded=Recorded(history), results=Mock(violations=[]))
-    checked.run.path = Path(os.devnull)  # a folder without logs
-    checked.record = RunRecord(
-        spec=Spec(target="redis"),
-        command="",
-        target=TargetInfo(target="redis", version=version),
-        environment=EnvironmentInfo(environment="simulated"),
-        clients_began="2026-12-31T08:59:50+00:00",
-    )
-    return checked
-
-
-def checked_clues(run: Mock, check: str, checker) -> list[Clues]:
-    """Return the clues of a checker's violations, after removing all their wording."""
-    run.results.claims = {check: checker.check(run.recorded)}
-    found = violations(run.results, run.recorded)
-    return [clues_of(replace(each, sentence="", heading="", summary=""), run) for each in found]
-
-
-def bug_of(found: MismatchFound, version: str = "Redis 8.8.0") -> str:
-    check = next(name for name in CHECKS if found.mismatch.comparison in CHECKS[name])
-    (clues,) = checked_clues(
-        redis_8_run(found, version=version), check, NoMismatches(CHECKS[check])
-    )
-    return clues.bug
-
-
-def with_script(script: str, **mismatch) -> MismatchFound:
-    lines = script.split("; ")
-    last = lines[-1].split()[0]
-    return MismatchFound(
-        mismatch=Mismatch(key="k", **mismatch),
-        at=1,
-        script=lines,
-        last_write=last,
-        trigger=last,
-        trials=1,
-        reproduced=1,
-    )
-
-
-KEEPTTL = "HPEXPIRE k 1 FIELDS 1 f; DEBUG SLEEP 0.003; HSETEX k KEEPTTL FIELDS 1 f v"
-SCRIPTED_BUGS = {
-    "empty-stream-node": with_script(
-        "XDEL k 2; XTRIM k MINID 2", comparison="rdb", aspect="data rejected", failure=True
-    ),
-    "vector-set-rewrite": with_script(
-        "VADD k VALUES 1 1 a; CONFIG SET aof-use-rdb-preamble no; BGREWRITEAOF",
-        comparison="aof-rewrite",
-        aspect="signal 11",
-        failure=True,
-    ),
-    "vector-update": with_script(
-        "VADD k VALUES 1 1 a; VADD k VALUES 1 2 a",
-        comparison="replica",
-        type="vectorset",
-        aspect="vector",
-    ),
-    "empty-vector-attribute": with_script(
-        'VADD k VALUES 1 1 a SETATTR ""', comparison="rdb", type="vectorset", aspect="attributes"
-    ),
-    "hpersist-after-expiry": with_script(
-        "HPERSIST k FIELDS 1 f", comparison="aof", type="hash", aspect="existence"
-    ),
-    "approximate-trim": with_script(
-        "XTRIM k MINID ~ 2 DELREF", comparison="replica", type="stream", aspect="value"
-    ),
-    "msetex-repeated-ttl": with_script(
-        "MSETEX 1 k v EX 1 EX 2", comparison="replica", type="string", aspect="existence"
-    ),
-    "keepttl-on-expired-field": with_script(
-        KEEPTTL, comparison="replies", aspect="result of HSETEX", command="HGETALL"
-    ),
-}
-
-
-@pytest.mark.parametrize("id", SCRIPTED_BUGS)
-def test_a_match_needs_the_version_and_every_command(id: str) -> None:
-    found = SCRIPTED_BUGS[id]
-    assert bug_of(found).startswith(id)
-    assert not bug_of(found, "Redis 99.0.0")
-    for line in found.script:
-        rest = [each for each in found.script if each != line]
-        trigger = found.trigger if line != found.script[-1] else "SET"
-        assert not bug_of(replace(found, script=rest, trigger=trigger))
-
-
-@pytest.mark.parametrize(
-    ("id", "changes"),
-    [
-        ("vector-set-rewrite", {"aspect": "rdb.c:1"}),
-        ("empty-vector-attribute", {"aspect": "vector"}),
-        ("hpersist-after-expiry", {"aspect": "expiry"}),
-        ("hpersist-after-expiry", {"comparison": "continued"}),
-        ("approximate-trim", {"type": "list"}),
-        ("keepttl-on-expired-field", {"command": "HPTTL"}),
-        ("keepttl-on-expired-field", {"type": "reply"}),
-    ],
-)
-def test_a_match_needs_the_symptom(id: str, changes: dict[str, str]) -> None:
-    found = SCRIPTED_BUGS[id]
-    assert not bug_of(replace(found, mismatch=replace(found.mismatch, **changes)))
-
-
-def test_a_wrong_reply_of_an_earlier_release_is_recognized_without_its_command() -> None:
-    assert "keepttl" in bug_of(
-        with_script(KEEPTTL, comparison="replies", aspect="result of HSETEX")
-    )
-
-
-@pytest.mark.parametrize(
-    ("fields", "id"),
-    [
-        ({"logged": "'ERR syntax error' for MSETEX"}, "msetex-repeated-ttl"),
-        ({"logged": "'ERR syntax error' for SET"}, ""),
-        ({"failure": True, "actual": "Stream listpack bad entry count"}, "empty-stream-node"),
-        ({"failure": True, "actual": "Duplicate set members"}, ""),
-    ],
-)
-def test_the_text_of_a_server_identifies_a_bug_without_a_script(fields, id: str) -> None:
-    mismatch = Mismatch(comparison="aof", aspect="data rejected", **fields)
-    assert bug_of(MismatchFound(mismatch=mismatch, at=1)).partition(" ")[0] == id
 
 
 def clues_of_mismatches(*found: MismatchFound) -> dict[str, Clues]:
