@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final
 
-from harness.redis.known_bugs import DELETED_PENDING_ENTRY, KNOWN_BUGS, KnownBug
+from harness.redis.known_bugs import DELETED_PENDING_ENTRY, KNOWN_BUGS, RELATIVE_TTL, KnownBug
 from harness.redis.symptoms import commands, failovers, persistence, replication
 from harness.redis.version import Version
 
@@ -269,6 +269,26 @@ SYMPTOMS: Final[Mapping[KnownBug, Callable[[FailureFacts], bool]]] = {
         reference="docs/findings/wrong-replies.md",
         versions={"redis": "8.6..8.9"},
     ): commands.keepttl_on_expired_field,
+    # Older releases
+    RELATIVE_TTL: commands.relative_ttl,
+    KnownBug(
+        id="sharded-message-as-ordinary",
+        summary="sharded pub/sub messages look like ordinary messages",
+        reference="redis 10748",
+        versions={"redis": "7.0..7.0.4"},
+    ): commands.sharded_message_as_ordinary,
+    KnownBug(
+        id="unsynced-directory",
+        summary="a power failure after a rewrite can lose acknowledged writes",
+        reference="redis 10737",
+        versions={"redis": "7.0..7.0.4"},
+    ): commands.unsynced_directory,
+    KnownBug(
+        id="chained-replica-crash",
+        summary="a chained replica fails an assertion in a dual-channel synchronization",
+        reference="valkey 2983",
+        versions={"valkey": "8.0..9.1"},
+    ): commands.chained_replica_crash,
 }
 
 

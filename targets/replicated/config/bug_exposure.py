@@ -53,12 +53,7 @@ _EXPOSURES: Final = (
         _has_aof,
     ),
     _Exposure(
-        KnownBug(
-            id="unsynced-directory",
-            summary="a power failure after a rewrite can lose acknowledged writes",
-            reference="redis 10737",
-            versions={"redis": "7.0..7.0.4"},
-        ),
+        _RECOGNIZED["unsynced-directory"],
         "appendonly",
         "appendonly yes",
         _has_aof,

@@ -203,7 +203,7 @@ def test_the_text_of_a_server_identifies_a_bug_without_a_script(fields, id: str)
     assert bug_of(MismatchFound(mismatch=mismatch, at=1)).partition(" ")[0] == id
 
 
-# --- histories of the workload `commands`
+# --- histories and logs
 
 
 def facts(server: str, **fields) -> FailureFacts:
@@ -268,6 +268,45 @@ def saturated(command: str, reply: int) -> FailureFacts:
     return wrong_reply({0: (command, [0]), 10: ("BITFIELD k GET i5 2", [reply])})
 
 
+def operation(ms: int, f: str, value: object, node: str = "n1", how: str | None = None) -> Pair:
+    invoke = Op(ms, ms * MS, "invoke", 0, f, [0, value], how=how)
+    return Pair(invoke, replace(invoke, type="ok", node=node))
+
+
+def ttl_read(left_ms: int, node: str) -> FailureFacts:
+    operations = [operation(0, "set", 60_000), operation(4000, "left", left_ms, node)]
+    return facts("Redis 6.2.6", check="ttl", id="ttl-changed", operations=operations)
+
+
+def duplicated(how: str, sharded: list[int], ordinary: tuple[int, ...] = (7, 7)) -> FailureFacts:
+    received = {"SUBSCRIBE a": {"heard": [*ordinary]}, "SSUBSCRIBE a": {"heard": sharded}}
+    return facts(
+        "Redis 7.0.0",
+        check="messages",
+        id="message-duplicated",
+        operations=[operation(0, "listen", received)],
+        history=[operation(1, "publish-script", 7, how=how)],
+    )
+
+
+def lost_at(ms: int, node: str = "n1", appendfsync: str = "always") -> FailureFacts:
+    return facts(
+        "Redis 7.0.0",
+        check="set",
+        lost=operation(ms, "add", 1, node),
+        settings={"appendfsync": appendfsync},
+        power_failures=[500 * MS],
+        logs={"n1": [LogLine(100 * MS, REWRITE[100]), LogLine(600 * MS, "Redis is starting oO0")]},
+    )
+
+
+def assertion(server: str, text: str, dual_channel: str = "yes") -> FailureFacts:
+    settings = {"dual-channel-replication-enabled": dual_channel}
+    error = f"a.c:1 '{text}' is not true"
+    return facts(server, check="crashes", rank="crash", error=error, settings=settings)
+
+
+NO_REPLICAS = "listLength(server.replicas) == 0"
 # For each bug, failures that must match it, and similar failures that must match no bug.
 RECORDED_BUGS = {
     "hpersist-after-expiry": (
@@ -324,18 +363,39 @@ RECORDED_BUGS = {
         },
     ),
     "vector-set-unloadable-aof": (
-        [
-            facts(
-                REDIS,
-                check="crashes",
-                rank="crash",
-                error="aof.c:1692 '(fakeClient->flags & CLIENT_BLOCKED) == 0' is not true",
-            )
-        ],
+        [assertion(REDIS, "(fakeClient->flags & CLIENT_BLOCKED) == 0")],
+        {"another assertion": assertion(REDIS, "fakeClient->bufpos == 0")},
+    ),
+    "relative-ttl": (
+        [ttl_read(57_000, "n2")],
         {
-            "another assertion": facts(
-                REDIS, check="crashes", rank="crash", error="aof.c:1692 'x == 0' is not true"
-            )
+            "the same node": ttl_read(57_000, "n1"),
+            "an early expiry": ttl_read(50_000, "n2"),
+            "more than the whole TTL": ttl_read(61_000, "n2"),
+        },
+    ),
+    "sharded-message-as-ordinary": (
+        [duplicated("PUBLISH SPUBLISH", []), duplicated("SPUBLISH", [], (7,))],
+        {
+            "no SPUBLISH": duplicated("PUBLISH", []),
+            "an unknown message": duplicated("SPUBLISH", [], (7, 8)),
+            "a sharded delivery": duplicated("PUBLISH SPUBLISH", [7]),
+        },
+    ),
+    "unsynced-directory": (
+        [lost_at(300)],
+        {
+            "before the rewrite": lost_at(50),
+            "after the power failure": lost_at(700),
+            "another node": lost_at(300, "n2"),
+            "periodic syncs": lost_at(300, appendfsync="everysec"),
+        },
+    ),
+    "chained-replica-crash": (
+        [assertion("Valkey 8.0.1", NO_REPLICAS)],
+        {
+            "a single channel": assertion("Valkey 8.0.1", NO_REPLICAS, "no"),
+            "another assertion": assertion("Valkey 8.0.1", "server.primary == NULL"),
         },
     ),
 }
