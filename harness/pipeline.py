@@ -10,11 +10,13 @@ from __future__ import annotations
 import contextlib
 import sys
 from collections.abc import Callable, Sequence
+from contextvars import copy_context
 from dataclasses import replace
 from pathlib import Path
 
 import msgspec
 
+from harness.checkers.findings import DETAILED_FINDINGS
 from harness.checkers.guarantees import applicable_record
 from harness.environments.protocol import CanReplay
 from harness.errors import EnvironmentFailed, HarnessError, HistoryError, UsageError
@@ -157,6 +159,13 @@ def judge(folder: Run, say: Notify = lambda text: None, *, partial: bool = False
     if checked.error is not None and not partial:
         raise checked.error
     return checked
+
+
+def check_in_detail(folder: Run, max_findings: int) -> CheckedRun:
+    """Check a stored run with more violations in detail than usual, and store nothing."""
+    context = copy_context()
+    context.run(DETAILED_FINDINGS.set, max_findings)
+    return context.run(_check_stored_run, folder, lambda text: None)
 
 
 def _store_results(checked: CheckedRun, fingerprint: Fingerprint) -> None:

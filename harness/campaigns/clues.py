@@ -18,6 +18,7 @@ from harness.history.logged_errors import in_transaction, load_errors, logged_er
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.reloads import FileReloaded
+from harness.inputs.user_errors import describe_exception
 from harness.judging.violations import Violation
 from harness.pipeline import CheckedRun
 from harness.registry import load
@@ -37,9 +38,14 @@ class LogLine(NamedTuple):
     text: str
 
 
-_Logs = Mapping[str, Sequence[LogLine]]
-# A run may have hundreds of violations, and each needs the logs.
-_LOGS_BY_RUN: Final[WeakKeyDictionary[Recorded, _Logs]] = WeakKeyDictionary()
+class _RunFacts(NamedTuple):
+    """The facts that all violations of a run share. A run may have hundreds of violations."""
+
+    logs: Mapping[str, Sequence[LogLine]]
+    unanswered_by_key: Mapping[str, Sequence[Pair]]
+
+
+_FACTS_BY_RUN: Final[WeakKeyDictionary[Recorded, _RunFacts]] = WeakKeyDictionary()
 
 
 class FailureFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -56,13 +62,14 @@ class FailureFacts(msgspec.Struct, frozen=True, kw_only=True):
         write_concern: The value of --write-concern.
         mismatch: The failed comparison, if the violation reports one.
         script: The minimized counterexample, as lines for the database's command-line client.
-        id, cause, start_ns, end_ns: As in `ViolationRecord`.
-        views: The wrong states that nodes reported. Most checks state only one, in their sentence.
-        nodes: The processes that the violation or its views name.
+        id, cause, start_ns, end_ns, sentence: As in `ViolationRecord`.
+        nodes: The processes that the violation names.
+        wrong_routes: The wrong views of the topology that nodes had at the end of the run.
         logs: The log of each process.
         power_failures: When each power failure had been injected, in ns.
         operations: The counterexample.
         lost: The acknowledged write that is missing, if the violation identifies one.
+        unanswered: The operations on the violation's keys whose outcome is unknown.
         history: All operations of the run's `workload`.
     """
 
@@ -81,12 +88,14 @@ class FailureFacts(msgspec.Struct, frozen=True, kw_only=True):
     cause: str = ""
     start_ns: int | None = None
     end_ns: int | None = None
-    views: Sequence[str] = ()
+    sentence: str = ""
     nodes: Sequence[str] = ()
-    logs: _Logs = {}
+    wrong_routes: Sequence[str] = ()
+    logs: Mapping[str, Sequence[LogLine]] = {}
     power_failures: Sequence[int] = ()
     operations: Sequence[Pair] = ()
     lost: Pair | None = None
+    unanswered: Sequence[Pair] = ()
     workload: str = ""
     history: Sequence[Pair] = ()
 
@@ -164,8 +173,10 @@ def clues_of(violation: Violation, checked: CheckedRun) -> Clues:
         error = _first_logged(logged_errors, checked)
     bug = ""
     if catalogue := catalogue_of(checked.record.spec.target):
-        facts = _facts_of(violation, checked, found, mismatch, error)
-        bug = catalogue.identify(facts)
+        try:
+            bug = catalogue.identify(_facts_of(violation, checked, found, mismatch, error))
+        except Exception as e:  # otherwise a hunt would count the failing run as unknown
+            error = f"the comparison with known bugs failed: {describe_exception(e)}"
     # Many bugs need the same command or event, so a documented bug must not absorb the others.
     return msgspec.structs.replace(clues, error=error, bug=bug, links=() if bug else clues.links)
 
@@ -178,11 +189,11 @@ def _facts_of(
     error: str,
 ) -> FailureFacts:
     record, recorded = checked.record, checked.recorded
-    faults, logs = Faults.of(recorded).injected(), _logs_of(checked)
-    views = [violation.sentence]
-    if violation.claim == "routes":
-        views = recorded.events.of(RoutesSeen)[-1].what.wrong
-    named = [each for each in logs if re.search(rf"\b{re.escape(each)}\b", " ".join(views))]
+    faults, run = Faults.of(recorded).injected(), _run_facts(checked)
+    operations = [recorded.by_index[each.index] for each in violation.operations]
+    keys = {*map(str, violation.keys)}
+    keys.update(key for each in operations for key in checked.workload.keys_of(each.invoke))
+    named = [each for each in run.logs if re.search(rf"\b{re.escape(each)}\b", violation.sentence)]
     lost = violation.first if violation.rank == "lost" else None
     return FailureFacts(
         server=record.target.version,
@@ -201,24 +212,31 @@ def _facts_of(
         cause=violation.cause,
         start_ns=violation.start_ns,
         end_ns=violation.end_ns,
-        views=views,
+        sentence=violation.sentence,
         nodes=violation.nodes or named,
-        logs=logs,
+        wrong_routes=[view for e in recorded.events.of(RoutesSeen) for view in e.what.wrong],
+        logs=run.logs,
         power_failures=[each.injected for each in faults.tagged("cuts-power")],
-        operations=[recorded.by_index[each.index] for each in violation.operations],
+        operations=operations,
         lost=None if lost is None else recorded.by_index[lost],
+        unanswered=[each for key in keys for each in run.unanswered_by_key.get(key, ())],
         workload=record.spec.workload,
         history=recorded.pairs,
     )
 
 
-def _logs_of(checked: CheckedRun) -> _Logs:
+def _run_facts(checked: CheckedRun) -> _RunFacts:
     recorded, margin_ns = checked.recorded, MARGIN_S * 10**9
-    if recorded not in _LOGS_BY_RUN:
+    if recorded not in _FACTS_BY_RUN:
         end = recorded.ended_at + margin_ns
         logs = process_logs(checked.run.path, checked.record, end, start=-margin_ns)
-        _LOGS_BY_RUN[recorded] = {name: [*map(LogLine._make, log)] for name, log in logs.items()}
-    return _LOGS_BY_RUN[recorded]
+        unanswered: dict[str, list[Pair]] = {}
+        for pair in recorded.pairs:
+            for key in checked.workload.keys_of(pair.invoke) if pair.type == "info" else ():
+                unanswered.setdefault(key, []).append(pair)
+        lines = {name: [*map(LogLine._make, log)] for name, log in logs.items()}
+        _FACTS_BY_RUN[recorded] = _RunFacts(lines, unanswered)
+    return _FACTS_BY_RUN[recorded]
 
 
 def _reports(violation: Violation, found: MismatchFound) -> bool:

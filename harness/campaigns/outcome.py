@@ -48,6 +48,7 @@ from harness.violations.harm import FailedComparison
 
 # Workers receive the password in this environment variable, since a `Spec` never contains it.
 PASSWORD_ENV_VAR = PASSWORD_VARIABLE
+MAX_COMPARED_VIOLATIONS = 1_000  # of one check, in a run that has only accepted bugs
 
 
 class Signature(msgspec.Struct, frozen=True, kw_only=True):
@@ -290,6 +291,16 @@ def outcome_of(
     judged: CheckedRun, fixed: Collection[str] | None = None, baseline: Sequence[KnownFailure] = ()
 ) -> RunSummary:
     """Summarize a checked run. See `run_one` for `fixed` and `baseline`."""
+    return _summarize(judged, fixed, baseline, is_detailed=False)
+
+
+def _summarize(
+    judged: CheckedRun,
+    fixed: Collection[str] | None,
+    baseline: Sequence[KnownFailure],
+    *,
+    is_detailed: bool,
+) -> RunSummary:
     results, record = judged.results, judged.record
     rules = results.claims.get(OBSERVER_CHECK)
     internal = filter(None, map(results.claims.get, internal_checks(judged.recorded)))
@@ -307,6 +318,13 @@ def outcome_of(
     failures = _independent_failures(judged, found, baseline)
     fails_hunt = not all(each.accepted_by(baseline, record.spec) for each in failures)
     needed = _checks_beside_accepted(results) if failures else requested_checks(results, fixed)
+    unknown_cause = None if fails_hunt else _unknown_cause(results, needed)
+    if not fails_hunt and _has_unlisted_violations(results, found):
+        if not is_detailed:
+            detailed = pipeline.check_in_detail(judged.run, MAX_COMPARED_VIOLATIONS)
+            return _summarize(detailed, fixed, baseline, is_detailed=True)
+        why = "the run has too many violations to compare each with the accepted bugs"
+        unknown_cause = UnknownCause(str(Reason.INSUFFICIENT_EVIDENCE), why)
     return RunSummary(
         spec=record.spec,
         verdict=False if found else results.valid,
@@ -322,14 +340,19 @@ def outcome_of(
         faults=sorted(Faults.of(judged.recorded).injected().names()),
         known_bugs=_bug_labels(judged, "known_bugs", "avoided_bugs"),
         occurred_bugs=_bug_labels(judged, "known_bugs"),
-        unknown_cause=None if fails_hunt else _unknown_cause(results, needed),
+        unknown_cause=unknown_cause,
         server=record.target.version,
         primary_changes=count_judged_changes(judged),
-        is_unjudged=is_invalid and not found and bool(unjudged_violations(judged)),
+        is_unjudged=is_invalid and not fails_hunt and bool(unjudged_violations(judged)),
         rules={} if rules is None else rules.evidence.get("evaluations", {}),
         unreached_limits=[each.option for each in results.unreached_limits],
         sweep=next((e.what.sweep for e in judged.recorded.events.of(RoundsCompared)), None),
     )
+
+
+def _has_unlisted_violations(results: Results, found: Sequence[Violation]) -> bool:
+    """Return whether a check that found these violations only counted further ones."""
+    return any("others_by_id" in results.claims[each.claim].evidence for each in found)
 
 
 def _checks_beside_accepted(results: Results) -> set[str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence
+from contextvars import ContextVar
 from itertools import pairwise
 from typing import Any
 
@@ -46,6 +47,8 @@ __all__ = [
 ]
 
 MAX_DETAILED_FINDINGS = 20  # violations stored in detail; the rest are only counted
+# A hunt raises the limit to compare every violation with the symptoms of an accepted bug.
+DETAILED_FINDINGS = ContextVar("detailed findings", default=MAX_DETAILED_FINDINGS)
 MAX_CANDIDATES = 1_000  # violations held in memory before the less clear ones are discarded
 
 
@@ -323,7 +326,7 @@ class Findings:
         types: set[str] = set()
         causes = {""}
         for each in sorted(self._candidates, key=lambda each: each.priority):
-            limit = MAX_DETAILED_FINDINGS * (1 if each.cause in causes else 2)
+            limit = DETAILED_FINDINGS.get() * (1 if each.cause in causes else 2)
             if len(selected) < limit or each.type.id not in types or each.is_comparison:
                 selected.append(each)
                 types.add(each.type.id)

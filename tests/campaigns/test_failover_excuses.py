@@ -512,6 +512,7 @@ RULES = {
     "a cluster knows": (lambda: election(settings=IN_CLUSTER, ahead_ms=250), "best-replica"),
     "a cluster may not know": (lambda: election(settings=IN_CLUSTER, ahead_ms=249), None),
     "another priority": (lambda: election(priority=200), None),
+    "the demoted primary is ahead": (lambda: election(node="n1"), None),
     "another history": (lambda: election(history="b"), None),
     "a requested failover": (lambda: election("SENTINEL FAILOVER"), None),
     "it was paused": (lambda: election().fault("pause", 12_000, 13_000, node="n3"), None),

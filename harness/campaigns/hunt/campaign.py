@@ -642,9 +642,9 @@ class Hunt:
                 self._groups.store_unknown(outcome.spec.seed, files)
             reasons = Counter(state.unknown_reasons) + Counter([reason])
             state.unknown_reasons = dict(reasons.most_common())
+        state.unjudged += outcome.is_unjudged
         if not outcome.violations:
             state.by_design += outcome.verdict is False and not outcome.is_unjudged
-            state.unjudged += outcome.is_unjudged
             state.crashed += outcome.crashed
             if outcome.crashed and files and state.crashed <= MAX_STORED_CRASHES:
                 self._groups.store_crashed(outcome.spec.seed, files)

@@ -83,7 +83,7 @@ class Recovers:
         if not deadline.is_explicit:  # the reads of some workloads are retried only briefly
             deadline = Deadline(min(deadline.seconds, round(after_s)))
         outcome = deadline.outcome(failed.time - (recorded.healed_at or 0))
-        evidence = verdict.evidence | {"cause": general_cause(failed.what.problems[0], recorded)}
+        evidence = verdict.evidence | {"cause": general_cause(failed.what.problems, recorded)}
         verdict = deadline.apply(replace(verdict, why=why, evidence=evidence), outcome)
         return Stalls(recorded).excuse(verdict, failed.what.since, failed.time)
 
@@ -139,7 +139,7 @@ class Recovers:
             f"the database did not recover within {limit_s:g} s after {recorded.healing_clause}: "
             f"{what}"
         )
-        cause = {"cause": general_cause(event.error, recorded)} if event.error else {}
+        cause = {"cause": general_cause([event.error], recorded)} if event.error else {}
         return deadline.apply(Verdict(valid=False, why=why, evidence=evidence | cause))
 
     def _has_timely_write(self, recorded: Recorded, limit_s: float) -> bool:

@@ -111,6 +111,7 @@ def _candidates(promotion: PromotionSeen, recorded: Recorded) -> Iterator[Evalua
         each
         for each in promotion.others
         if (each.role, each.history, each.priority) == ("replica", winner.history, winner.priority)
+        if each.node != change.old  # it may have become a replica before the promotion was seen
         if _is_fair_to(
             each.node if each.offset >= winner.offset else winner.node, change, recent, recorded
         )

@@ -36,7 +36,7 @@ class CorrectTopology:
                 else ""
             )
             why = f"{after}, {seen.wrong[0]}{more}"
-            cause = {"cause": general_cause(seen.wrong[0], recorded)}
+            cause = {"cause": general_cause(seen.wrong, recorded)}
             verdict = Verdict(valid=False, why=why, evidence=evidence | cause)
             deadline = Deadline.at_least(SLOT_AGREEMENT_TIMEOUT_S, max_recovery_of(recorded))
             return deadline.apply(verdict, deadline.outcome(seen.after_ms * 1e6))

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 MAX_POLL_DELAY_NS: Final = 10**9
 _DEMOTED: Final = "Reconfiguring myself as a replica"
 _TOPOLOGY_CHECKS: Final = ("recovers", "routes", "slots")
+_UNRELATED_TO_TOPOLOGY: Final = re.compile(r" exited$|MISCONF|OOM|has not caught up")
 _FOLLOWS_REPLICA: Final = re.compile(
     r"(?:ROLE|INFO) on (?P<replica>\S+) lists \S+ as its primary, but \S+ is not a primary"
 )
@@ -50,10 +51,15 @@ def sentinels_disagree(failure: FailureFacts) -> bool:
 def replica_of_demoted_primary(failure: FailureFacts) -> bool:
     """The only wrong views are replicas that follow another replica. Each learned of the failover
     from the demoted primary, and did not log `Reconfiguring myself` afterwards."""
-    views = [_FOLLOWS_REPLICA.fullmatch(view) for view in failure.views]
-    pattern = rf"A failover occurred in shard{without(_DEMOTED, STARTING)}\Z"
-    return failure.check == "routes" and all(
-        view and logged(failure, pattern, [view["replica"]]) for view in views
+    views = [_FOLLOWS_REPLICA.fullmatch(view) for view in failure.wrong_routes]
+    # A replica that has already heard from the new primary logs that the old one lost 0 slots.
+    pattern = rf"A failover occurred in shard[^\n]* lost [1-9]{without(_DEMOTED, STARTING)}\Z"
+    # The new primary also waits in vain for that replica.
+    is_harm = failure.check == "routes" or "waiting for acknowledgements" in failure.cause
+    return (
+        is_harm
+        and bool(views)
+        and all(view and logged(failure, pattern, [view["replica"]]) for view in views)
     )
 
 
@@ -78,7 +84,7 @@ def reused_votes(failure: FailureFacts) -> bool:
 def stale_gossip(failure: FailureFacts) -> bool:
     """A node that is neither the old nor the new primary briefly lists the old primary again, with
     its older epoch, just after a manual failover."""
-    view = _OLDER_EPOCH.search(failure.views[0]) if failure.cause == "newer-epoch" else None
+    view = _OLDER_EPOCH.search(failure.sentence) if failure.cause == "newer-epoch" else None
     if view is None or view["observer"] in (view["new"], view["old"]):
         return False
     pattern = f"Manual failover user request accepted{without(STARTING)}Failover election won"
@@ -97,7 +103,7 @@ def returning_importer(failure: FailureFacts) -> bool:
     )
     # CLUSTER SHARDS lists the slots of only one primary of a shard, on every node.
     omits_slots = failure.check == "routes" and all(
-        re.match(r"CLUSTER SHARDS on \S+ lists \d+ slots", view) for view in failure.views
+        re.match(r"CLUSTER SHARDS on \S+ lists \d+ slots", view) for view in failure.wrong_routes
     )
     restarts = episodes(failure, pattern, failure.logs if omits_slots else None)
     is_harm = omits_slots or "split brain" in failure.cause or bool(failure.operations)
@@ -123,7 +129,7 @@ def corrupt_nodes_conf(failure: FailureFacts) -> bool:
 def empty_nodes_conf(failure: FailureFacts) -> bool:
     """At its first start after a power failure, a node logs `No cluster configuration found`, and
     the cluster's topology stays wrong."""
-    if failure.check not in _TOPOLOGY_CHECKS or failure.cause.endswith(" exited"):
+    if failure.check not in _TOPOLOGY_CHECKS or _UNRELATED_TO_TOPOLOGY.search(failure.cause):
         return False
     start = f"{STARTING}{without(STARTING, READY)}No cluster configuration found"
     return any(

@@ -62,7 +62,7 @@ def stopped_with(failure: FailureFacts, text: str) -> bool:
         return text in failure.error or text in failure.quote
     if failure.check == "recovers" and failure.cause.endswith(" exited"):
         last_starts = (
-            text_of(failure.logs[node]).rpartition(STARTING)[2] for node in failure.nodes
+            text_of(failure.logs.get(node, ())).rpartition(STARTING)[2] for node in failure.nodes
         )
         return any(text in log for log in last_starts)
     return failure.check == "damage" and text in failure.cause

@@ -74,19 +74,24 @@ def early_reply_of_io_threads(failure: FailureFacts) -> bool:
 
 
 def torn_transaction(failure: FailureFacts) -> bool:
-    """A node truncates its AOF without reverting a transaction. At its next load it logs a nested
-    MULTI or reverts that transaction, or else a part of a transaction appears."""
+    """A node truncates its AOF without reverting a transaction. After its next load, the keys of
+    an unanswered transaction are wrong, or the writes behind that transaction are reverted too."""
     # The line about a reverted transaction replaces the line about a short read.
     for cut in episodes(failure, rf"{_SHORT_READ}[^\n]*\n[^\n]*Truncating the AOF"):
         later = text_of([line for line in failure.logs[cut.node] if line.time >= cut.until])
         is_reloaded = failure.check == "persistence" or later.count(_LOADED) > 1
         if not (_is_wrong_data(failure) and follows(failure, cut) and is_reloaded):
             continue
-        if "MULTI calls can not be nested" in later or _reverts_earlier_part(later):
+        if failure.rank == "lost":
+            if (failure.start_ns or 0) >= cut.since and _reverts_earlier_part(later):
+                return True
+            continue
+        torn = [each.value for each in failure.unanswered if each.invoke.time <= cut.since]
+        if torn and "MULTI calls can not be nested" in later:
             return True
         # Valkey logs nothing about the nested MULTI.
         is_partial = failure.id in (*_PARTIAL_TRANSACTION, "reloaded-data-mismatch")
-        if is_partial and failure.server.startswith("Valkey") and _has_transactions(failure):
+        if is_partial and failure.server.startswith("Valkey") and any(map(_is_transaction, torn)):
             return True
     return False
 
@@ -99,11 +104,10 @@ def _reverts_earlier_part(log: str) -> bool:
     )
 
 
-def _has_transactions(failure: FailureFacts) -> bool:
-    """Return whether a transaction got no reply, so that the AOF may end within it."""
-    values = (pair.value for pair in failure.history if pair.type == "info")
-    # The value may begin with the number of an independent set of keys.
-    return any(is_transaction(v) or (isinstance(v, list) and is_transaction(v[-1])) for v in values)
+def _is_transaction(value: object) -> bool:
+    """The value of an operation may begin with the number of an independent set of keys."""
+    steps = value[-1] if isinstance(value, list) and value else None
+    return is_transaction(value) or is_transaction(steps)
 
 
 def aof_hole(failure: FailureFacts) -> bool:

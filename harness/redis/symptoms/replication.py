@@ -58,8 +58,8 @@ def field_ttl_blocks_synchronization(failure: FailureFacts) -> bool:
     """A replica's link stays down, and its primary's last snapshot ends with `Can't store key` in
     an older RDB version."""
     is_down = failure.check == "recovers" and failure.cause.startswith("the replication link from")
-    until_the_end = without("Background RDB transfer terminated with success", STARTING) + r"\Z"
-    pattern = rf"Can't store key [^\n]* in RDB version{until_the_end}"
+    error, success = "Can't store key", "Background RDB transfer terminated with success"
+    pattern = rf"{error} [^\n]* in RDB version{without(error, success, STARTING)}\Z"
     is_dual_channel = failure.settings.get("dual-channel-replication-enabled") == "yes"
     return is_down and is_dual_channel and logged(failure, pattern, failure.logs)
 

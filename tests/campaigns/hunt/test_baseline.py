@@ -125,8 +125,16 @@ def violation(claim: str, rank: str, cause: str = "", keys: str = "", bug: str =
     )
 
 
+def list_all(checked: Mock, found: list[Violation]) -> Mock:
+    """Check again in detail, which lists the violations that the evidence has only counted."""
+    for check in checked.results.claims.values():
+        if unlisted := check.evidence.get("others_by_id"):
+            found += check.evidence.pop("others_by_id") if isinstance(unlisted, list) else []
+    return checked
+
+
 def summarize(monkeypatch, found: list[Violation], baseline, **checks: Verdict) -> RunSummary:
-    checks |= {each.claim: Verdict(valid=False, why="") for each in found}
+    checks = {each.claim: Verdict(valid=False, why="") for each in found} | checks
     checked = Mock(
         results=Results(valid=False, expect="valid", why="", claims=checks),
     )
@@ -135,6 +143,8 @@ def summarize(monkeypatch, found: list[Violation], baseline, **checks: Verdict) 
     monkeypatch.setattr(outcome, "unexpected_violations", lambda *_: found)
     monkeypatch.setattr(outcome, "clues_of", lambda each, _: Clues(bug=each.sentence))
     monkeypatch.setattr(outcome, "violation_headline", lambda *_: "")
+    monkeypatch.setattr(outcome, "unjudged_violations", lambda _: [])
+    monkeypatch.setattr(outcome.pipeline, "check_in_detail", lambda *_: list_all(checked, found))
     monkeypatch.setattr(outcome, "count_judged_changes", lambda _: 0)
     monkeypatch.setattr(outcome, "Faults", MagicMock())
     return outcome_of(checked, baseline=baseline)
@@ -168,6 +178,19 @@ def test_only_evidence_makes_a_violation_part_of_an_accepted_bug(
     assert failures[0].accepted_by(baseline, Spec())
     reported = [f.signature.claim for f in failures if not f.accepted_by(baseline, Spec())]
     assert reported == [other.claim] * is_reported
+
+
+@pytest.mark.parametrize(
+    ("unlisted", "is_new", "is_inconclusive"),
+    [([LOSS], False, False), ([replace(LOSS, sentence="")], True, False), ("more", False, True)],
+)
+def test_an_accepted_bug_hides_no_violation_that_a_check_has_only_counted(
+    monkeypatch, unlisted, is_new: bool, is_inconclusive: bool
+) -> None:
+    check = Verdict(valid=False, why="", evidence={"others_by_id": unlisted})
+    run = summarize(monkeypatch, [LOSS], ACCEPT, set=check)
+    assert any(not each.clues.bug for each in run.failures) == is_new
+    assert run.is_inconclusive == is_inconclusive
 
 
 OUTAGE = violation("recovers", "time", bug=LABEL)

@@ -46,7 +46,8 @@ def operation(at_s, type="ok", value=1):
 
 def lost(at_s):
     write = operation(at_s)
-    return {"check": "set", "rank": "lost", "lost": write, "operations": [write], "end_ns": 60 * S}
+    times = {"start_ns": write.invoke.time, "end_ns": 60 * S}
+    return {"check": "set", "rank": "lost", "lost": write, "operations": [write]} | times
 
 
 def crash(text):
@@ -78,6 +79,7 @@ CUT = "!!! Truncating the AOF a.1.incr.aof at offset 900 !!!"
 REVERT = "Revert incomplete MULTI/EXEC transaction in AOF file a.1.incr.aof"
 NESTED = "sending an error to its AOF-loading-client: 'MULTI calls can not be nested'"
 ANOMALY = {"check": "isolation", "id": "G1b", "operations": [operation(1)], "end_ns": 60 * S}
+ANOMALY["unanswered"] = [operation(0.5, "info", [["append", 1, 2]])]
 SHORT_WRITE = "Short write while writing to the AOF file: (nwritten=135, expected=2033)"
 BAD_FORMAT = "Bad file format reading the append only file a.2.incr.aof"
 UNSYNCED_DIRECTORY = "Fail to fsync AOF directory a.manifest: Input/output error."
@@ -112,7 +114,7 @@ ALWAYS = {"appendonly": "yes", "appendfsync": "always"}
 
 
 def older_epoch(observer):
-    return [f"at 3 s, {observer} replaced n2 (epoch 7) with n1 (epoch 1) as the primary of slot 0"]
+    return f"at 3 s, {observer} replaced n2 (epoch 7) with n1 (epoch 1) as the primary of slot 0"
 
 
 CASES = [
@@ -151,6 +153,7 @@ CASES = [
             "a reverted transaction": on_n1(REVERT, CUT, LOADED, LOADED),
             "a cut outside a transaction": on_n1(SHORT_READ, CUT, LOADED, LOADED),
             "another node": {"nodes": ["n2"]},
+            "other keys": {"unanswered": []},
             "before the cut": {"end_ns": S // 2},
             "a crash": crash("SIGSEGV"),
         },
@@ -158,12 +161,10 @@ CASES = [
     Case(
         "torn-transaction",
         VALKEY,
-        ANOMALY
-        | on_n1(SHORT_READ, CUT, LOADED, LOADED)
-        | {"history": [operation(1, "info", [["append", 1, 2]])]},
+        ANOMALY | on_n1(SHORT_READ, CUT, LOADED, LOADED),
         {
             "a single restart": on_n1(SHORT_READ, CUT, LOADED),
-            "no transaction in flight": {"history": [operation(1, "info")]},
+            "no transaction in flight": {"unanswered": [operation(1, "info")]},
             "a lost write": {"id": "lost-write", "rank": "lost"},
         },
     ),
@@ -300,10 +301,12 @@ CASES = [
     Case(
         "sub-replica",
         REDIS,
-        {"check": "routes", "views": [SUB_REPLICA]} | on_n1(FAILED_OVER),
+        {"check": "routes", "wrong_routes": [SUB_REPLICA]} | on_n1(FAILED_OVER),
         {
             "a later reconfiguration": on_n1(FAILED_OVER, DEMOTED),
-            "a further wrong view": {"views": [SUB_REPLICA, "slot 1 is served by no node"]},
+            "news from the new primary": on_n1(FAILED_OVER.replace("5461", "0")),
+            "another failure to recover": unrecovered("a node exited"),
+            "a further wrong view": {"wrong_routes": [SUB_REPLICA, "slot 1 is served by no node"]},
         },
     ),
     Case(
@@ -319,10 +322,10 @@ CASES = [
     Case(
         "stale-gossip",
         "Redis 7.0.15",
-        {"check": "global-invariants", "cause": "newer-epoch", "views": older_epoch("n3")}
+        {"check": "global-invariants", "cause": "newer-epoch", "sentence": older_epoch("n3")}
         | {"start_ns": 3 * S, "logs": {"n2": log(REQUESTED, ELECTION, WON)}},
         {
-            "the old primary's own view": {"views": older_epoch("n1")},
+            "the old primary's own view": {"sentence": older_epoch("n1")},
             "long after the failover": {"start_ns": 9 * S},
             "another rule": {"cause": "one-vote"},
         },
@@ -353,12 +356,17 @@ CASES = [
     Case(
         "empty-nodes-conf",
         REDIS,
-        {"check": "routes", "views": ["slot 1 is served by no node"], "power_failures": [1.5 * S]}
+        {
+            "check": "routes",
+            "wrong_routes": ["slot 1 is served by no node"],
+            "power_failures": [1.5 * S],
+        }
         | on_n1(READY, START, NO_CONFIG),
         {
             "a replaced node": {"power_failures": [0.5 * S]},
             "a first start": on_n1(START, NO_CONFIG),
             "a lost write": lost(1),
+            "a disk error": MISCONF | {"cause": "a node: MISCONF"},
         },
     ),
 ]

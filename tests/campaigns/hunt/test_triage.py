@@ -5,11 +5,12 @@ from __future__ import annotations
 import pickle
 import random
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
-from harness.campaigns.clues import Clues, clues_of
+from harness.campaigns.clues import Clues, catalogue_of, clues_of
 from harness.campaigns.engine import IN_PROCESS
 from harness.campaigns.hunt import campaign, page
 from harness.campaigns.hunt.avoidance import avoided_in
@@ -325,3 +326,9 @@ def test_a_mismatch_that_needs_a_fault_is_no_fault_free_bug(tmp_path: Path) -> N
     groups = FailureGroups(tmp_path)
     groups.add(0, invalid(Spec(), known, other), 0, b"")
     assert [group.bug for group in groups.distinct()] == ["", "known"]
+
+
+def test_an_error_in_a_symptom_leaves_a_failure_unnamed(monkeypatch) -> None:
+    monkeypatch.setattr(catalogue_of("redis"), "identify", Mock(side_effect=KeyError("n9")))
+    (clues,) = clues_of_mismatches(mismatch_on("set")).values()
+    assert (clues.bug, "n9" in clues.error) == ("", True)
