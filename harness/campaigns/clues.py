@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
+from functools import lru_cache
 from typing import Final, NamedTuple, Protocol
 from weakref import WeakKeyDictionary
 
@@ -176,7 +177,7 @@ def clues_of(violation: Violation, checked: CheckedRun) -> Clues:
         try:
             bug = catalogue.identify(_facts_of(violation, checked, found, mismatch, error))
         except Exception as e:  # otherwise a hunt would count the failing run as unknown
-            error = f"the comparison with known bugs failed: {describe_exception(e)}"
+            error = f"{error} (no comparison with known bugs: {describe_exception(e)})".lstrip()
     # Many bugs need the same command or event, so a documented bug must not absorb the others.
     return msgspec.structs.replace(clues, error=error, bug=bug, links=() if bug else clues.links)
 
@@ -279,7 +280,13 @@ def _first_logged(
     """Return the first error in the logs of some nodes, or else of all."""
     logs = sorted(checked.run.path.glob("logs/*/*.log"))
     logs = [log for log in logs if not nodes or log.stem in nodes]
-    return next((error for log in logs for error in errors_in(log.read_text("latin-1"))), "")
+    errors = (_first_error(errors_in, log.read_text("latin-1")) for log in logs)
+    return next(filter(None, errors), "")
+
+
+@lru_cache(maxsize=16)  # each violation of a run needs the same logs, which may have many errors
+def _first_error(errors_in: Callable[[str], list[str]], log: str) -> str:
+    return next(iter(errors_in(log)), "")
 
 
 def _mismatch_clues(found: MismatchFound, earlier_faults: list[str]) -> Clues:

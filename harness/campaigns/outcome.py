@@ -352,7 +352,10 @@ def _summarize(
 
 def _has_unlisted_violations(results: Results, found: Sequence[Violation]) -> bool:
     """Return whether a check that found these violations only counted further ones."""
-    return any("others_by_id" in results.claims[each.claim].evidence for each in found)
+    return any(
+        "others_by_id" in each or 0 < len(each.get("witnesses", ())) < each.get("invalid_keys", 0)
+        for each in (results.claims[violation.claim].evidence for violation in found)
+    )
 
 
 def _checks_beside_accepted(results: Results) -> set[str]:

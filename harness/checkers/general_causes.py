@@ -11,8 +11,9 @@ from harness.history.recorded import Recorded
 
 _ADDRESS: Final = re.compile(r"(?:[\w.-]+|\[[\w:]+\]):\d{2,5}\b")
 _SEVERAL_NODES: Final = re.compile(r"a node(?:, a node)* and a node")
-# A log or a reply varies between runs. The check `crashes` has the cause of an exit.
-_QUOTATION: Final = re.compile(r"(?:(?<= exited): |; last error: ).*", re.DOTALL)
+_LOG_OF_EXIT: Final = re.compile(r"(?<= exited): .*", re.DOTALL)  # `crashes` has the cause
+# Only the first word of a reply, such as an error's code, is the same in every run.
+_LAST_ERROR: Final = re.compile(r"; last error: (\S*).*", re.DOTALL)
 
 
 def general_cause(descriptions: Iterable[str], recorded: Recorded) -> str:
@@ -22,7 +23,8 @@ def general_cause(descriptions: Iterable[str], recorded: Recorded) -> str:
 
 
 def _generalize(description: str, nodes: Iterable[str]) -> str:
-    text = _ADDRESS.sub("an address", _QUOTATION.sub("", description))
+    text = _LAST_ERROR.sub(r" (\1)", _LOG_OF_EXIT.sub("", description))
+    text = _ADDRESS.sub("an address", text)
     for node in nodes:
         text = re.sub(rf"(?<![\w-]){re.escape(node)}(?![\w-])", "a node", text)
     return normalize_log_line(_SEVERAL_NODES.sub("several nodes", text))

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec.structs import replace
 
 from harness.checkers.budget import BudgetExceeded
+from harness.checkers.findings import DETAILED_FINDINGS, MAX_DETAILED_FINDINGS
 from harness.checkers.linearizability.deciders import (
     decide,
     decide_keys,
@@ -321,6 +322,7 @@ def check_columns(
     # One invalid key decides the verdict, even if other keys are undecided.
     invalid = {k: o for k, o in enumerate(outcomes) if o.valid is False}
     if invalid:
+        witnesses *= DETAILED_FINDINGS.get() // MAX_DETAILED_FINDINGS  # 1 unless a hunt raised it
         try:
             models = models or [model] * len(_key_names(columns))
             shrinker = _KeyShrinker(

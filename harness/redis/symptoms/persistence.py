@@ -134,7 +134,8 @@ def deleted_base_file(failure: FailureFacts) -> bool:
 
 def _stays_blocked_after(failure: FailureFacts, pattern: str) -> bool:
     until_the_end = without(STARTING, _SOLVED) + r"\Z"
-    is_blocked = failure.check == "recovers" and _WRITES_BLOCKED in failure.cause
+    problems = failure.cause.split("; ")
+    is_blocked = failure.check == "recovers" and all(_WRITES_BLOCKED in each for each in problems)
     return is_blocked and logged(failure, pattern + until_the_end)
 
 

@@ -225,6 +225,7 @@ CASES = [
         {
             "a failed write": on_n1(FSYNC_ERROR, WRITE_ERROR),
             "a restart": on_n1(FSYNC_ERROR, START, READY),
+            "a further problem": {"cause": f"{MISCONF['cause']}; a node answers no read"},
         },
     ),
     Case(
