@@ -14,6 +14,7 @@ from harness.inputs.credentials import Credentials
 from harness.redis.bindings.bank import NUMBER_FIELD, RedisBank
 from harness.redis.bindings.queue import RedisQueue
 from harness.redis.bindings.register import RedisRegister
+from harness.redis.bindings.transaction_commands import WATCH_HOLD_S, send_watched
 from harness.redis.bindings.write_variants import BEFORE_NO_OP, EXEC, FAILING_SCRIPT
 from harness.redis.client import RedisConnection, outcome_of
 from harness.redis.workloads.pubsub import MessagesOfChannels
@@ -100,6 +101,22 @@ def test_partly_executed_push_is_not_retried_after_a_redirect() -> None:
     connection = ScriptedConnection(RPUSH=1, RENAMENX=rx.MovedError("1 a:1"))
     with pytest.raises(rx.TryAgainError):
         apply_operation(RedisQueue(OPTIONS), connection, "push", [0, 0], "RENAMENX")
+
+
+@pytest.mark.parametrize("how", WATCH_HOLD_S)
+@pytest.mark.parametrize(
+    ("error", "written", "expected"),
+    [
+        (rx.AskError, "a", rx.AskError),
+        (rx.AskError, "b", rx.TryAgainError),
+        (rx.MovedError, "b", rx.MovedError),
+    ],
+)
+def test_ask_for_a_watched_key_redirects_no_other_key(how, error, written, expected) -> None:
+    connection = ScriptedConnection(WATCH=error("1 a:1"))
+    with pytest.raises(rx.RedisError) as raised:
+        asyncio.run(send_watched(connection, [("GET", "a")], [("SET", written, 1)], how))
+    assert type(raised.value) is expected
 
 
 def test_redirected_client_sends_asking_again_after_discard() -> None:

@@ -107,8 +107,13 @@ async def send_watched(
             await asyncio.sleep(WATCH_HOLD_S[how])
         result, _ = await transaction(connection, *writes)
         return None if result is None else [*read_replies, *result]
-    except rx.RedisError:
+    except rx.RedisError as e:
         await connection.close()  # the connection may still be inside WATCH or MULTI
+        is_ask = isinstance(e, rx.AskError) and not isinstance(e, rx.MovedError)
+        if is_ask and len({command[1] for command in (*reads, *writes)}) > 1:
+            # ASK concerns the keys of one command. The importing node would also serve the other
+            # commands, whose keys may not have migrated yet, and the migration would undo them.
+            raise rx.TryAgainError(f"only some of the keys were redirected: {e}") from e
         raise
 
 
