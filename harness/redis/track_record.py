@@ -228,6 +228,12 @@ SYMPTOMS: Final[Mapping[KnownBug, Callable[[FailureFacts], bool]]] = {
         versions={"redis": "8.4..8.9", "valkey": "9.1..9.2"},
     ): commands.msetex_repeated_ttl,
     KnownBug(
+        id="misrouted-msetex",
+        summary="any primary of a cluster executes MSETEX, whichever node owns the slot",
+        reference="docs/findings/valkey-msetex.md",
+        versions={"valkey": "9.1..9.2"},
+    ): commands.misrouted_msetex,
+    KnownBug(
         id="hsetex-repeated-ttl",
         summary="copies reject an HSETEX with a repeated TTL",
         reference="docs/findings/sort-and-xreadgroup.md",

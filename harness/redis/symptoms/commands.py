@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from harness.history.differential_events import CONTINUED, REPLIES
 from harness.history.keyed_values import number_of
+from harness.history.recorded_commands import command_of, group_of
 from harness.redis.symptoms import field_ttls, replays
 from harness.redis.symptoms.logs import (
     STARTING,
@@ -158,6 +159,24 @@ def msetex_repeated_ttl(failure: FailureFacts) -> bool:
     return _rejected(failure, "syntax error", "MSETEX") or (
         failure.check in _COPY_CHECKS and _sent(failure, r"MSETEX .* ([EP]X(AT)?) \d+ .*\1 ")
     )
+
+
+def misrouted_msetex(failure: FailureFacts) -> bool:
+    """A node acknowledges an MSETEX, although another node serves the next command on its keys.
+    The first node then has keys in a foreign slot, or a reply is right only without that MSETEX."""
+    if failure.workload != "commands":
+        return False
+    misrouted, next_node = [], {}
+    for pair in reversed(failure.history):
+        if pair.type == "ok" and pair.invoke.node is None:
+            group, node = str(group_of(pair)), pair.outcome.node
+            if command_of(pair).name != "MSETEX":
+                next_node[group] = node
+            elif next_node.get(group, node) != node:
+                misrouted.append(pair)
+    if failure.cause == "keys in foreign slots":
+        return bool(misrouted) and {*failure.nodes} <= {each.outcome.node for each in misrouted}
+    return replays.absence_explains(failure, misrouted)
 
 
 def hsetex_repeated_ttl(failure: FailureFacts) -> bool:

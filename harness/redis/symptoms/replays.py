@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from harness.history.columns import freeze
 from harness.history.keyed_values import payload_of
+from harness.history.operations import Pair
 from harness.models.base import INCONSISTENT
 from harness.redis.symptoms.logs import episodes, without
 from harness.registry import load
@@ -66,6 +67,14 @@ def wrong_saturation_explains(failure: FailureFacts) -> bool:
 
     return _explains(
         failure, lambda _, steps: [s._replace(value=rewritten(s.value)) for s in steps]
+    )
+
+
+def absence_explains(failure: FailureFacts, writes: Sequence[Pair]) -> bool:
+    """Test a server on which some acknowledged writes have no effect."""
+    times = {each.outcome.time for each in writes}
+    return _explains(
+        failure, lambda _, steps: [*(s for s in steps[:-1] if s.time not in times), steps[-1]]
     )
 
 

@@ -306,9 +306,30 @@ def assertion(server: str, text: str, dual_channel: str = "yes") -> FailureFacts
     return facts(server, check="crashes", rank="crash", error=error, settings=settings)
 
 
+def written_at(
+    node: str, write: str = "MSETEX 1 k v", type: str = "none", **fields
+) -> FailureFacts:
+    """A write at one node, and then a read at n1."""
+    first, read = history({0: (write, 1), 10: ("TYPE k", type)})
+    pairs = [Pair(first.invoke, replace(first.done, node=node)), read]
+    return facts(
+        VALKEY, **{"check": "linearizable", "operations": pairs, "history": pairs} | fields
+    )
+
+
+STRAY = {"check": "slots", "cause": "keys in foreign slots"}
 NO_REPLICAS = "listLength(server.replicas) == 0"
 # For each bug, failures that must match it, and similar failures that must match no bug.
 RECORDED_BUGS = {
+    "misrouted-msetex": (
+        [written_at("n2"), written_at("n2", nodes=["n2"], **STRAY)],
+        {
+            "the owner of the slot": written_at("n1"),
+            "another command": written_at("n2", "SETNX k v"),
+            "another wrong reply": written_at("n2", type="list"),
+            "keys of another node": written_at("n2", nodes=["n2", "n3"], **STRAY),
+        },
+    ),
     "hpersist-after-expiry": (
         [
             diverged(REDIS, PERSISTED, BOTH_FIELDS, ONE_FIELD),
