@@ -2,9 +2,9 @@
 
 A setting is a secret if its name says so, as in `DB_PASSWORD` or `tls-key-file-pass`. A secret can
 also be part of a value: the password of a URL or of an ACL rule, the new name of a command, an
-argument in a command line, or a token in a known format. The rule prefers false positives, which
-only cost a question when the run is repeated. Randomness alone makes no secret, because options
-also hold UUIDs and commit hashes.
+argument in a command line, a member of a JSON object, or a token in a known format. The rule
+prefers false positives, which only cost a question when the run is repeated. Randomness alone
+makes no secret, because options also hold UUIDs and commit hashes.
 
 `harness.inputs.stored_secrets` keeps these parts out of stored options, and
 `harness.inputs.redaction` keeps them out of the output of programs.
@@ -13,6 +13,7 @@ also hold UUIDs and commit hashes.
 from __future__ import annotations
 
 import contextlib
+import json
 import re
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
@@ -92,8 +93,21 @@ _USER_AND_PASSWORD: Final = (
 _PRINTING_BEFORE: Final = r"""\b(?:echo(?: +-n)?|printf(?: +['"]?%s(?:\\n)?['"]?)?) +"""
 # A whole argument in quotes. Within single quotes, a shell writes a single quote as `'"'"'`.
 _QUOTED_FLAG: Final = r"""(['"])(?P<name>--[\w-]+)=(?P<word>(?:'"'"'|(?!\1).)+)\1"""
+# The name of a JSON member. Within a shell's quotes or another JSON string, its quotes are escaped.
+_JSON_NAME: Final = r"""(?<!\\)(?P<quote>\\{0,7}['"])(?P<name>[\w.-]+)(?P=quote)\s*:\s*"""
+_JSON_STRING: Final = r"(?P=quote)(?P<word>(?:(?!(?P=quote))(?:\\\\\\.|\\.|[^\\]))++)(?P=quote)"
+_JSON_MEMBERS: Final = (
+    _JSON_NAME + _JSON_STRING,  # "password": "SECRET"
+    _JSON_NAME + r"(?P<word>\d+)",
+    _JSON_NAME + r"""\[\s*""" + _JSON_STRING,  # "password": ["SECRET"]
+    _JSON_NAME + r"""\[[^\],]*,\s*""" + _JSON_STRING,  # "auth": ["user", "SECRET"]
+    # "name": "DB_PASSWORD", "value": "SECRET"
+    r"""(?<!\\)(?P<quote>\\{0,7}['"])(?P<name>[\w.-]+)(?P=quote)\s*,\s*(?P=quote)(?i:value)"""
+    rf"(?P=quote)\s*:\s*{_JSON_STRING}",
+)
 # To redis-cli, a login without a colon is a password.
-_URL_LOGIN: Final = r"(?:://[^\s:/@]*:|\b(?:redis|valkey)s?://(?![^@]*:))(?P<word>{}+)@"
+# JSON may escape the slashes.
+_URL_LOGIN: Final = r"(?::\\?/\\?/[^\s:/@]*:|\b(?:redis|valkey)s?:\\?/\\?/(?![^@]*:))(?P<word>{}+)@"
 _URL_TOKEN: Final = r"""\bhttps?://(?P<word>[^\s:/@'"?#]+)@"""  # https://SECRET@host
 _PASSWORD_NAME: Final = r"(?i)(password|requirepass|(?<!must)-pass|(master|primary)auth)$"
 _PASSWORD_IN_TEXT: Final = (
@@ -169,7 +183,15 @@ def received_forms(secret: str) -> list[str]:
     forms = [secret, secret.rstrip(_SHELL_OPERATORS), secret.replace("{{", "{").replace("}}", "}")]
     with contextlib.suppress(ValueError):  # an unbalanced quote
         forms.append(" ".join(shlex.split(secret)))
-    return list(dict.fromkeys([*forms, *_lines_of(secret)]))
+    return list(dict.fromkeys([*forms, *_unescaped(secret), *_lines_of(secret)]))
+
+
+def _unescaped(secret: str) -> Iterator[str]:
+    """Yield what a JSON parser makes of a secret with escapes, for each level of nesting."""
+    with contextlib.suppress(ValueError):
+        while "\\" in secret:
+            secret = json.loads(f'"{secret}"')
+            yield secret
 
 
 def _lines_of(secret: str) -> list[str]:
@@ -188,7 +210,7 @@ def secrets_in_environment(variables: Mapping[str, str]) -> list[str]:
         elif is_ours or len(value) >= MIN_INHERITED_CHARS:
             secrets = (value[start:end] for start, end in secrets_in_setting(name, value))
             found += [each for each in secrets if is_ours or len(each) >= MIN_INHERITED_CHARS]
-    return [*found, *(line for secret in found for line in _lines_of(secret))]
+    return [*found, *(form for each in found for form in (*_unescaped(each), *_lines_of(each)))]
 
 
 def _command_spans(command: str, operators: str) -> Iterator[Span]:
@@ -197,6 +219,8 @@ def _command_spans(command: str, operators: str) -> Iterator[Span]:
     yield from _matched_words(rf"(?<![A-Za-z0-9])(?P<word>{'|'.join(_TOKEN_FORMATS)})", command)
     yield from _matched_words(_USER_AND_PASSWORD.format(operators), command)
     yield from _matched_words(_QUOTED_FLAG, command)
+    for member in _JSON_MEMBERS:
+        yield from _matched_words(f"(?={member})", command)  # a string may hold further JSON
     yield from _literal_words(_PROGRAM_OPTION_BEFORE, command, operators)
     yield from _literal_words(_KEYWORD_BEFORE, command, operators)
     yield from _literal_words(_NAME_BEFORE, command, operators)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shlex
 
 import pytest
@@ -28,8 +29,14 @@ SETTINGS = [
     ("REDIS_PW", "@"),
     ("JWT_KEY", "@"),
     ("RAILS_MASTER_KEY", "@"),
+    ("SETTINGS", '{"db":{"host":"db","password":"@"},"retries":3}'),
+    ("SETTINGS", "{'apiKey' : '@'}"),
+    ("SETTINGS", '{"auth": ["@"]}'),
+    ("SETTINGS", '[{"name": "DB_PASSWORD", "value": "@"}]'),
+    ("SETTINGS", r'{"url": "redis:\/\/:@@db\/1"}'),
 ]
 COMMANDS = [
+    r'./app --settings "{\"password\": \"@\"}"',
     "redis-cli -h db -a @ client pause 100",
     "sh -c \"valkey-cli -a '@' ping\"",
     "PGPASSWORD=@ psql -c 'select 1'",
@@ -163,6 +170,27 @@ def test_an_argument_is_hidden_whole(secret, separator):
     assert "tail" not in hidden
     assert hidden.endswith(" --verbose")
     assert restore(hidden, hider.secrets) == command
+
+
+@pytest.mark.parametrize("seed", range(amount(20)))
+def test_a_password_in_json_is_hidden_and_redacted_at_any_depth(seed):
+    rng = random_for(seed)
+    password = "Zk3" + "".join(rng.choices('ab"\\/ é,:}', k=8)) + "Q8v"
+    text = json.dumps({"host": "db", "password": password, "port": 6379})
+    if rng.random() < 0.5:
+        text = json.dumps({"settings": text})
+    hider = SecretHider()
+    hidden = hider.setting("SETTINGS", text)
+    assert ("Zk3" in hidden, "Q8v" in hidden, "6379" in hidden) == (False, False, True)
+    assert restore(hidden, hider.secrets) == text
+    (secret,) = hider.secrets.values()
+    for forms in received_forms(secret), secrets_in_environment({"SETTINGS": text}):
+        assert Redactor(*forms).redact_text(password) == "(redacted)"
+
+
+def test_other_members_of_json_stay():
+    text = '{"user": "app", "password_file": "/run/pw", "auth": "basic", "password": "{password}"}'
+    assert SecretHider().setting("SETTINGS", text) == text
 
 
 def test_each_line_of_a_secret_is_redacted():

@@ -126,5 +126,5 @@ def _expand_placeholders(name: str, text: str, values: Mapping[str, str]) -> str
         available = ", ".join(f"{{{each}}}" for each in placeholders)
         raise UsageError(
             f"--application-variable {name}: invalid placeholder; available placeholders: "
-            f"{available}"
+            f"{available}; for a literal brace, as in JSON, write {{{{ or }}}}"
         ) from e
