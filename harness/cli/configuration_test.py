@@ -26,6 +26,7 @@ MIN_HOLD_S: Final = 18
 # until the Sentinels demote it. A shorter run would understate the loss.
 FAULT_FREE_S: Final = 18
 REPLICAS: Final = 2  # the scenarios and the WAIT variants assume this number
+SHARDS: Final = 3  # the default of the target `cluster`, and the fewest that can fail over
 
 
 class ConfigurationTest(NamedTuple):
@@ -41,8 +42,16 @@ def configuration_test(
 ) -> ConfigurationTest:
     """Return a comparison that will be saved in `folder`. Raises `UsageError`."""
     is_replicated = nodes > 1
-    name = "sentinel" if is_replicated else "redis"
-    target: Any = load(TARGETS, name)
+    target: Any = load(TARGETS, "redis")
+    is_cluster = target.is_for_cluster(TargetOptions(config=config))
+    if is_cluster and sentinel_config is not None:
+        raise UsageError(
+            f"{config} is for a cluster, which has no Sentinels: remove --sentinel-config"
+        )
+    if is_cluster and is_replicated:
+        nodes *= SHARDS
+    name = "cluster" if is_cluster else "sentinel" if is_replicated else "redis"
+    target = load(TARGETS, name)
     review = target.review_config(
         TargetOptions(config=config, sentinel_config=sentinel_config), nodes
     )
@@ -52,10 +61,11 @@ def configuration_test(
     if needed:
         origin = servers.settings["min-replicas-to-write"].origin
         if is_replicated and needed > REPLICAS:
+            enough = (needed + 1) * (SHARDS if is_cluster else 1)
             raise UsageError(
                 f"{origin}: the comparison has {REPLICAS} replicas, but writes need {needed}; "
                 "lower the value in a copy, or test this file with "
-                f"`harness run --target sentinel --nodes {needed + 1} --config FILE`"
+                f"`harness run --target {name} --nodes {enough} --config FILE`"
             )
         warnings.append(
             f"{origin}: a single server with min-replicas-to-write {needed} refuses every write, "
@@ -75,6 +85,8 @@ def configuration_test(
         sentinel_config=sentinel_config and _toml_path(sentinel_config, folder),
         binary=review.binary,
         is_replicated=is_replicated,
+        is_cluster=is_cluster,
+        nodes=nodes,
         needs_replicas=needed > 0,
         lacks_aof=(servers.value("appendonly") or "no").lower() == "no",
         has_memory_limit=review.has_memory_limit,

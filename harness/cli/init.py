@@ -119,7 +119,8 @@ jobs:
 @click.option(
     "--nodes",
     type=click.Choice(["1", "3"]),
-    help="With 1, the test of --config has only the scenarios of a single server.  [default: 3]",
+    help="With 1, the test of --config has only the scenarios of a single server. A cluster "
+    "has this many nodes in each shard.  [default: 3]",
 )
 def command(
     file: Path,

@@ -268,6 +268,11 @@ class Vanilla(ObservedDatabase):
         return None
 
     @classmethod
+    def is_for_cluster(cls, options: TargetOptions) -> bool:
+        """Return whether a user's file enables cluster mode. Raises `UsageError`."""
+        return (ServerConfig(options).value("cluster-enabled") or "").lower() == "yes"
+
+    @classmethod
     def review_config(cls, options: TargetOptions, nodes: int) -> review.Review:
         """Review a user's files and try them on a server, without a run. Raises `UsageError`."""
         servers, sentinels = cls.read_config(options), cls.read_sentinel_config(options)
