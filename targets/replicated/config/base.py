@@ -102,15 +102,18 @@ class Config:
         """Replace the directives that a build refuses, if they do not affect safety."""
         optional = [each for each in self.kept if is_optional(each.name)]
         for directive, reason in refused_directives(binary, optional):
-            self.kept.remove(directive)
-            self.settings.pop(canonical_name(directive.name), None)
-            self._replace(directive, f"the server refuses it: {reason}")
+            self._omit(directive, reason)
             self._report(
                 Kind.UNSUPPORTED_SETTING,
                 directive.origin,
                 f"this build of {version} refuses {directive.name}, which does not affect safety, "
                 "so the harness omits it",
             )
+
+    def _omit(self, directive: Directive, refusal: str) -> None:
+        self.kept.remove(directive)
+        self.settings.pop(canonical_name(directive.name), None)
+        self._replace(directive, f"the server refuses it: {refusal}")
 
     def _directives_of(self, path: str, option: str, reader: ConfigReader) -> list[Directive]:
         if self.member is None:

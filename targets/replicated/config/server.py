@@ -5,13 +5,15 @@ from __future__ import annotations
 import contextlib
 import os
 import shlex
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from harness.db import TargetOptions
 from harness.errors import UsageError
-from harness.history.config_findings import Kind
+from harness.history.config_findings import ConfigFinding, Effect, Kind
 from harness.history.record import SET_BY_HARNESS, SET_BY_OPTION
+from targets.replicated.config import config_get
 from targets.replicated.config.base import REPLACED_PASSWORD, Config
 from targets.replicated.config.directives import (
     COMMAND_NAME,
@@ -21,11 +23,13 @@ from targets.replicated.config.directives import (
     canonical_name,
     is_for_valkey,
     replacement_reason,
+    require_harmless,
     require_substituted,
     require_well_formed,
     without_passwords,
 )
 from targets.replicated.config.syntax import ConfigReader, Directive, is_compose_file
+from targets.replicated.config.trial import refused_directives
 
 if TYPE_CHECKING:
     from targets.replicated.config.compose.deployment import Deployment, Member
@@ -35,6 +39,8 @@ REQUIRED_SETTINGS = {"protected-mode": "no", "daemonize": "no"}
 ADMIN_COMMANDS = ("CLIENT", "CLUSTER", "CONFIG", "DEBUG", "INFO", "REPLICAOF", "ROLE", "SLAVEOF")
 # Each of these lines has its own subject, so --option adds to the file's lines.
 _CUMULATIVE = ("client-output-buffer-limit", "rename-command", "user")
+# These directives are no settings, so the output of CONFIG GET must not pass them to a server.
+_NOT_SETTINGS = ("include", "rename-command", "sentinel", "user")
 
 
 class ServerConfig(Config):
@@ -52,6 +58,7 @@ class ServerConfig(Config):
         disabled_commands: The `rename-command` lines that stay in force, by the command's name.
         deployment: The services of a Compose file.
         is_for_valkey: Whether the name or the content of the file points to Valkey.
+        is_config_get: Whether the file is the saved output of CONFIG GET.
     """
 
     DEFAULT_MAX_LAG_S = 10  # the servers' default of min-replicas-max-lag
@@ -69,7 +76,8 @@ class ServerConfig(Config):
         self.users: dict[str, Directive] = {}
         self.disabled_commands: dict[str, Directive] = {}
         self.deployment: Deployment | None = None
-        self.is_for_valkey = False
+        self.is_for_valkey = self.is_config_get = False
+        self._omitted: list[Directive] = []  # the settings from CONFIG GET that no server receives
         self._username, self._required = options.credentials.username, required
         self._secret_names: set[str] = set()
         given = {name: _split_option(name, value) for name, value in options.options.items()}
@@ -110,8 +118,8 @@ class ServerConfig(Config):
 
     @property
     def lacks_users(self) -> bool:
-        """Whether the file names an ACL file, but the harness has seen none of its users."""
-        return "aclfile" in self.directives and not self.users
+        """Whether the servers may have ACL users, although the harness has seen none."""
+        return self.is_config_get or ("aclfile" in self.directives and not self.users)
 
     def name_of_command(self, command: str) -> str:
         """Return the name under which the user's servers accept a command; empty if disabled."""
@@ -131,6 +139,18 @@ class ServerConfig(Config):
         """Return the settings of another service of the Compose file. Raises `UsageError`."""
         return ServerConfig(self._options, required=self._required, member=member)
 
+    def omit_unsupported(self, binary: Path, version: str) -> None:
+        """Also omit other settings if they come from CONFIG GET, which lists even unused ones."""
+        if not self.is_config_get:
+            super().omit_unsupported(binary, version)
+            return
+        refused = [*refused_directives(binary, self.kept)]
+        for directive, reason in refused:
+            self._omit(directive, reason)
+            self._omitted.append(directive)
+        if refused:
+            self._report_omitted(version)
+
     def _read(self, path: str) -> None:
         reader = ConfigReader(self.findings)
         if self.member is None and is_compose_file(path):
@@ -139,7 +159,10 @@ class ServerConfig(Config):
 
             self.deployment = read_deployment(path)
             self.member = self.deployment.primary
-        directives = self._directives_of(path, "--config", reader)
+        listed = None
+        if self.member is None:
+            listed = config_get.read_output(path, ConfigReader().content(path, "--config"))
+        directives = listed or self._directives_of(path, "--config", reader)
         self.is_for_valkey = (
             (reader.service is not None and reader.service.is_valkey)
             or "valkey" in os.path.basename(path).lower()
@@ -151,12 +174,60 @@ class ServerConfig(Config):
             self._report(Kind.ASSUMPTION, self.origin, text)
         self.has_inline_users = any(each.name == "user" for each in directives)
         self.is_protected_by_default = self.member is None  # the official images turn it off
+        if listed:
+            self._add_listed(listed)
+            return
         acl_files = [each for each in directives if each.name == "aclfile"]
         if acl_files and "aclfile" not in self._overridden:
             directives += reader.read_users(acl_files[-1])
         for directive in directives:
             require_well_formed(directive)
             self._add(directive)
+
+    def _add_listed(self, settings: Sequence[Directive]) -> None:
+        """Add the output of CONFIG GET. Its paths are those of another machine, so none is read."""
+        self.is_config_get = True
+        text = (
+            "the output of CONFIG GET shows no renamed commands, ACL users, modules or Sentinel "
+            "settings, so the results do not cover them"
+        )
+        self._report(Kind.ASSUMPTION, self.origin, text)
+        for directive in config_get.as_directives(settings):
+            if directive.name == "aclfile":
+                self.directives["aclfile"] = directive
+                self._replace(directive, "the output of CONFIG GET does not show its users")
+            elif replacement_reason(directive.name) or _is_harmless_setting(directive):
+                self._add(directive)
+            else:
+                self._replace(directive, "it is unknown, or has an unexpected value")
+                self._omitted.append(directive)
+        if self._omitted:
+            self._report_omitted("a server")
+
+    def _report_omitted(self, server: str) -> None:
+        """Name all omitted settings from CONFIG GET in one finding."""
+        mode = self.directives.get("cluster-enabled")
+        is_cluster = "cluster-enabled" in self._required or bool(mode and "yes" in mode.arguments)
+        unsafe = {
+            each.name
+            for each in self._omitted
+            if config_get.affects_safety(each, is_cluster=is_cluster)
+            and canonical_name(each.name) not in self._overridden
+        }
+        others = {each.name for each in self._omitted} - unsafe
+        names = [", ".join(sorted(others))] if others else []
+        if unsafe:
+            names.insert(0, f"{', '.join(sorted(unsafe))} (may affect durability or failover)")
+        self.findings[:] = [each for each in self.findings if each.kind != Kind.UNSUPPORTED_SETTING]
+        self.findings.append(
+            ConfigFinding(
+                kind=Kind.UNSUPPORTED_SETTING,
+                origin=self.origin,
+                text=f"the harness omits the settings that it cannot pass to {server}: "
+                f"{', and also '.join(names)}; to test your own version, pass it with --binary",
+                effect=Effect.UNDECIDED if unsafe else Effect.REMARK,
+            )
+        )
 
     def _add(self, directive: Directive) -> None:
         name = canonical_name(directive.name)
@@ -180,7 +251,10 @@ class ServerConfig(Config):
             text = "the module is missing, so the results do not cover its data types"
             self._report(Kind.MISSING_FILE, directive.origin, text)
         else:
-            require_substituted(directive)
+            try:
+                require_substituted(directive)
+            except UsageError as e:  # a script may substitute the value when the server starts
+                raise self.member.refusal(e) if self.member else e from None
             self._keep_or_replace(directive)
 
     def _add_user(self, directive: Directive) -> None:
@@ -239,6 +313,15 @@ class ServerConfig(Config):
                 f"--option include passes {', '.join(places)} to the servers, which may contact "
                 "that host or write there; use --config, which replaces such directives",
             )
+
+
+def _is_harmless_setting(directive: Directive) -> bool:
+    try:
+        require_harmless(directive)
+    except UsageError:
+        return False
+    is_of_module = "." in directive.name
+    return not is_of_module and directive.name not in _NOT_SETTINGS
 
 
 def _split_option(name: str, value: str) -> list[str]:

@@ -229,7 +229,8 @@ class ConfigReader:
         )
         return []
 
-    def _content(self, path: str, named_by: str) -> bytes:
+    def content(self, path: str, named_by: str) -> bytes:
+        """Return the bytes of a file."""
         if path in self._inline:
             return self._inline[path]
         self.paths.append(path)
@@ -254,7 +255,7 @@ class ConfigReader:
 
     def _lines(self, path: str, named_by: str) -> Iterator[tuple[str, bytes]]:
         """Yield the origin and text of each line, except comments and empty lines."""
-        for number, raw_line in enumerate(self._content(path, named_by).split(b"\n"), 1):
+        for number, raw_line in enumerate(self.content(path, named_by).split(b"\n"), 1):
             line = raw_line.strip(b" \t\r")
             if b"\0" in line or line.startswith(b"\xef\xbb\xbf"):
                 raise UsageError(
