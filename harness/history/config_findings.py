@@ -23,6 +23,7 @@ class Kind(StrEnum):
     UNSUPPORTED_SETTING = "unsupported-setting"
     MISSING_FILE = "missing-file"
     MEMORY_DISK = "memory-disk"
+    SHARED_DIRECTORY = "shared-directory"
     NEEDS_REPLICAS = "needs-replicas"
     ASSUMPTION = "assumption"
     UNFILTERED_INCLUDE = "unfiltered-include"
@@ -32,6 +33,7 @@ class Kind(StrEnum):
     TOPOLOGY = "topology"
     ROLE_SETTINGS = "role-settings"
     CANNOT_START = "cannot-start"
+    CUT_COMMAND = "cut-command"
 
 
 EVICTIONS: Final = (Kind.EVICTS_ANY_KEY, Kind.EVICTS_EXPIRING_KEYS)

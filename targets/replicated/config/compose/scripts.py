@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from targets.replicated.config.compose.variables import interpolate
+from targets.replicated.config.compose.variables import MAX_CHARS, interpolate
 
 _COMPUTED: Final = r"\$\((?:[^()]|\([^()]*+\))*+\)|`[^`]*+`"
 _BRACED: Final = r"\$\{(?:[^{}]|\{[^{}]*+\})*+\}"
@@ -17,11 +17,13 @@ _PART: Final = re.compile(
     r"""|[^\s;&|<>()'"`\\]""",
     re.DOTALL,
 )
+# Python's `re` can raise SystemError for a capturing group within a possessive repetition.
+_UNCAPTURED_PART: Final = re.sub(r"\?P<\w+>", "?:", _PART.pattern)
 _TOKEN: Final = re.compile(
     r"(?P<space>(?:[^\S\n]|\\\n)+|#[^\n]*)"
     r"""|(?P<heredoc><<-?[ ]*['"]?(?P<delimiter>\w+)['"]?)"""
     r"|(?P<redirection>(?:\d|&)?[<>]+&?)|(?P<end>[;&|()\n])"
-    rf"|(?P<word>(?:(?!\\\n)(?:{_PART.pattern}))++)",
+    rf"|(?P<word>(?:(?!\\\n)(?:{_UNCAPTURED_PART}))++)",
     re.DOTALL,
 )
 _KEYWORDS: Final = re.compile(r"if|then|else|elif|fi|while|until|do|done|esac|[!{}]")
@@ -54,6 +56,10 @@ def statements(
     # The value of a variable that the script itself sets is not known.
     assigned = {name or other for name, other in _ASSIGNMENT.findall(script)}
     variables = {**environment, **dict.fromkeys(assigned, COMPUTED)}
+    sizes = {name: len(value) for name, value in variables.items()}
+    sizes["@"] = sizes["*"] = len(" ".join(arguments))
+    if sum(sizes.get(name, 0) for name in re.findall(r"\$\{?(\w+|[@*])", script)) > MAX_CHARS:
+        raise ValueError("the script's variables expand to more than 1 MiB")
     words: list[str] = []
     outputs: list[str] = []
     position = start = 0

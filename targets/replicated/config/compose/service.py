@@ -7,15 +7,17 @@ import itertools
 import os
 import posixpath
 import re
-import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from harness.errors import UsageError
 from harness.history.config_findings import ConfigFinding, Effect, Kind
-from harness.history.sentences import join_with_and
+from harness.history.sentences import format_count, join_with_and
 from targets.replicated.config.compose import scripts
+from targets.replicated.config.compose.command_line import OPERATOR, split_command
+from targets.replicated.config.compose.env_files import FileValue
 from targets.replicated.config.compose.project import (
+    EnvFile,
     Mount,
     Project,
     Text,
@@ -34,7 +36,7 @@ from targets.replicated.config.compose.unread_parts import (
     unread_statement,
     unread_variables,
 )
-from targets.replicated.config.compose.variables import UNSET, without_unset
+from targets.replicated.config.compose.variables import UNNAMED, UNSET, without_unset
 
 DATA_DIRECTORY: Final = "/data"
 _IMAGE: Final = re.compile(
@@ -49,6 +51,8 @@ _SHELL: Final = re.compile(r"(.*/)?(ba|a|da)?sh")
 _START_SCRIPT: Final = re.compile(r"(/usr/local/bin/)?docker-entrypoint\.sh")
 _WRAPPER: Final = re.compile(r"(.*/)?(exec|nohup|tini|dumb-init|gosu|su-exec|redis|valkey|--)")
 _BEFORE_PROGRAM: Final = (";", "&", "|", "\n", "--", "-c", "exec", "then", "else")
+# What remains of a backslash at the end of a line, in a literal or a folded block.
+_CONTINUATION: Final = re.compile(r"\A\s*\n\s*\Z|(\A\s+|\n)--\w")
 _STACK_SCRIPT: Final = "/entrypoint.sh"
 _STACK_FILE: Final = "/redis-stack.conf"
 _MAX_SCRIPT_DEPTH: Final = 3
@@ -81,6 +85,8 @@ class Service:
         self.findings: list[ConfigFinding] = []
         self._inline: dict[str, Text] = {}  # the files of `configs` with their content, by path
         self._environment: dict[str, Text] = {}
+        self._lost: list[Text] = []  # the ends of the commands that Compose cuts off
+        self._mounted_scripts: list[Text] = []
         self._used = flatten([self.keys.get(key) for key in ("entrypoint", "command")])
 
     @property
@@ -218,7 +224,7 @@ class Service:
         has_start_script = self.keys.get("entrypoint") is None
         words = [*entrypoint, *command]
         if "bitnami" in self.image and not any(_SERVER.fullmatch(word) for word in words):
-            raise self._generated_configuration()
+            raise UsageError(f"{self.origin}: this image generates its configuration")
         instructions = "ENTRYPOINT" if words else "CMD|ENTRYPOINT"
         built = dockerfile(self.keys["build"]) if self._is_built and has_start_script else ""
         if re.search(rf"(?im)^\s*({instructions})\b", built) and not _SERVER.search(self._used):
@@ -229,11 +235,13 @@ class Service:
             self._run([Text("docker-entrypoint.sh", self.origin), *words])
         else:
             self._run(words)
+        self._require_intact_command()
         if not self.program:
             return
+        self.findings += map(_cut_command, self._lost)
         self.findings += unread_keys(self.keys)
         self.findings += unread_variables(self._environment, self._used)
-        self.findings += self._assumptions([each.path for each in missing])
+        self.findings += self._assumptions(missing)
 
     def words_of(self, key: str) -> list[Text]:
         """Return the words of `entrypoint` or `command`. Raises `UsageError`."""
@@ -241,10 +249,36 @@ class Service:
         if not isinstance(value, Text):
             return list(map(text_of, items(value)))
         try:
-            words = shlex.split(value.replace("\\\n", " "))
+            words, lost = split_command(value)
         except ValueError as e:
-            raise UsageError(f"{value.origin}: the command has unbalanced quotes") from e
-        return [Text(word, value.origin, value.inherited) for word in words]
+            hint = _from_files(
+                each for each in value.sources if re.search(r"['\"`()\\]", each.value)
+            )
+            raise UsageError(f"{value.origin}: {e}{hint}; Compose refuses it too") from e
+        self._lost += [value.part(lost)] if lost else []
+        return list(map(value.part, words))
+
+    def _require_intact_command(self) -> None:
+        for lost in self._lost:
+            if not self.program and not self.runs_client and _SERVER.search(lost):
+                raise UsageError(
+                    f"{lost.origin}: Compose ends the command at its first unquoted &, ;, |, < or "
+                    ">, before it starts the server; pass the command to `sh -c` in quotes"
+                )
+        # The rest of a password would be taken for further flags, which diagnostics name.
+        for flag, word in itertools.pairwise(self.arguments):
+            is_login = re.fullmatch("--(requirepass|masterauth|primaryauth)", flag.lower())
+            split = [each for each in word.sources if each.value.split()[:-1][:1] == [word]]
+            if is_login and split:
+                raise UsageError(
+                    f"{word.origin}: a space splits the password from {_lines(split)} into several "
+                    "arguments; put its variable in quotes"
+                )
+        for word in filter(_CONTINUATION.search, self.arguments):
+            raise UsageError(
+                f"{word.origin}: the server would get a line break or a space before a flag, and "
+                "would not start; a backslash continues no line in Compose, so remove it"
+            )
 
     def _flags_in(self, name: str) -> list[Text]:
         """Return the flags that an image's start script takes from a variable."""
@@ -252,7 +286,7 @@ class Service:
         if (value := self._environment.get(name)) is None:
             return []
         words = ("" if word in ('""', "''") else word for word in value.split())
-        return [Text(word, value.origin, value.inherited) for word in words]
+        return list(map(value.part, words))
 
     def _start_stack(self) -> None:
         """The default command of Redis Stack is a script that reads a file and REDIS_ARGS."""
@@ -277,10 +311,7 @@ class Service:
             return self._run([*rest, *flags], depth)
         if _SERVER.fullmatch(first):
             if self.program:
-                raise UsageError(
-                    f"{first.origin}: the script can start the server in several ways; save the "
-                    "flags that apply as a redis.conf, without their dashes, and pass that file"
-                )
+                raise UsageError(f"{first.origin}: the script can start the server in several ways")
             self.program, self.arguments = first, rest
             return True
         if depth < _MAX_SCRIPT_DEPTH and (found := self._script_and_arguments(words)):
@@ -307,7 +338,8 @@ class Service:
     def _script_in(self, inside: str) -> Text | None:
         for each in (inside,) if "/" in inside else (inside, f"/usr/local/bin/{inside}"):
             if (path := self.host_path(each)) is not None and os.path.isfile(path):
-                return Text(read_text(path), path)
+                self._mounted_scripts.append(Text(read_text(path), path))
+                return self._mounted_scripts[-1]
             if (content := self.inline_file(each)) is not None:
                 return content
         return None
@@ -319,17 +351,27 @@ class Service:
         except ValueError as e:
             raise UsageError(f"{script.origin}: {e}") from e
         self.has_script |= len(found) > 1
-        inherited = script.inherited.union(
-            *(value.inherited for name, value in self._environment.items() if name in script)
-        )
+        used = [script, *(value for name, value in self._environment.items() if name in script)]
+        inherited = frozenset(name for each in used for name in each.inherited)
+        sources = frozenset(source for each in used for source in each.sources)
         for statement in found:
             words = [
-                each if isinstance(each, Text) else Text(each, script.origin, inherited)
+                each if isinstance(each, Text) else Text(each, script.origin, inherited, sources)
                 for each in statement.words
             ]
             if not words or not (self._run(words, depth) or self._copy(words)):
                 inputs = self._text_of_files(words[1:])
-                self.findings += unread_statement(statement, script.origin, inputs)
+                findings = list(unread_statement(statement, script.origin, inputs))
+                # A finding quotes the program or assigned variable, and the first output.
+                quoted = ["".join(statement.words[:1]).partition("=")[0], *statement.outputs[:1]]
+                if findings and sources and not all(map(self._is_written, quoted)):
+                    what = f"a statement of the script{_from_files(sources)}"
+                    findings = [unread(script.origin, what, f"{statement.text}\n{inputs}")]
+                self.findings += findings
+
+    def _is_written(self, text: str) -> bool:
+        """Return whether a text is safe to quote, because it is not only in a variable's value."""
+        return self._project.is_written(text) or any(text in each for each in self._mounted_scripts)
 
     def _copy(self, words: Sequence[Text]) -> bool:
         """Apply `cp FILE COPY`, the usual way to get a writable file. Return whether it is that."""
@@ -342,20 +384,13 @@ class Service:
         self.mounts[copy] = Mount("bind", path, False, words[0].origin)
         return True
 
-    def _generated_configuration(self) -> UsageError:
-        command = shlex.join(["docker", "compose", "exec", self.name, "sh", "-c"])
-        return UsageError(
-            f"{self.origin}: this image generates its configuration; save it with `{command} "
-            "'cat /opt/bitnami/*/etc/[rv]*[sy].conf' >redis.conf`, add the flags of `command` and "
-            "of REDIS_EXTRA_FLAGS or VALKEY_EXTRA_FLAGS as further lines, and pass that file"
-        )
-
-    def _assumptions(self, missing_files: Sequence[str]) -> Iterator[ConfigFinding]:
+    def _assumptions(self, missing_files: Sequence[EnvFile]) -> Iterator[ConfigFinding]:
         if not self.is_official and not self._is_built:
             yield unread(self.origin, "the start script of this image", "")
         if self.host_path(_STACK_SCRIPT) and "-stack" in self.image:
             yield unread(self.origin, f"the file at {_STACK_SCRIPT}", "")
-        for path in missing_files:
+        for file in missing_files:
+            path = f"that {_lines(file.sources)} names" if file.sources else file.path
             yield ConfigFinding(
                 kind=Kind.MISSING_FILE,
                 origin=self.origin,
@@ -367,9 +402,26 @@ class Service:
             if word == scripts.COMPUTED and not before.startswith("--"):
                 yield unread(word.origin, "the arguments that the script computes", "")
         values = [text_of(self.keys.get("image")), *self.arguments]
-        if unset := sorted({name for each in values for name in UNSET.findall(each)}):
-            text = f"nothing sets {join_with_and(unset)}, so Compose would use an empty string"
+        unset: set[str] = set()
+        unnamed: set[FileValue] = set()
+        for value in values:
+            for marker in UNSET.finditer(value):
+                # A shell also takes the part of a password after a `$` for a variable's name.
+                if marker[0] != UNNAMED and (not value.sources or self._is_written(marker[1])):
+                    unset.add(marker[1])
+                else:
+                    unnamed |= {each for each in value.sources if "$" in each.value}
+        if unset:
+            text = (
+                f"nothing sets {join_with_and(sorted(unset))}, so Compose would use an empty string"
+            )
             yield remark(self.origin, text)
+        for origin in sorted({each.origin for each in unnamed}):
+            text = (
+                "a `$` in this value begins a variable that nothing sets, so the server would not "
+                "get that part; if the `$` is literal, put the value in single quotes"
+            )
+            yield remark(origin, text)
         if inherited := sorted({name for each in values for name in each.inherited}):
             text = f"as in Compose, your environment supplies {join_with_and(inherited)}"
             yield remark(self.origin, text)
@@ -377,3 +429,26 @@ class Service:
     @property
     def _reads_variables(self) -> bool:
         return bool(re.search(r"\b(REDIS_ARGS|VALKEY_EXTRA_FLAGS)\b|\$", without_unset(self._used)))
+
+
+def _lines(values: Iterable[FileValue]) -> str:
+    return join_with_and(sorted({each.origin for each in values}))
+
+
+def _from_files(values: Iterable[FileValue]) -> str:
+    """Return a clause that locates values from `.env` or an `env_file` without quoting them."""
+    values = list(values)
+    return f" (with text from {_lines(values)})" if values else ""
+
+
+def _cut_command(lost: Text) -> ConfigFinding:
+    """Return the finding about a cut command. It is a remark, since the run lacks the flags too."""
+    flags = len(re.findall(r"\s['\"]?--\w", lost))
+    hint = _from_files(each for each in lost.sources if OPERATOR.search(each.value))
+    return ConfigFinding(
+        kind=Kind.CUT_COMMAND,
+        origin=lost.origin,
+        text=f"Compose ends this command{hint} at its first unquoted &, ;, |, < or >, so your "
+        f"server and the run lose {format_count(flags, 'flag') if flags else 'the rest'}; quote "
+        "the value, or write the command as a list",
+    )

@@ -1,24 +1,20 @@
-"""Substitutes variables as Compose does, and reads the files that define them."""
+"""Substitutes variables as Compose does."""
 
 from __future__ import annotations
 
-import io
 import re
-from collections import ChainMap
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Final
-
-from dotenv.parser import parse_stream
-
-from harness.errors import UsageError
 
 MAX_CHARS: Final = 2**20  # of one value, since variables may double each other
 MAX_NESTING: Final = 20
 # Compose substitutes nothing for a variable that is not set. But the user may set it when they
 # deploy, as is usual for a password, so this marker keeps its place.
 UNSET: Final = re.compile(r"\$\{unset:(\w+)\}")
+UNNAMED: Final = "${unset:0}"  # the marker for a variable whose name must not be shown
 _REFERENCE: Final = re.compile(
-    r"\$(?:(?P<dollar>\$)|(?P<bare>[A-Za-z_]\w*)|\{(?P<name>[A-Za-z_]\w*)(?P<operator>:?[-+?]|\}))",
+    r"\$(?:(?P<dollar>\$)|(?P<bare>[A-Za-z_]\w*)|\{(?P<name>[A-Za-z_]\w*)(?P<operator>:?[-+?]|\})"
+    r"|(?P<malformed>\{))",
     re.ASCII,
 )
 _BRACE: Final = re.compile(r"[{}]")
@@ -31,8 +27,12 @@ def without_unset(text: str) -> str:
     return UNSET.sub("", text)
 
 
-def interpolate(text: str, lookup: Lookup, depth: int = 0) -> str:
-    """Substitute `$NAME`, `${NAME}` and the forms with an operator. Raises ValueError."""
+def interpolate(text: str, lookup: Lookup, depth: int = 0, *, is_strict: bool = False) -> str:
+    """Substitute `$NAME`, `${NAME}` and the forms with an operator. Raises ValueError.
+
+    Args:
+        is_strict: Whether to refuse other forms, as Compose does. A shell has more of them.
+    """
     result, position = "", 0
     while found := _REFERENCE.search(text, position):
         result += text[position : found.start()]
@@ -40,14 +40,18 @@ def interpolate(text: str, lookup: Lookup, depth: int = 0) -> str:
         if operator != "}":
             end = _closing_brace(text, position)
             operand, position = text[position:end], end + 1
-        if found["dollar"]:
-            result += "$"
+        if is_strict and (found["malformed"] or "\n" in operand):
+            raise ValueError("a variable is malformed (a literal dollar sign must be doubled)")
+        if found["dollar"] or found["malformed"]:
+            result += "$" if found["dollar"] else found[0]
             continue
         name = found["bare"] or found["name"]
         value = lookup(name)
         is_missing = value is None or (operator[0] == ":" and not without_unset(value))
         if operator[-1] == ("-" if is_missing else "+"):
-            result += interpolate(operand, lookup, depth + 1) if depth < MAX_NESTING else operand
+            if depth < MAX_NESTING:
+                operand = interpolate(operand, lookup, depth + 1, is_strict=is_strict)
+            result += operand
         elif operator[-1] != "+":
             result += f"${{unset:{name}}}" if is_missing else value or ""
         if len(result) > MAX_CHARS:
@@ -62,36 +66,3 @@ def _closing_brace(text: str, start: int) -> int:
         if not depth:
             return brace.start()
     raise ValueError("a variable lacks its closing brace")
-
-
-def parse_env_file(
-    path: str, content: str, outer: Mapping[str, str], earlier: Mapping[str, str] | None = None
-) -> dict[str, str]:
-    """Return the variables of `.env` or of an `env_file`. Raises `UsageError`.
-
-    Args:
-        outer: The variables that its values refer to first.
-        earlier: The variables of the preceding files, which this file's lines override.
-    """
-    found: dict[str, str] = {}
-    visible = ChainMap(dict(outer), found, dict(earlier or {}))
-    # Compose also accepts the syntax of YAML.
-    content = re.sub(r"(?m)^(\w+):(?!\S*=) *", r"\1=", content.removeprefix("\ufeff"))
-    for binding in parse_stream(io.StringIO(content)):
-        written = binding.original.string
-        line = binding.original.line + written[: -len(written.lstrip())].count("\n")
-        if binding.error:
-            raise UsageError(f"{path}:{line}: expected NAME=VALUE; correct or remove this line")
-        if binding.key is None:
-            continue
-        value = outer.get(binding.key) if binding.value is None else binding.value
-        quote = written.partition("=")[2].lstrip()[:1]
-        if binding.value is not None and quote != "'":
-            escaped = binding.value.replace("\\$", "$$") if quote == '"' else binding.value
-            try:
-                value = interpolate(escaped, visible.get)
-            except ValueError as e:
-                raise UsageError(f"{path}:{line}: {e}; correct this line") from e
-        if value is not None:
-            found[binding.key] = value
-    return found

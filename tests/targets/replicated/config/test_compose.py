@@ -246,3 +246,91 @@ def test_a_refusal_says_what_to_do_without_quoting(line: str, image: str, reason
     with pytest.raises(UsageError, match=reason) as refusal:
         service(line, image=image)
     assert "s3cret" not in str(refusal.value)
+
+
+def with_env_file(content: str, *lines: str) -> ServerConfig:
+    Path("app").mkdir(exist_ok=True)
+    Path("app/.env").write_text(f"# comment\n{content}\n")
+    return service(*lines)
+
+
+@pytest.mark.parametrize("operator", "&;|<>")
+@pytest.mark.parametrize("quote", ["", '"'])
+def test_an_unquoted_operator_cuts_off_the_flags(operator: str, quote: str) -> None:
+    command = f"command: redis-server --hz 5 --requirepass {quote}$PW{quote} --appendonly yes"
+    config = with_env_file(f"PW=s3c{operator}r3t", command)
+    cuts = [each.text for each in config.findings if each.kind == Kind.CUT_COMMAND]
+    if quote:
+        assert (kept(config), cuts) == ([("hz", "5"), ("appendonly", "yes")], [])
+    else:
+        assert kept(config) == [("hz", "5")]
+        assert ["app/.env:2" in each and "1 flag" in each for each in cuts] == [True]
+
+
+@pytest.mark.parametrize(
+    ("value", "command"),
+    [
+        ("7$s3cret", "[redis-server, --requirepass, $PW]"),
+        ('"7${s3cret}"', "redis-server --requirepass $PW"),
+        ("7${s3cret", "redis-server --requirepass $PW"),
+        ("7&--s3cret", "redis-server --requirepass $PW"),
+        ("7(s3cret", "redis-server --requirepass $PW"),
+        ("7 --s3cret", "redis-server --requirepass $PW"),
+        ("'7$s3cret'", "sh -c 'redis-server --requirepass $PW'"),
+        ("7;s3cret=1", "sh -c 'redis-server --requirepass $PW'"),
+        ("7;ls>s3cret", "sh -c 'redis-server --requirepass $PW'"),
+        ("7$s3cret", "sh -c 'redis-server --requirepass $$PW'"),
+        ("7 --s3cret", "sh -c 'redis-server --requirepass $$PW'"),
+        ("s3cret", "sh -c 'ls >$$PW; redis-server'"),
+    ],
+)
+def test_a_diagnostic_names_the_line_of_a_value_and_never_quotes_it(value, command) -> None:
+    try:
+        config = with_env_file(f"PW={value}", f"command: {command}", "env_file: .env")
+        output = "\n".join(map(str, config.findings))
+    except UsageError as e:
+        output = str(e)
+    assert "app/.env:2" in output
+    assert "s3cret" not in output
+
+
+@pytest.mark.parametrize("style", "|>")
+def test_a_backslash_continues_no_line_of_a_block(style: str) -> None:
+    lines = (f"command: {style}", "  redis-server --requirepass x{}", "  --hz 5")
+    assert kept(service(*(each.format("") for each in lines))) == [("hz", "5")]
+    with pytest.raises(UsageError, match="backslash continues no line"):
+        service(*(each.format(" \\") for each in lines))
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "sh -c 'redis-server --maxmemory $${SIZE}mb'",
+        """sh -c 'redis-server --maxmemory "$$SIZE"mb'""",
+        r'sh -c "redis-server --requirepass x \$$MORE"',
+    ],
+)
+def test_the_shell_expands_a_variable_beside_other_text(command: str) -> None:
+    config = service(f"command: {command}", "environment: {SIZE: 64, MORE: --maxmemory 64mb}")
+    assert kept(config) == [("maxmemory", "64mb")]
+
+
+@pytest.mark.parametrize("form", ["{{k{0}: *a{1}}}", "[*a{1}]"])
+def test_aliases_cannot_expand_without_bound(form: str) -> None:
+    def project(levels: int) -> str:
+        text = "x-0: &a0 value\n"
+        for level in range(1, levels + 1):
+            aliases = ", ".join(form.format(at, level - 1)[1:-1] for at in range(40))
+            text += f"x-{level}: &a{level} {form[0]}{aliases}{form[-1]}\n"
+        return f"{text}services: {{cache: {{image: redis, command: --hz 5, labels: *a{levels}}}}}"
+
+    assert kept(read(project(2))) == [("hz", "5")]
+    with pytest.raises(UsageError, match=r"compose.yml:\d+: aliases, .* beyond 8 MiB"):
+        read(project(5))
+
+
+def test_a_long_chain_of_extends_is_no_cycle() -> None:
+    chain = "services:\n" + "".join(f"  s{at}: {{extends: s{at + 1}}}\n" for at in range(200))
+    assert kept(read(chain + "  s200: {image: redis, command: --hz 5}")) == [("hz", "5")]
+    with pytest.raises(UsageError, match="extends itself"):
+        read(chain + "  s200: {extends: s100}")
