@@ -142,7 +142,7 @@ def review_sentinel(config: Config) -> Iterator[ConfigFinding]:
     resolves = _says_yes(config.with_value("sentinel resolve-hostnames"))
     if service is not None and service.version:  # the tag 6 stands for the latest 6.x
         resolves |= (*service.version, 99)[:2] < _RESOLVES_BY_DEFAULT_BEFORE
-    if monitor and not resolves and _is_host_name(monitor.arguments[2]):
+    if monitor and not resolves and is_host_name(monitor.arguments[2]):
         text = "since Redis 6.2, a host name in `monitor` needs `sentinel resolve-hostnames yes`"
         yield _cannot_start(monitor.origin, text, effect)
     if line := config.directives.get("sentinel myid"):
@@ -166,7 +166,7 @@ def review_sentinel(config: Config) -> Iterator[ConfigFinding]:
         yield _cannot_start(mount[1].origin, "a Sentinel's file must be writable", effect)
 
 
-def _is_host_name(host: str) -> bool:
+def is_host_name(host: str) -> bool:
     try:
         ipaddress.ip_address(host)
     except ValueError:

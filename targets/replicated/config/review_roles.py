@@ -17,7 +17,7 @@ from harness.history.sentences import format_count, join_with_and
 from targets.replicated.config import review, review_replaced
 from targets.replicated.config.base import Config
 from targets.replicated.config.directives import is_optional, is_placeholder
-from targets.replicated.config.review_replaced import LOOPBACK, proven
+from targets.replicated.config.review_replaced import LOOPBACK, is_host_name, proven
 from targets.replicated.config.sentinel import SentinelConfig
 from targets.replicated.config.server import ServerConfig
 
@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 _DEFAULTS: Final = {"appendonly": "no", "appendfsync": "everysec", "replica-read-only": "yes"}
 _IRRELEVANT: Final = ("loglevel", "always-show-logo", "tcp-backlog", "replica-priority")
 _MAX_NAMED_SETTINGS: Final = 6
+# A failover needs the votes of a majority of the primaries, so three shards with a replica each.
+_MIN_CLUSTER_NODES: Final = 6
 
 
 def review_topology(
@@ -39,10 +41,13 @@ def review_topology(
     if (servers.value("cluster-enabled") or "").lower() == "yes":
         members = [deployment.primary, *deployment.other_primaries]
         tested, own = format_count(nodes, "node"), format_count(_count(members), "node")
+        yield from _cluster_without_replicas(servers, deployment)
     if tested != own:
-        text = f"the run has {tested}, but the file has {own}"
+        text = f"the run has {tested}, but the file has {own}{deployment.inactive}"
         text += "" if deployment.is_complete else ", and servers whose roles it does not show"
         yield ConfigFinding(kind=Kind.TOPOLOGY, origin=servers.origin, text=text)
+    if sentinels is not None:
+        yield from _monitored_by_name(deployment, sentinels)
     if sentinels is None or not monitors or not deployment.is_complete:
         return
     monitor = sentinels.directives.get("sentinel monitor")
@@ -51,14 +56,58 @@ def review_topology(
             kind=Kind.TOPOLOGY,
             origin=monitor.origin,
             text=f"the quorum is {monitor.arguments[-1]}, but {servers.path} has only "
-            f"{format_count(monitors, 'Sentinel')}, so your deployment cannot fail over",
+            f"{format_count(monitors, 'Sentinel')}{deployment.inactive}, so your deployment cannot "
+            "fail over",
             effect=Effect.NO_FAILOVER,
         )
     if not replicas:
-        text = "the file has Sentinels but no replica, so your deployment cannot fail over"
+        text = f"the file has Sentinels but no replica{deployment.inactive}"
+        text += ", so your deployment cannot fail over"
         yield ConfigFinding(
             kind=Kind.TOPOLOGY, origin=servers.origin, text=text, effect=Effect.NO_FAILOVER
         )
+
+
+def _cluster_without_replicas(
+    servers: ServerConfig, deployment: Deployment
+) -> Iterator[ConfigFinding]:
+    members = [deployment.primary, *deployment.other_primaries]
+    # A script may enable the cluster mode, and so may the settings that could not be read.
+    nodes = _count(m for m in members if m.is_cluster_node or m.error or m.service.has_script)
+    is_cluster = any(each.is_cluster_node for each in members)
+    if deployment.creates_only_primaries:
+        reason = "the file's commands create a cluster without replicas"
+    elif is_cluster and nodes < _MIN_CLUSTER_NODES and not deployment.has_includes:
+        reason = (
+            f"three shards with a replica each need {_MIN_CLUSTER_NODES} nodes, but the file has "
+            f"only {nodes}{deployment.inactive}"
+        )
+    else:
+        return
+    yield ConfigFinding(
+        kind=Kind.TOPOLOGY,
+        origin=servers.origin,
+        text=f"{reason}; a shard without a replica cannot fail over",
+        effect=Effect.NO_FAILOVER,
+    )
+
+
+def _monitored_by_name(deployment: Deployment, tested: SentinelConfig) -> Iterator[ConfigFinding]:
+    """Yield one remark if Sentinels depend on a name that exists only while a container runs."""
+    servers = [deployment.primary, *deployment.replicas]
+    names = {name for each in servers for name in each.service.host_names if is_host_name(name)}
+    lines = [tested.directives.get("sentinel monitor")]
+    lines += [each.upstream for each in deployment.sentinels]
+    for line in filter(None, lines):
+        if names.intersection(line.arguments[2:3]):
+            yield ConfigFinding(
+                kind=Kind.TOPOLOGY,
+                origin=line.origin,
+                text="a Sentinel monitors a container by name, and the run uses addresses; the "
+                "name stops resolving when the container stops, and a slow name lookup can keep "
+                "Sentinels in TILT mode, without a failover; monitor a fixed `ipv4_address`",
+            )
+            return
 
 
 def _count(members: Iterable[Member]) -> int:
@@ -193,9 +242,7 @@ def _unless_one_works(
 
 def _unreadable(member: Member, error: UsageError, kind: Kind, effect: Effect) -> ConfigFinding:
     reason = str(error).partition("; ")[0].removeprefix(f"{member.service.origin}: ")
-    is_sentinel = member.role == "sentinel"
-    advice = "; pass its settings with --sentinel-config" if is_sentinel else ""
-    text = f"the harness cannot read the service {member.service.name} ({reason}){advice}"
+    text = f"the harness cannot read the service {member.service.name} ({reason}); {member.advice}"
     return ConfigFinding(kind=kind, origin=member.service.origin, text=text, effect=effect)
 
 

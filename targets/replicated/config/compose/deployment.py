@@ -9,12 +9,22 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, Literal
 
+from msgspec.structs import replace
+
 from harness.errors import UsageError
-from harness.history.config_findings import ConfigFinding
+from harness.history.config_findings import ConfigFinding, Kind
 from harness.history.sentences import join_with_and
-from targets.replicated.config.compose.project import ADVICE, Project
+from targets.replicated.config.compose.project import ADVICE, Project, items, text_of
 from targets.replicated.config.compose.service import Service
-from targets.replicated.config.compose.unread_parts import remark, unread_commands, unread_files
+from targets.replicated.config.compose.shared_files import shared_files
+from targets.replicated.config.compose.unread_parts import (
+    dockerfile,
+    flatten,
+    remark,
+    settings_advice,
+    unread_commands,
+    unread_files,
+)
 from targets.replicated.config.directives import canonical_name
 from targets.replicated.config.syntax import ConfigReader, Directive
 
@@ -28,9 +38,10 @@ _OTHER_PROGRAMS: Final = (
     r"exporter|insight|commander|proxy|postgres|mysql|mongo|dashboard|demo|client|admin"
     r"|\b(ui|web|app|api)\b"
 )
+_SENTINEL_ADVICE: Final = "pass its settings with --sentinel-config"
 
 
-@dataclass(kw_only=True)
+@dataclass(kw_only=True, eq=False)
 class Member:
     """A service that runs a server or a Sentinel.
 
@@ -44,6 +55,24 @@ class Member:
     directives: list[Directive] = field(default_factory=list)
     findings: list[ConfigFinding] = field(default_factory=list)
     error: UsageError | None = None
+
+    def value(self, name: str) -> str:
+        """Return the last value of a directive; empty if the service does not set it."""
+        found = [each for each in self.directives if each.name == name]
+        return " ".join(found[-1].arguments) if found else ""
+
+    @property
+    def is_cluster_node(self) -> bool:
+        return self.value("cluster-enabled").lower() == "yes"
+
+    def refusal(self, reason: object) -> UsageError:
+        """Return the error about an image, a Dockerfile or a script that hides the settings."""
+        conjunction = "or " if "; " in str(reason) else ""
+        return UsageError(f"{reason}; {conjunction}{self.advice}")
+
+    @property
+    def advice(self) -> str:
+        return _SENTINEL_ADVICE if self.role == "sentinel" else settings_advice(self.service.name)
 
     @property
     def upstream(self) -> Directive | None:
@@ -82,6 +111,9 @@ class Deployment:
     Attributes:
         other_primaries: The services of the file's other primaries, or of a cluster's other nodes.
         is_complete: Whether the project can have no further servers.
+        has_includes: Whether files that the harness does not read may add services.
+        inactive: The servers and Sentinels that `docker compose up` does not start, as a phrase.
+        creates_only_primaries: Whether the file's commands form a cluster without replicas.
     """
 
     primary: Member
@@ -89,24 +121,42 @@ class Deployment:
     sentinels: Sequence[Member]
     other_primaries: Sequence[Member]
     is_complete: bool
+    has_includes: bool
+    inactive: str
+    creates_only_primaries: bool
 
 
 def read_deployment(path: str) -> Deployment:
     """Return the deployment of a Compose file. Raises `UsageError`."""
     project = Project(path)
-    found = [_member(Service(project, name)) for name in project.services]
-    members = [each for each in found if each is not None]
-    members = [each for each in members if each.service.is_active] or members
-    primaries = [each for each in members if each.role == "primary"]
+    services = [Service(project, name) for name in project.services]
+    found = [each for each in map(_member, services) if each is not None]
+    members = [each for each in found if each.service.is_active] or found
+    inactive = _describe_inactive([each for each in found if each not in members])
+    followed = {host for each in members for host in each.upstream_address[:1]}
+    # A service that only resembles a server comes last, unless a replica or Sentinel names it.
+    primaries = sorted(
+        (each for each in members if each.role == "primary"),
+        key=lambda each: not (each.service.may_run_server or followed & each.service.host_names),
+    )
     if not primaries:
-        advice = "save the server's settings as a redis.conf, and pass that file"
-        advice = f"if it is merged with other files, {ADVICE}; otherwise {advice}"
+        for service in services:
+            if service.is_active and not service.may_run_server and followed & service.host_names:
+                raise Member(service=service, role="primary").refusal(_hidden_start(service))
+        subject = "active Compose service" if inactive else "Compose service"
         raise UsageError(
-            f"{path} has no Compose service that runs a Redis or Valkey primary; {advice}"
+            f"{path} has no {subject} that the harness recognizes as a Redis or Valkey primary"
+            f"{inactive}; if it is merged with other files, {ADVICE}; otherwise {settings_advice()}"
         )
     primary, *others = primaries
     if primary.error is not None:
         raise primary.error
+    # An unreadable service with a server's image may be only a tool, such as a backup job.
+    servers = [
+        each
+        for each in members
+        if each.role == "replica" or (each.role == "primary" and each.service.program)
+    ]
     foreign = {name for each in others for name in each.service.host_names}
     for each in members:
         each.omit_primaries(foreign)
@@ -118,19 +168,69 @@ def read_deployment(path: str) -> Deployment:
         text += f", but not {', '.join(each.service.name for each in others)}"
     primary.findings[:0] = [remark(primary.service.origin, text)]
     primary.findings += unread_files(project, primary.service.name)
-    for name in (each for each in project.services if each != primary.service.name):
-        commands = Service(project, name).commands_and_scripts()
-        primary.findings += unread_commands(name, commands, primary.service.host_names)
+    replicas = [each for each in members if each.role == "replica"]
+    nodes = [each for each in others if primary.is_cluster_node and each.is_cluster_node]
+    for each in primary, *nodes, *replicas:
+        # A replica's findings do not apply to a single server.
+        findings = (each if each.role == "replica" else primary).findings
+        if all(finding.kind != Kind.SHARED_DIRECTORY for finding in primary.findings):
+            findings += shared_files(project, each, servers)
+    primary.findings += _commands_of_others(project, primary, () if nodes else foreign)
     # A script may turn another primary into a replica, and `include` may add services.
-    has_unknown_roles = any(each.error or each.service.has_script for each in others)
-    is_complete = not has_unknown_roles and "include" not in project.top
+    has_unknown_roles = any(
+        each.service.may_run_server and (each.error or each.service.has_script) for each in others
+    )
     return Deployment(
         primary=primary,
-        replicas=[each for each in members if each.role == "replica"],
+        replicas=replicas,
         sentinels=[each for each in members if each.role == "sentinel"],
         other_primaries=others,
-        is_complete=is_complete,
+        is_complete=not has_unknown_roles and "include" not in project.top,
+        has_includes="include" in project.top,
+        inactive=inactive,
+        creates_only_primaries=_creates_only_primaries(project),
     )
+
+
+def _describe_inactive(members: Sequence[Member]) -> str:
+    if not members:
+        return ""
+    names = join_with_and([each.service.name for each in members])
+    text = f", apart from the inactive service{'s' * (len(members) > 1)} {names}"
+    keys = [each.service.keys for each in members if each.service.count]
+    profiles = {text_of(name) for each in keys for name in items(each.get("profiles"))[:1]}
+    return f"{text} (set COMPOSE_PROFILES={','.join(sorted(profiles))})" if profiles else text
+
+
+def _commands_of_others(
+    project: Project, primary: Member, unrelated_hosts: Collection[str]
+) -> Iterator[ConfigFinding]:
+    """Yield a finding for each other service that can reach the primary, and changes a server."""
+    hosts = "|".join(map(re.escape, primary.service.host_names))
+    for name in (each for each in project.services if each != primary.service.name):
+        sender = Service(project, name)
+        contents = sender.commands_and_scripts()
+        variables = flatten(sender.keys.get("environment")) if "$" in contents else ""
+        names_primary = re.search(rf"(?<![\w-])({hosts})(?![\w-])", f"{contents} {variables}")
+        if names_primary or not sender.has_own_network:
+            yield from unread_commands(name, contents, unrelated_hosts, primary.advice)
+
+
+def _creates_only_primaries(project: Project) -> bool:
+    services = (Service(project, name) for name in project.services)
+    text = "\n".join(
+        f"{each.commands_and_scripts()}\n{flatten(each.keys.get('healthcheck'))}\n"
+        f"{flatten(each.keys.get('post_start'))}\n{flatten(each.keys.get('environment'))}"
+        for each in services
+    )
+    text = re.sub(r"(?m)^[ \t]*#.*|\\\n", " ", text)
+    # Without --cluster-replicas, `redis-cli --cluster create` makes every node a primary.
+    adds_replicas = (
+        r"""(?i)--cluster-replicas\s++(?!['"]?0\b)|--cluster-(slave|replica)(?![\w-])"""
+        r"|\bcluster\W+replicate\b"
+    )
+    creates = re.search(r"(?i)--cluster\s+create\b|\bcluster\s+addslots", text)
+    return creates is not None and not re.search(adds_replicas, text)
 
 
 def _member(service: Service) -> Member | None:
@@ -139,19 +239,21 @@ def _member(service: Service) -> Member | None:
         r for r, name in _ROLE_BY_NAME.items() if any(re.search(name, w) for w in label.split())
     )
     member = Member(service=service, role=next(roles, "primary"))
-    unknown = f"{service.origin}: the file does not show how {service.name} starts its server"
     if not service.may_run_server:
-        member.error = UsageError(unknown)
-        is_server = "build" in service.keys or re.search("redis|valkey", service.image)
-        is_tool = re.search(_OTHER_PROGRAMS, label)
-        return member if member.role != "primary" and is_server and not is_tool else None
-    reader = ConfigReader(member.findings)
+        member.error = member.refusal(_hidden_start(service))
+        if member.role == "primary":
+            is_server = _resembles_server(service)
+        else:
+            is_server = "build" in service.keys or bool(re.search("redis|valkey", service.image))
+        return member if is_server and not re.search(_OTHER_PROGRAMS, label) else None
+    reader, is_started = ConfigReader(member.findings), False
     try:
         service.start()
+        is_started = True
         if not service.program:
-            if service.runs_client:
+            if service.runs_client or _only_waits(service):
                 return None
-            raise UsageError(f"{unknown}; save its settings as a redis.conf, and pass that file")
+            raise UsageError(_hidden_start(service))
         is_sentinel = service.program.endswith("sentinel") or "--sentinel" in service.arguments
         if is_sentinel or {"--replicaof", "--slaveof"} & {*" ".join(service.arguments).split()}:
             member.role = "sentinel" if is_sentinel else "replica"
@@ -160,11 +262,49 @@ def _member(service: Service) -> Member | None:
             member.role = "replica" if member.upstream else "primary"
         member.findings += _unread_files(service, reader.paths)
     except UsageError as e:
-        member.error = e
+        # A mistake in a command or a mounted file has its own remedy, after a semicolon.
+        is_mistake = bool(reader.paths) if is_started else "; " in str(e)
+        member.error = e if is_mistake else member.refusal(e)
         if re.fullmatch("slave|replica", service.variable("REDIS_REPLICATION_MODE")):
             member.role = "replica"
-    member.findings += service.findings
+    member.findings += (
+        replace(each, text=each.text.replace(settings_advice(), member.advice))
+        for each in service.findings
+    )
     return member
+
+
+def _resembles_server(service: Service) -> bool:
+    """Return whether an unknown image, or a Dockerfile, probably runs a server."""
+    if service.runs_client:
+        return False
+    built = dockerfile(service.keys["build"]) if "build" in service.keys else ""
+    if built:
+        pattern = r"(?im)^\s*FROM\s+(--\S+\s+)?\S*(redis|valkey)|\b(redis|valkey)-server\b"
+        return re.search(pattern, built) is not None or service.name in ("redis", "valkey")
+    return re.search("redis|valkey", f"{service.image} {service.name}".lower()) is not None
+
+
+def _only_waits(service: Service) -> bool:
+    """Return whether a service that starts no server has only harmless statements."""
+    command = " ".join([*service.words_of("entrypoint"), *service.words_of("command")])
+    is_understood = service.has_script or re.match(r"(\S*sh -c )?(sleep|tail) ", command)
+    return bool(is_understood) and not service.findings
+
+
+def _hidden_start(service: Service) -> str:
+    if "bitnami" in service.image:
+        cause = "its image generates its configuration"
+    elif service.findings:
+        cause = "the harness cannot follow its script"
+    elif "build" in service.keys:
+        cause = "the harness does not interpret its Dockerfile"
+    elif service.is_official:
+        cause = "its command is a program that the harness cannot read"
+    else:
+        cause = "the harness does not know its image"
+    unknown = f"the file does not show how {service.name} starts its server"
+    return f"{service.origin}: {unknown}, because {cause}"
 
 
 def _unread_files(service: Service, read: Sequence[str]) -> Iterator[ConfigFinding]:

@@ -10,7 +10,8 @@ import contextlib
 import os
 import posixpath
 import re
-from collections.abc import Iterable, Iterator, Mapping
+import shlex
+from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final
 
 from harness.errors import UsageError
@@ -45,7 +46,7 @@ _IRRELEVANT_KEYS: Final = re.compile(
 )
 _HARMLESS_PROGRAMS: Final = re.compile(
     r"echo|printf|mkdir|chown|chmod|touch|sleep|sysctl|ulimit|umask|true|false|:|test|\[+|exit"
-    r"|ls|date|id|wait|tail|grep|cat|getent|nslookup|ping|nc|hostname"
+    r"|ls|date|id|wait|tail|grep|cat|getent|nslookup|ping|nc|hostname|for|break|continue"
 )
 _HARMLESS_STATEMENT: Final = re.compile(r"set( [-+][a-z]+| pipefail| errexit)*|cd /data/?")
 # A finding names only these programs. Another word may be a part of a misquoted password.
@@ -57,16 +58,36 @@ _CLIENT: Final = re.compile(r"\b(redis|valkey)-cli\b")
 _CHANGING_COMMAND: Final = re.compile(
     r"(?i)\b(config\W+set|(replica|slave)of|flush(all|db)|acl\W+setuser|sentinel\W+(set|monitor))\b"
 )
+_QUERY: Final = re.compile(
+    r"""(?i)[\s'"](ping|info|role|config +get|get-master-addr-by-name)(?![^\s'"`);&|])"""
+)
+# A call of the client, up to the end of its statement.
+_CALL: Final = re.compile(rf"{_CLIENT.pattern}(?:[<>]&|[^;&|\n])*")
+# A call whose first word after the options is a command, and neither a variable nor a redirection.
+_LITERAL_CALL: Final = re.compile(
+    rf"{_CLIENT.pattern}(?: +(?:-[adhinprstu]|--user|--pass|--(?:ca)?cert|--key) +[^ (`]++"
+    r"""| +(?!--eval)-[\w-]++)*+ +['"]?[A-Za-z]+(?![^\s'"`)])"""
+)
+_SERVER_STATEMENT: Final = re.compile(r"(?<![\w-])(redis|valkey)-server +(/\S+ +)?--[^;&|\n]*")
 _SETTING_VARIABLE: Final = re.compile(
     r"(REDIS|VALKEY)_\w*(ARGS|FLAGS|PASS|AOF|APPEND|SAVE|RDB|MEMORY|REPLICATION|PERSIST|CONF)\w*"
 )
+
+
+def settings_advice(service: str = "") -> str:
+    """Return how to get a server's settings if its image, Dockerfile or script hides them."""
+    prefix = f"docker compose exec -T {shlex.quote(service)} " if service else ""
+    return (
+        f"save the running server's settings with `{prefix}redis-cli CONFIG GET '*' > "
+        "settings.txt`, and pass `--config settings.txt`"
+    )
 
 
 def unread(origin: str, what: str, contents: str, advice: str = "") -> ConfigFinding:
     """Return the finding about a part of a service. Its `contents` decide the effect."""
     matters = _SAFETY_WORDS.search(contents) is not None
     consequence = "affects persistence or replication" if matters else "may affect the server"
-    advice = advice or "pass a redis.conf with the settings that the server really gets"
+    advice = advice or settings_advice()
     return ConfigFinding(
         kind=Kind.UNREAD_PART,
         origin=origin,
@@ -86,7 +107,7 @@ def unread_statement(statement: Statement, origin: str, inputs: str) -> Iterator
     """
     program = posixpath.basename(statement.words[0]) if statement.words else ""
     outputs = [each for each in statement.outputs if not re.match("/(dev|proc|sys)/", each)]
-    is_query = _CLIENT.match(program) and re.search(r"(?i)\b(ping|info|role)\b", statement.text)
+    is_query = _CLIENT.match(program) and _QUERY.search(statement.text)
     is_harmless = _HARMLESS_PROGRAMS.fullmatch(program) or is_query
     is_harmless = is_harmless or _HARMLESS_STATEMENT.fullmatch(" ".join(statement.words))
     if is_harmless and not outputs and not _CHANGING_COMMAND.search(statement.text):
@@ -169,10 +190,26 @@ def unread_files(project: Project, name: str) -> Iterator[ConfigFinding]:
 
 
 def unread_commands(
-    sender: Text, contents: str, host_names: Iterable[str]
+    sender: Text, contents: str, unrelated_hosts: Collection[str], advice: str
 ) -> Iterator[ConfigFinding]:
-    """Yield a finding if another service's commands and scripts reconfigure one of the hosts."""
-    hosts = "|".join(map(re.escape, host_names))
-    reaches = re.search(rf"(?<![\w-])({hosts})(?![\w-])", contents)
-    if reaches and _CLIENT.search(contents) and _CHANGING_COMMAND.search(contents):
-        yield unread(sender.origin, f"the commands that the service {sender} sends", contents)
+    """Yield a finding if the commands and scripts of a service send a changing command.
+
+    Each call of the client is examined alone, so a loop that waits for PING does not count. If a
+    call takes its command from a pipe, a file or a variable, any part of `contents` may supply it.
+    """
+    contents = re.sub(r"(?m)^[ \t]*#.*|\\\n|\\[rn]|\t", " ", contents)
+    contents = re.sub(r"""(?i)\becho +['"]?ping['"]? *\| *(\w+-cli)""", r"\1 ping", contents)
+    sent, has_input = [], False
+    for call in (each[0] for each in _CALL.finditer(contents)):
+        host = re.search(r""" -h +['"]?([\w.-]+)""", call)
+        if host and host[1] in unrelated_hosts:
+            continue
+        if command := _CHANGING_COMMAND.search(call):
+            sent.append(call)
+            has_input |= "$" in call[command.end() :]
+        else:
+            has_input |= not (_LITERAL_CALL.match(call) or _QUERY.search(call))
+    if has_input:
+        sent.append(_SERVER_STATEMENT.sub("", contents))
+    if _CHANGING_COMMAND.search(text := "\n".join(sent)):
+        yield unread(sender.origin, f"the commands that the service {sender} sends", text, advice)

@@ -6,7 +6,9 @@ from pathlib import Path
 import pytest
 
 from harness.db import TargetOptions
-from harness.history.config_findings import Effect
+from harness.errors import UsageError
+from harness.history.config_findings import Effect, Kind
+from targets.replicated.cluster.target import Cluster
 from targets.replicated.sentinel import Sentinel
 
 MONITOR = "sentinel resolve-hostnames yes\nsentinel monitor m main 6379 2\n"
@@ -166,3 +168,186 @@ def test_roles_follow_from_commands_and_not_from_names():
     assert "tests the service redis-server, but not cache" in text
     assert "the quorum is 4, but compose.yml has only 1 Sentinel" in text
     assert "the commands that the service init sends" in text
+
+
+def findings_of(services, target=Sentinel, nodes=3, **top):
+    """Return the findings of some services. A text stands for a command of the official image."""
+    services = {
+        name: server(each) if isinstance(each, str) else each for name, each in services.items()
+    }
+    Path("compose.yml").write_text(json.dumps({"services": services, **top}, indent=1))
+    options = TargetOptions(config="compose.yml")
+    monitors = Sentinel.read_sentinel_config(options) if target is Sentinel and nodes > 1 else None
+    return target._findings(target.read_config(options), monitors, nodes, [])
+
+
+def server(command, *volumes, **keys):
+    return {"image": "redis:7", "command": command, "volumes": volumes, **keys}
+
+
+def script(text, *volumes, **keys):
+    return server(["sh", "-c", text.replace("$", "$$")], *volumes, **keys)
+
+
+NODE = "--cluster-enabled yes"
+CREATE = "redis-cli --cluster create n0:6379 n1:6379 n2:6379"
+
+
+@pytest.mark.parametrize(
+    ("nodes", "others", "can_fail_over"),
+    [
+        (3, {}, False),
+        (5, {"cache": "--hz 5"}, False),
+        (6, {}, True),
+        (3, {"more": server(NODE, scale=3)}, True),
+        (3, {"more": server(NODE, scale=3, profiles=["ha"])}, False),
+        (2, {"last": script(f"sleep 1; redis-server {NODE}")}, False),
+        (6, {"join": f"{CREATE} --cluster-replicas 0"}, False),
+        (6, {"join": script(f"sleep 5; echo yes | {CREATE}")}, False),
+        (6, {"join": f"{CREATE} --cluster-replicas 1"}, True),
+        (6, {"join": script(f"{CREATE} --cluster-replicas $N")}, True),
+        (6, {"join": script(f"{CREATE}; redis-cli --cluster add-node a b --cluster-slave")}, True),
+    ],
+)
+def test_a_cluster_needs_a_replica_for_each_shard(nodes, others, can_fail_over):
+    findings = findings_of({f"n{n}": NODE for n in range(nodes)} | others, Cluster, 6)
+    assert effects(findings) == (set() if can_fail_over else {Effect.NO_FAILOVER})
+
+
+AOF = "--appendonly yes"
+COPY = f"{AOF} --replicaof main 6379"
+
+
+def part(name):
+    return {"type": "volume", "source": "d", "target": "/data", "volume": {"subpath": name}}
+
+
+@pytest.mark.parametrize(
+    ("main", "other", "effect"),
+    [
+        (server(AOF, "d:/data"), server(COPY, "d:/data"), Effect.UNDECIDED),
+        (server(AOF, "d:/data"), server(COPY, "e:/data"), None),
+        (server(AOF, "d:/data"), server(COPY, "alias:/data"), Effect.UNDECIDED),
+        (server(AOF, "d:/data"), server("--hz 5", "d:/data"), Effect.UNDECIDED),
+        (server(AOF, "d:/data"), server("--hz 5", "d:/data:ro"), None),
+        (server(AOF, "d:/data"), script("tar cf /b.tar /data", "d:/data"), None),
+        (server(AOF, "./d:/data"), server(COPY, "./x/../d/:/data"), Effect.UNDECIDED),
+        (server(AOF, "./d:/data"), server(COPY, "bound:/data"), Effect.UNDECIDED),
+        (server(AOF, "./d:/data"), server(COPY, "./d/b:/data"), None),
+        (server(AOF, "./d/a:/data"), server(f"{COPY} --dir /m/a", "./d:/m"), Effect.UNDECIDED),
+        (server(AOF, "./d/a:/data"), server(f"{COPY} --dir /m/b", "./d:/m"), None),
+        (server(AOF, "d:/conf"), server(COPY, "d:/conf"), None),
+        (server(AOF, "/data"), server(COPY, "/data"), None),
+        (server(AOF, part("a")), server(COPY, part("a")), Effect.UNDECIDED),
+        (server(AOF, part("a")), server(COPY, part("b")), None),
+        (server(AOF), server(COPY, volumes_from=["main"]), Effect.UNDECIDED),
+        (server(AOF), server(COPY, "e:/data", volumes_from=["main"]), None),
+        (server(AOF, "d:/data"), server(f"{COPY} --dbfilename b", "d:/data"), Effect.UNDECIDED),
+        (
+            server(AOF, "d:/data"),
+            server(f"{COPY} --dbfilename b --appenddirname c", "d:/data"),
+            None,
+        ),
+        (server(AOF), server(COPY, "d:/data", scale=2), Effect.UNDECIDED),
+        (server(AOF), server(COPY, "/data", scale=2), None),
+        (
+            server(AOF),
+            script(f"redis-server {COPY} --dir $HOSTNAME", "d:/data", scale=2),
+            Effect.REPAIR,
+        ),
+    ],
+)
+def test_servers_must_not_share_their_data_files(main, other, effect):
+    volumes = {"alias": {"name": "d"}, "bound": {"driver_opts": {"o": "bind", "device": "./d"}}}
+    findings = findings_of({"main": main, "other": other}, volumes=volumes)
+    found = [each.effect for each in findings if each.kind == Kind.SHARED_DIRECTORY]
+    assert found == ([effect] if effect else [])
+
+
+@pytest.mark.parametrize(
+    "wait",
+    [
+        "until redis-cli -h main ping; do sleep 1; done",
+        'while [ "$(redis-cli -h main $LOGIN ping)" != PONG ]; do sleep 1; done',
+        "for i in 1 2 3; do redis-cli -h main info 2>&1 | grep -q up && break; done",
+        "until nc -z main 6379; do sleep 1; done",
+    ],
+)
+def test_waiting_for_the_primary_changes_nothing(wait):
+    Path("s.conf").write_text(MONITOR)
+    services = {
+        "gate": script(wait),
+        "main": AOF,
+        "copy": script(f"{wait}; exec redis-server {COPY}"),
+        "watch": script(f"{wait}; exec redis-sentinel /s.conf", "./s.conf:/s.conf", scale=3),
+    }
+    assert effects(findings_of(services)) == set()
+
+
+@pytest.mark.parametrize(
+    ("statement", "effect"),
+    [
+        ("redis-cli -h main config set appendonly no", Effect.UNDECIDED),
+        ("redis-cli -h main \\\n config set appendonly no", Effect.UNDECIDED),
+        ("redis-cli -h main -a 'a;b' config set appendonly no", Effect.UNDECIDED),
+        ("printf 'ping\\nflushall' | redis-cli -h main", Effect.UNDECIDED),
+        ("redis-cli -h main <<E\nping\nconfig set appendonly no\nE", Effect.UNDECIDED),
+        ("C='redis-cli -h main'; $C flushall", Effect.UNDECIDED),
+        ("K=appendonly; redis-cli -h main config set $K no", Effect.UNDECIDED),
+        ("redis-cli -h main config set hz 5", Effect.REPAIR),
+        ("redis-cli -h main -n 1 set ready 1", None),
+        ("redis-cli -h cache flushall", None),
+        ("# redis-cli -h main flushall", None),
+    ],
+)
+def test_a_changing_command_counts_after_a_wait(statement, effect):
+    text = f"until redis-cli -h main ping; do sleep 1; done\n{statement}\nredis-server {COPY}"
+    findings = findings_of({"main": AOF, "cache": "--hz 5", "copy": script(text)}, nodes=1)
+    assert effects(findings) == ({effect} if effect else set())
+
+
+@pytest.mark.parametrize(("host", "remarks"), [("main", 1), ("10.0.0.2", 0), ("db.example", 0)])
+def test_monitoring_a_container_by_name_is_a_remark(host, remarks):
+    main = {"networks": {"default": {"ipv4_address": "10.0.0.2"}}}
+    findings = review(conf=MONITOR.replace("main", host), main=main)
+    found = [each.effect for each in findings if "slow name lookup" in each.text]
+    assert found == [Effect.REMARK] * remarks
+
+
+@pytest.mark.parametrize(
+    ("name", "keys", "reason"),
+    [
+        ("n0", {"image": "bitnami/redis-cluster:7"}, "generates its configuration"),
+        ("db", {"image": "bitnami/redis:7"}, "generates its configuration"),
+        ("db", {"image": "someone/redis-cluster"}, "does not know its image"),
+        ("redis", {"build": "absent"}, "Dockerfile"),
+        ("db", {"build": "."}, "Dockerfile"),
+        ("db", script("./start"), "its script"),
+        ("db", script("redis-server || redis-server --hz 1"), "several ways"),
+        ("db", script("A=$(cat /a); redis-server --appendonly $A"), "variable"),
+        ("db", server("/etc/redis.conf", build="."), "no volume provides"),
+    ],
+)
+def test_a_refusal_names_its_reason_and_the_command(name, keys, reason):
+    Path("Dockerfile").write_text("FROM redis:7\nCMD redis-server /etc/redis.conf")
+    with pytest.raises(UsageError, match=reason) as refusal:
+        findings_of({"web": {"build": "."}, name: keys})
+    command = f"docker compose exec -T {name} redis-cli CONFIG GET '*' > settings.txt"
+    assert f"`{command}`, and pass `--config settings.txt`" in str(refusal.value)
+
+
+def test_an_unknown_image_is_the_primary_only_if_it_is_followed_or_alone():
+    services = {"redis-jobs": {"build": "absent"}, "main": AOF, "copy": COPY}
+    assert effects(findings_of(services)) == set()
+    with pytest.raises(UsageError, match="how main starts"):
+        findings_of({"main": {"image": "someone/store"}, "copy": COPY})
+
+
+def test_inactive_services_are_named(monkeypatch):
+    services = {"main": AOF, "copy": server(COPY, profiles=["ha"])}
+    phrase = "the inactive service copy (set COMPOSE_PROFILES=ha)"
+    assert phrase in str(findings_of(services))
+    with pytest.raises(UsageError, match="inactive service main"):
+        findings_of({"main": server(AOF, profiles=["ha"]), "copy": COPY})
+    monkeypatch.setenv("COMPOSE_PROFILES", "ha")
+    assert "inactive" not in str(findings_of(services))
