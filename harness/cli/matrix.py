@@ -161,6 +161,7 @@ def command(
     else:
         state = _new_state(click.get_current_context().meta[COMBINATIONS], scheduler)
         folder = plan_run(results_dir, "matrix").path
+    outputs.lists_runs = not _tests_configuration(state)
     if scheduler is None:
         jobs = jobs or max(1, (os.cpu_count() or 1) // 2)
     elif any(cell.requests_failover for cell in state.cells):
@@ -180,6 +181,13 @@ def command(
     ]
     report_matrix(found, folder, outputs, order, state.scenarios)
     return worst_code(codes)
+
+
+def _tests_configuration(state: MatrixState) -> bool:
+    """Return whether the output will begin with a grid; see `Comparison.tests_configuration`."""
+    cells = state.cells
+    has_file = any(each.partition("=")[0] == "--config" for cell in cells for each in cell.options)
+    return has_file and all(cell.variant and cell.faults in state.scenarios for cell in cells)
 
 
 def _new_state(combinations: Sequence[Combination], scheduler: str | None) -> MatrixState:

@@ -76,6 +76,7 @@ class Column(NamedTuple):
         """Why a run without a loss shows nothing about its scenario; "" if it does.
 
         A fault that takes a primary away from its replicas loses writes only through a failover.
+        An instant restart is the opposite: a failover hides the data that the primary returns with.
         """
         check, record, tested = self.checks.get("loss"), self.record, self.tested
         if check is None or check.valid is not True or self.lost_writes or not record or not tested:
@@ -83,6 +84,9 @@ class Column(NamedTuple):
         if not any(each.effective for each in tested.faults.values()):
             return "no fault had an effect" if record.faults else "no fault was injected"
         facts = [facts_of(kind, record) for kind in record.faults]
+        only_restarts = all(each.built_in == "restart" for each in facts)
+        if only_restarts and tested.failovers and record.spec.config and record.volatile:
+            return "a failover replaced the restarted primary"
         needs_failover = record.spec.node_count > 1 and any(
             each.has("network-partition", "down", "paused") and not each.has("cuts-power")
             for each in facts

@@ -400,18 +400,19 @@ def write_overview(
     path: Path, found: Sequence[Entry], *, title: str, compared: Sequence[Comparison] = ()
 ) -> None:
     """Write the overview page next to the runs' folders. Raises `HistoryError`."""
+    variants = variant_tables(compared)
+    answer = variants and variants.answer
     page = rendered(
         TEMPLATES / "overview.html.j2",
-        title=title,
+        heading=answer.headline if answer else f"{title}: {format_outcome_counts(found)}",
         compared=[each for each in compared if not each.has_variant_rows],
-        variants=variant_tables(compared),
+        variants=variants,
         worst=_worst_tone(found),
         has_overrides=any(map(overrides_verdict, found)),
         tests=tests(found),
         groups=group_failures(found),
         text=_format_optional,
         shown=grid(found, [column.name for each in compared for column in each.columns]),
-        counted=format_outcome_counts(found),
         figures=FIGURES,
         simulation=simulation_note(found),
         findings=configuration_notes(found),

@@ -49,8 +49,8 @@ def _sentences(nodes: int, scenarios: Rows) -> Iterator[str]:
     originals = {title: rows[0] for title, rows in scenarios.items()}
     losing = [title for title, each in originals.items() if each.lost_writes]
     safe = [title for title, each in originals.items() if each.is_lossless]
-    where = "On a single server" if nodes == 1 else f"On {nodes} nodes"
-    subject = _name_original(next(iter(originals.values())))
+    where = name_nodes(nodes)
+    subject = name_original(next(iter(originals.values())))
     yield from _repairs(where, [*originals.values()])
     if any(each.run.is_repaired for each in originals.values()):
         where = "With the harness's repair"
@@ -73,10 +73,15 @@ def _sentences(nodes: int, scenarios: Rows) -> Iterator[str]:
     yield from _remedies(losing, scenarios)
 
 
-def _name_original(column: Column) -> str:
+def name_nodes(nodes: int) -> str:
+    return "On a single server" if nodes == 1 else f"On {nodes} nodes"
+
+
+def name_original(column: Column) -> str:
+    """Name the user's file, and the variant if that changes the file."""
     spec = _record(column).spec
-    # A single server must turn min-replicas-to-write off to accept any write.
-    changes = spec.options.items() - {("min-replicas-to-write", "0")}
+    # A single server must turn min-replicas-to-write off to accept any write, and has one shard.
+    changes = spec.options.items() - {("min-replicas-to-write", "0"), ("shards", "1")}
     is_unchanged = not changes and not column.has_write_concern
     return f"{spec.config}" if is_unchanged else f'{spec.config} with "{column.name}"'
 

@@ -21,6 +21,7 @@ from harness.report.comparison import (
 )
 from harness.report.run_labels import label_with_verdict, overrides_verdict, tone_of
 from harness.report.variant_conclusion import conclude_variants
+from harness.report.variant_grid import Answer, answer_of
 from harness.results.listing import Entry
 from harness.verdicts import UNKNOWN
 
@@ -55,12 +56,17 @@ class VariantRow(NamedTuple):
 
 
 class VariantTables(NamedTuple):
-    """A table for each scenario. The tables share their headings and notes."""
+    """A table for each scenario. The tables share their headings and notes.
+
+    Attributes:
+        answer: Set, like `conclusion`, only if the variants change one user's configuration.
+    """
 
     headings: Sequence[str]
     tables: Sequence[tuple[str, Sequence[VariantRow]]]
     notes: Sequence[str]
     conclusion: Sequence[str]
+    answer: Answer | None = None
 
 
 def variant_tables(compared: Sequence[Comparison]) -> VariantTables | None:
@@ -81,8 +87,10 @@ def variant_tables(compared: Sequence[Comparison]) -> VariantTables | None:
     ]
     if any(column.record and column.record.environment.simulated for column in columns):
         headings = [MODELLED_LATENCY if each == LATENCY else each for each in headings]
-    conclusion = conclude_variants([each for each in compared if each.tests_configuration])
-    return VariantTables(headings, tables, notes, conclusion)
+    of_configuration = [each for each in compared if each.tests_configuration]
+    conclusion = conclude_variants(of_configuration)
+    answer = answer_of(of_configuration) if conclusion else None
+    return VariantTables(headings, tables, notes, conclusion, answer)
 
 
 def _headings(columns: Sequence[Column]) -> list[str]:

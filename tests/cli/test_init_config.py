@@ -1,6 +1,7 @@
 """`harness init --config` writes a comparison of a redis.conf with the usual remedies."""
 
 import itertools
+import re
 import tomllib
 from pathlib import Path
 
@@ -8,14 +9,19 @@ import pytest
 
 from harness.cli import run_command
 from harness.results import Run
+from harness.topology import slot_of
+from harness.workloads.set import ELEMENTS_PER_KEY, READS_PERCENT
+from harness.workloads.values import Values
 from tests.conftest import require_server_binary
+from tests.repository.pages import ROOT
 from tests.stored.command_lines import resolve_command_line
 from tests.support.exploration import soak
 from tests.support.runs.real import DURABLE
 
+README = ROOT / "README.md"
 FSYNC, MIN_REPLICAS = "appendfsync always", "min-replicas-to-write 1"
 VARIANTS = ("as it is", FSYNC, MIN_REPLICAS, "WAIT 1", "WAIT 2", "all remedies", "MemoryDB")
-FAULTS = ("partition-primary", "partition", "kill", "power-all")
+FAULTS = ("partition-primary", "partition", "kill", "restart", "power-all")
 SINGLE_VARIANTS, SINGLE_FAULTS = (
     ("as it is", "appendonly yes", FSYNC),
     ("kill", "terminate", "power"),
@@ -64,6 +70,44 @@ def test_a_single_server_has_only_its_own_scenarios_and_remedies():
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("name", ["redis.conf", "compose.yml"])
+def test_a_cluster_has_the_same_scenarios_and_variants(name):
+    plain = init()
+    Path("redis.conf").write_text("cluster-enabled yes")
+    Path("compose.yml").write_text(
+        "services: {a: {image: redis, command: redis-server --cluster-enabled yes}}"
+    )
+    assert run_command(["init", "cluster.toml", "--config", name]) == 0
+    test = tomllib.loads(Path("cluster.toml").read_text())
+    assert (test["target"], test["nodes"]) == ("cluster", 9)
+    assert list(test["variants"]) == list(plain["variants"])
+    for own, other in zip(test["matrix"]["nemesis"], plain["matrix"]["nemesis"], strict=True):
+        assert (own["name"], own["nemesis"]) == (other["name"], other["nemesis"])
+        assert "target" not in own
+    assert int(test["hold"][:-1]) > 1.5 * 15  # the default of cluster-node-timeout
+
+
+def test_the_clients_of_a_cluster_keep_writing_to_every_shard():
+    Path("redis.conf").write_text("cluster-enabled yes")
+    spec = init() and resolve_command_line(["run", "test.toml", "--variant=as it is"])["specs"][0]
+    elements = Values(size=spec["value_size"]).cap_collection_size(ELEMENTS_PER_KEY)
+    keys_per_s = spec["rate"] * (100 - READS_PERCENT) / 100 / elements
+    shards = [slot_of(f"h:s{key}") * 3 // 16384 for key in range(int(40 * keys_per_s))]
+    period = int(3 * keys_per_s)
+    assert all(len(set(shards[at : at + period])) == 3 for at in range(len(shards) - period))
+
+
+@pytest.mark.slow
+def test_a_single_node_of_a_cluster_owns_all_slots():
+    Path("redis.conf").write_text("cluster-enabled yes")
+    init("--nodes", "1")
+    specs = resolve_command_line(["matrix", "test.toml"])["specs"]
+    assert {(e["target"], e["nodes"], e["options"]["shards"]) for e in specs} == {
+        ("cluster", 1, "1")
+    }
+
+
+@pytest.mark.slow
 def test_single_servers_omit_what_needs_replicas(capsys):
     Path("redis.conf").write_text("min-replicas-to-write 1")
     Path("sentinel.conf").write_text("sentinel monitor m 127.0.0.1 1 2")
@@ -106,7 +150,7 @@ def test_the_simulated_table_is_offered_only_if_it_can_run(line, is_offered, cap
 
 
 @pytest.mark.simulated_servers
-def test_the_table_states_each_finding_once_and_ends_with_a_conclusion(capsys):
+def test_the_table_states_each_finding_once_and_begins_with_its_answer(capsys):
     lines = ["maxmemory 1gb", "maxmemory-policy allkeys-lru", 'rename-command SLAVEOF ""']
     Path("redis.conf").write_text("\n".join([*lines, "protected-mode no"]))
     init()
@@ -119,7 +163,10 @@ def test_the_table_states_each_finding_once_and_ends_with_a_conclusion(capsys):
         "--hold=5",
     ]
     assert run_command(["matrix", "test.toml", *selection]) == 2
-    table, _, conclusion = capsys.readouterr().out.partition("Conclusion")
+    grid, _, rest = capsys.readouterr().out.partition("Conclusion\n")
+    conclusion, _, table = rest.partition("\n\n")
+    assert grid.startswith("redis.conf lost acknowledged writes in 1 of 2 scenarios.")
+    assert re.findall(r"^as it is +(.*)", grid, re.MULTILINE) == ["evicted", "unknown"]
     assert " evicted " in table
     assert table.count("(repaired)") == 1
     assert "assumed a round trip" in table
@@ -175,6 +222,7 @@ def test_the_configuration_is_found_from_the_test_file(name, parent):
         ("--config bad.conf", "bad.conf:2"),
         ("--config redis.conf --sentinel-config bad.conf", "bad.conf:2"),
         ("--config large.conf", "large.conf:1: the comparison has 2 replicas"),
+        ("--config cluster.conf --sentinel-config redis.conf", "is for a cluster"),
         ("--sentinel-config redis.conf", "pass --config"),
         ("--nodes 1", "pass --config"),
         ("--config redis.conf --nodes 1 --sentinel-config redis.conf", "has no Sentinels"),
@@ -183,6 +231,7 @@ def test_the_configuration_is_found_from_the_test_file(name, parent):
 )
 def test_bad_input_writes_nothing(arguments, message, capsys):
     Path("large.conf").write_text("min-replicas-to-write 3")
+    Path("cluster.conf").write_text("cluster-enabled yes")
     Path("bad.conf").write_text('\nloglevel "notice\n')
     assert run_command(["init", *arguments.split()]) == 254
     assert message in capsys.readouterr().err
@@ -208,6 +257,7 @@ def test_a_run_with_held_faults_can_be_minimized():
 REMEDIES = {
     "partition-primary": {"WAIT 1", "WAIT 2"},
     "partition": {"WAIT 2"},
+    "restart": {FSYNC},
     "power-all": {FSYNC},
 }
 
@@ -219,7 +269,7 @@ REMEDIES = {
     [(["partition"], ["WAIT 1", "WAIT 2", "MemoryDB"]), soak(FAULTS, VARIANTS)],
     ids=["sample", "whole"],
 )
-def test_the_table_shows_which_remedy_prevents_which_loss(faults, variants):
+def test_the_table_shows_which_remedy_prevents_which_loss(faults, variants, capsys):
     require_server_binary("redis-7.0")
     columns = [each["nemesis"] for each in init()["matrix"]["nemesis"] if "nodes" not in each]
     options = [f"--nemesis={each}" for each in columns if each.partition(":")[0] in faults]
@@ -233,3 +283,32 @@ def test_the_table_shows_which_remedy_prevents_which_loss(faults, variants):
     for fault, name in itertools.product(REMEDIES.keys() & faults, variants):
         expected = name in {*REMEDIES[fault], "all remedies", "MemoryDB"}
         assert durable[fault, name] is expected, (fault, name)
+    if variants == VARIANTS:
+        (grid,) = re.findall(r"```text\n(On 3 nodes\n.*?)```", README.read_text(), re.DOTALL)
+        assert f"\n{grid}\n" in capsys.readouterr().out
+
+
+CLUSTER_SAMPLE = [
+    *("--nemesis=instant restart of the primary", "--variant=as it is", f"--variant={FSYNC}"),
+    *("--rest=2", "--hold=1", "--time-limit=5"),
+]
+
+
+@pytest.mark.simulated_servers
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize(
+    ("options", "advice"),
+    [
+        (CLUSTER_SAMPLE, [FSYNC]),
+        *(soak([f"--seed={seed}"], [FSYNC, "all remedies"]) for seed in (1, 2, 3)),
+    ],
+    ids=["sample", "seed 1", "seed 2", "seed 3"],
+)
+def test_the_advice_for_a_cluster_does_not_depend_on_the_seed(options, advice, capsys):
+    require_server_binary("redis-7.0")
+    Path("redis.conf").write_text("cluster-enabled yes\ncluster-node-timeout 5000")
+    init()
+    assert run_command(["matrix", "test.toml", "--env=simulated", *options]) == 1
+    output = " ".join(capsys.readouterr().out.split())
+    assert re.findall('The smallest change that lost none is "(.*?)"', output) == advice
+    assert "not tested" not in output.partition("Conclusion")[0]

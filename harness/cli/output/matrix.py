@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import textwrap
 from collections.abc import Mapping, Sequence
 from itertools import zip_longest
 from pathlib import Path
@@ -10,6 +11,7 @@ from typing import Final
 from harness.cli.output import screen
 from harness.cli.output.results import Outputs
 from harness.cli.output.verdict import links
+from harness.history.results import NOT_TESTED
 from harness.history.sentences import format_count
 from harness.printing import Styled, display_path, echo
 from harness.report.comparison import Comparison, comparisons
@@ -21,6 +23,7 @@ from harness.report.overview import (
     write_overview,
 )
 from harness.report.summary import append_tables
+from harness.report.variant_grid import Answer
 from harness.report.variant_table import (
     VariantTables,
     is_noted_as_unknown,
@@ -31,6 +34,7 @@ from harness.results import Run
 from harness.results.listing import Entry
 
 MIN_CELL_WIDTH: Final = len("linearizable")  # so that 80 columns need not split a table
+GRID_HEADING_WIDTH: Final = 11  # so that five scenarios fit into 80 columns
 
 
 def report_matrix(
@@ -50,18 +54,22 @@ def report_matrix(
     variants = variant_tables(compared)
     side_by_side = [each for each in compared if not each.has_variant_rows]
     notes = [*filter(None, [simulation_note(found)]), *configuration_notes(found)]
-    conclusion = variants.conclusion if variants else ()
     if outputs.summary is not None:
+        if variants and variants.answer:
+            paragraphs = [variants.answer.legend, *variants.conclusion]
+            append_tables(outputs.summary, _grids_as_text(variants.answer), paragraphs)
         for each in side_by_side:
             append_tables(outputs.summary, [(each.title, _side_by_side_rows(each))], each.remarks)
         if variants:
             append_tables(outputs.summary, _as_text(variants), variants.notes)
-        if notes or conclusion:
-            append_tables(outputs.summary, [], [*notes, *conclusion])
+        if notes:
+            append_tables(outputs.summary, [], notes)
     if outputs.form == "json":
         return
     if outputs.form == "line":
-        compared, side_by_side, variants, conclusion = [], [], None, ()
+        compared, side_by_side, variants = [], [], None
+    if variants and variants.answer:
+        _print_answer(variants.answer, variants.conclusion)
     # A variant's row replaces the other accounts of its runs, unless it omits why they failed.
     columns = [column for each in compared if each.has_variant_rows for column in each.columns]
     rows = {column.run.test for column in columns}
@@ -75,7 +83,6 @@ def report_matrix(
         _print_comparisons(side_by_side, folder)
         _print_variants(variants)
         _print_notes(notes)
-        _print_conclusion(conclusion)
         screen.show([()], screen.copyable_line("all runs", display_path(page)))
         errors = sum(each.verdict == "error" for each in found)
         outputs.close(runs, errors=errors, cites_worst=not variants)
@@ -84,7 +91,6 @@ def report_matrix(
         _print_plain(listed, unexplained, folder)
         _print_variants(variants)
         _print_notes(notes)
-        _print_conclusion(conclusion)
         echo()
         echo(f"all runs  {display_path(page)}")
 
@@ -147,12 +153,41 @@ def _print_notes(notes: Sequence[str]) -> None:
         screen.echo_table_note(note)
 
 
-def _print_conclusion(paragraphs: Sequence[str]) -> None:
-    if paragraphs:
+def _grids_as_text(answer: Answer) -> list[tuple[str, list[list[str]]]]:
+    """Return the title and the rows of each grid, beginning with the headings."""
+    return [
+        (
+            grid.title,
+            [
+                ["Variant", *grid.scenarios],
+                *([name, *(cell.text for cell in cells)] for name, cells in grid.rows),
+            ],
+        )
+        for grid in answer.grids
+    ]
+
+
+def _print_answer(answer: Answer, conclusion: Sequence[str]) -> None:
+    screen.echo_table_note(f"{answer.headline}.")
+    for title, rows in _grids_as_text(answer):
         echo()
-        echo(Styled("Conclusion", bold=True))
-    for paragraph in paragraphs:
+        echo(Styled(title, bold=True))
+        for line in _grid_lines(rows):
+            echo(line)
+    echo()
+    screen.echo_table_note(answer.legend)
+    echo()
+    echo(Styled("Conclusion", bold=True))
+    for paragraph in conclusion:
         screen.echo_table_note(paragraph)
+
+
+def _grid_lines(rows: Sequence[Sequence[str]]) -> list[str]:
+    """Lay out a grid. Its long headings are wrapped first, so that its rows stay on one line."""
+    head, *body = rows
+    wrapped = zip_longest(*(textwrap.wrap(each, GRID_HEADING_WIDTH) for each in head), fillvalue="")
+    lines = [*wrapped, *body]
+    return screen.table_lines(lines, screen.PIPED_WIDTH, len(NOT_TESTED), wraps_names=False)
 
 
 def _print_comparisons(compared: Sequence[Comparison], folder: Path) -> None:

@@ -178,6 +178,7 @@ class Outputs:
 
     Attributes:
         form: What to print for each run: full text, one line, or JSON.
+        lists_runs: False omits the brief line of each run, because a table will describe the runs.
     """
 
     form: Form = "text"
@@ -186,6 +187,7 @@ class Outputs:
     gate: Gate = field(default_factory=Gate)
     finished: list[BaselineOutcome] = field(default_factory=list)
     explained_interruption: bool = False
+    lists_runs: bool = True
     _checked_runs: list[_CheckedRun] = field(default_factory=list)
     _runs: list[_AnnouncedRun] = field(default_factory=list)
     _summary_rows_written: int = 0
@@ -295,7 +297,7 @@ class Outputs:
             if len(self._checked_runs) > 1 and screen.is_terminal():
                 echo()
             print_verdict(results, folder, record, known=outcome.notes, gate=gate)
-        else:
+        elif self.lists_runs or self.form == "line" or outcome.notes:
             wrap = self.form == "brief" and screen.is_terminal()
             print_brief_verdict(results, record, wrap=wrap, gate=gate)
             for note in outcome.notes:

@@ -1,0 +1,98 @@
+"""Condenses the tables of a configuration into its answer: where writes were kept or lost."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from harness.history.config_findings import Effect
+from harness.history.results import NOT_TESTED
+from harness.history.sentences import format_count
+from harness.report.comparison import REPAIRED_MARK, Column, Comparison
+from harness.report.variant_conclusion import name_nodes, name_original
+from harness.verdicts import UNKNOWN
+
+KEPT: Final = "kept"
+LOST: Final = "lost"
+NOT_RUN: Final = "not run"
+# With these findings, a run without a loss is no evidence about the user's deployment.
+_UNREPRESENTATIVE: Final = (Effect.NO_FAILOVER, Effect.UNDECIDED)
+
+
+class GridCell(NamedTuple):
+    """What happened to the acknowledged writes of one variant in one scenario.
+
+    Attributes:
+        verdict: Selects the colour; empty if the variant skips the scenario.
+        column: The run that the cell describes, if there is one.
+    """
+
+    text: str
+    verdict: str = ""
+    column: Column | None = None
+
+
+class Grid(NamedTuple):
+    """The scenarios with one number of nodes, and each variant's cells in their order."""
+
+    title: str
+    scenarios: Sequence[str]
+    rows: Sequence[tuple[str, Sequence[GridCell]]]
+
+
+class Answer(NamedTuple):
+    """The beginning of the output for a configuration.
+
+    Attributes:
+        headline: What happened with the first variant, which is usually the unchanged file.
+    """
+
+    headline: str
+    grids: Sequence[Grid]
+    legend: str
+
+
+def answer_of(compared: Sequence[Comparison]) -> Answer:
+    """Return the grids of tables for which `conclude_variants` has a conclusion."""
+    by_nodes: dict[int, list[Comparison]] = {}
+    originals = []
+    for table in compared:
+        for column in table.columns:
+            if column.record and column.record.spec.config:
+                by_nodes.setdefault(column.record.spec.node_count, []).append(table)
+                originals.append(column)
+                break
+    grids = [_grid(name_nodes(nodes), tables) for nodes, tables in by_nodes.items()]
+    legend = f"{KEPT}: no acknowledged write was lost in these runs, which is no guarantee."
+    if any(column.has_write_concern for table in compared for column in table.columns):
+        legend += " With WAIT, only the confirmed writes count as acknowledged."
+    first = originals[0]
+    own = [column for table in compared for column in table.columns if column.name == first.name]
+    return Answer(_headline(name_original(first), [*map(_cell, own)]), grids, legend)
+
+
+def _grid(title: str, tables: Sequence[Comparison]) -> Grid:
+    cells = [{column.name: _cell(column) for column in table.columns} for table in tables]
+    names = dict.fromkeys(name for each in cells for name in each)
+    rows = [(name, [each.get(name, GridCell(NOT_RUN)) for each in cells]) for name in names]
+    return Grid(title, [table.title for table in tables], rows)
+
+
+def _cell(column: Column) -> GridCell:
+    if column.lost_writes:
+        return GridCell("evicted" if column.was_evicted else LOST, "invalid", column)
+    if column.missing_hazard:
+        return GridCell(NOT_TESTED, UNKNOWN, column)
+    differs = any(each.effect in _UNREPRESENTATIVE for each in column.run.findings)
+    if differs or not column.is_lossless or column.run.verdict == UNKNOWN:
+        return GridCell(UNKNOWN, UNKNOWN, column)
+    return GridCell(KEPT + REPAIRED_MARK * column.run.is_repaired, "valid", column)
+
+
+def _headline(subject: str, cells: Sequence[GridCell]) -> str:
+    verdicts, total = [each.verdict for each in cells], format_count(len(cells), "scenario")
+    if losing := verdicts.count("invalid"):
+        return f"{subject} lost acknowledged writes in {losing} of {total}"
+    if undecided := verdicts.count(UNKNOWN):
+        return f"It is unknown whether {subject} loses writes in {undecided} of {total}"
+    return f"{subject} lost no acknowledged write in {total}"
