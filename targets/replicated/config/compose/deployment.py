@@ -137,7 +137,7 @@ def read_deployment(path: str) -> Deployment:
     # A service that only resembles a server comes last, unless a replica or Sentinel names it.
     primaries = sorted(
         (each for each in members if each.role == "primary"),
-        key=lambda each: not (each.service.may_run_server or followed & each.service.host_names),
+        key=lambda each: not followed & each.service.host_names and _may_be_tool(each, members),
     )
     if not primaries:
         for service in services:
@@ -190,6 +190,14 @@ def read_deployment(path: str) -> Deployment:
         inactive=inactive,
         creates_only_primaries=_creates_only_primaries(project),
     )
+
+
+def _may_be_tool(member: Member, members: Sequence[Member]) -> bool:
+    """Return whether a service shows no server, and has an unknown image or names a server."""
+    service = member.service
+    hosts = {name for each in members if each.service.program for name in each.service.host_names}
+    words = re.findall(r"[\w.-]+", service.commands_and_scripts())
+    return not service.may_run_server or (not service.program and not hosts.isdisjoint(words))
 
 
 def _describe_inactive(members: Sequence[Member]) -> str:

@@ -105,7 +105,8 @@ def unread_statement(statement: Statement, origin: str, inputs: str) -> Iterator
 
     `inputs` is the text of the mounted files that the statement names.
     """
-    program = posixpath.basename(statement.words[0]) if statement.words else ""
+    words = statement.words[2:] if statement.words[:1] == ["timeout"] else statement.words
+    program = posixpath.basename(words[0]) if words else ""
     outputs = [each for each in statement.outputs if not re.match("/(dev|proc|sys)/", each)]
     is_query = _CLIENT.match(program) and _QUERY.search(statement.text)
     is_harmless = _HARMLESS_PROGRAMS.fullmatch(program) or is_query

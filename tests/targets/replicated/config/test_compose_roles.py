@@ -271,6 +271,7 @@ def test_servers_must_not_share_their_data_files(main, other, effect):
         'while [ "$(redis-cli -h main $LOGIN ping)" != PONG ]; do sleep 1; done',
         "for i in 1 2 3; do redis-cli -h main info 2>&1 | grep -q up && break; done",
         "until nc -z main 6379; do sleep 1; done",
+        "until timeout 1 redis-cli -h main ping; do sleep 1; done",
     ],
 )
 def test_waiting_for_the_primary_changes_nothing(wait):
@@ -337,7 +338,8 @@ def test_a_refusal_names_its_reason_and_the_command(name, keys, reason):
 
 
 def test_an_unknown_image_is_the_primary_only_if_it_is_followed_or_alone():
-    services = {"redis-jobs": {"build": "absent"}, "main": AOF, "copy": COPY}
+    tools = {"redis-jobs": {"build": "absent"}, "gate": script("wait-for main:6379")}
+    services = tools | {"main": AOF, "copy": COPY}
     assert effects(findings_of(services)) == set()
     with pytest.raises(UsageError, match="how main starts"):
         findings_of({"main": {"image": "someone/store"}, "copy": COPY})
