@@ -267,9 +267,9 @@ class Service:
                 )
         # The rest of a password would be taken for further flags, which diagnostics name.
         for flag, word in itertools.pairwise(self.arguments):
-            is_login = re.fullmatch("--(requirepass|masterauth|primaryauth)", flag.lower())
-            split = [each for each in word.sources if each.value.split()[:-1][:1] == [word]]
-            if is_login and split:
+            if not re.fullmatch("--(requirepass|masterauth|primaryauth)", flag.lower()):
+                continue
+            if split := [v for v in word.sources if v.value.split(maxsplit=1)[:-1] == [word]]:
                 raise UsageError(
                     f"{word.origin}: a space splits the password from {_lines(split)} into several "
                     "arguments; put its variable in quotes"
@@ -402,29 +402,33 @@ class Service:
             if word == scripts.COMPUTED and not before.startswith("--"):
                 yield unread(word.origin, "the arguments that the script computes", "")
         values = [text_of(self.keys.get("image")), *self.arguments]
-        unset: set[str] = set()
-        unnamed: set[FileValue] = set()
-        for value in values:
-            for marker in UNSET.finditer(value):
-                # A shell also takes the part of a password after a `$` for a variable's name.
-                if marker[0] != UNNAMED and (not value.sources or self._is_written(marker[1])):
-                    unset.add(marker[1])
-                else:
-                    unnamed |= {each for each in value.sources if "$" in each.value}
-        if unset:
-            text = (
-                f"nothing sets {join_with_and(sorted(unset))}, so Compose would use an empty string"
-            )
-            yield remark(self.origin, text)
-        for origin in sorted({each.origin for each in unnamed}):
-            text = (
-                "a `$` in this value begins a variable that nothing sets, so the server would not "
-                "get that part; if the `$` is literal, put the value in single quotes"
-            )
-            yield remark(origin, text)
+        yield from self._unset_variables(values)
         if inherited := sorted({name for each in values for name in each.inherited}):
             text = f"as in Compose, your environment supplies {join_with_and(inherited)}"
             yield remark(self.origin, text)
+
+    def _unset_variables(self, values: Sequence[Text]) -> Iterator[ConfigFinding]:
+        """Yield remarks about unset variables. A name may be the end of a password with a `$`."""
+        names: set[str] = set()
+        advice: dict[str, str] = {}  # by the line of `.env` or of an `env_file`
+        for value in values:
+            for marker in UNSET.finditer(value):
+                if marker[0] == UNNAMED:
+                    lines = (each.origin for each in value.sources if UNNAMED in each.value)
+                    advice |= dict.fromkeys(lines, "put the value in single quotes")
+                elif value.sources and not self._is_written(marker[1]):
+                    lines = (each.origin for each in value.sources if "$" in each.value)
+                    advice |= dict.fromkeys(lines, "keep the script's shell from expanding it")
+                else:
+                    names.add(marker[1])
+        if names:
+            listed = join_with_and(sorted(names))
+            yield remark(
+                self.origin, f"nothing sets {listed}, so Compose would use an empty string"
+            )
+        for origin, remedy in sorted(advice.items()):
+            text = "a `$` in this value begins a variable that nothing sets, so the server lacks"
+            yield remark(origin, f"{text} that part; if the `$` is literal, {remedy}")
 
     @property
     def _reads_variables(self) -> bool:
