@@ -54,8 +54,9 @@ def split_command(text: str) -> CommandLine:
 
 
 def _ends_in_dollar(parts: list[str]) -> bool:
-    last = next(filter(None, map(without_unset, reversed(parts))), "")
-    return last.endswith("$")
+    """Return whether a parenthesis may follow. Compose keeps `$(…)` as it is, unlike `\\$(…)`."""
+    word = without_unset("".join(parts[-3:]))
+    return word.endswith("$") and not word.endswith("\\$")
 
 
 def _unquoted(part: re.Match[str]) -> str:

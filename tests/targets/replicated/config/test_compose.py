@@ -274,6 +274,7 @@ def test_an_unquoted_operator_cuts_off_the_flags(operator: str, quote: str) -> N
         ('"7${s3cret}"', "redis-server --requirepass $PW"),
         ("7${s3cret", "redis-server --requirepass $PW"),
         ("7&--s3cret", "redis-server --requirepass $PW"),
+        (r"'7\\$(s3cret)'", "redis-server --requirepass $PW"),
         ("7(s3cret", "redis-server --requirepass $PW"),
         ("7 --s3cret", "redis-server --requirepass $PW"),
         ("'7$s3cret'", "sh -c 'redis-server --requirepass $PW'"),
