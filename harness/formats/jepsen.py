@@ -91,7 +91,7 @@ def flatten_nested_fields(source: RecordSource, options: FieldOptions) -> None:
     if "f" not in found:
         to_flatten.update(name.lower() for name in found if _has_nested_fields(source, name))
     if to_flatten or any(type(name) is not str for name in found):
-        source.records = [dict(_flatten_record(record, to_flatten)) for record in source.records]
+        source.records = [dict(flatten_record(record, to_flatten)) for record in source.records]
         found = dict.fromkeys(chain.from_iterable(source.records))
     source.names = list(found)
 
@@ -104,13 +104,13 @@ def _has_nested_fields(source: RecordSource, name: Any) -> bool:
     return any(field_names.recognize_role(f"{name}.{key}") for key in inner)
 
 
-def _flatten_record(
+def flatten_record(
     record: Any, to_flatten: Collection[str], prefix: str = ""
 ) -> Iterator[tuple[str, Any]]:
     for key, value in record.items() if type(record) is dict else enumerate(record):
         name = f"{prefix}{key}"
         if name.lower() in to_flatten and type(value) in (dict, list):
-            yield from _flatten_record(value, to_flatten, f"{name}.")
+            yield from flatten_record(value, to_flatten, f"{name}.")
         elif value is not None or name.lower() not in to_flatten:
             yield name, value
 
@@ -171,7 +171,7 @@ def record_of_row(text: bytes, flattened: Collection[str]) -> Record:
     Args:
         flattened: The lower-case names of the objects whose members are fields.
     """
-    return dict(_flatten_record(decode_json(text.decode()), flattened))
+    return dict(flatten_record(decode_json(text.decode()), flattened))
 
 
 def translate_edn_operation(text: bytes, used: Collection[str] = ()) -> tuple[str, int] | None:

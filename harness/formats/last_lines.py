@@ -31,16 +31,23 @@ class Truncation(enum.Enum):
 
     CERTAIN = enum.auto()
     POSSIBLE = enum.auto()  # the line makes sense as it is, and also with a longer last cell
-    POSSIBLE_IN_END = enum.auto()  # the same, where that cell states when the operation ended
+    UNLIKELY = enum.auto()  # the same, but nothing in the other rows suggests a longer cell
 
 
 class LastLine(NamedTuple):
-    """An unterminated last line that is, or may be, incomplete."""
+    """An unterminated last line that is, or may be, incomplete.
+
+    Attributes:
+        role: The role of the last cell, if the line has all its cells.
+        cell: The text of that cell.
+    """
 
     path: Path
     number: int
     truncation: Truncation
     text: str = ""
+    role: str | None = None
+    cell: str = ""
 
     @property
     def location(self) -> str:
@@ -56,18 +63,19 @@ def find_incomplete(path: Path, form: Format) -> LastLine | None:
     check_line_lengths(path, data)
     if not data[begin:].strip():
         return None
+    role, cell = None, ""
     try:
         file = _UnterminatedFile(data, begin)
         truncation = file.row_truncation() if form is FORMATS["csv"] else file.truncation(form)
+        role, cell = file.role, file.cell
     except UnicodeDecodeError as e:
         truncation = Truncation.CERTAIN if e.reason == "unexpected end of data" else None
     except csv.Error:
         return None  # the reader reports the error
     if truncation is None:
         return None
-    return LastLine(
-        path, 1 + _count(data, b"\n"), truncation, data[begin:].decode(errors="replace")
-    )
+    text = data[begin:].decode(errors="ignore")  # omits half a character
+    return LastLine(path, 1 + _count(data, b"\n"), truncation, text, role, cell)
 
 
 def _count(data: bytes | mmap.mmap, byte: bytes) -> int:
@@ -85,6 +93,8 @@ class _UnterminatedFile:
     def __init__(self, data: bytes | mmap.mmap, begin: int) -> None:
         self._data, self._begin = data, begin
         self._line = data[begin:].decode()
+        self.role: str | None = None  # see `LastLine`
+        self.cell = ""
         before = data[max(0, begin - HEAD_BYTES) : begin].decode(errors="replace")
         # The first of these lines is a header or a fragment.
         self._preceding = [line for line in before.split("\n")[1:] if line.strip()]
@@ -99,10 +109,13 @@ class _UnterminatedFile:
             return Truncation.CERTAIN
         if form.source is not None or form is FORMATS["dbcop"] or line[-1] in "}])":
             return None
+        if form is FORMATS["plume"]:
+            return Truncation.CERTAIN
         words = line.split()
+        self.role, self.cell = "value", words[-1]
         is_short = any(len(each.split()) > len(words) for each in self._preceding)
         has_longer = any(self._lines_with(words[-1], is_longer=True))
-        return Truncation.POSSIBLE if is_short or has_longer else None
+        return Truncation.POSSIBLE if is_short or has_longer else Truncation.UNLIKELY
 
     def row_truncation(self) -> Truncation | None:
         """Examine a row of a table."""
@@ -120,16 +133,18 @@ class _UnterminatedFile:
         if len(cells) < len(header.names):
             others_are_full = bool(rows) and all(len(row) >= len(header.names) for row in rows)
             return Truncation.CERTAIN if others_are_full else Truncation.POSSIBLE
-        if len(cells) > len(header.names) or self._line.endswith('"'):
+        if len(cells) > len(header.names):
             return None
         cell, above = cells[-1].strip(), [row[-1].strip() for row in rows if len(row) == len(cells)]
         roles = [getattr(field_names.recognize_role(name), "role", None) for name in header.names]
+        self.role, self.cell = roles[-1], cell
+        if self._line.endswith('"') and not (roles[-1] in _DATA_ROLES and _has_open_bracket(cell)):
+            return Truncation.UNLIKELY  # the quote may be the first of a doubled quote
         if not cell or roles[-1] in field_names.TIMES:
             # Most rows have no error and no remark, so there an empty cell suggests nothing.
             if roles[-1] in (None, "error") or all(len(each) <= len(cell) for each in above):
-                return None
-            is_end = bool(cell) and roles[-1] in ("end", "duration")
-            return Truncation.POSSIBLE_IN_END if is_end else Truncation.POSSIBLE
+                return Truncation.UNLIKELY
+            return Truncation.POSSIBLE
         columns = {len(cells) - 1}
         if roles[-1] in _DATA_ROLES:
             if _has_open_bracket(cell):
@@ -139,7 +154,7 @@ class _UnterminatedFile:
         if not self._has_cell(cell, columns, header.delimiter, is_longer=True):
             # A value that occurs nowhere else may be the beginning of a sum, or of `nil`.
             is_new = roles[-1] in _DATA_ROLES and not occurs and cell[-1] not in "}])"
-            return Truncation.POSSIBLE if is_new and cell not in _NIL_WORDS else None
+            return Truncation.POSSIBLE if is_new and cell not in _NIL_WORDS else Truncation.UNLIKELY
         # A text that occurs only as the beginning of other cells is the beginning of such a cell.
         return Truncation.POSSIBLE if occurs else Truncation.CERTAIN
 

@@ -11,6 +11,10 @@ from harness.formats.field_names import normalize_word, recognize_role, split_na
 from harness.formats.layout import FieldOptions, Record, RecordSource
 
 NEVER_RETURNED: Final = -1  # the return time of a pending operation
+JOINED_NOTE: Final = (
+    "Porcupine's call and return events are joined by their id; the Value of a call is read "
+    "as Input, and that of a return as Output"
+)
 # The key-value store in Porcupine's tests and in MIT 6.5840 numbers its operations.
 _KEY_VALUE_FIELDS: Final = {"Input.Op", "Input.Key", "Input.Value", "Output.Value"}
 _KEY_VALUE_OPERATIONS: Final = {"0": "get", "1": "put", "2": "append"}
@@ -57,10 +61,7 @@ def join_events(source: RecordSource) -> None:
         operations.append(pending[event_id])
         lines.append(line)
     source.records, source.lines = operations, lines
-    source.notes.append(
-        "Porcupine's call and return events are joined by their id; the Value of a call is read "
-        "as Input, and that of a return as Output"
-    )
+    source.notes.append(JOINED_NOTE)
     if "clientid" not in names or _has_unset_clients(operations):
         for operation in operations:
             del operation["ClientId"]

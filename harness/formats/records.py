@@ -159,7 +159,7 @@ def read_records(sources: Sequence[RecordSource], how: ReaderOptions) -> ParsedH
     sources = [source for source in sources if source.records] or sources[:1]
     if not sources[0].names and not sources[0].records and not sources[0].is_table:
         return ParsedHistory(History(), Layout())
-    maps = _map_fields(sources, how)
+    maps = map_fields(sources, how)
     for fields in maps:
         fields.require_roles()
     try:
@@ -172,7 +172,7 @@ def read_records(sources: Sequence[RecordSource], how: ReaderOptions) -> ParsedH
     return ParsedHistory(history, layout)
 
 
-def _map_fields(sources: Sequence[RecordSource], how: ReaderOptions) -> list[FieldMap]:
+def map_fields(sources: Sequence[RecordSource], how: ReaderOptions) -> list[FieldMap]:
     maps = [
         FieldMap(source, _options_for(source, sources, how.options), how.models, how.independent)
         for source in sources
@@ -181,7 +181,7 @@ def _map_fields(sources: Sequence[RecordSource], how: ReaderOptions) -> list[Fie
         return maps
     # A producer's file and a consumer's file identify the model only together.
     names = {name for fields in maps for name in fields.operation_names}
-    return _map_fields(sources, how._replace(models=[select_signatures(how.models, names)]))
+    return map_fields(sources, how._replace(models=[select_signatures(how.models, names)]))
 
 
 def _options_for(

@@ -76,6 +76,11 @@ def read_plume(path: Path) -> History:
     )
 
 
+def split_step(line: str, is_plume: bool) -> list[str]:
+    """Return the operation, key and value of a step, as far as a cut line has them."""
+    return [part.strip() for part in re.split("[(,]", line)] if is_plume else line.split()
+
+
 class _DbcopAccess(msgspec.Struct):
     variable: int | str
     version: int | str | None

@@ -41,6 +41,7 @@ from harness.native import _core
 
 if TYPE_CHECKING:
     from harness.checkers.isolation.analysis import Transaction
+    from harness.formats.cut_rows import CutRow
     from harness.formats.record_scanner import LazyRecordHistory
 
 MIN_CACHED_OPERATIONS: Final = 100_000  # smaller histories load quickly without a cache
@@ -108,7 +109,7 @@ class _Parser:
         self.was_read = self.was_translated = False
 
     @property
-    def _reading(self) -> layout.ReaderOptions:
+    def reading(self) -> layout.ReaderOptions:
         how = self._how
         return layout.ReaderOptions(
             how.nil_is_a_value, bool(how.independent), how.options, declarations(how.model)
@@ -119,7 +120,7 @@ class _Parser:
         if self.scanned_records is not None:
             self.layout, self.was_read = self.scanned_records.layout(self._files[0]), True
             return self.scanned_records.history()
-        parsed = formats.read_files(self._files, self._formats, self._reading)
+        parsed = formats.read_files(self._files, self._formats, self.reading)
         self.layout, self.was_read = parsed.layout, True
         self._rename_synonyms(parsed)
         return parsed.history
@@ -137,7 +138,7 @@ class _Parser:
         from harness.formats.record_scanner import scan_records
 
         is_own = form.dialect is not None and form.dialect.own
-        return scan_records(file, self._reading, self._rename_synonyms, form.suffix, is_own=is_own)
+        return scan_records(file, self.reading, self._rename_synonyms, form.suffix, is_own=is_own)
 
     def _rename_synonyms(self, parsed: layout.ParsedHistory) -> None:
         history, keyed = parsed.history, parsed.layout.keyed or bool(self._how.independent)
@@ -198,6 +199,7 @@ class HistoryUnderCheck:
         other.scanned = other._cached = None
         other.is_variant = True
         vars(other).pop("initial", None)
+        vars(other).pop("names", None)
         return other
 
     def without_shortcuts(self) -> HistoryUnderCheck:
@@ -217,6 +219,13 @@ class HistoryUnderCheck:
         """Return a new subject, which ignores the unterminated last line of each of `files`."""
         first, *others = (WholeLines(file) if file in files else file for file in self._files)
         return HistoryUnderCheck(first, dataclasses.replace(self.how, merge=others))
+
+    def cut_rows(self, lines: Sequence[last_lines.LastLine]) -> list[CutRow]:
+        """Return what is legible in the ignored last `lines`. Raises `HistoryError`."""
+        from harness.formats.cut_rows import read_cut_rows
+
+        files = list(zip(self._files, self._formats, strict=True))
+        return read_cut_rows(lines, files, self._parser.reading)
 
     @property
     def known_layout(self) -> Layout:
@@ -419,7 +428,7 @@ class HistoryUnderCheck:
         """The operations of clients, in the order of their invocations."""
         return self.recorded.pairs if self.scanned is None else self.scanned
 
-    @property
+    @cached_property
     def final_reads(self) -> frozenset[int]:
         """The invocation indices of the operations that the file marks as final."""
         return self.layout.final_reads

@@ -1,24 +1,21 @@
 """Checks a history file whose recorder may have been killed in the middle of its last line.
 
-A line that is certainly incomplete is ignored, with a warning. A line that may be incomplete is
-checked as it is, but a violation must not depend on it.
+A line that is certainly incomplete is ignored, with a warning, but may have been any write that
+agrees with its legible part. A line that may be incomplete is checked as it is, but a violation
+must not depend on it.
 """
 
 from __future__ import annotations
 
 import dataclasses
-import re
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
-
-from msgspec.structs import replace
 
 from harness.checkers.history_files.loading import HistoryUnderCheck
 from harness.checkers.history_files.result import FileCheckResult
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.errors import UsageError
+from harness.errors import HistoryError, UsageError
 from harness.formats.last_lines import LastLine, Truncation
-from harness.history.operations import Pair
 from harness.history.reasons import Reason
 
 Check = Callable[[HistoryUnderCheck], FileCheckResult]
@@ -33,22 +30,34 @@ def check(subject: HistoryUnderCheck, lines: Sequence[LastLine], run: Check) -> 
     try:
         result = _check_without(subject, certain, run)
     except UsageError as error:
+        # A line that looks whole is not excused for an error, unless a cut time can cause it.
+        suspect = [
+            line
+            for line in lines
+            if line.truncation is not Truncation.UNLIKELY or line.role in ("end", "time", "key")
+        ]
+        if suspect == certain:
+            raise
         try:
-            return _check_without(subject, lines, run)
+            return _check_without(subject, suspect, run)
         except UsageError:
             raise error from None
-    result = _with_warnings(result, possible, "has no newline and may be incomplete")
+    likely = [line for line in possible if line.truncation is Truncation.POSSIBLE]
+    result = _with_warnings(result, likely, "has no newline and may be incomplete")
     if result.verdict.valid is not False:
         return result
+    possible = [line for line in possible if _may_matter(line, result)]
+    if not possible:
+        return result
     try:
-        shorter = _check_without(subject, lines, run)
+        shorter = _check_without(subject, [*certain, *possible], run)
     except UsageError:
         shorter = None
     if shorter is not None and shorter.verdict.valid is False:
-        return shorter
+        return shorter if likely else result
     # A later end of an operation changes its order only with operations that start after it.
-    is_in_end = [line.truncation for line in possible] == [Truncation.POSSIBLE_IN_END]
-    if is_in_end and shorter is not None and _last_start(result) > _last_start(shorter):
+    is_in_end = [line.role if line.cell else None for line in possible] in (["end"], ["duration"])
+    if is_in_end and shorter is not None and _only_adds_last_start(result, shorter):
         return result
     return _unknown(
         result,
@@ -57,9 +66,14 @@ def check(subject: HistoryUnderCheck, lines: Sequence[LastLine], run: Check) -> 
     )
 
 
-def _last_start(result: FileCheckResult) -> int:
-    pairs = result.recorded.pairs
-    return pairs[-1].invoke.time if pairs else -1
+def _only_adds_last_start(result: FileCheckResult, shorter: FileCheckResult) -> bool:
+    """Return whether the operation that `shorter` lacks begins after all the others."""
+    # Times count from the first start, so they alone do not identify the operations.
+    whole, others = (
+        [(p.invoke.time, p.invoke.process, p.invoke.f, p.value) for p in each.recorded.pairs]
+        for each in (result, shorter)
+    )
+    return bool(whole) and whole[:-1] == others and (not others or whole[-1][0] > others[-1][0])
 
 
 def _check_without(
@@ -68,72 +82,56 @@ def _check_without(
     shorter = subject.without_last_lines([line.path for line in lines])
     result = _with_warnings(run(shorter), lines, "is incomplete and was ignored")
     is_invalid = bool(lines) and result.verdict.valid is False
-    if is_invalid and _could_be_explained(result.subject, lines, run):
+    if is_invalid and _could_be_explained(result, lines, run):
         return _unknown(
             result,
-            f"the violation lies in a value that the incomplete line {lines[0].location} may have "
-            "written",
+            f"the incomplete line {lines[0].location} may have been a write that explains the "
+            "violation",
         )
     return result
 
 
-def _could_be_explained(
-    subject: HistoryUnderCheck | None, lines: Sequence[LastLine], run: Check
-) -> bool:
-    """Return whether the violation lies only in values that the ignored line may have written.
+def _could_be_explained(result: FileCheckResult, lines: Sequence[LastLine], run: Check) -> bool:
+    from harness.checkers.history_files.cut_writes import could_explain
 
-    That line is a whole operation, which is taken to last no longer than the longest other one,
-    unless its legible part shows the value.
+    assert result.subject is not None
+    try:
+        return could_explain(result, result.subject.cut_rows(lines), run)
+    except HistoryError as e:
+        raise UsageError(str(e)) from e
 
-    A lost event needs no such care: an invocation on the last line precedes no other operation, and
-    an operation without its completion is indeterminate.
-    """
-    if subject is None or (subject.layout.timed and not subject.layout.has_concurrent_ties):
+
+def _may_matter(line: LastLine, result: FileCheckResult) -> bool:
+    """Return whether a longer last cell could remove the violation of a line that looks whole."""
+    from harness.checkers.history_files.cut_writes import is_register, uses_real_time
+    from harness.formats.cut_values import ANY, agrees
+
+    subject = result.subject
+    if line.truncation is not Truncation.UNLIKELY or subject is None:
+        return True
+    if line.role in ("process", "start"):
+        return not uses_real_time(subject.how.model)  # they only decide the order in a session
+    if line.role in ("f", "type", "status", "final", None):
+        return not line.cell and line.role is not None
+    if line.role not in ("value", "result", "expected", "steps") or not line.cell:
+        return True
+    if line.cell.endswith(("]", "}")):
         return False
-    pairs = subject.recorded.pairs
-    completed = [(pair, pair.done.time) for pair in pairs if pair.done and pair.type == "ok"]
-    since = 0
-    if subject.layout.timed:
-        longest = max(end - pair.invoke.time for pair, end in completed)
-        since = max(end for _, end in completed) - longest
-    known = {each for pair in pairs for each in _scalars(pair.invoke.value)}
-    legible = {value for line in lines for value in _legible_writes(line.text)}
-    unexplained = {
-        id(pair)
-        for pair, end in completed
-        if (end >= since and not known.issuperset(_scalars(pair.value)))
-        or (pair.invoke.f == "read" and _value_read(pair) in legible)
-    }
-    if not unexplained:
-        return False
-    others = [_as_indeterminate(pair) if id(pair) in unexplained else pair for pair in pairs]
-    return run(subject.variant(others)).verdict.valid is not False
+    if not is_register(subject) and subject.form.source is not None:
+        return True  # a sum or a concatenation need not occur elsewhere
+    values = [subject.how.initial, *(pair.value for pair in result.recorded.pairs)]
+    return (subject.form.timed and not is_register(subject)) or any(
+        agrees(line.cell + ANY, each) and each is not None and str(each) != line.cell
+        for each in _scalars(values)
+    )
 
 
-def _legible_writes(text: str) -> Iterator[str]:
-    """Yield the values, as in `_value_read`, that the beginning of a line shows it to write."""
-    if re.search(r"(?i)\b(del|delete|remove)\b", text):
-        yield str(None)
-    elif not re.search(r"(?i)\b(read|get)\b", text):
-        yield from re.findall(r'\bvalue"?:?\s*"?([\w.-]+)', text)
-
-
-def _value_read(pair: Pair) -> str:
-    is_keyed = isinstance(pair.invoke.value, list) and isinstance(pair.value, list) and pair.value
-    return str(pair.value[-1] if is_keyed else pair.value)
-
-
-def _scalars(value: Any) -> Iterator[str]:
-    if isinstance(value, (list, dict)):
-        for part in value.values() if isinstance(value, dict) else value:
+def _scalars(value: Any) -> Iterator[Any]:
+    if isinstance(value, list):
+        for part in value:
             yield from _scalars(part)
-    elif value is not None:
-        yield repr(value)
-
-
-def _as_indeterminate(pair: Pair) -> Pair:
-    assert pair.done is not None
-    return Pair(pair.invoke, replace(pair.done, type="info", value=pair.invoke.value))
+    else:
+        yield value
 
 
 def _with_warnings(

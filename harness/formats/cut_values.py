@@ -1,0 +1,70 @@
+"""Represents a value of which only the beginning is legible, as a pattern.
+
+The cut text is closed with a marker, so that the format's own parser can read it. For example,
+`["x", 12` becomes `["x", "12<marker>"]`, which agrees with ["x", 12] and with ["x", 125, 7].
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, Final
+
+from harness.formats.tables import NIL
+from harness.history.columns import freeze
+from harness.history.strict_bool import Truth
+
+ANY: Final = "\U0010fffd"  # the marker, a private-use character; alone, it agrees with every value
+_CLOSERS: Final = {"[": "]", "{": "}", "(": ")"}
+_TOKEN: Final = re.compile(
+    r'"(?:[^"\\]|\\.)*"|"(?P<string>(?:[^"\\]|\\u[^Dd]\w{3}|\\[^u])*).*'
+    r'|(?P<atom>[^\s,:"\[\]{}()]+)|(?P<bracket>[\[\]{}()])'
+)
+
+
+def parse_cut(text: str, parse: Callable[[str], Any], *, is_edn: bool = False) -> Any:
+    """Return the pattern of a cut JSON or EDN text, or `ANY` if `parse` cannot read it."""
+    closers, head, prefix = [], text, ""
+    for token in _TOKEN.finditer(text):
+        if token["bracket"] in _CLOSERS:
+            closers.append(_CLOSERS[token["bracket"]])
+        elif token["bracket"]:
+            del closers[-1:]
+        elif token.lastgroup and token.end() == len(text):
+            head, prefix = text[: token.start()], token[token.lastgroup]
+            prefix = "" if token["atom"] == "#" else prefix
+    # The marker may stand for an element, for the value of a field, or for the name of a field.
+    head, no_value = (head.removesuffix(":") + " ", " nil") if is_edn else (head, ":null")
+    for before in ("", ",", ":"):
+        for after in ("", no_value):
+            with suppress(ValueError, RecursionError):
+                return parse(f'{head}{before}"{prefix}{ANY}"{after}{"".join(reversed(closers))}')
+    return ANY
+
+
+def is_cut(pattern: Any) -> bool:
+    """Return whether a pattern has an illegible part."""
+    if isinstance(pattern, dict):
+        return any(map(is_cut, (*pattern, *pattern.values())))
+    if isinstance(pattern, list):
+        return any(map(is_cut, pattern))
+    return isinstance(pattern, str) and ANY in pattern
+
+
+def agrees(pattern: Any, value: Any) -> bool:
+    """Return whether a value may be the one whose legible part is `pattern`."""
+    if not is_cut(pattern):
+        return bool(freeze(pattern) == freeze(value))
+    if isinstance(pattern, list):
+        return isinstance(value, list) and all(map(agrees, pattern, value))
+    if isinstance(pattern, dict):
+        return isinstance(value, dict)
+    prefix = pattern.partition(ANY)[0]
+    if value is None:
+        return any(word.startswith(prefix.lower()) for word in NIL)
+    if isinstance(value, (bool, Truth)):
+        return str(bool(value)).lower().startswith(prefix.lower())
+    if not isinstance(value, str) and "." in prefix:
+        prefix = prefix.lower().partition("e")[0].rstrip("0").rstrip(".")  # 1.0 equals 1
+    return str(value).startswith(prefix)

@@ -1,0 +1,289 @@
+"""A cut last row may have been any write that agrees with its legible part, but nothing else."""
+
+import csv
+import io
+import json
+import random
+
+import pytest
+
+from harness.checkers.history_files.check import HistoryFileOptions, check_file
+from harness.checkers.verdict import UNKNOWN
+from harness.errors import UsageError
+from harness.formats import edn
+from tests.support.exploration import seeds, soak_except
+
+KEYS = ("k", "k1", "ké")
+
+
+def verdict(folder, files, model="register", **options):
+    for name, data in files.items():
+        (folder / name).write_bytes(data.encode() if isinstance(data, str) else data)
+    first, *others = (folder / name for name in files)
+    try:
+        how = HistoryFileOptions(model=model, merge=others, **options)
+        return check_file(first, how).verdict.valid
+    except UsageError:
+        return "refused"
+
+
+# --- valid histories
+
+
+def update(kind, rng, state, key, n):
+    """Apply an update to `state`, and return its name and value."""
+    old, new = state.get(key), rng.choice([n + 10, f"é {n}", f'"{n}"x'])
+    match kind:
+        case "delete" if old is not None and n % 2:
+            state[key] = None
+            return "delete", None
+        case "cas" if old is not None:
+            state[key] = new
+            return "cas", [old, new]
+        case "counter":
+            state[key] = (old or 0) + (amount := rng.choice([2, 25, 250]))
+            return "add", amount
+        case "list" | "set" | "g-set" | "fifo-queue":
+            state[key] = [*(old or ()), n + 10]
+            return {"list": "append", "fifo-queue": "enqueue"}.get(kind, "add"), n + 10
+        case "text":
+            state[key] = f"{old or ''}é{n}"
+            return "append", f"é{n}"
+        case "repeated":
+            new = 12 if old == 1 else 1
+    state[key] = new
+    return "write", new
+
+
+def observe(kind, state, key):
+    if kind == "fifo-queue":
+        return "dequeue", state[key].pop(0)
+    return "get" if kind == "text" else "read", json.loads(json.dumps(state[key]))
+
+
+def operations(kind, rng):
+    """Return a linearizable history in which each update is observed, in the order of effect."""
+    state, found = {}, []
+    for n in range(6):
+        key = rng.choice(KEYS)
+        if kind.startswith("txn"):
+            step = "append" if kind == "txn-append" else "w"
+            keys = rng.sample(KEYS, 2)
+            for each in keys:
+                state[each] = [*state.get(each, ()), n + 10] if step == "append" else n + 10
+            writes = [[step, each, n + 10] for each in keys]
+            both = ("txn", writes), ("txn", [["r", each, state[each]] for each in keys])
+        else:
+            both = update(kind, rng, state, key, n), observe(kind, state, key)
+        for f, value in both:
+            at = 9 * len(found) + 3
+            record = {"client": len(found) % 3, "op": f, "key": key, "value": value}
+            found.append(record | {"start": at, "end": at + 2})
+            if f == "txn":
+                del found[-1]["key"]
+    return found
+
+
+def as_csv(records):
+    def cell(value):
+        return value if isinstance(value, str) and '"' not in value else json.dumps(value)
+
+    out = io.StringIO()
+    rows = [records[0], *(map(cell, each.values()) for each in records)]
+    csv.writer(out, lineterminator="\n").writerows(rows)
+    return out.getvalue()
+
+
+WRITERS = {
+    "csv": as_csv,
+    "jsonl": lambda rows: "".join(json.dumps(r, ensure_ascii=False) + "\n" for r in rows),
+    "json": lambda rows: "".join(json.dumps(r, separators=(",", ":")) + "\n" for r in rows),
+    "edn": lambda rows: "".join(
+        "{" + ", ".join(f":{k} {edn.write(v, keyword=k == 'op')}" for k, v in r.items()) + "}\n"
+        for r in rows
+    ),
+}
+MODELS = {
+    **dict.fromkeys(("write", "delete", "repeated"), "register"),
+    **{name: name for name in ("counter", "list", "set", "g-set", "fifo-queue", "text")},
+    "cas": "cas-register",
+    "session": "sequential",
+    "txn": "strict-serializable",
+    "txn-append": "serializable",
+}
+
+
+def assert_no_cut_is_invalid(folder, files, model, **options):
+    """Cut the last row of the first file after each byte."""
+    assert verdict(folder, files, model, **options) in (True, *[UNKNOWN] * (model == "g-set"))
+    name, text = next(iter(files.items()))
+    data = text.encode()
+    for end in range(data.rindex(b"\n", 0, -1) + 2, len(data)):
+        found = verdict(folder, files | {name: data[:end]}, model, **options)
+        assert found is not False, data[:end].decode(errors="replace")
+
+
+@pytest.mark.parametrize("seed", seeds(1, 8))
+@pytest.mark.parametrize("suffix", soak_except(WRITERS, "csv"))
+@pytest.mark.parametrize("kind", soak_except(MODELS, "write", "delete", "cas", "counter", "txn"))
+def test_no_cut_of_a_valid_history_is_invalid(tmp_path, kind, suffix, seed):
+    rng = random.Random(f"{kind} {suffix} {seed}")
+    records = operations(kind, rng)
+    last = records.pop(2 * rng.randrange(6) + (rng.random() < 0.2))
+    if rng.random() < 0.5:
+        last |= {"client": 12, "start": 1, "end": rng.choice([last["end"], 1000])}
+    columns = rng.sample(list(last), len(last))
+    rows = [{name: each[name] for name in columns} for each in (*records, last)]
+    parts = [rows[1::2], rows[::2]] if rng.random() < 0.3 and kind != "session" else [rows]
+    files = {f"{n}.{suffix}": WRITERS[suffix](part) for n, part in enumerate(parts)}
+    assert_no_cut_is_invalid(tmp_path, files, MODELS[kind])
+
+
+EVENTS = [("invoke", "add", 2), ("ok", "add", 2), ("invoke", "add", 23), ("ok", "add", 23)]
+EVENTS += [("invoke", "read", None), ("ok", "read", 25)]
+
+
+def events(line, nil="nil"):
+    return "".join(
+        line.format(t=t, f=f, v=nil if v is None else v, n=n) + "\n"
+        for n, (t, f, v) in enumerate(EVENTS)
+    )
+
+
+READ_OF_12 = [{"client": 1, "op": "read", "value": 12, "start": 5, "end": 6}]
+WRITE_OF_12 = [{"client": 0, "op": "write", "value": v, "start": 0, "end": 9} for v in (1, 12)]
+STEPS = "session,txn,op,key,value,start,end\n1,1,r,x,12,5,6\n0,2,w,y,1,0,1\n1,3,r,y,,2,3\n"
+NATIVE = '{{"index":{n},"time":{n},"type":"{t}","process":0,"f":"{f}","value":{v}}}'
+PORCUPINE = (
+    '{{"ClientId":{},"Input":{{"Op":{},"Key":"k","Value":"{}"}},"Call":{},'
+    '"Output":{{"Value":"{}"}},"Return":9}}\n'
+)
+EVENT_HEADER = "time,process,type,f,value\n"
+OTHER_FORMATS = {
+    "history.txt": ("counter", [events("0\t:{t}\t:{f}\t{v}")]),
+    "jepsen.log": ("counter", [events("INFO  jepsen.util - 0\t:{t}\t:{f}\t{v}")]),
+    "events.edn": ("counter", [events("{{:process 0, :type :{t}, :f :{f}, :value {v}}}")]),
+    "events.csv": ("counter", [EVENT_HEADER + events("{n},0,{t},{f},{v}", "")]),
+    "native.jsonl": ("counter", [events(NATIVE, "null")]),
+    "kv.txt": (
+        "text",
+        [
+            "".join(
+                f'{{:process 0, :type :{t}, :f :{f}, :key "k", :value "aé"}}\n'
+                for f in ("put", "get")
+                for t in ("invoke", "ok")
+            )
+        ],
+    ),
+    "operations.jsonl": ("register", [WRITERS["jsonl"](READ_OF_12 + WRITE_OF_12)]),
+    "operations.edn": ("register", [WRITERS["edn"](READ_OF_12 + WRITE_OF_12)]),
+    "porcupine.json": (
+        "text",
+        [PORCUPINE.format(0, 0, "", 5, "ab") * 2 + PORCUPINE.format(1, 1, "ab", 0, "")],
+    ),
+    "awdit.txt": ("serializable", ["w y 1\n---\nr x 12\nr y 1\n===\nw z 1\nw x 12\n"]),
+    "plume.txt": ("serializable", ["w(y,1,0,1)\nr(x,12,0,2)\nr(y,1,0,2)\nw(x,12,1,3)\n"]),
+    "dbcop.json": (
+        "serializable",
+        [
+            '[[{"events":[{"Read":{"variable":0,"version":1}}],"committed":true}],\n'
+            '[{"events":[{"Write":{"variable":0,"version":1}}],"committed":true}]]\n'
+        ],
+    ),
+    "steps.csv": ("strict-serializable", [STEPS + "0,2,w,x,12,4,5\n"]),
+    "error.csv": (
+        "register",
+        ["client,op,value,start,end,error\n0,write,1,0,1,\n1,read,1,2,3,\n1,read,,4,5,timeout\n"],
+    ),
+    "merged-events.csv": (
+        "register",
+        [
+            EVENT_HEADER + "0,0,invoke,write,1\n1,0,ok,write,1\n2,0,invoke,write,12\n",
+            EVENT_HEADER + "5,1,invoke,read,\n6,1,ok,read,12\n",
+        ],
+    ),
+}
+
+
+@pytest.mark.parametrize(
+    "name", soak_except(OTHER_FORMATS, *OTHER_FORMATS.keys() - {"porcupine.json"})
+)
+def test_no_cut_in_another_format_is_invalid(tmp_path, name):
+    model, texts = OTHER_FORMATS[name]
+    files = {"2" * n + name: text for n, text in enumerate(texts)}
+    assert_no_cut_is_invalid(tmp_path, files, model)
+
+
+# --- violations
+
+HEADER = "client,op,key,value,start,end,node,host\n"
+STALE = "0,write,x,1,0,10,a,b\n0,write,x,2,20,30,a,b\n0,write,y,1,31,32,a,b\n1,read,x,1,45,50,a,b\n"
+
+
+@pytest.mark.parametrize(
+    ("rest", "valid"),
+    [
+        ("2,write,x,1,4", UNKNOWN),
+        ("2,write,y,1,4", False),
+        ("2,write,x", UNKNOWN),
+        ("2,write,y", False),
+        ("2,write,x,3", False),
+        ("2,write,x,1,50,", UNKNOWN),
+        ("2,write,x,1,51,", False),
+        ("2,write,x,1,51", False),
+        ("2,write,x,1,11,20,", UNKNOWN),
+        ("2,write,x,1,11,19,", False),
+        ("2,wr", UNKNOWN),
+        ("2,re", False),
+        ("2,read,x,1,4", False),
+        ("2,delete,x,", False),
+        ("1,read,x,1,55,60,a,b\n2,wr", UNKNOWN),
+        ("1,read,x,7,55,60,a,b\n2,wr", False),
+        ("1,read,y,7,55,60,a,b\n2,wr", False),
+        ("1,read,x,2,55,60,a,b\n1,read,x,1,65,70,a,b\n2,wr", False),
+    ],
+)
+def test_a_violation_stands_unless_one_agreeing_write_explains_it(tmp_path, rest, valid):
+    assert verdict(tmp_path, {"h.csv": HEADER + STALE + rest}) == valid
+
+
+@pytest.mark.parametrize(
+    ("model", "rows", "valid"),
+    [
+        ("counter", "0,add,x,1,0,1,a,b\n1,read,x,6,5,6,a,b\n2,add,x,5,2", UNKNOWN),
+        ("counter", "0,add,x,1,0,1,a,b\n1,read,x,6,5,6,a,b\n2,add,x,4,2", False),
+        ("counter", "0,add,x,1,0,1,a,b\n1,read,x,6,5,6,a,b\n2,add,x,", UNKNOWN),
+        ("counter", "0,add,x,1,0,1,a,b\n1,read,x,6,5,6,a,b\n2,add,y,", False),
+        ("set", '0,add,x,1,0,1,a,b\n1,read,x,"[1,2]",5,6,a,b\n2,add,x,', UNKNOWN),
+        ("set", '0,add,x,1,0,1,a,b\n1,read,x,"[1,2,3]",5,6,a,b\n2,add,x,', False),
+        ("cas-register", STALE + '2,cas,x,"[2,1]",4', UNKNOWN),
+        ("cas-register", STALE + '2,cas,x,"[7,1]",4', False),
+        ("cas-register", STALE + '2,cas,x,"[2,3', False),
+    ],
+)
+def test_the_legible_part_limits_other_updates(tmp_path, model, rows, valid):
+    assert verdict(tmp_path, {"h.csv": HEADER + rows}, model) == valid
+
+
+@pytest.mark.parametrize(
+    ("line", "valid"),
+    [
+        ('{"start": 3, "value": [["w", "x", 2]], "en', UNKNOWN),
+        ('{"start": 3, "value": [["w", "y", 2]], "en', False),
+        ('{"start": 3, "value": [["w", "y", 2], ["w', UNKNOWN),
+        ('{"start": 7, "value": [["w", "y", 2], ["w', False),
+    ],
+)
+def test_the_legible_part_limits_a_transaction(tmp_path, line, valid):
+    rows = [
+        {"start": at, "value": [step], "end": at + 1, "client": 0}
+        for at, step in [(0, ["w", "x", 1]), (5, ["r", "x", 2])]
+    ]
+    files = {"h.jsonl": WRITERS["jsonl"](rows) + line}
+    assert verdict(tmp_path, files, "strict-serializable") == valid
+
+
+@pytest.mark.parametrize(("second", "valid"), [("3,write,y,7", UNKNOWN), ("3,write,y,8", False)])
+def test_each_merged_file_may_lack_one_write(tmp_path, second, valid):
+    files = {"a.csv": f"{HEADER}{STALE}2,wr", "b.csv": f"{HEADER}4,read,y,7,55,60,a,b\n{second}"}
+    assert verdict(tmp_path, files) == valid
