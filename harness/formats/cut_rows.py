@@ -107,7 +107,12 @@ def _parse_record(line: LastLine, form: Format, fields: FieldMap, how: ReaderOpt
         record = parse_cut(line.text, jepsen.decode_json)
     paths = [name.lower().split(".") for name in fields.source.names]
     nested = {".".join(path[:i]) for path in paths for i in range(1, len(path))}
-    return dict(jepsen.flatten_record(record, nested)) if type(record) is dict else {}
+    found = dict(jepsen.flatten_record(record, nested)) if type(record) is dict else {}
+    for name in found.keys() - set(fields.source.names):
+        # Only this row may have used another name for the operation's field.
+        if "f" in fields.roles and getattr(field_names.recognize_role(name), "role", None) == "f":
+            found.setdefault(fields.roles["f"][0], found[name])
+    return found
 
 
 def _parse_edn(text: str) -> Any:

@@ -19,7 +19,7 @@ from harness.checkers.history_files.loading import HistoryUnderCheck, is_pair
 from harness.checkers.history_files.named_models import declarations
 from harness.checkers.history_files.result import FileCheckResult
 from harness.checkers.isolation import LEVELS
-from harness.checkers.model_names import CONSISTENCY_MODELS, LOG_MODELS
+from harness.checkers.model_names import CONSISTENCY_MODELS, CONVERGENT_MODELS, LOG_MODELS
 from harness.checkers.witness import witnesses
 from harness.errors import UsageError
 from harness.formats.cut_rows import CutRow
@@ -51,6 +51,12 @@ class _Write(NamedTuple):
 
 def could_explain(result: FileCheckResult, rows: Sequence[CutRow], run: Check) -> bool:
     """Return whether an invalid history may be valid with one write for each of `rows`."""
+    assert result.subject is not None
+    # A cut completion has no entry in `rows`.
+    may_be_read = not rows or any(agrees(row.f, f) for row in rows for f in READS)
+    is_convergent = result.subject.how.model in CONVERGENT_MODELS
+    if may_be_read and is_convergent and not result.subject.final_reads:
+        return True  # a stale read counts as the final one, in place of the read that was cut
     pending, checks = [(result, tuple(rows))], 0
     while pending:
         invalid, left = pending.pop()

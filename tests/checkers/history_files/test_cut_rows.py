@@ -115,7 +115,7 @@ MODELS = {
 
 def assert_no_cut_is_invalid(folder, files, model, **options):
     """Cut the last row of the first file after each byte."""
-    assert verdict(folder, files, model, **options) in (True, *[UNKNOWN] * (model == "g-set"))
+    assert verdict(folder, files, model, **options) is True
     name, text = next(iter(files.items()))
     data = text.encode()
     for end in range(data.rindex(b"\n", 0, -1) + 2, len(data)):
@@ -158,6 +158,7 @@ PORCUPINE = (
     '{{"ClientId":{},"Input":{{"Op":{},"Key":"k","Value":"{}"}},"Call":{},'
     '"Output":{{"Value":"{}"}},"Return":9}}\n'
 )
+TABLE = "client,op,key,value,result,start,end\n"
 EVENT_HEADER = "time,process,type,f,value\n"
 OTHER_FORMATS = {
     "history.txt": ("counter", [events("0\t:{t}\t:{f}\t{v}")]),
@@ -191,6 +192,20 @@ OTHER_FORMATS = {
         ],
     ),
     "steps.csv": ("strict-serializable", [STEPS + "0,2,w,x,12,4,5\n"]),
+    "lock.csv": (
+        "lock",
+        ["op,start,end,client\nacquire,0,1,12\nacquire,5,6,1\nrelease,2,3,12\n"],
+    ),
+    "hash.csv": ("hash", [TABLE + '0,get,k,f,12,5,6\n1,set,k,"[""f"",12]",,0,10\n']),
+    "queue.csv": (
+        "fifo-queue",
+        [
+            TABLE
+            + "0,enqueue,k,1,,0,1\n0,enqueue,k,2,,2,3\n0,dequeue,k,,2,8,9\n1,dequeue,k,,1,4,5\n"
+        ],
+    ),
+    "log.csv": ("log", [TABLE + '0,poll,k,,"[[1,12]]",5,6\n1,append,k,12,1,0,10\n']),
+    "kafka.csv": ("kafka", [TABLE + "0,poll,k,12,1,5,6\n1,send,k,12,1,0,10\n"]),
     "error.csv": (
         "register",
         ["client,op,value,start,end,error\n0,write,1,0,1,\n1,read,1,2,3,\n1,read,,4,5,timeout\n"],
@@ -217,6 +232,7 @@ def test_no_cut_in_another_format_is_invalid(tmp_path, name):
 # --- violations
 
 HEADER = "client,op,key,value,start,end,node,host\n"
+STALE_SET = "0,add,x,1,0,1,a,b\n0,add,x,2,2,3,a,b\n1,read,x,[1],5,6,a,b\n"
 STALE = "0,write,x,1,0,10,a,b\n0,write,x,2,20,30,a,b\n0,write,y,1,31,32,a,b\n1,read,x,1,45,50,a,b\n"
 
 
@@ -256,6 +272,8 @@ def test_a_violation_stands_unless_one_agreeing_write_explains_it(tmp_path, rest
         ("counter", "0,add,x,1,0,1,a,b\n1,read,x,6,5,6,a,b\n2,add,y,", False),
         ("set", '0,add,x,1,0,1,a,b\n1,read,x,"[1,2]",5,6,a,b\n2,add,x,', UNKNOWN),
         ("set", '0,add,x,1,0,1,a,b\n1,read,x,"[1,2,3]",5,6,a,b\n2,add,x,', False),
+        ("g-set", STALE_SET + "1,read,x,", UNKNOWN),
+        ("g-set", STALE_SET + "1,add,x,3,9", False),
         ("cas-register", STALE + '2,cas,x,"[2,1]",4', UNKNOWN),
         ("cas-register", STALE + '2,cas,x,"[7,1]",4', False),
         ("cas-register", STALE + '2,cas,x,"[2,3', False),
