@@ -93,17 +93,24 @@ _USER_AND_PASSWORD: Final = (
 _PRINTING_BEFORE: Final = r"""\b(?:echo(?: +-n)?|printf(?: +['"]?%s(?:\\n)?['"]?)?) +"""
 # A whole argument in quotes. Within single quotes, a shell writes a single quote as `'"'"'`.
 _QUOTED_FLAG: Final = r"""(['"])(?P<name>--[\w-]+)=(?P<word>(?:'"'"'|(?!\1).)+)\1"""
-# The name of a JSON member. Within a shell's quotes or another JSON string, its quotes are escaped.
-_JSON_NAME: Final = r"""(?<!\\)(?P<quote>\\{0,7}['"])(?P<name>[\w.-]+)(?P=quote)\s*:\s*"""
-_JSON_STRING: Final = r"(?P=quote)(?P<word>(?:(?!(?P=quote))(?:\\\\\\.|\\.|[^\\]))++)(?P=quote)"
+# A JSON string. Within a shell's quotes or another JSON string, its quotes are escaped.
+_JSON_QUOTE: Final = r"""(?<!\\)(?P<quote>\\{0,7}['"])"""
+_JSON_TEXT: Final = r"(?:(?!(?P=quote))(?:\\\\\\.|\\.|[^\\]))++"
+_JSON_STRING: Final = rf"(?P=quote)(?P<word>{_JSON_TEXT})(?P=quote)"
+_JSON_NAME: Final = r"(?P<name>[\w.: -]{1,99})(?P=quote)\s*"
 _JSON_MEMBERS: Final = (
-    _JSON_NAME + _JSON_STRING,  # "password": "SECRET"
-    _JSON_NAME + r"(?P<word>\d+)",
-    _JSON_NAME + r"""\[\s*""" + _JSON_STRING,  # "password": ["SECRET"]
-    _JSON_NAME + r"""\[[^\],]*,\s*""" + _JSON_STRING,  # "auth": ["user", "SECRET"]
-    # "name": "DB_PASSWORD", "value": "SECRET"
-    r"""(?<!\\)(?P<quote>\\{0,7}['"])(?P<name>[\w.-]+)(?P=quote)\s*,\s*(?P=quote)(?i:value)"""
-    rf"(?P=quote)\s*:\s*{_JSON_STRING}",
+    rf"{_JSON_NAME}:\s*{_JSON_STRING}",  # "password": "SECRET"
+    rf"{_JSON_NAME}:\s*(?P<word>\d+)",
+    # "name": "DB_PASSWORD", "value": "SECRET", in either order
+    rf"{_JSON_NAME},\s*(?P=quote)(?i:value)(?P=quote)\s*:\s*{_JSON_STRING}",
+    rf"(?i:value)(?P=quote)\s*:\s*{_JSON_STRING}\s*,\s*(?P=quote)\w+(?P=quote)\s*:\s*(?P=quote)"
+    + _JSON_NAME,
+    rf"(?=--){_JSON_NAME},\s*{_JSON_STRING}",  # "--requirepass", "SECRET"
+    rf"-a(?P=quote)\s*,\s*{_JSON_STRING}",
+)
+# "passwords": ["SECRET", …], or an object without further objects. Its values are all secrets.
+_JSON_COLLECTION: Final = (
+    rf"{_JSON_NAME}:\s*[\[{{]+(?P<word>(?:(?P=quote){_JSON_TEXT}(?P=quote)|[^\]}}])*+)"
 )
 # To redis-cli, a login without a colon is a password.
 # JSON may escape the slashes.
@@ -219,11 +226,28 @@ def _command_spans(command: str, operators: str) -> Iterator[Span]:
     yield from _matched_words(rf"(?<![A-Za-z0-9])(?P<word>{'|'.join(_TOKEN_FORMATS)})", command)
     yield from _matched_words(_USER_AND_PASSWORD.format(operators), command)
     yield from _matched_words(_QUOTED_FLAG, command)
-    for member in _JSON_MEMBERS:
-        yield from _matched_words(f"(?={member})", command)  # a string may hold further JSON
+    yield from _json_spans(command)
     yield from _literal_words(_PROGRAM_OPTION_BEFORE, command, operators)
     yield from _literal_words(_KEYWORD_BEFORE, command, operators)
     yield from _literal_words(_NAME_BEFORE, command, operators)
+
+
+def _json_spans(text: str) -> Iterator[Span]:
+    """The lookaheads let matches overlap, because a string may hold further JSON."""
+    for member in _JSON_MEMBERS:
+        for match in re.finditer(f"(?={_JSON_QUOTE}{member})", text):
+            if _is_secret_member(match.groupdict().get("name", "password"), match["word"]):
+                yield Span(*match.span("word"))
+    for match in re.finditer(f"(?={_JSON_QUOTE}{_JSON_COLLECTION})", text):
+        if _is_secret_member(match["name"].removesuffix("s"), ""):
+            strings = re.compile(rf"{_JSON_QUOTE}(?P<word>{_JSON_TEXT})(?P=quote)(?P<key>\s*:)?")
+            values = strings.finditer(text, *match.span("word"))
+            yield from (Span(*each.span("word")) for each in values if not each["key"])
+
+
+def _is_secret_member(name: str, value: str) -> bool:
+    """Unlike the shell's variable, a member `pwd` is a password."""
+    return name.lower() == "pwd" or _is_secret_value(re.sub("[: ]", "-", name), value)
 
 
 def _literal_words(before: str, command: str, operators: str) -> Iterator[Span]:

@@ -32,6 +32,11 @@ SETTINGS = [
     ("SETTINGS", '{"db":{"host":"db","password":"@"},"retries":3}'),
     ("SETTINGS", "{'apiKey' : '@'}"),
     ("SETTINGS", '{"auth": ["@"]}'),
+    ("SETTINGS", '{"Redis:Password": "@"}'),
+    ("SETTINGS", '{"Pwd": "@"}'),
+    ("SETTINGS", '{"passwords": {"app": "@"}}'),
+    ("SETTINGS", '{"args": ["redis-server", "--requirepass", "@"]}'),
+    ("SETTINGS", '[{"value": "@", "name": "DB_PASSWORD"}]'),
     ("SETTINGS", '[{"name": "DB_PASSWORD", "value": "@"}]'),
     ("SETTINGS", r'{"url": "redis:\/\/:@@db\/1"}'),
 ]
