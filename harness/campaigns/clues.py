@@ -14,7 +14,7 @@ from harness.account.faults import Faults
 from harness.checkers.durability.reloaded_files import RELOAD_CHECK
 from harness.db import TARGETS
 from harness.history.differential_events import Mismatch, MismatchFound, command_family
-from harness.history.events import Crashed, Events, ReplicasCompared, RoutesSeen
+from harness.history.events import Crashed, Events, ReplicasCompared, RoutesSeen, SlotsRepaired
 from harness.history.logged_errors import in_transaction, load_errors, logged_errors
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
@@ -66,6 +66,7 @@ class FailureFacts(msgspec.Struct, frozen=True, kw_only=True):
         id, cause, start_ns, end_ns, sentence: As in `ViolationRecord`.
         nodes: The processes that the violation names.
         wrong_routes: The wrong views of the topology that nodes had at the end of the run.
+        repairs: The owners of slots that the harness had to correct.
         logs: The log of each process.
         power_failures: When each power failure had been injected, in ns.
         operations: The counterexample.
@@ -92,6 +93,7 @@ class FailureFacts(msgspec.Struct, frozen=True, kw_only=True):
     sentence: str = ""
     nodes: Sequence[str] = ()
     wrong_routes: Sequence[str] = ()
+    repairs: Sequence[SlotsRepaired] = ()
     logs: Mapping[str, Sequence[LogLine]] = {}
     power_failures: Sequence[int] = ()
     operations: Sequence[Pair] = ()
@@ -216,6 +218,7 @@ def _facts_of(
         sentence=violation.sentence,
         nodes=violation.nodes or named,
         wrong_routes=[view for e in recorded.events.of(RoutesSeen) for view in e.what.wrong],
+        repairs=[each.what for each in recorded.events.of(SlotsRepaired)],
         logs=run.logs,
         power_failures=[each.injected for each in faults.tagged("cuts-power")],
         operations=operations,

@@ -147,6 +147,12 @@ SYMPTOMS: Final[Mapping[KnownBug, Callable[[FailureFacts], bool]]] = {
         versions={"valkey": "8.0..9.2"},
     ): failovers.returning_importer,
     KnownBug(
+        id="failover-during-import",
+        summary="a node that is importing a slot misses the failover of the slot's owner",
+        reference="redis 6339",
+        versions={"redis": "..8.9"},
+    ): failovers.import_outlasts_its_source,
+    KnownBug(
         id="paused-slot-deletion",
         summary="a paused primary crashes while it deletes the keys of a lost slot",
         reference="valkey 1131",

@@ -18,6 +18,7 @@ from harness.redis.symptoms.logs import (
 
 if TYPE_CHECKING:
     from harness.campaigns.clues import FailureFacts
+    from harness.history.events import SlotsRepaired
 
 # The harness polls the nodes, so it observes a change of role up to this much later.
 MAX_POLL_DELAY_NS: Final = 10**9
@@ -108,6 +109,22 @@ def returning_importer(failure: FailureFacts) -> bool:
     restarts = episodes(failure, pattern, failure.logs if omits_slots else None)
     is_harm = omits_slots or "split brain" in failure.cause or bool(failure.operations)
     return is_harm and any(each.since > 0 and follows(failure, each) for each in restarts)
+
+
+def import_outlasts_its_source(failure: FailureFacts) -> bool:
+    """A node names the wrong owner of a slot from just after an election until it finishes its
+    import of a slot."""
+    elections = [each.until for each in episodes(failure, "Failover election won", failure.logs)]
+
+    def is_explained(repair: SlotsRepaired) -> bool:
+        imports = episodes(failure, "configEpoch updated after importing slot", [repair.node])
+        finished = next((each.since for each in imports if each.since > repair.since), None)
+        is_open = finished is not None and finished >= repair.until
+        is_after_election = any(0 <= repair.since - e <= 2 * MAX_POLL_DELAY_NS for e in elections)
+        return repair.known and is_open and is_after_election
+
+    is_repaired = failure.check == "slots" and bool(failure.repairs)
+    return is_repaired and all(map(is_explained, failure.repairs))
 
 
 def crash_in_paused_primary(failure: FailureFacts) -> bool:

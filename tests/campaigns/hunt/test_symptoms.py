@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from harness.campaigns.clues import FailureFacts, LogLine
 from harness.history.differential_events import Mismatch
+from harness.history.events import SlotsRepaired
 from harness.history.operations import Op, Pair
 from harness.redis.symptoms import commands
 from harness.redis.track_record import SYMPTOMS, RedisBugs
@@ -110,6 +111,8 @@ BUMPED = "New configEpoch set to 8"
 PAUSED = "Manual failover requested by replica 9ed9 ()."
 IN_PAUSE = "server.c:1 '!(isPausedActions(A) && (!server.client_pause_in_transaction))' is not true"
 NO_CONFIG = "No cluster configuration found, I'm dc7a"
+IMPORTED = "configEpoch updated after importing slot 1584"
+REPAIR = SlotsRepaired(since=2 * S, until=7 * S, slots=1, node="n1", known=True)
 ALWAYS = {"appendonly": "yes", "appendfsync": "always"}
 
 
@@ -340,6 +343,17 @@ CASES = [
             "no restart": on_n1(READY, CLEARED, BUMPED, since_s=-1),
             "other nodes": {"nodes": ["n2", "n3"]},
             "another cause": {"cause": "a node has not caught up with the primary a node"},
+        },
+    ),
+    Case(
+        "failover-during-import",
+        REDIS,
+        {"check": "slots", "repairs": [REPAIR]}
+        | {"logs": {"n1": log(IMPORTED, since_s=8), "n4": log(WON)}},
+        {
+            "no election": on_n1(IMPORTED, since_s=8),
+            "a finished import": {"logs": {"n1": log(IMPORTED, since_s=3), "n4": log(WON)}},
+            "an unowned slot": {"repairs": [REPAIR, replace(REPAIR, known=False)]},
         },
     ),
     Case(
