@@ -16,6 +16,7 @@ from targets.replicated.config.directives import (
     is_optional,
     replacement_reason,
     require_harmless,
+    shown_name,
 )
 from targets.replicated.config.syntax import ConfigReader, Directive
 from targets.replicated.config.trial import refused_directives
@@ -93,7 +94,8 @@ class Config:
             for directive in self.kept:
                 if reason := str(e).partition(f">>> '{directive.line}'")[2].strip(" |\n"):
                     raise directive.error(
-                        f"the server refuses {directive.name}: {reason}; correct this line, or "
+                        f"the server refuses {shown_name(directive)}: "
+                        f"{directive.shown_refusal(reason)}; correct this line, or "
                         "pass the server version that the file is for with --binary"
                     ) from e
             raise
@@ -106,8 +108,8 @@ class Config:
             self._report(
                 Kind.UNSUPPORTED_SETTING,
                 directive.origin,
-                f"this build of {version} refuses {directive.name}, which does not affect safety, "
-                "so the harness omits it",
+                f"this build of {version} refuses {shown_name(directive)}, which does not affect "
+                "safety, so the harness omits it",
             )
 
     def _omit(self, directive: Directive, refusal: str) -> None:
@@ -132,7 +134,7 @@ class Config:
         self.settings[name] = Setting(name, value, origin)
 
     def _replace(self, directive: Directive, reason: str) -> None:
-        self.replacements.append(Replacement(directive.name, directive.origin, reason))
+        self.replacements.append(Replacement(shown_name(directive), directive.origin, reason))
 
     def _keep_or_replace(self, directive: Directive) -> None:
         if reason := replacement_reason(directive.name):

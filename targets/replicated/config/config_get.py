@@ -13,7 +13,12 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from harness.errors import UsageError
-from targets.replicated.config.directives import canonical_name, is_optional, replacement_reason
+from targets.replicated.config.directives import (
+    BASIC_SETTINGS,
+    canonical_name,
+    is_optional,
+    replacement_reason,
+)
 from targets.replicated.config.syntax import Directive, split_arguments
 
 _SAVE_AGAIN: Final = "save the whole output of `redis-cli CONFIG GET '*'` again"
@@ -35,17 +40,6 @@ _ADVICE: Final = {
     "NOPERM": "log in as a user who may run CONFIG GET",
     "ERR": "query a server that has the CONFIG command, which Sentinels and many services lack",
 }
-# Every server since Redis 5 lists these. Their order is random, so a truncated file lacks some.
-_ALWAYS_LISTED: Final = (
-    "appendonly", "appendfsync", "save", "no-appendfsync-on-rewrite", "aof-load-truncated",
-    "aof-use-rdb-preamble", "auto-aof-rewrite-percentage", "auto-aof-rewrite-min-size",
-    "stop-writes-on-bgsave-error", "min-replicas-to-write", "min-replicas-max-lag",
-    "replica-read-only", "replica-serve-stale-data", "replica-priority", "repl-timeout",
-    "repl-ping-replica-period", "repl-backlog-size", "repl-diskless-sync",
-    "repl-diskless-sync-delay", "client-output-buffer-limit", "maxmemory", "maxmemory-policy",
-    "requirepass", "masterauth", "cluster-node-timeout", "cluster-require-full-coverage",
-    "cluster-replica-validity-factor", "cluster-replica-no-failover",
-)  # fmt: skip
 _OFF: Final = ("0", "no", "off")
 # The defaults other than `_OFF`, of settings that the harness replaces or that some servers lack.
 _DEFAULTS: Final = {
@@ -124,8 +118,9 @@ def read_output(path: str, content: bytes) -> list[Directive] | None:
         settings = [_setting(line, name, value) for line, name, value in pairs]
     else:
         return None
+    # The order of the output is random, so a truncated file lacks some basic settings.
     listed = {canonical_name(each.name) for each in settings}
-    if missing := [name for name in _ALWAYS_LISTED if name not in listed]:
+    if missing := [name for name in BASIC_SETTINGS if name not in listed]:
         more = f" and {len(missing) - 3} more" if len(missing) > 3 else ""
         raise UsageError(
             f"{path}: this output of CONFIG GET is incomplete, because it lacks "
@@ -159,7 +154,7 @@ def as_directives(settings: Sequence[Directive]) -> Iterator[Directive]:
         elif words and (size := _GROUP_SIZES.get(name)):
             for i in range(0, len(words), size):
                 yield replace(each, arguments=words[i : i + size])
-        elif words or name in (*_ALWAYS_LISTED, "latency-tracking-info-percentiles"):
+        elif words or name in (*BASIC_SETTINGS, "latency-tracking-info-percentiles"):
             yield each
 
 
@@ -168,7 +163,7 @@ def affects_safety(setting: Directive, *, is_cluster: bool) -> bool:
     name = canonical_name(setting.name)
     if is_optional(name) or (name.startswith("cluster-") and not is_cluster):
         return False
-    return name in _ALWAYS_LISTED or bool(_SAFETY_NAME.search(name) and not _has_default(setting))
+    return name in BASIC_SETTINGS or bool(_SAFETY_NAME.search(name) and not _has_default(setting))
 
 
 def _has_default(setting: Directive) -> bool:

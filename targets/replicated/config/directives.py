@@ -27,6 +27,17 @@ _REPLACED = {
     "daemonize|supervised|.*[-_]cpulist": "the harness manages the processes",
     "enable-debug-command": "faults and checks use DEBUG",
 }
+# Every server since Redis 5 has these settings.
+BASIC_SETTINGS = (
+    "appendonly", "appendfsync", "save", "no-appendfsync-on-rewrite", "aof-load-truncated",
+    "aof-use-rdb-preamble", "auto-aof-rewrite-percentage", "auto-aof-rewrite-min-size",
+    "stop-writes-on-bgsave-error", "min-replicas-to-write", "min-replicas-max-lag",
+    "replica-read-only", "replica-serve-stale-data", "replica-priority", "repl-timeout",
+    "repl-ping-replica-period", "repl-backlog-size", "repl-diskless-sync",
+    "repl-diskless-sync-delay", "client-output-buffer-limit", "maxmemory", "maxmemory-policy",
+    "requirepass", "masterauth", "cluster-node-timeout", "cluster-require-full-coverage",
+    "cluster-replica-validity-factor", "cluster-replica-no-failover",
+)  # fmt: skip
 # The settings whose text is neither a place nor a secret. Others take a number, yes or no.
 _TEXT_SETTINGS = re.compile(
     "acl-pubsub-default|appendfsync|availability-zone|client-output-buffer-limit"
@@ -78,6 +89,19 @@ def replacement_reason(name: str) -> str | None:
     return next((why for names, why in _REPLACED.items() if re.fullmatch(names, name)), None)
 
 
+def shown_name(directive: Directive) -> str:
+    """Return a directive's name for a diagnostic. An unknown name may be a part of a password."""
+    name = canonical_name(directive.name)
+    is_known = (
+        name in (*BASIC_SETTINGS, "cluster-enabled", "cluster-allow-replica-migration", "user")
+        or _TEXT_SETTINGS.fullmatch(name)
+        or any(name in names.split("|") for names in _REPLACED)
+    )
+    if is_known or not directive.is_name_private:
+        return directive.name
+    return f"the setting from {directive.source}"
+
+
 def is_optional(name: str) -> bool:
     """Return whether a run may omit a setting without changing what can be lost."""
     return _OPTIONAL.fullmatch(name) is not None
@@ -104,27 +128,28 @@ def require_substituted(directive: Directive) -> None:
     has_variable = any(each.startswith(("$", "{{")) for each in directive.arguments)
     if has_variable and not replacement_reason(directive.name) and not is_optional(directive.name):
         raise directive.error(
-            f"the value of {directive.name} is a variable; set it, or substitute it in a copy of "
-            "the file"
+            f"the value of {shown_name(directive)} is a variable; set it, or substitute it in a "
+            "copy of the file"
         )
 
 
 def require_harmless(directive: Directive) -> None:
     """Raise `UsageError` for a directive that may name a place or a secret."""
-    name, arguments = directive.name, directive.arguments
+    name, arguments, shown = directive.name, directive.arguments, shown_name(directive)
     if name == "loadmodule":
         raise directive.error(
             "a module can write any file and contact any host; remove this line, or load the "
             "module deliberately with --option loadmodule=PATH"
         )
     if any(argument.startswith("#") for argument in arguments[1:]):
-        raise directive.error(f"servers accept no comment after {name}; move it to its own line")
+        raise directive.error(f"servers accept no comment after {shown}; move it to its own line")
     is_plain = len(arguments) == 1 and _PLAIN_VALUE.fullmatch(arguments[0])
     is_sensitive = is_secret_name(name) or _PLACE_NAME.search(name)
     if not _TEXT_SETTINGS.fullmatch(name) and (not is_plain or is_sensitive):
+        option = name if shown == name else "NAME"
         raise directive.error(
-            f"{name} is unknown or has an unexpected value, which may be a path, an address or a "
-            f"password; correct or remove this line, or set it with --option {name}=VALUE"
+            f"{shown} is unknown or has an unexpected value, which may be a path, an address or a "
+            f"password; correct or remove this line, or set it with --option {option}=VALUE"
         )
 
 

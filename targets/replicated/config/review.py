@@ -20,7 +20,7 @@ from harness.history.record import SET_BY_OPTION, Setting
 from harness.redis.binaries import find_server, version_of
 from targets.replicated.config import review_replaced
 from targets.replicated.config.base import Config
-from targets.replicated.config.directives import is_placeholder
+from targets.replicated.config.directives import is_placeholder, shown_name
 from targets.replicated.config.sentinel import SentinelConfig
 from targets.replicated.config.server import ServerConfig
 from targets.replicated.config.trial import refused_directives
@@ -29,6 +29,7 @@ _SENTINEL_COMMANDS: Final = ("INFO", "PING", "PUBLISH", "SLAVEOF", "SUBSCRIBE")
 # Sentinels send these with SLAVEOF in one transaction, which any unknown command aborts. Without
 # MULTI, the server executes the commands one by one.
 _TRANSACTION_COMMANDS: Final = ("CLIENT", "CONFIG", "EXEC")
+_EVICTING_POLICY: Final = re.compile("(allkeys|volatile)-(lru|lfu|lrm|random|ttl)")
 _REPLICA_COMMANDS: Final = ("PING", "PSYNC", "REPLCONF")
 
 
@@ -59,8 +60,9 @@ def try_server(servers: ServerConfig, kind: str, binary: str | None) -> list[str
     except UsageError as e:
         return [f"the file was not tried on a server: {e}"]
     return [
-        f"{directive.origin}: the server refuses {directive.name} ({reason}), so the test will not "
-        "start; correct this line, or set `binary` in the test file to the server that it is for"
+        f"{directive.origin}: the server refuses {shown_name(directive)} ({reason}), so the test "
+        "will not start; correct this line, or set `binary` in the test file to the server that it "
+        "is for"
         for directive, reason in refused_directives(path, servers.kept)
     ]
 
@@ -121,7 +123,7 @@ def review_eviction(settings: Sequence[Setting]) -> Iterator[ConfigFinding]:
         return
     for each in settings:
         policy = each.value.lower()
-        if each.name != "maxmemory-policy" or not policy.startswith(("allkeys-", "volatile-")):
+        if each.name != "maxmemory-policy" or not _EVICTING_POLICY.fullmatch(policy):
             continue
         is_volatile = policy.startswith("volatile-")
         keys = "keys with a TTL, such as locks and sessions," if is_volatile else "any key"
@@ -146,7 +148,7 @@ def renamed_commands(
             consequence = "replicas send that command under its usual name"
         elif sentinels is None:
             other = {"REPLICAOF": "SLAVEOF", "SLAVEOF": "REPLICAOF"}.get(command, "")
-            if new_name or servers.name_of_command(other) != "":
+            if new_name or not other or servers.name_of_command(other) != "":
                 continue
             consequence = f"without it and {other}, an operator cannot promote a replica"
         elif not _is_needed(command, sentinels, servers) or _can_send(sentinels, command, servers):

@@ -16,7 +16,7 @@ from harness.history.config_findings import ConfigFinding, Effect, Kind
 from harness.history.sentences import format_count, join_with_and
 from targets.replicated.config import review, review_replaced
 from targets.replicated.config.base import Config
-from targets.replicated.config.directives import is_optional, is_placeholder
+from targets.replicated.config.directives import is_optional, is_placeholder, shown_name
 from targets.replicated.config.review_replaced import LOOPBACK, is_host_name, proven
 from targets.replicated.config.sentinel import SentinelConfig
 from targets.replicated.config.server import ServerConfig
@@ -55,7 +55,8 @@ def review_topology(
         yield ConfigFinding(
             kind=Kind.TOPOLOGY,
             origin=monitor.origin,
-            text=f"the quorum is {monitor.arguments[-1]}, but {servers.path} has only "
+            text=f"the quorum is {monitor.shown(monitor.arguments[-1], 'number')}, but "
+            f"{servers.path} has only "
             f"{format_count(monitors, 'Sentinel')}{deployment.inactive}, so your deployment cannot "
             "fail over",
             effect=Effect.NO_FAILOVER,
@@ -265,6 +266,7 @@ def _upstream(follower: Config, primary: ServerConfig) -> Iterator[ConfigFinding
         elif own.has_own_network and other.has_own_network and not own.networks & other.networks:
             text = f"shares no network with {primary.label}"
     elif own.has_own_network and LOOPBACK.fullmatch(host):
+        host = line.shown(host, "address")
         text = f"connects to {host}, where it finds only its own container, and not {primary.label}"
     elif own.has_own_network:
         effect = Effect.REMARK
@@ -280,8 +282,9 @@ def _differing_settings(tested: Config, other: Config) -> str:
         return _DEFAULTS | {name: each.value.lower() for name, each in config.settings.items()}
 
     ours, theirs = values(tested), values(other)
+    lines = tested.directives | other.directives
     names = [
-        name
+        shown_name(lines[name]) if name in lines else name
         for name in sorted(ours.keys() | theirs.keys())
         if ours.get(name) != theirs.get(name) and name not in (*_IRRELEVANT, "sentinels")
         if not is_optional(name)

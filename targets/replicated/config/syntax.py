@@ -1,6 +1,7 @@
 """The syntax of redis.conf: lines, quoted arguments and includes.
 
-Errors never quote an argument, except a path, because it may be a password.
+Errors never quote an argument, because it may be a password. The exception is a path that does not
+come from `.env` or an `env_file`.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from harness.errors import UsageError
 from harness.history.config_findings import ConfigFinding, Effect, Kind
 
 if TYPE_CHECKING:
+    from targets.replicated.config.compose.project import Text
     from targets.replicated.config.compose.service import Service
 
 MAX_BYTES = 8 * 2**20  # of a file with all its includes
@@ -38,12 +40,17 @@ class Directive:
         origin: The file and line, as in `redis.conf:12`.
         name: The name as it is written, in lower case.
         follows_include: An included file has ended, and no other has begun since.
+        source: The lines of `.env` or of an `env_file` that supply a part of the directive.
+            Diagnostics name these lines instead of quoting the arguments.
+        is_name_private: Whether the name is such a part.
     """
 
     origin: str
     name: str
     arguments: tuple[str, ...] = field(repr=False)
     follows_include: bool = False
+    source: str = ""
+    is_name_private: bool = False
 
     @property
     def line(self) -> str:
@@ -58,7 +65,17 @@ class Directive:
         return " ".join(map(_quote_readably, (self.name, *self.arguments)))
 
     def error(self, reason: str) -> UsageError:
-        return UsageError(f"{self.origin}: {reason}")
+        is_located = not self.source or self.source in reason
+        hint = "" if is_located else f" (with text from {self.source})"
+        return UsageError(f"{self.origin}{hint}: {reason}")
+
+    def shown(self, text: str, noun: str) -> str:
+        """Return a text that may quote the arguments, or a `noun` for it if they may be secret."""
+        return f"the {noun} from {self.source}" if self.source else text
+
+    def shown_refusal(self, reason: str) -> str:
+        """Return the reason for which a server refuses the directive, unless it may be secret."""
+        return f"its reply may quote {self.source}, and is not shown" if self.source else reason
 
     def only_argument(self) -> str:
         if len(self.arguments) != 1 or "\0" in self.arguments[0]:
@@ -119,7 +136,7 @@ class ConfigReader:
         self._findings = [] if findings is None else findings
         self.service: Service | None = None
         self.paths: list[str] = []
-        self._inline: dict[str, bytes] = {}  # the files within a Compose file, by their origin
+        self._inline: dict[str, Text] = {}  # the files within a Compose file, by their origin
         self._directory = ""  # the server's working directory, which `dir` changes at once
         self._bytes = self._files = 0
         self._follows_include = False
@@ -137,6 +154,8 @@ class ConfigReader:
             if not words:
                 continue
             directive = Directive(origin, words[0].lower(), tuple(words[1:]), self._follows_include)
+            if path in self._inline:
+                directive = self._traced(directive, [*map(self._inline[path].part, words)])
             if directive.name == "include":
                 yield from self.include(directive, [*parents, real_path])
                 continue
@@ -152,7 +171,7 @@ class ConfigReader:
             inside = words.pop(0)
             mounted = service.host_path(inside)
             if (content := service.inline_file(inside)) is not None:
-                self._inline[content.origin] = content.encode(errors="surrogateescape")
+                self._inline[content.origin] = content
                 mounted = content.origin
             elif mounted is None or not os.path.isfile(mounted):
                 raise UsageError(
@@ -161,25 +180,35 @@ class ConfigReader:
                     "further lines"
                 )
             yield from self.read(mounted, inside.origin)
-        flags: list[Directive] = []
+        flags: list[list[Text]] = []  # the name and the arguments of each
         for word in words:
             # As in the server, the first value of a flag other than --save may begin with dashes.
-            lacks_value = flags and not flags[-1].arguments and flags[-1].name not in _SWITCHES
+            lacks_value = flags and len(flags[-1]) == 1 and flags[-1][0].lower() not in _SWITCHES
             if word.startswith("--") and not lacks_value:
-                name, *values = word.removeprefix("--").split() or [""]
-                flags.append(Directive(word.origin, name.lower(), tuple(values)))
+                flags.append([*map(word.part, word.removeprefix("--").split() or [""])])
             elif word.startswith("${unset:") and not lacks_value:
                 continue  # further flags that nothing supplies, as the service's findings say
             elif flags:
-                flags[-1] = replace(flags[-1], arguments=(*flags[-1].arguments, str(word)))
+                flags[-1].append(word)
             else:
                 raise UsageError(f"{word.origin}: expected a flag, such as --appendonly")
-        for flag in flags:
+        for name, *values in flags:
+            flag = Directive(name.origin, name.lower(), tuple(map(str, values)))
+            flag = self._traced(flag, [name, *values])
             if flag.name == "include":
                 yield from self.include(flag)
             elif flag.name != "sentinel" or flag.arguments:
                 # The server gives a flag without a value the empty string.
                 yield replace(flag, arguments=flag.arguments or ("",))
+
+    def _traced(self, directive: Directive, words: Sequence[Text]) -> Directive:
+        """Return a service's directive with the provenance of its words."""
+        assert self.service is not None
+        return replace(
+            directive,
+            source=self.service.source_of(words),
+            is_name_private=bool(self.service.source_of(words[:1])),
+        )
 
     def include(self, directive: Directive, parents: Sequence[str] = ()) -> Iterator[Directive]:
         """Yield the directives of the files that an `include` names."""
@@ -213,6 +242,8 @@ class ConfigReader:
         for directory, each in places:
             pattern = each.replace("[^", "[!") if is_pattern else glob.escape(each)
             if found := glob.glob(os.path.join(glob.escape(directory), pattern)):
+                if self.service is not None and any(map(os.path.isdir, found)):
+                    raise directive.error(f"{directive.name} names a directory; name a file")
                 return sorted(found)
         # An absolute path may exist only in a container. A relative one is probably a mistake.
         if not is_pattern and not os.path.isabs(path) and self.service is None:
@@ -222,7 +253,7 @@ class ConfigReader:
             ConfigFinding(
                 kind=Kind.MISSING_FILE,
                 origin=directive.origin,
-                text=f"no file matches {name}, so the run lacks its "
+                text=f"no file matches {directive.shown(name, 'path')}, so the run lacks its "
                 f"{'settings' if is_setting else 'users'}; if your servers have it, name a copy",
                 effect=Effect.REPAIR if is_setting and not is_pattern else Effect.REMARK,
             )
@@ -232,7 +263,7 @@ class ConfigReader:
     def content(self, path: str, named_by: str) -> bytes:
         """Return the bytes of a file."""
         if path in self._inline:
-            return self._inline[path]
+            return self._inline[path].encode(errors="surrogateescape")
         self.paths.append(path)
         # A pipe could block, and would be empty when a later run reads it again.
         if os.path.exists(path) and not os.path.isfile(path) and path != os.devnull:

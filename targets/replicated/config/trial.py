@@ -34,7 +34,7 @@ def refused_directives(
         elif not quoted or len(quoted) > len({each.name for each in quoted}):
             yield from _bisect(binary, directives)
             return
-        yield from ((each, refusal.reason) for each in quoted)
+        yield from ((each, each.shown_refusal(refusal.reason)) for each in quoted)
         directives = [each for each in directives if each not in quoted]
 
 

@@ -205,8 +205,12 @@ def _describe_inactive(members: Sequence[Member]) -> str:
         return ""
     names = join_with_and([each.service.name for each in members])
     text = f", apart from the inactive service{'s' * (len(members) > 1)} {names}"
-    keys = [each.service.keys for each in members if each.service.count]
-    profiles = {text_of(name) for each in keys for name in items(each.get("profiles"))[:1]}
+    profiles = {
+        "PROFILE" if each.service.source_of([name]) else name
+        for each in members
+        if each.service.count
+        for name in map(text_of, items(each.service.keys.get("profiles"))[:1])
+    }
     return f"{text} (set COMPOSE_PROFILES={','.join(sorted(profiles))})" if profiles else text
 
 
@@ -322,5 +326,6 @@ def _unread_files(service: Service, read: Sequence[str]) -> Iterator[ConfigFindi
             continue
         inside = glob.iglob(os.path.join(glob.escape(mount.source), "*.conf"))
         if not service.has_script and (target.endswith(".conf") or any(inside)):
-            text = f"the server does not read {target}, because `command` does not name it"
+            shown = target if service.is_written(target) else "this mount"
+            text = f"the server does not read {shown}, because `command` does not name it"
             yield remark(mount.origin, text)

@@ -256,6 +256,11 @@ class Project:
             base_name = text_of(base.get("service"))
             if file := without_unset(text_of(base.get("file"))):
                 path = os.path.normpath(os.path.join(os.path.dirname(path), file))
+                if text_of(base["file"]).sources and not os.path.isfile(path):
+                    lines = ", ".join(sorted(each.origin for each in base["file"].sources))
+                    raise UsageError(
+                        f"{base['file'].origin}: no file matches the path from {lines}; correct it"
+                    )
                 services = {
                     name: each
                     for document in self._load(path)

@@ -364,12 +364,17 @@ class Service:
                 findings = list(unread_statement(statement, script.origin, inputs))
                 # A finding quotes the program or assigned variable, and the first output.
                 quoted = ["".join(statement.words[:1]).partition("=")[0], *statement.outputs[:1]]
-                if findings and sources and not all(map(self._is_written, quoted)):
+                if findings and sources and not all(map(self.is_written, quoted)):
                     what = f"a statement of the script{_from_files(sources)}"
                     findings = [unread(script.origin, what, f"{statement.text}\n{inputs}")]
                 self.findings += findings
 
-    def _is_written(self, text: str) -> bool:
+    def source_of(self, words: Iterable[Text]) -> str:
+        """Return the lines of `.env` or an `env_file` that may supply the words; empty if none."""
+        private = (each for each in words if each.sources and not self.is_written(each))
+        return _lines(sources) if (sources := {v for each in private for v in each.sources}) else ""
+
+    def is_written(self, text: str) -> bool:
         """Return whether a text is safe to quote, because it is not only in a variable's value."""
         return self._project.is_written(text) or any(text in each for each in self._mounted_scripts)
 
@@ -416,7 +421,7 @@ class Service:
                 if marker[0] == UNNAMED:
                     lines = (each.origin for each in value.sources if UNNAMED in each.value)
                     advice |= dict.fromkeys(lines, "put the value in single quotes")
-                elif value.sources and not self._is_written(marker[1]):
+                elif value.sources and not self.is_written(marker[1]):
                     lines = (each.origin for each in value.sources if "$" in each.value)
                     advice |= dict.fromkeys(lines, "keep the script's shell from expanding it")
                 else:
