@@ -34,6 +34,8 @@ _ERROR_REPLY: Final = re.compile(
     rb"(?:\(error\) |-)?(ERR|NOAUTH|NOPERM|WRONGPASS|DENIED|LOADING|BUSY)\b"
     rb"|\(error\)|\(empty |Could not connect|Error[: ]"
 )
+# The start of the output of `redis-cli --csv` or `--json`.
+_CSV_OR_JSON: Final = re.compile(rb'[\[{]?"' + _NAME + rb'"[,:]"')
 _ADVICE: Final = {
     "NOAUTH": "set REDISCLI_AUTH to the password",
     "WRONGPASS": "set REDISCLI_AUTH to the right password",
@@ -105,6 +107,11 @@ def read_output(path: str, content: bytes) -> list[Directive] | None:
         raise UsageError(
             f"{body[0].origin}: the file has the error {code or 'message of redis-cli'} instead of "
             f"settings; {_ADVICE.get(code, 'correct its cause')}, and {_SAVE_AGAIN}"
+        )
+    if _CSV_OR_JSON.match(body[0].text):
+        raise UsageError(
+            f"{body[0].origin}: the harness cannot read CSV or JSON; {_SAVE_AGAIN}, without --csv "
+            "or --json"
         )
     bare_names = [each for each in body if _BARE_NAME.fullmatch(each.text)]
     if any(_NUMBERED.fullmatch(each.text) for each in body):

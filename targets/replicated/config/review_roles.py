@@ -28,7 +28,8 @@ _DEFAULTS: Final = {"appendonly": "no", "appendfsync": "everysec", "replica-read
 _IRRELEVANT: Final = ("loglevel", "always-show-logo", "tcp-backlog", "replica-priority")
 _MAX_NAMED_SETTINGS: Final = 6
 # A failover needs the votes of a majority of the primaries, so three shards with a replica each.
-_MIN_CLUSTER_NODES: Final = 6
+_MIN_SHARDS: Final = 3
+_MIN_CLUSTER_NODES: Final = 2 * _MIN_SHARDS
 
 
 def review_topology(
@@ -74,15 +75,21 @@ def _cluster_without_replicas(
 ) -> Iterator[ConfigFinding]:
     members = [deployment.primary, *deployment.other_primaries]
     # A script may enable the cluster mode, and so may the settings that could not be read.
-    nodes = _count(m for m in members if m.is_cluster_node or m.error or m.service.has_script)
-    is_cluster = any(each.is_cluster_node for each in members)
-    if deployment.creates_only_primaries:
+    started = [each for each in members if each.service.program]
+    nodes = _count(m for m in started if m.is_cluster_node or m.error or m.service.has_script)
+    shows_all = any(each.is_cluster_node for each in members) and not deployment.has_includes
+    only = f"the file has only {nodes}{deployment.inactive}"
+    if unknown := [each.service.name for each in members if each not in started]:
+        only += f", not counting {join_with_and(unknown)}, in which the harness finds no server"
+    replicas = deployment.creation.replicas
+    if deployment.creation.is_cut:
+        reason = "Compose cuts off the command that creates the cluster at an unquoted operator"
+    elif replicas == 0:
         reason = "the file's commands create a cluster without replicas"
-    elif is_cluster and nodes < _MIN_CLUSTER_NODES and not deployment.has_includes:
-        reason = (
-            f"three shards with a replica each need {_MIN_CLUSTER_NODES} nodes, but the file has "
-            f"only {nodes}{deployment.inactive}"
-        )
+    elif shows_all and nodes < _MIN_CLUSTER_NODES:
+        reason = f"three shards with a replica each need {_MIN_CLUSTER_NODES} nodes, but {only}"
+    elif shows_all and replicas and nodes < _MIN_SHARDS * (1 + replicas):
+        reason = f"redis-cli needs more nodes for this --cluster-replicas, but {only}"
     else:
         return
     yield ConfigFinding(
@@ -143,6 +150,27 @@ def review_replicas(
                 effect=Effect.REPAIR,
             )
     yield from _unless_one_works(by_replica)
+    if deployment.primary.is_cluster_node:
+        yield from _other_cluster_nodes(servers, deployment, never_promoted)
+
+
+def _other_cluster_nodes(
+    servers: ServerConfig, deployment: Deployment, never_promoted: Mapping[str, str]
+) -> Iterator[ConfigFinding]:
+    """Compare the other nodes with the tested node. Any of them may become a replica."""
+    members = [
+        each
+        for each in deployment.other_primaries
+        if each.is_cluster_node or (each.error and each.service.program)
+    ]
+    by_node = []
+    for member in members:
+        try:
+            by_node.append([*_own_settings(servers.of_member(member), servers, never_promoted)])
+        except UsageError as e:
+            by_node.append([_unreadable(member, e, Kind.UNREAD_PART, Effect.REPAIR)])
+    needed = _MIN_CLUSTER_NODES - deployment.primary.service.count
+    yield from _unless_one_works(by_node, [each.service.count for each in members], needed)
 
 
 def _replica_findings(
@@ -167,6 +195,13 @@ def _replica_findings(
         )
     if sentinels is not None and sentinels.path is not None:
         yield from review.sentinel_login(replica, sentinels)
+    yield from _own_settings(replica, primary, never_promoted)
+
+
+def _own_settings(
+    replica: ServerConfig, primary: ServerConfig, never_promoted: Mapping[str, str]
+) -> Iterator[ConfigFinding]:
+    effect = proven(replica, Effect.NO_FAILOVER)
     for name, value in never_promoted.items():
         if (line := replica.with_value(name)) and line.arguments == (value,):
             text = f"with `{name} {value}`, {replica.label} is never promoted, unlike the run's"

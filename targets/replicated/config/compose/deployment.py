@@ -7,7 +7,7 @@ import os
 import re
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Final, Literal
+from typing import Final, Literal, NamedTuple
 
 from msgspec.structs import replace
 
@@ -39,6 +39,19 @@ _OTHER_PROGRAMS: Final = (
     r"|\b(ui|web|app|api)\b"
 )
 _SENTINEL_ADVICE: Final = "pass its settings with --sentinel-config"
+_CREATES_CLUSTER: Final = re.compile(r"(?i)--cluster\s+create\b|\bcluster\s+addslots")
+
+
+class ClusterCreation(NamedTuple):
+    """How the file's commands form a cluster.
+
+    Attributes:
+        replicas: The number for each shard; None if the commands do not show it.
+        is_cut: Whether Compose cuts off every such command.
+    """
+
+    replicas: int | None
+    is_cut: bool
 
 
 @dataclass(kw_only=True, eq=False)
@@ -113,7 +126,6 @@ class Deployment:
         is_complete: Whether the project can have no further servers.
         has_includes: Whether files that the harness does not read may add services.
         inactive: The servers and Sentinels that `docker compose up` does not start, as a phrase.
-        creates_only_primaries: Whether the file's commands form a cluster without replicas.
     """
 
     primary: Member
@@ -123,7 +135,7 @@ class Deployment:
     is_complete: bool
     has_includes: bool
     inactive: str
-    creates_only_primaries: bool
+    creation: ClusterCreation
 
 
 def read_deployment(path: str) -> Deployment:
@@ -175,7 +187,11 @@ def read_deployment(path: str) -> Deployment:
         findings = (each if each.role == "replica" else primary).findings
         if all(finding.kind != Kind.SHARED_DIRECTORY for finding in primary.findings):
             findings += shared_files(project, each, servers)
-    primary.findings += _commands_of_others(project, primary, () if nodes else foreign)
+    primary.findings += _commands_of_others(project, [primary, *nodes], () if nodes else foreign)
+    for each in replicas:
+        sent = _commands_of_others(project, [each], foreign | primary.service.host_names)
+        reported = {old.origin for old in primary.findings if old.kind == Kind.UNREAD_PART}
+        each.findings += (new for new in sent if new.origin not in reported)
     # A script may turn another primary into a replica, and `include` may add services.
     has_unknown_roles = any(
         each.service.may_run_server and (each.error or each.service.has_script) for each in others
@@ -188,7 +204,7 @@ def read_deployment(path: str) -> Deployment:
         is_complete=not has_unknown_roles and "include" not in project.top,
         has_includes="include" in project.top,
         inactive=inactive,
-        creates_only_primaries=_creates_only_primaries(project),
+        creation=_cluster_creation(project),
     )
 
 
@@ -215,34 +231,38 @@ def _describe_inactive(members: Sequence[Member]) -> str:
 
 
 def _commands_of_others(
-    project: Project, primary: Member, unrelated_hosts: Collection[str]
+    project: Project, servers: Sequence[Member], unrelated_hosts: Collection[str]
 ) -> Iterator[ConfigFinding]:
-    """Yield a finding for each other service that can reach the primary, and changes a server."""
-    hosts = "|".join(map(re.escape, primary.service.host_names))
-    for name in (each for each in project.services if each != primary.service.name):
+    """Yield a finding for each other service that can reach `servers`, and changes a server."""
+    hosts = "|".join(re.escape(name) for each in servers for name in each.service.host_names)
+    for name in (each for each in project.services if each != servers[0].service.name):
         sender = Service(project, name)
         contents = sender.commands_and_scripts()
         variables = flatten(sender.keys.get("environment")) if "$" in contents else ""
-        names_primary = re.search(rf"(?<![\w-])({hosts})(?![\w-])", f"{contents} {variables}")
-        if names_primary or not sender.has_own_network:
-            yield from unread_commands(name, contents, unrelated_hosts, primary.advice)
+        names_server = re.search(rf"(?<![\w-])({hosts})(?![\w-])", f"{contents} {variables}")
+        if names_server or not sender.has_own_network:
+            yield from unread_commands(name, contents, unrelated_hosts, servers[0].advice)
 
 
-def _creates_only_primaries(project: Project) -> bool:
-    services = (Service(project, name) for name in project.services)
+def _cluster_creation(project: Project) -> ClusterCreation:
+    services = [Service(project, name) for name in project.services]
     text = "\n".join(
-        f"{each.commands_and_scripts()}\n{flatten(each.keys.get('healthcheck'))}\n"
-        f"{flatten(each.keys.get('post_start'))}\n{flatten(each.keys.get('environment'))}"
+        each.with_variables(
+            f"{each.commands_and_scripts()}\n{flatten(each.keys.get('healthcheck'))}\n"
+            f"{flatten(each.keys.get('post_start'))}\n{flatten(each.keys.get('environment'))}"
+        )
         for each in services
     )
     text = re.sub(r"(?m)^[ \t]*#.*|\\\n", " ", text)
+    creates = len(_CREATES_CLUSTER.findall(text))
+    lost = sum(len(_CREATES_CLUSTER.findall(each.cut_off_text())) for each in services)
+    is_cut = 0 < creates <= lost
+    adds_replicas = r"(?i)--cluster-(slave|replica)(?![\w-])|\bcluster\W+replicate\b"
+    values = re.findall(r"""(?i)--cluster-replicas\s++['"]?(\d{1,4}\b)?""", text)
+    if not creates or not all(values) or re.search(adds_replicas, text):
+        return ClusterCreation(None, is_cut)
     # Without --cluster-replicas, `redis-cli --cluster create` makes every node a primary.
-    adds_replicas = (
-        r"""(?i)--cluster-replicas\s++(?!['"]?0\b)|--cluster-(slave|replica)(?![\w-])"""
-        r"|\bcluster\W+replicate\b"
-    )
-    creates = re.search(r"(?i)--cluster\s+create\b|\bcluster\s+addslots", text)
-    return creates is not None and not re.search(adds_replicas, text)
+    return ClusterCreation(min(filter(None, map(int, values)), default=0), is_cut)
 
 
 def _member(service: Service) -> Member | None:

@@ -45,6 +45,10 @@ class Statement(NamedTuple):
     text: str
 
 
+def assigned_variables(script: str) -> set[str]:
+    return {name or other for name, other in _ASSIGNMENT.findall(script)}
+
+
 def statements(
     script: str, environment: Mapping[str, str], arguments: Sequence[str]
 ) -> Iterator[Statement]:
@@ -54,8 +58,7 @@ def statements(
         arguments: The words for which `$@` stands.
     """
     # The value of a variable that the script itself sets is not known.
-    assigned = {name or other for name, other in _ASSIGNMENT.findall(script)}
-    variables = {**environment, **dict.fromkeys(assigned, COMPUTED)}
+    variables = {**environment, **dict.fromkeys(assigned_variables(script), COMPUTED)}
     sizes = {name: len(value) for name, value in variables.items()}
     sizes["@"] = sizes["*"] = len(" ".join(arguments))
     if sum(sizes.get(name, 0) for name in re.findall(r"\$\{?(\w+|[@*])", script)) > MAX_CHARS:

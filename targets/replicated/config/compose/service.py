@@ -161,7 +161,30 @@ class Service:
         """Return its command, and the text of the mounted scripts that the command names."""
         with contextlib.suppress(UsageError):
             self._find_mounts()
-        return f"{self._used}\n{self._text_of_files(self._used.split())}"
+        words = re.findall(r"""[^\s'"<;&|()]+""", self._used)
+        return f"{self._used}\n{self._text_of_files(words)}"
+
+    def with_variables(self, script: str) -> str:
+        """Return a script with the numbers that the container's environment supplies to it."""
+        try:
+            environment, _ = self._project.environment(self.keys)
+        except UsageError:
+            return script
+        assigned = scripts.assigned_variables(script)
+        numbers = {
+            name: value
+            for name, value in environment.items()
+            if re.fullmatch(r"\d{1,4}", value) and name not in assigned
+        }
+        return re.sub(r"\$\{?(\w+)\}?", lambda found: numbers.get(found[1], found[0]), script)
+
+    def cut_off_text(self) -> str:
+        """Return the ends of `entrypoint` and `command` that Compose does not run."""
+        lost = []
+        for key in "entrypoint", "command":
+            with contextlib.suppress(ValueError):  # Compose refuses such a command
+                lost.append(split_command(text_of(self.keys.get(key))).lost)
+        return "\n".join(lost)
 
     def _text_of_files(self, words: Sequence[str]) -> str:
         texts = []

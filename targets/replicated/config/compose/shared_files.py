@@ -45,7 +45,8 @@ class _DataFile(NamedTuple):
     """A file that a server writes to a volume.
 
     Attributes:
-        is_certain: False if a script or a variable may give each container another path.
+        is_certain: False if a script or a variable may give each container another path, or
+            if the containers may run on different hosts.
     """
 
     description: str
@@ -97,6 +98,7 @@ def _data_files(project: Project, member: Member) -> Iterator[_DataFile]:
     service = member.service
     volumes = _volumes(project, service.name, set())
     is_moved = _CHANGES_DIRECTORY.search(service.commands_and_scripts()) is not None
+    is_placed = bool(mapping(service.keys.get("deploy")).get("placement"))
     for description, name in names.items():
         written = posixpath.join("", *directories, name)
         inside = service.absolute(written)
@@ -104,7 +106,7 @@ def _data_files(project: Project, member: Member) -> Iterator[_DataFile]:
         if targets and not (volume := volumes[target := max(targets, key=len)]).is_read_only:
             path = posixpath.normpath(volume.path + inside.removeprefix(target))
             is_unknown = is_placeholder(inside) or (is_moved and not posixpath.isabs(written))
-            yield _DataFile(description, path, volume, not is_unknown)
+            yield _DataFile(description, path, volume, not (is_unknown or is_placed))
 
 
 def _volumes(project: Project, name: str, visited: set[str]) -> dict[str, _Volume]:

@@ -190,6 +190,7 @@ def script(text, *volumes, **keys):
 
 
 NODE = "--cluster-enabled yes"
+NO_FAILOVER = "--cluster-replica-no-failover yes"
 CREATE = "redis-cli --cluster create n0:6379 n1:6379 n2:6379"
 
 
@@ -206,12 +207,59 @@ CREATE = "redis-cli --cluster create n0:6379 n1:6379 n2:6379"
         (6, {"join": script(f"sleep 5; echo yes | {CREATE}")}, False),
         (6, {"join": f"{CREATE} --cluster-replicas 1"}, True),
         (6, {"join": script(f"{CREATE} --cluster-replicas $N")}, True),
+        (6, {"join": script(f"{CREATE} --cluster-replicas $N", environment={"N": 0})}, False),
+        (6, {"join": script(f"{CREATE} --cluster-replicas $N", environment={"N": 1})}, True),
+        (6, {"join": script(f"N=1; {CREATE} --cluster-replicas $N", environment={"N": 0})}, True),
+        (8, {"join": f"{CREATE} --cluster-replicas 2"}, False),
+        (9, {"join": f"{CREATE} --cluster-replicas 2"}, True),
+        (6, {"join": f"echo yes | {CREATE} --cluster-replicas 1"}, False),
+        (6, {"join": script(f"echo yes | {CREATE} --cluster-replicas 1")}, True),
+        (5, {"tool": script("sleep 3; ./create.sh")}, False),
+        (6, {"tool": script("sleep 3; ./create.sh")}, True),
+        (5, {"last": script(f"sleep 1; redis-server {NODE}")}, True),
         (6, {"join": script(f"{CREATE}; redis-cli --cluster add-node a b --cluster-slave")}, True),
     ],
 )
 def test_a_cluster_needs_a_replica_for_each_shard(nodes, others, can_fail_over):
     findings = findings_of({f"n{n}": NODE for n in range(nodes)} | others, Cluster, 6)
     assert effects(findings) == (set() if can_fail_over else {Effect.NO_FAILOVER})
+
+
+@pytest.mark.parametrize(
+    ("nodes", "flags", "expected"),
+    [
+        (5, "--appendonly yes --port 7000", set()),
+        (5, "--appendonly no", {Effect.UNDECIDED}),
+        (
+            5,
+            "--appendonly yes --cluster-replica-no-failover yes",
+            {Effect.REPAIR, Effect.NO_FAILOVER},
+        ),
+        (6, f"--appendonly yes {NO_FAILOVER}", {Effect.REPAIR}),
+    ],
+)
+def test_the_other_nodes_of_a_cluster_are_compared(nodes, flags, expected):
+    services = {f"n{n}": f"{NODE} --appendonly yes" for n in range(nodes)}
+    assert effects(findings_of(services | {"last": f"{NODE} {flags}"}, Cluster, 6)) == expected
+
+
+@pytest.mark.parametrize("host", ["main", "copy"])
+@pytest.mark.parametrize("verb", ["set", "get"])
+def test_a_change_from_a_mounted_file_to_any_server_is_a_finding(host, verb):
+    Path("c.txt").write_text(f"config {verb} appendonly no")
+    sender = server(f"sh -c 'redis-cli -h {host} </c.txt'", "./c.txt:/c.txt")
+    services = {"main": AOF, "copy": COPY, "init": sender}
+    expected = {Effect.UNDECIDED} if verb == "set" else set()
+    assert effects(findings_of(services, Sentinel, 3)) == expected
+
+
+@pytest.mark.parametrize(
+    ("deploy", "effect"),
+    [({}, Effect.UNDECIDED), ({"placement": {"constraints": ["node.id==a"]}}, Effect.REPAIR)],
+)
+def test_placed_services_may_have_separate_hosts(deploy, effect):
+    services = {"main": server(AOF, "/d:/data"), "copy": server(COPY, "/d:/data", deploy=deploy)}
+    assert effects(findings_of(services, Sentinel, 3)) == {effect}
 
 
 AOF = "--appendonly yes"

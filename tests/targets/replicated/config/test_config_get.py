@@ -285,3 +285,10 @@ def test_the_output_gives_the_same_servers_and_test_as_the_file(any_server: Path
     )
     assert of_output.text == of_file.text.replace("file.txt", "settings.txt")
     assert of_output.can_simulate == of_file.can_simulate
+
+
+@pytest.mark.parametrize("text", [b'"hz","10","save",""', b'["hz","10"]', b'{"hz":"10"}'])
+def test_csv_and_json_are_refused_with_the_command(text: bytes) -> None:
+    with pytest.raises(UsageError, match=r"CONFIG GET '\*'.*without --csv or --json"):
+        read_output("settings.txt", text)
+    assert read_output("redis.conf", b'"hz" "10"') is None
