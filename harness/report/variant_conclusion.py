@@ -13,6 +13,7 @@ from harness.history.record import SET_BY_HARNESS, RunRecord
 from harness.history.results import NOT_TESTED
 from harness.history.sentences import format_share, join_with_and
 from harness.report.comparison import Column, Comparison
+from harness.verdicts import UNKNOWN
 
 NOTABLE_AVAILABILITY: Final = 0.75  # a remedy's cost is stated below this share of the original's
 Rows = Mapping[str, Sequence[Column]]  # by scenario; the first row has the original settings
@@ -21,10 +22,13 @@ Rows = Mapping[str, Sequence[Column]]  # by scenario; the first row has the orig
 def conclude_variants(compared: Sequence[Comparison]) -> list[str]:
     """Return a paragraph for each number of nodes; none unless the runs had one user's file."""
     by_nodes: dict[int, dict[str, list[Column]]] = {}
+    columns = [each for table in compared for each in table.columns if has_config(each)]
+    names = {each.name for each in columns}
     for table in compared:
-        if rows := [each for each in table.columns if each.record and each.record.spec.config]:
-            by_nodes.setdefault(_record(rows[0]).spec.node_count, {})[table.title] = rows
-    columns = [each for group in by_nodes.values() for rows in group.values() for each in rows]
+        # A run that did not start has no record, but its variant must not count as safe.
+        rows = [e for e in table.columns if has_config(e) or (not e.record and e.name in names)]
+        if started := next(filter(has_config, rows), None):
+            by_nodes.setdefault(_record(started).spec.node_count, {})[table.title] = rows
     if len({_record(each).spec.config for each in columns}) != 1:
         return []
     if not any("loss" in each.checks for each in columns):
@@ -34,6 +38,15 @@ def conclude_variants(compared: Sequence[Comparison]) -> list[str]:
         *_unexercised_risks(columns),
         *_known_bugs(columns),
     ]
+
+
+def has_config(column: Column) -> bool:
+    return bool(column.record and column.record.spec.config)
+
+
+def kept_writes(column: Column) -> bool:
+    """Return whether a run is evidence that its variant loses no acknowledged write."""
+    return column.is_lossless and column.run.verdict != UNKNOWN
 
 
 def _record(column: Column) -> RunRecord:
@@ -48,9 +61,10 @@ def _quoted(names: Sequence[str]) -> str:
 def _sentences(nodes: int, scenarios: Rows) -> Iterator[str]:
     originals = {title: rows[0] for title, rows in scenarios.items()}
     losing = [title for title, each in originals.items() if each.lost_writes]
-    safe = [title for title, each in originals.items() if each.is_lossless]
+    safe = [title for title, each in originals.items() if kept_writes(each)]
     where = name_nodes(nodes)
-    subject = name_original(next(iter(originals.values())))
+    started = next(filter(has_config, originals.values()), None)
+    subject = name_original(started) if started else "the configuration"
     yield from _repairs(where, [*originals.values()])
     if any(each.run.is_repaired for each in originals.values()):
         where = "With the harness's repair"
@@ -105,14 +119,15 @@ def _remedies(losing: Sequence[str], scenarios: Rows) -> Iterator[str]:
         for each in (each for each in others if not each.missing_hazard):
             by_variant.setdefault(each.name, {})[title] = each
     has_untested = any(each.missing_hazard for title in losing for each in scenarios[title])
-    lossless = [rows for rows in by_variant.values() if all(c.is_lossless for c in rows.values())]
+    lossless = [rows for rows in by_variant.values() if all(map(kept_writes, rows.values()))]
     remaining = list(losing)
 
     def covered(rows: Mapping[str, Column]) -> list[str]:
         return [title for title in remaining if title in rows]
 
     def changes(rows: Mapping[str, Column]) -> list[str]:
-        title, column = next(iter(rows.items()))
+        title = covered(rows)[0]
+        column = rows[title]
         return _changes(_record(scenarios[title][0]), _record(column))
 
     while candidates := [rows for rows in lossless if covered(rows)]:

@@ -9,7 +9,7 @@ from harness.history.config_findings import Effect
 from harness.history.results import NOT_TESTED
 from harness.history.sentences import format_count
 from harness.report.comparison import REPAIRED_MARK, Column, Comparison
-from harness.report.variant_conclusion import name_nodes, name_original
+from harness.report.variant_conclusion import has_config, kept_writes, name_nodes, name_original
 from harness.verdicts import UNKNOWN
 
 KEPT: Final = "kept"
@@ -55,20 +55,20 @@ class Answer(NamedTuple):
 def answer_of(compared: Sequence[Comparison]) -> Answer:
     """Return the grids of tables for which `conclude_variants` has a conclusion."""
     by_nodes: dict[int, list[Comparison]] = {}
-    originals = []
     for table in compared:
-        for column in table.columns:
-            if column.record and column.record.spec.config:
-                by_nodes.setdefault(column.record.spec.node_count, []).append(table)
-                originals.append(column)
-                break
+        started = next(filter(has_config, table.columns), None)
+        if started is not None and started.record is not None:
+            by_nodes.setdefault(started.record.spec.node_count, []).append(table)
     grids = [_grid(name_nodes(nodes), tables) for nodes, tables in by_nodes.items()]
     legend = f"{KEPT}: no acknowledged write was lost in these runs, which is no guarantee."
     if any(column.has_write_concern for table in compared for column in table.columns):
         legend += " With WAIT, only the confirmed writes count as acknowledged."
-    first = originals[0]
-    own = [column for table in compared for column in table.columns if column.name == first.name]
-    return Answer(_headline(name_original(first), [*map(_cell, own)]), grids, legend)
+    columns = [column for table in compared for column in table.columns]
+    names = {column.name for column in columns if has_config(column)}
+    first = next(column.name for column in columns if column.name in names)
+    own = [column for column in columns if column.name == first]
+    subject = name_original(next(filter(has_config, own)))
+    return Answer(_headline(subject, [*map(_cell, own)]), grids, legend)
 
 
 def _grid(title: str, tables: Sequence[Comparison]) -> Grid:
@@ -84,7 +84,7 @@ def _cell(column: Column) -> GridCell:
     if column.missing_hazard:
         return GridCell(NOT_TESTED, UNKNOWN, column)
     differs = any(each.effect in _UNREPRESENTATIVE for each in column.run.findings)
-    if differs or not column.is_lossless or column.run.verdict == UNKNOWN:
+    if differs or not kept_writes(column):
         return GridCell(UNKNOWN, UNKNOWN, column)
     return GridCell(KEPT + REPAIRED_MARK * column.run.is_repaired, "valid", column)
 

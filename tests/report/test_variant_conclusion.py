@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
+import pytest
+from msgspec.structs import replace
+
 from harness.history.config_findings import ConfigFinding, Effect, Kind
 from harness.history.reasons import Reason
 from harness.history.record import TargetInfo
@@ -140,3 +143,24 @@ def test_a_row_without_its_failover_supports_no_conclusion() -> None:
 
 def test_a_single_server_needs_no_failover() -> None:
     assert "lost no acknowledged write" in conclude(1, crash={"as it is": NO_FAILOVER})
+
+
+def not_started(name: str) -> Column:
+    return Column(name, replace(row(name, 0, 3).run, verdict="error"))
+
+
+def undecided(name: str) -> Column:
+    return row(name, 0, 3)._replace(run=replace(row(name, 0, 3).run, verdict="unknown"))
+
+
+@pytest.mark.parametrize("without_evidence", [not_started, undecided])
+def test_a_run_without_evidence_supports_no_conclusion(without_evidence) -> None:
+    def conclusion(*restart: Column) -> str:
+        split = [row("as it is", 5, 3), row("WAIT 2", 0, 3)]
+        tables = [Comparison("restart", restart, []), Comparison("split", split, [])]
+        return " ".join(conclude_variants(tables))
+
+    assert "smallest change" in conclusion(row("as it is", 0, 3), row("WAIT 2", 0, 3))
+    assert "smallest change" not in conclusion(row("as it is", 0, 3), without_evidence("WAIT 2"))
+    text = conclusion(without_evidence("as it is"), row("WAIT 2", 0, 3))
+    assert 'unknown whether r.conf loses writes in "restart"' in text
