@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import resource
 import signal
 from pathlib import Path
 
@@ -10,6 +11,7 @@ import click
 from harness.cli.output import screen
 from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.parameters import Command, RenamedOption, Time
+from harness.errors import UsageError
 from harness.printing import display_path, echo
 from harness.redis.bench.measure import Plan, Results, measure
 from harness.redis.bench.page import YES_NO
@@ -18,6 +20,8 @@ from harness.redis.bench.paper_comparison import compare_with_paper
 from harness.redis.bench.servers import parse_server_names
 from harness.results import plan_run
 from harness.spec import parse_counts
+
+SPARE_FILES = 200  # for everything but the clients' connections
 
 
 @click.command(
@@ -39,7 +43,7 @@ from harness.spec import parse_counts
 )
 @click.option(
     "--clients",
-    default="1,10,50,100",
+    default="1,10,100,1000",
     show_default=True,
     metavar="N,…",
     help="Client counts to measure.",
@@ -105,6 +109,7 @@ def command(
         seconds=seconds,
         spike_mb=spike_mb,
     )
+    _allow_connections(max(plan.clients))
     folder = plan_run(results_dir, "bench")
     folder.create()
     # Treat SIGTERM like Ctrl-C, so that the cleanup code stops the servers.
@@ -121,6 +126,18 @@ def command(
     _print_comparison(results)
     echo(f"page  {display_path(page)}")
     return 0
+
+
+def _allow_connections(count: int) -> None:
+    """Raise the limit on open files, which the servers inherit. It is often 256 or 1,024."""
+    needed, (soft, hard) = count + SPARE_FILES, resource.getrlimit(resource.RLIMIT_NOFILE)
+    if hard != resource.RLIM_INFINITY and hard < needed:
+        raise UsageError(
+            f"--clients {count} needs {needed} open files, but the hard limit is {hard}; "
+            "pass fewer clients, or raise `ulimit -Hn`"
+        )
+    if soft != resource.RLIM_INFINITY and soft < needed:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (needed, hard))
 
 
 def _print_comparison(results: Results) -> None:

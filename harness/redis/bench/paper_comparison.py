@@ -13,6 +13,7 @@ from typing import NamedTuple
 from harness.redis.bench.measure import REMOTE_LOG_CLIENTS, Latency, Point, RemoteLogPoint, Results
 from harness.redis.bench.servers import REFERENCE
 
+PAPER_CLIENTS = 1000  # ten hosts with 100 connections each
 # The reference MemoryDB must reach at least this fraction of the other server's read throughput.
 MIN_READ_RATIO = 0.75
 # The accepted range for the ratio of write throughputs. The paper reports "about half" and "62 %".
@@ -52,35 +53,30 @@ def compare_with_paper(results: Results) -> list[PaperComparison]:
     return found
 
 
-def _peak_rate(points: Sequence[Point], server: str, mix: str) -> float:
-    """Return the peak throughput with the smallest values; the paper uses 100 bytes."""
-    size = min(p.size for p in points)
-    return max(p.rate for p in points if (p.server, p.mix, p.size) == (server, mix, size))
-
-
 def _compare_servers(points: Sequence[Point], other: str) -> Iterator[PaperComparison]:
     servers = {p.server for p in points}
     if not {REFERENCE, other} <= servers:
         return
+    size = min(p.size for p in points)  # the paper uses 100 bytes
+    # The ratio of writes grows with the clients, because they share the cost of each commit.
+    clients = min({p.clients for p in points}, key=lambda count: abs(count - PAPER_CLIENTS))
+    rates = {(p.server, p.mix): p.rate for p in points if (p.clients, p.size) == (clients, size)}
     for mix, what, paper, low, high in (
-        ("GET", "Peak reads per second", "comparable, or up to 1.5 times", MIN_READ_RATIO, 9.9),
-        ("SET", "Peak writes per second", "0.62; “about half”", *WRITE_RATIO_RANGE),
+        ("GET", "Reads per second", "comparable, or up to 1.5 times", MIN_READ_RATIO, 9.9),
+        ("SET", "Writes per second", "0.62; “about half”", *WRITE_RATIO_RANGE),
     ):
-        reference_rate, other_rate = (
-            _peak_rate(points, REFERENCE, mix),
-            _peak_rate(points, other, mix),
-        )
+        reference_rate, other_rate = rates[REFERENCE, mix], rates[other, mix]
         ratio = reference_rate / other_rate
+        caveat = "; a load generator that is as slow as the servers holds this near 1"
         yield PaperComparison(
-            f"{what}, memorydb compared with {other}",
-            paper,
-            f"{reference_rate:,.0f} and {other_rate:,.0f}: {ratio:.2f}",
+            f"{what} with {clients:,} clients, memorydb compared with {other}",
+            f"{paper} (with {PAPER_CLIENTS:,} clients)",
+            f"{reference_rate:,.0f} and {other_rate:,.0f}: {ratio:.2f}" + caveat * (mix == "GET"),
             low <= ratio <= high,
         )
     # The paper's latencies are for servers that are not saturated, so use the smallest client
     # count, preferably above 1.
     client_count = min({p.clients for p in points} - {1} or {1})
-    size = min(p.size for p in points)
     least_loaded = {
         (p.server, p.mix): p for p in points if (p.clients, p.size) == (client_count, size)
     }

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 from selenium.webdriver import Chrome
 
 from harness.cli import run_command
@@ -169,7 +170,7 @@ def test_results_like_those_of_the_memorydb_paper_pass_every_comparison() -> Non
                 "points": [point("memorydb", m, 20_000, 0.05) for m in ("GET", "SET")]
                 + [point("redis", m, 100_000, 0.1) for m in ("GET", "SET")]
             },
-            "Peak reads",
+            "Reads per second",
         ),
         (
             {
@@ -185,6 +186,17 @@ def test_results_that_differ_from_the_paper_fail_the_matching_comparison(
 ) -> None:
     found = {shape.what: shape.holds for shape in compare_with_paper(sample_results(**changed))}
     assert [holds for name, holds in found.items() if what in name] == [False]
+
+
+def test_throughput_is_compared_at_the_papers_number_of_clients() -> None:
+    points = [
+        replace(point(server, mix, rate, 0.05), clients=clients)
+        for mix in ("GET", "SET")
+        for clients, rates in ((100, (900, 100)), (1000, (300, 600)))
+        for server, rate in zip(("memorydb", "redis"), rates, strict=True)
+    ]
+    _, writes, *_ = compare_with_paper(sample_results(points=points))
+    assert ("1,000 clients" in writes.what, writes.here) == (True, "300 and 600: 0.50")
 
 
 def test_the_page_opens_in_a_browser_and_needs_no_network(browser: Chrome, tmp_path: Path) -> None:
