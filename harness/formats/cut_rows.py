@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import csv
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 from itertools import pairwise
@@ -32,6 +33,7 @@ from harness.formats.scalars import Time
 from harness.formats.text import read_head
 
 _OUTCOME_ROLES: Final = ("status", "error", "result")
+_NOT_OK: Final = ("invoke", "info", "fail")
 
 
 class CutRow(NamedTuple):
@@ -45,6 +47,9 @@ class CutRow(NamedTuple):
         end: The end, if the row also shows that the operation succeeded.
         is_step: Whether the row is one step of a transaction.
         unfinished: The processes whose last transaction the row may continue or roll back.
+        may_be_observed: Whether the history lacks the operation, and others may show its effect.
+        may_succeed: Whether the row may report a success, and so the result of a read.
+        is_event: Whether the row is an invocation or a completion, rather than a whole operation.
     """
 
     f: str = ANY
@@ -54,12 +59,15 @@ class CutRow(NamedTuple):
     end: int | None = None
     is_step: bool = False
     unfinished: frozenset[str] = frozenset()
+    may_be_observed: bool = True
+    may_succeed: bool = True
+    is_event: bool = False
 
 
 def read_cut_rows(
     lines: Sequence[LastLine], files: Sequence[tuple[Path, Format]], how: ReaderOptions
 ) -> list[CutRow]:
-    """Return the lines that may be operations which the rest of the history lacks and can observe.
+    """Return what is legible in each of the `lines`.
 
     Args:
         files: The path and format of each file of the history, without the `lines`.
@@ -70,7 +78,7 @@ def read_cut_rows(
     form = files[0][1]
     if form.source is None:
         # The other formats list events in order; see `may_be_observed`.
-        return [] if form.timed else [_read_step(line.text, form) for line in lines]
+        return [_read_event(x.text) if form.timed else _read_step(x.text, form) for x in lines]
     sources = [each.source(path, how.options) for path, each in files if each.source]
     maps = map_fields(sources, how)
     rows = [[Row(m, 0, record) for record in m.source.records] for m in maps]
@@ -78,9 +86,13 @@ def read_cut_rows(
     for line in lines:
         at = [path for path, _ in files].index(line.path)
         cut = _CutRecord(maps[at], _parse_record(line, files[at][1], maps[at], how), rows[at])
-        if cut.may_be_observed(is_merged=len(files) > 1):
-            found.append(cut.as_row(clock))
+        found.append(cut.as_row(clock, is_merged=len(files) > 1))
     return found
+
+
+def _read_event(text: str) -> CutRow:
+    is_not_ok = re.search(rf"""(?:\s:|"type":\s*")(?:{"|".join(_NOT_OK)})\b""", text)
+    return CutRow(may_be_observed=False, may_succeed=not is_not_ok, is_event=True)
 
 
 def _read_step(text: str, form: Format) -> CutRow:
@@ -187,7 +199,7 @@ class _CutRecord:
         of an ordered file precedes nothing.
         """
         fields = self._fields
-        if is_nemesis(self._record) or porcupine_records.JOINED_NOTE in fields.source.notes:
+        if is_nemesis(self._record):
             return False
         if not fields.has_events:
             return self._outcome != "fail" or "transaction" in fields.roles
@@ -204,7 +216,23 @@ class _CutRecord:
             times.append(_time_or_none(self._row, "time") or times[-1])
         return all(a <= b for a, b in pairwise(times))
 
-    def as_row(self, clock: _Clock) -> CutRow:
+    @property
+    def _may_succeed(self) -> bool:
+        if is_nemesis(self._record):
+            return False
+        if not self._fields.has_events:
+            return self._outcome in (None, "ok")
+        if self._is_legible("type"):
+            return self._fields.event_type(self._record) not in _NOT_OK
+        prefix = str(self._pattern("type")).partition(ANY)[0]
+        return not prefix or not any(word.startswith(prefix) for word in _NOT_OK)
+
+    def as_row(self, clock: _Clock, *, is_merged: bool) -> CutRow:
+        if porcupine_records.JOINED_NOTE in self._fields.source.notes:
+            return CutRow(may_be_observed=False, is_event=True)
+        may_be_observed = self.may_be_observed(is_merged=is_merged)
+        if not may_be_observed and not self._may_succeed:
+            return CutRow(may_be_observed=False, may_succeed=False)
         is_step = "transaction" in self._fields.roles
         return CutRow(
             f=self._name(),
@@ -214,6 +242,9 @@ class _CutRecord:
             end=None if is_step else clock.convert(self._end()),
             is_step=is_step,
             unfinished=self._unfinished() if is_step else frozenset(),
+            may_be_observed=may_be_observed,
+            may_succeed=self._may_succeed,
+            is_event=self._fields.has_events,
         )
 
     def _name(self) -> str:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from contextlib import suppress
+from decimal import Decimal
 from typing import Any, Final
 
 from harness.formats.tables import NIL
@@ -16,6 +17,8 @@ from harness.history.columns import freeze
 from harness.history.strict_bool import Truth
 
 ANY: Final = "\U0010fffd"  # the marker, a private-use character; alone, it agrees with every value
+_UNORDERED: Final = ANY * 2  # an extra element of a cut set, whose parser sorts the elements
+_NUMBER: Final = re.compile(r"\+?(?P<mantissa>-?\d+\.?\d*)(?P<exponent>[eE][+-]?\d*)?[MN]?")
 _CLOSERS: Final = {"[": "]", "{": "}", "(": ")"}
 _TOKEN: Final = re.compile(
     r'"(?:[^"\\]|\\.)*"|"(?P<string>(?:[^"\\]|\\u[^Dd]\w{3}|\\[^u])*).*'
@@ -27,7 +30,9 @@ def parse_cut(text: str, parse: Callable[[str], Any], *, is_edn: bool = False) -
     """Return the pattern of a cut JSON or EDN text, or `ANY` if `parse` cannot read it."""
     closers, head, prefix = [], text, ""
     for token in _TOKEN.finditer(text):
-        if token["bracket"] in _CLOSERS:
+        if is_edn and text.endswith("#{", 0, token.end()) and token["bracket"]:
+            closers.append(f' "{_UNORDERED}"}}')
+        elif token["bracket"] in _CLOSERS:
             closers.append(_CLOSERS[token["bracket"]])
         elif token["bracket"]:
             del closers[-1:]
@@ -56,6 +61,10 @@ def agrees(pattern: Any, value: Any) -> bool:
     """Return whether a value may be the one whose legible part is `pattern`."""
     if not is_cut(pattern):
         return bool(freeze(pattern) == freeze(value))
+    if isinstance(pattern, list) and _UNORDERED in pattern:
+        return isinstance(value, list) and all(
+            any(agrees(part, each) for each in value) for part in pattern if part != _UNORDERED
+        )
     if isinstance(pattern, list):
         return isinstance(value, list) and all(map(agrees, pattern, value))
     if isinstance(pattern, dict):
@@ -65,6 +74,22 @@ def agrees(pattern: Any, value: Any) -> bool:
         return any(word.startswith(prefix.lower()) for word in NIL)
     if isinstance(value, (bool, Truth)):
         return str(bool(value)).lower().startswith(prefix.lower())
-    if not isinstance(value, str) and "." in prefix:
-        prefix = prefix.lower().partition("e")[0].rstrip("0").rstrip(".")  # 1.0 equals 1
+    if isinstance(value, (int, float, Decimal)) and (number := _NUMBER.fullmatch(prefix)):
+        return _may_spell(number["mantissa"], bool(number["exponent"]), Decimal(str(value)))
     return str(value).startswith(prefix)
+
+
+def _may_spell(mantissa: str, has_exponent: bool, value: Decimal) -> bool:
+    """Return whether a number, in plain or exponent notation, may begin with `mantissa`."""
+    if not value.is_finite():
+        return False
+    sign, digits = "-" * value.is_signed(), "".join(map(str, value.as_tuple().digits))
+    if has_exponent:
+        legible = mantissa.lstrip("-").replace(".", "")
+        return mantissa.startswith("-") == bool(sign) and legible.strip("0") == digits.strip("0")
+    plain = f"{value:f}"
+    spellings = plain if "." in plain else f"{plain}.", f"{sign}{digits[0]}.{digits[1:]}"
+    # A recorder may print more digits than a float holds, or pad the number with zeros.
+    return (float(mantissa) == float(value) and "." in mantissa) or any(
+        each.ljust(len(mantissa), "0").startswith(mantissa) for each in spellings
+    )

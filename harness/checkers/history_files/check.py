@@ -75,7 +75,8 @@ def check_subject(
         raise UsageError(str(e)) from e
     except MemoryError:
         lines = []  # reading the file fails in the same way, and that failure has a verdict
-    return _with_tied_times(truncated_files.check(subject, lines, run) if lines else run(subject))
+    result = truncated_files.check(subject, lines, run) if lines else run(subject)
+    return _with_tied_times(truncated_files.recheck_multiline_rows(result, run))
 
 
 def _with_tied_times(result: FileCheckResult) -> FileCheckResult:

@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
+from harness.checkers.convergence.checker import VIOLATIONS_IN_ANY_READ
 from harness.checkers.history_files import synonyms
 from harness.checkers.history_files.loading import HistoryUnderCheck, is_pair
 from harness.checkers.history_files.named_models import declarations
@@ -36,7 +37,7 @@ _QUERIES: Final = READS | {"contains", "score", "size", "any", "select"}
 _OVERWRITES: Final = frozenset({"write", "w", "put", "set", "cas"}) | synonyms.DELETES
 _REGISTER_OPERATIONS: Final = frozenset({"read", "write", "cas", "get", "put"})
 # The models whose reads return the very elements that these operations insert.
-_INSERTIONS: Final = {
+INSERTIONS: Final = {
     **dict.fromkeys(("set", "g-set", "set-full"), "add"),
     **dict.fromkeys(("fifo-queue", "unordered-queue"), "enqueue"),
     "list": "append",
@@ -51,12 +52,6 @@ class _Write(NamedTuple):
 
 def could_explain(result: FileCheckResult, rows: Sequence[CutRow], run: Check) -> bool:
     """Return whether an invalid history may be valid with one write for each of `rows`."""
-    assert result.subject is not None
-    # A cut completion has no entry in `rows`.
-    may_be_read = not rows or any(agrees(row.f, f) for row in rows for f in READS)
-    is_convergent = result.subject.how.model in CONVERGENT_MODELS
-    if may_be_read and is_convergent and not result.subject.final_reads:
-        return True  # a stale read counts as the final one, in place of the read that was cut
     pending, checks = [(result, tuple(rows))], 0
     while pending:
         invalid, left = pending.pop()
@@ -96,6 +91,7 @@ class _Completions:
             is_flat = type(row.argument) is list and len(row.argument) > 2
             row = row._replace(key=key, argument=ANY if is_flat or row.f == "cas" else value)
         self._row = row
+        self._violations = result.verdict.evidence.get("violations_by_id", ())
         self._start = row.start if uses_real_time(self._model) else None
         witness = next(iter(witnesses(result.verdict.evidence)), None)
         shown = set(witness.operations if witness else ())
@@ -104,6 +100,9 @@ class _Completions:
             self._pairs = _with_unfinished(self._pairs, row.unfinished)
 
     def variants(self) -> Iterator[HistoryUnderCheck]:
+        yield from self._without_final_read()
+        if not self._row.may_be_observed:
+            return
         if self._row.unfinished:
             yield self._subject.variant(self._pairs)
         names = self._possible_names()
@@ -112,12 +111,30 @@ class _Completions:
         if self._subject.has_transactions:
             yield from self._variants(self._transactions(names), self._may_see_transaction)
             return
-        keys = {freeze(key): key for p in self._suspects for key in [self._split(p.value)[0]]}
-        for key in keys.values():
-            if not self._keyed or agrees(self._row.key, key):
-                yield from self._variants(
-                    self._writes(names, key), partial(self._may_see_write, key=key)
-                )
+        for key in self._suspect_keys():
+            yield from self._variants(
+                self._writes(names, key), partial(self._may_see_write, key=key)
+            )
+
+    def _suspect_keys(self) -> list[Any]:
+        keys = _distinct(self._split(pair.value)[0] for pair in self._suspects)
+        return [key for key in keys if not self._keyed or agrees(self._row.key, key)]
+
+    def _without_final_read(self) -> Iterator[HistoryUnderCheck]:
+        """Omit a key on which a stale read may count as final, in place of the cut read."""
+        row, subject = self._row, self._subject
+        if self._model not in CONVERGENT_MODELS or subject.final_reads or not row.may_succeed:
+            return
+        if not VIOLATIONS_IN_ANY_READ.isdisjoint(self._violations):
+            return
+        if not any(agrees(row.f, f) for f in READS):
+            return
+        pending = [
+            self._split(p.value)[0] for p in self._pairs if p.type == "info" and p.invoke.f in READS
+        ]
+        for key in self._suspect_keys():
+            if not row.is_event or key in pending or None in pending:
+                yield subject.variant([p for p in self._pairs if self._split(p.value)[0] != key])
 
     def _variants(
         self, writes: Sequence[_Write] | None, may_observe: Callable[[Pair], bool]
@@ -135,7 +152,9 @@ class _Completions:
         if not is_cut(f):
             return {f} if f.lower() not in _QUERIES else set()
         known = {*subject.names, *(name for each in declarations(self._model) for name in each)}
-        if self._row.is_step:
+        if self._model in INSERTIONS:
+            known.add(INSERTIONS[self._model])
+        elif self._row.is_step:
             known = set(STEPS)
         elif is_register(subject) or subject.has_single_steps or self._model == "text":
             known |= _OVERWRITES
@@ -165,15 +184,33 @@ class _Completions:
                 writes = [_Write("cas", row.argument)]
             else:
                 writes = [_Write(f, value) for value in self._register_values(names, key)]
-        elif is_cut(row.f) or self._model in LOG_MODELS:
-            return None
-        elif not is_cut(row.argument) and row.argument is not None and row.f in subject.names:
-            writes = [_Write(row.f, row.argument)]
-        elif row.f == _INSERTIONS.get(self._model) and row.argument is not None:
-            writes = [_Write(row.f, value) for value in self._elements(key)]
         else:
-            return None
+            writes = []
+            for f in sorted(names):
+                if (arguments := self._arguments(f, key)) is None:
+                    return None
+                writes += [_Write(f, value) for value in arguments]
         return [_Write(f, [key, value] if self._keyed else value) for f, value in writes]
+
+    def _arguments(self, f: str, key: Any) -> list[Any] | None:
+        """Return the arguments of `f` that are worth trying; None if they cannot be listed."""
+        argument, is_collection = self._row.argument, self._model in INSERTIONS
+        if self._model in LOG_MODELS or (is_cut(self._row.f) and not is_collection):
+            return None
+        if not is_cut(argument) and argument is not None and f in self._subject.names:
+            return [argument]
+        if is_collection and f in ("dequeue", "pop"):
+            return [None]
+        if not is_collection or argument is None:
+            return None
+        if f == "remove" and type(argument) is not list:
+            return [each for each in self._inserted(key) if agrees(argument, each)]
+        return self._elements(key) if f == INSERTIONS[self._model] else None
+
+    def _inserted(self, key: Any) -> list[Any]:
+        f = INSERTIONS[self._model]
+        values = (self._split(p.invoke.value) for p in self._pairs if p.invoke.f == f)
+        return _distinct(value for each, value in values if each == key)
 
     def _register_values(self, names: set[str], key: Any) -> list[Any]:
         """Return the values that agree with the row, and that a read or a `cas` may have needed."""
@@ -197,14 +234,13 @@ class _Completions:
 
     def _elements(self, key: Any) -> list[Any]:
         """Return the elements that agree with the row and were returned, and one that was not."""
-        on_key = [
-            p for p in self._pairs if self._may_see_write(p, key) and p.invoke.f != self._row.f
-        ]
+        f = INSERTIONS[self._model]
+        # The result of another insertion may also show that the element was present.
+        observers = (p for p in self._pairs if p.invoke.f != f or p.value != p.invoke.value)
+        on_key = [p for p in observers if self._may_see_write(p, key)]
         values = [self._split(pair.value)[1] for pair in on_key]
         values += [each for value in values if type(value) is list for each in value]
-        inserted = [
-            self._split(p.invoke.value)[1] for p in self._pairs if p.invoke.f == self._row.f
-        ]
+        inserted = [self._split(p.invoke.value)[1] for p in self._pairs if p.invoke.f == f]
         has_lists = any(type(each) is list for each in inserted)
         possible = (v for v in values if v is not None and (has_lists or type(v) is not list))
         return [*_distinct(v for v in possible if agrees(self._row.argument, v)), ANY]
@@ -218,6 +254,8 @@ class _Completions:
             return None
         if not row.is_step:
             if is_cut(row.argument) or type(row.argument) is not list:
+                return None
+            if not all(type(step) is list and len(step) == 3 for step in row.argument):
                 return None
             return [_Write("txn", [step for step in row.argument if step[0] != "r"])]
         kinds, steps = {STEPS.get(name.lower()) for name in names}, []

@@ -215,6 +215,14 @@ class HistoryUnderCheck:
         found = map(last_lines.find_incomplete, self._files, self._formats)
         return [line for line in found if line is not None]
 
+    @property
+    def rereadable_tables(self) -> list[Path]:
+        """The user's files that are tables, unless the history comes from a pipe."""
+        if self.ours or not self.can_be_read_again:
+            return []
+        files = zip(self._files, self._formats, strict=True)
+        return [file for file, form in files if form is formats.FORMATS["csv"]]
+
     def without_last_lines(self, files: Collection[Path]) -> HistoryUnderCheck:
         """Return a new subject, which ignores the unterminated last line of each of `files`."""
         first, *others = (WholeLines(file) if file in files else file for file in self._files)

@@ -7,11 +7,12 @@ must not depend on it.
 
 from __future__ import annotations
 
+import csv
 import dataclasses
-from collections.abc import Callable, Iterator, Sequence
-from typing import Any
+from collections.abc import Callable, Sequence
 
 from harness.checkers.history_files.loading import HistoryUnderCheck
+from harness.checkers.history_files.named_models import MODEL_ERRORS
 from harness.checkers.history_files.result import FileCheckResult
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.errors import HistoryError, UsageError
@@ -55,10 +56,12 @@ def check(subject: HistoryUnderCheck, lines: Sequence[LastLine], run: Check) -> 
         shorter = None
     if shorter is not None and shorter.verdict.valid is False:
         return shorter if likely else result
-    # A later end of an operation changes its order only with operations that start after it.
-    is_in_end = [line.role if line.cell else None for line in possible] in (["end"], ["duration"])
-    if is_in_end and shorter is not None and _only_adds_last_start(result, shorter):
-        return result
+    if shorter is not None and len(possible) == 1:
+        from harness.checkers.history_files.longer_cells import longer_variants
+
+        variants = longer_variants(possible[0], result, shorter)
+        if variants is not None and all(_stays_invalid(each, certain, run) for each in variants):
+            return result
     return _unknown(
         result,
         f"the violation depends on the last line, {possible[0].location}, which may be "
@@ -66,14 +69,38 @@ def check(subject: HistoryUnderCheck, lines: Sequence[LastLine], run: Check) -> 
     )
 
 
-def _only_adds_last_start(result: FileCheckResult, shorter: FileCheckResult) -> bool:
-    """Return whether the operation that `shorter` lacks begins after all the others."""
-    # Times count from the first start, so they alone do not identify the operations.
-    whole, others = (
-        [(p.invoke.time, p.invoke.process, p.invoke.f, p.value) for p in each.recorded.pairs]
-        for each in (result, shorter)
+def _stays_invalid(variant: HistoryUnderCheck, ignored: Sequence[LastLine], run: Check) -> bool:
+    try:
+        found = run(variant)
+    except UsageError:
+        return False
+    return found.verdict.valid is False and not (
+        ignored and _could_be_explained(found, ignored, run)
     )
-    return bool(whole) and whole[:-1] == others and (not others or whole[-1][0] > others[-1][0])
+
+
+def recheck_multiline_rows(result: FileCheckResult, run: Check) -> FileCheckResult:
+    """Withhold a violation that depends on a cut last row which spans several lines."""
+    subject = result.subject
+    if result.verdict.valid is not False or subject is None or not subject.rereadable_tables:
+        return result
+    from harness.formats.cut_tables import single_line_copies
+
+    try:
+        with single_line_copies(subject.rereadable_tables, subject.how.options) as copies:
+            if not copies:
+                return result
+            first, *others = (copies.get(file, file) for file in (subject.file, *subject.how.merge))
+            copy = HistoryUnderCheck(first, dataclasses.replace(subject.how, merge=others))
+            if check(copy, copy.incomplete_last_lines(), run).verdict.valid is False:
+                return result
+    except (UsageError, HistoryError, OSError):
+        pass  # the violation is unproven
+    return _unknown(
+        result,
+        "the violation depends on a last row that spans several lines and may be incomplete; end "
+        "the row with a newline if it is complete, or else delete it",
+    )
 
 
 def _check_without(
@@ -99,11 +126,14 @@ def _could_be_explained(result: FileCheckResult, lines: Sequence[LastLine], run:
         return could_explain(result, result.subject.cut_rows(lines), run)
     except HistoryError as e:
         raise UsageError(str(e)) from e
+    except (*MODEL_ERRORS, ArithmeticError, RecursionError, csv.Error):
+        return True  # a fragment of an unexpected shape rules out no write
 
 
 def _may_matter(line: LastLine, result: FileCheckResult) -> bool:
     """Return whether a longer last cell could remove the violation of a line that looks whole."""
     from harness.checkers.history_files.cut_writes import is_register, uses_real_time
+    from harness.checkers.history_files.longer_cells import scalars
     from harness.formats.cut_values import ANY, agrees
 
     subject = result.subject
@@ -122,16 +152,8 @@ def _may_matter(line: LastLine, result: FileCheckResult) -> bool:
     values = [subject.how.initial, *(pair.value for pair in result.recorded.pairs)]
     return (subject.form.timed and not is_register(subject)) or any(
         agrees(line.cell + ANY, each) and each is not None and str(each) != line.cell
-        for each in _scalars(values)
+        for each in scalars(values)
     )
-
-
-def _scalars(value: Any) -> Iterator[Any]:
-    if isinstance(value, list):
-        for part in value:
-            yield from _scalars(part)
-    else:
-        yield value
 
 
 def _with_warnings(

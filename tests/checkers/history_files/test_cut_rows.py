@@ -305,3 +305,104 @@ def test_the_legible_part_limits_a_transaction(tmp_path, line, valid):
 def test_each_merged_file_may_lack_one_write(tmp_path, second, valid):
     files = {"a.csv": f"{HEADER}{STALE}2,wr", "b.csv": f"{HEADER}4,read,y,7,55,60,a,b\n{second}"}
     assert verdict(tmp_path, files) == valid
+
+
+SHORT = "client,op,key,value,start,end\n"
+VALUE_LAST = "client,op,start,end,value\n"
+
+
+@pytest.mark.parametrize(
+    ("read", "cut", "valid"),
+    [
+        ("0.00001", "0.000", UNKNOWN),
+        ("0.00001", "1e-", UNKNOWN),
+        ("0.00001", "0.001", False),
+        ("150", "1.5", UNKNOWN),
+        ("150", "1.50E+", UNKNOWN),
+        ("150", "1.6e", False),
+        ("1.5", "1.50", UNKNOWN),
+        ("1.55", "1.50", False),
+        ("#{1 2}", "#{2 ", UNKNOWN),
+        ("#{[1] [2 3]}", "#{[2 ", UNKNOWN),
+        ("#{1 2}", "#{3 ", False),
+        ("[1 2]", "[2 ", False),
+    ],
+)
+def test_a_cut_value_may_have_another_spelling(tmp_path, read, cut, valid):
+    text = (
+        "{:client 1 :op :write :value 7 :start 1 :end 2}\n"
+        f"{{:client 2 :op :read :value {read} :start 5 :end 6}}\n"
+        f"{{:client 3 :op :write :value {cut}"
+    )
+    assert verdict(tmp_path, {"h.edn": text}) == valid
+
+
+@pytest.mark.parametrize(("cut", "valid"), [('"a\n', UNKNOWN), ('"a\nb', UNKNOWN), ('"x\n', False)])
+def test_a_cut_cell_may_contain_a_newline(tmp_path, cut, valid):
+    text = VALUE_LAST + '1,write,1,2,z\n2,read,5,6,"a\nbc"\n3,write,3,4,' + cut
+    assert verdict(tmp_path, {"h.csv": text}) == valid
+
+
+LOST = SHORT + "1,add,x,1,1,2\n1,add,x,2,3,4\n2,read,x,[1],5,6\n"
+PHANTOM = SHORT + '1,add,x,1,1,2\n2,read,x,"[1,99]",3,4\n'
+LOST_THEN = "client,op,value,status,start,end\n1,add,1,ok,1,2\n1,add,2,ok,3,4\n2,read,[1],ok,5,6\n"
+REGISTER = SHORT + "1,write,x,1,10,20\n1,write,x,2,30,40\n"
+COUNTER = VALUE_LAST + "1,add,1,2,5\n2,read,3,4,5\n"
+
+
+@pytest.mark.parametrize(
+    ("model", "text", "valid"),
+    [
+        ("g-set", LOST + "3,read,x,[", UNKNOWN),
+        ("g-set", LOST + "3,read,y,[", False),
+        ("g-set", PHANTOM + "3,read,x,[", False),
+        ("g-set", LOST_THEN + "3,read,,fail,7", False),
+        ("set", PHANTOM + "3,remove,x,1", False),
+        ("set", LOST + "3,remove,x,2", UNKNOWN),
+        ("set", LOST + "3,rem", UNKNOWN),
+        ("set", LOST + "3,remove,x,1", False),
+        ("list", PHANTOM.replace("add", "append") + "3,app", UNKNOWN),
+        ("list", PHANTOM.replace("add", "append").replace("99", "98,99") + "3,app", False),
+        ("stack", SHORT + "1,push,x,1,1,2\n1,push,x,2,3,4\n1,pop,x,1,5,6\n3,po", UNKNOWN),
+        ("stack", SHORT + "1,push,x,1,1,2\n1,push,x,2,3,4\n1,pop,x,9,5,6\n3,po", False),
+        # These last rows look complete.
+        ("register", REGISTER + "3,read,x,2,50,60\n2,read,x,1,50,60", False),
+        ("register", REGISTER + "3,read,x,3,50,60\n3,read,x,2,70,80\n2,write,x,3,11,12", False),
+        ("register", REGISTER + "3,read,x,3,50,60\n2,write,x,3,11,12", UNKNOWN),
+        ("counter", COUNTER + "1,add,5,6,2\n2,read,7,8,5", False),
+        ("counter", COUNTER + "1,add,5,6,47\n2,read,7,8,5", UNKNOWN),
+        ("fifo-queue", VALUE_LAST + "1,enqueue,1,2,5\n1,enqueue,3,4,6\n2,dequeue,5,6,6", False),
+    ],
+)
+def test_an_excuse_covers_only_what_the_last_row_could_change(tmp_path, model, text, valid):
+    assert verdict(tmp_path, {"h.csv": text}, model) == valid
+
+
+@pytest.mark.parametrize(
+    ("cut", "valid"),
+    [
+        ("{:process 1 :type :ok :f :read :value [1", UNKNOWN),
+        ("{:process 1 :ty", UNKNOWN),
+        ("{:process 1 :type :fail :f :read", False),
+        ("{:process 0 :type :invoke :f :read", False),
+    ],
+)
+def test_only_a_completion_may_be_the_final_read(tmp_path, cut, valid):
+    done = [("add", 1, 1), ("add", 2, 2), ("read", "nil", "[1]")]
+    text = "".join(
+        f"{{:process 0 :type :invoke :f :{f} :value {argument}}}\n"
+        f"{{:process 0 :type :ok :f :{f} :value {result}}}\n"
+        for f, argument, result in done
+    )
+    text += "{:process 1 :type :invoke :f :read :value nil}\n" + cut
+    assert verdict(tmp_path, {"h.edn": text}, "g-set") == valid
+
+
+@pytest.mark.parametrize("steps", ["[1,[]]", "[[]]", "[{}]", "[null]", '[["w"]]'])
+def test_malformed_steps_in_a_cut_row_rule_out_nothing(tmp_path, steps):
+    rows = [
+        {"client": at, "op": "txn", "value": [step], "start": at, "end": at + 1}
+        for at, step in [(0, ["w", "x", 1]), (5, ["r", "x", 2])]
+    ]
+    text = WRITERS["jsonl"](rows) + f'{{"client":3,"op":"txn","value":{steps},"sta'
+    assert verdict(tmp_path, {"h.jsonl": text}, "serializable") == UNKNOWN
