@@ -260,7 +260,7 @@ def _failovers_of_idle_shards(recorded: Recorded) -> Iterator[str]:
     if not Faults.of(recorded).where(lambda each: each.is_request):
         return
     primaries = Primaries.of(recorded)
-    if len(primaries.terms) < 2 or not primaries.failovers or omitted_operations(recorded):
+    if len(primaries.terms) < 2 or not primaries.failovers:
         return
     served = recorded.table.succeeded().groups(lambda p: p.outcome.node)
     if None not in served and not any(each.old in served for each in primaries.failovers):

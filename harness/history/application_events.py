@@ -70,6 +70,8 @@ class Verified(msgspec.Struct, frozen=True, kw_only=True):
         omitted: The number of operations that the history lacks, by kind of operation.
         stride: About one in `stride` operations is in the sample.
         omitted_final_reads: How many of the omitted reads the harness sent after the run.
+        omitted_polls: How many of the omitted writes returned nil. None in the runs of earlier
+            releases, whose samples may also lack the retry of a refused write.
     """
 
     commands: int = 0
@@ -79,6 +81,7 @@ class Verified(msgspec.Struct, frozen=True, kw_only=True):
     omitted: dict[str, int] = {}
     stride: int = 1
     omitted_final_reads: int = 0
+    omitted_polls: int | None = None
 
 
 class TrafficSeen(msgspec.Struct, frozen=True, kw_only=True):

@@ -13,6 +13,7 @@ from harness.history.observations import OPERATIONS
 from harness.verdicts import Basis
 
 Role = Literal["required", "measurement", "application"]
+SampleContent = Literal["unverified", "unanswered", "errors", "timeline", "everything"]
 ROLE_HEADINGS: Final[Mapping[Role, str]] = {
     "required": "checks that decide the verdict",
     "application": "checks of an application's result",
@@ -36,6 +37,10 @@ class CheckDefinition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
             events, or else `judging.occasions` does.
         role: By default, the check decides the verdict (`required`), decides nothing
             (`measurement`), or belongs to the application's result (`application`).
+        sample: The operations that the sample of a long recording must keep, so that the verdict
+            is the same as without sampling; see `redis.application.recording.sampling`. Empty if
+            the check reads only events. A workload's check that needs `everything` disables
+            sampling.
         promise: The target's promise that makes a measurement required.
         limit: The field of `Spec` that holds the check's limit.
         fails_without_limit: The check can fail even if the user sets no limit.
@@ -61,6 +66,7 @@ class CheckDefinition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
     when: tuple[str, ...] = ()
     occasion: str = ""
     role: Role
+    sample: tuple[SampleContent, ...]
     promise: str = ""
     limit: str = ""
     fails_without_limit: bool = False

@@ -137,7 +137,9 @@ class _Writes:
         verified = [event.what.verified for event in recorded.events.of(TrafficSeen)]
         omitted = (item for each in verified if each for item in each.omitted.items())
         self.accepted = sum(count for f, count in omitted if f != "read")
-        self._is_sampled = self.accepted > 0
+        polls = [each.omitted_polls for each in verified if each]
+        self._may_lack_retries = self.accepted > 0 and None in polls
+        self.accepted -= sum(filter(None, polls))
         self.commands: set[str] = set()
         self._last_by_target: dict[Hashable, int] = {}
         self._last_by_node: dict[str | None, int] = {}
@@ -189,9 +191,9 @@ class _Writes:
         time, node = error.pair.invoke.time, error.reply.node
         if error.code == "NOSCRIPT":  # the keys of a script are known only once it has run
             return self._last_script > time
-        # A sample may lack the retry, but shows whether the client reaches other nodes.
+        # An earlier release's sample shows only whether the client reaches other nodes.
         return self._last_by_target.get(_target(error.pair), 0) > time or (
-            self._is_sampled
+            self._may_lack_retries
             and any(last > time and other != node for other, last in self._last_by_node.items())
         )
 

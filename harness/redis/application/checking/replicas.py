@@ -14,7 +14,7 @@ from typing import Final
 
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import Verdict
-from harness.history.application_events import TrafficSeen
+from harness.history.application_events import VERIFIED, TrafficSeen
 from harness.history.columns import OPEN
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
@@ -101,7 +101,8 @@ class ReplicaValuesChecker:
             if written.is_unknown(key, position):
                 continue
             compared = True
-            if not written.was_written(key, value, position):
+            # A verified read is linearizable, and the sample may lack the write that it saw.
+            if read.done.how != VERIFIED and not written.was_written(key, value, position):
                 findings.report(
                     NEVER_WRITTEN,
                     [(read, f"{describe_command(read)}: {value}")],

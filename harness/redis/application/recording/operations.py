@@ -163,6 +163,8 @@ class _Connection:
         for _, recorded in self._undelivered:
             recorded.heard = False
         self._undelivered.clear()
+        if self._reader.sampler is not None:
+            self._reader.sampler.on_closed(self._session)
         if self.monitored is not None:
             self.monitored.close()
 
@@ -406,6 +408,8 @@ class _RecordingReader:
                 connection.activity.left_open()
             connection.end()
         self._open.clear()
+        if self.sampler is not None:
+            self.sampler.finish()
 
 
 def operations(
@@ -495,7 +499,8 @@ def _assemble(
         recorded = _truncate_operations(recorded, reader.until)
     needs_primary = partial(replica_would_refuse, collected.server, collected.scripts)
     mark_replica_reads(recorded, reader.opened, primaries, said, since, needs_primary)
-    waits = concern and collected.waits.mark_unconfirmed(concern, recorded, primaries, since)
+    uncounted = (op for op in recorded if sampler is None or op.at not in sampler.restored)
+    waits = concern and collected.waits.mark_unconfirmed(concern, uncounted, primaries, since)
     full_groups = groups_needing_full_values(collected.keys, recorded)
     values = LongValueResolver(path, full_groups, whole=whole)
     sampled = sampler.sampled if sampler else ()

@@ -190,7 +190,7 @@ class Operations:
         args = self._values.resolve_args(recorded.words, group, changed=changed is not None)
         value = [self._groups[group], [args, changed, self._server_time_ms(recorded.called), None]]
         # A replica read names its node in the invocation.
-        node = recorded.node if self._is_replica_read(recorded) else None
+        node = recorded.node if recorded.by_replica else None
         return Op(
             0,
             self._to_history_time(recorded.called),
@@ -222,7 +222,7 @@ class Operations:
             value,
             recorded.error,
             recorded.node,
-            "replica" if self._is_replica_read(recorded) else None,
+            "replica" if recorded.by_replica else None,
             how=self._completion_mark(recorded),
             position=recorded.position,
         )
@@ -234,14 +234,6 @@ class Operations:
         if recorded.is_closed and recorded.type == "info":
             return SERVER_CLOSED
         return recorded.wait_mark if recorded.heard else "unheard"
-
-    def _is_replica_read(self, recorded: RecordedOperation) -> bool:
-        """Return whether to mark an operation as a replica read, which may be stale.
-
-        A read that was verified while the recording was read is linearizable, so it is never
-        marked.
-        """
-        return recorded.by_replica and recorded.at not in self._verified
 
     def _server_time_ms(self, time: int) -> int:
         """Convert a time of the recorder's clock to the server's clock, in Unix milliseconds."""

@@ -50,7 +50,7 @@ from harness.running.execution.endpoint import POLL_S, poll_primaries
 from harness.running.execution.record import start_history_clock
 from harness.running.healing import heal
 from harness.running.resolution.resolving import model_of_commands
-from harness.spec import Spec
+from harness.violations.checks import definition_of
 
 # The number of TIME commands for measuring the clock offset. The fastest reply has the smallest
 # error, and is used.
@@ -62,6 +62,8 @@ PRIMARY_TIMEOUT_S: Final = 3.0
 # Recordings with at least this many commands are verified in one pass while they are read. Smaller
 # recordings keep every operation in the history.
 MIN_STREAMED_COMMANDS: Final = 20_000
+# A shorter limit on downtime or recovery needs every operation; see `sampling.RESOLUTION_NS`.
+MIN_SAMPLED_LIMIT_S: Final = 1.0
 # The number of allocations between garbage collections while a recording is read.
 GC_THRESHOLD: Final = 100_000
 READING: Final = "reading the application's recorded commands"
@@ -206,7 +208,7 @@ async def write(
     lost: str | None = None
     commands = 0
     try:
-        if observer is not None and found is None and _may_sample(run.spec):
+        if observer is not None and found is None and _may_sample(run):
             commands = (await env.heard()).commands
         await env.end_recording()
     except EnvironmentFailed as e:
@@ -305,14 +307,19 @@ def _reduce_gc_frequency() -> Iterator[None]:
         gc.set_threshold(*thresholds)
 
 
-def _may_sample(spec: Spec) -> bool:
-    """Return whether the history may omit most operations that were verified while reading.
-
-    Bounds on latency and outages, and the comparison with a client library's calls, need every
-    operation.
-    """
-    bounds = spec.max_p99_s, spec.max_unavailable_s, spec.max_recovery_s, spec.driver
-    return not (spec.keep_values or spec.require_ok or any(each is not None for each in bounds))
+def _may_sample(run: RunContext) -> bool:
+    """Return whether the history may omit most operations that were verified while reading."""
+    spec, shards = run.spec, run.target.topology().shards
+    if spec.keep_values or spec.require_ok or spec.max_p99_s is not None:
+        return False
+    limits = spec.max_unavailable_s, spec.max_recovery_s
+    if any(each is not None and each < MIN_SAMPLED_LIMIT_S for each in limits):
+        return False
+    # The sample follows each node by its name, so it may miss a stale primary behind that name.
+    if any(shard.server for shard in shards) and len(run.primaries.changes) > len(shards):
+        return False
+    checks = (definition_of(checker, id) for id, checker in run.workload.claims().items())
+    return all(each is not None and "everything" not in each.sample for each in checks)
 
 
 def _unchecked_reasons(recording: Recording) -> Iterator[str]:

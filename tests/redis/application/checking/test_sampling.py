@@ -1,0 +1,162 @@
+"""Tests that each check gives the same result for a sample as for the whole recording."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+from msgspec.structs import replace
+
+from harness.account.attempts import Attempts
+from harness.account.outages import OutageFinder
+from harness.history.operations import History
+from harness.history.recorded import Recorded
+from harness.redis.application.checking.attempts import sent_writes
+from harness.redis.application.checking.streaming import StreamingVerifier
+from targets.engine.models.recorded import RecordedCommands
+from tests.redis.application.checking.failover_recording import NEW, OLD, SECOND, Failover
+from tests.redis.application.recording.recording_builder import MS, Tape
+from tests.support.application.recordings import QUEUED, check_recording
+from tests.support.exploration import seeds
+
+OK, NIL, WRONGTYPE = b"+OK\r\n", b"$-1\r\n", b"-WRONGTYPE Operation against a key\r\n"
+
+
+@pytest.fixture
+def tape(tmp_path):
+    tape = Tape(tmp_path / "traffic.bin", step=MS // 100)
+    for connection, node in (1, "n1"), (2, "n1"), (3, "n2"):
+        tape.open(connection, node)
+        for _ in range(20):
+            tape.exchange(f"SET other:{connection} 1", connection=connection)
+    return tape
+
+
+def sampling():
+    return {"check": StreamingVerifier(RecordedCommands(), 0), "commands": 10**9}
+
+
+def same_verdict(tape, name, **options):
+    """Return a check's verdict, after asserting that sampling changes none of its words."""
+    assert tape.recording(**sampling(), **options).seen.verified.omitted
+    whole, sampled = (check_recording(tape, **each, **options)[name] for each in ({}, sampling()))
+    assert (sampled.valid, sampled.judged, sampled.why) == (whole.valid, whole.judged, whole.why)
+    return whole
+
+
+def send(tape, line, reply, connection=1, *, in_transaction=False, delivered=True):
+    if in_transaction:
+        tape.exchange("MULTI", connection=connection)
+        tape.exchange(line, QUEUED, connection)
+        line, reply = "EXEC", b"*1\r\n" + reply
+    tape.request(line, connection)
+    tape.reply(reply, connection, delivered=delivered)
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize(
+    ("earlier", "delivered", "warns"), [(1, False, True), (1, True, False), (2, False, False)]
+)
+def test_a_retry_is_found(tape, in_transaction, earlier, delivered, warns):
+    """A connection that has sent the same write `earlier` does not count as retrying it."""
+    form = {"in_transaction": in_transaction}
+    send(tape, "INCR other", b":1\r\n", **form)
+    send(tape, "INCR a", b":1\r\n", earlier, **form)
+    send(tape, "INCR a", b":2\r\n", delivered=delivered, **form)
+    tape.close(1)
+    send(tape, "INCR a", b":3\r\n", 2, **form)
+    tape.exchange("SET other:2 1", connection=2)
+    assert ("possible" in same_verdict(tape, "sent-again").evidence) is warns
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize(("errors", "valid"), [(5, True), (70, "unknown")])
+def test_errors_that_the_model_expects_are_counted(tape, in_transaction, errors, valid):
+    for _ in range(errors):
+        send(tape, "LPUSH other:1 x", WRONGTYPE, in_transaction=in_transaction)
+    assert same_verdict(tape, "error-replies").valid == valid
+
+
+def test_polls_of_an_empty_queue_do_not_outweigh_refusals(tape):
+    for _ in range(70):
+        tape.exchange("SET a 1", b"-NOPERM no\r\n")
+        for _ in range(3):
+            tape.exchange("LPOP jobs", NIL, 2)
+    assert same_verdict(tape, "error-replies").valid == "unknown"
+
+
+@pytest.mark.parametrize(("retries", "valid"), [(True, True), (False, "unknown")])
+def test_a_redirection_is_excused_only_by_its_retry(tape, retries, valid):
+    for number in range(200):
+        tape.exchange(f"SET key:{number} 1", b"-MOVED 1 n2:1\r\n")
+        if retries:
+            tape.exchange(f"SET key:{number} 1", connection=3)
+    tape.exchange("SET other:3 1", connection=3)
+    assert same_verdict(tape, "error-replies").valid == valid
+
+
+def test_a_verified_replica_read_remains_a_replica_read(tape):
+    for value in "abc":
+        tape.exchange(f"SET key:{value} {value}")
+    tape.open(4, "n3")
+    tape.exchange("READONLY", connection=4)
+    tape.exchange("GET key:b", b"$1\r\nb\r\n", 4)
+    verdict = same_verdict(tape, "replica-values", primaries=[(0, "s1", "n1")])
+    assert (verdict.valid, verdict.judged) == (True, True)
+
+
+@pytest.mark.parametrize("outage", ["pause", "refusal"])
+@pytest.mark.parametrize("connections", [(3,), (1, 2, 3)])
+def test_an_outage_among_reads_is_bounded(tape, outage, connections):
+    """Connection 3 leads to another shard, and 98% of its commands are reads."""
+
+    def work(rounds):
+        for number in range(rounds):
+            tape.time += MS
+            tape.exchange("SET other:1 1")
+            tape.exchange(*("GET missing", NIL) if number % 50 else ("SET other:3 1", OK), 3)
+
+    work(480)
+    if outage == "pause":
+        tape.request("SET other:3 1", 3)
+    for _ in range(20):
+        tape.time += 100 * MS
+        if outage == "refusal":
+            tape.exchange("SET other:3 1", b"-READONLY no\r\n", 3)
+        if 1 not in connections:
+            tape.exchange("SET other:1 1")
+    if outage == "pause":
+        tape.reply(OK, 3)
+    work(200)
+
+    def bounds(**options):
+        ops = tape.recording(**options).operations
+        recorded = Recorded(History([replace(op, index=i) for i, op in enumerate(ops)]))
+        writes = [w for p, w in sent_writes(recorded) if p.invoke.process % 1000 in connections]
+        (found,) = OutageFinder(clients="program", end=tape.time).find(Attempts.of(writes))
+        return found.at_least, found.at_most, found.proven, found.possible
+
+    assert bounds()[0] > 1.8 * SECOND
+    assert bounds(**sampling()) == pytest.approx(bounds(), abs=0.1 * SECOND)
+
+
+COMMANDS = "SET a {n}", "SET b {n}", "GET a", "DEL a", "RPUSH q x", "LPOP q", "INCR c", "DECR c"
+
+
+@pytest.mark.parametrize("measured", [True, False])
+@pytest.mark.parametrize("options", [{}, {"max_loss_s": 0.5}])
+@pytest.mark.parametrize("seed", seeds(10, 400))
+def test_lost_writes_that_leave_no_trace_get_the_same_verdicts(tmp_path, seed, options, measured):
+    def verdicts(streamed):
+        rng, run = random.Random(seed), Failover(tmp_path / f"{streamed}.bin", measured=measured)
+        for phase, connection in (run.partition, OLD), (run.promote, OLD), (None, NEW):
+            for number in range(rng.randrange(1, 5)):
+                run.send(rng.choice(COMMANDS).format(n=number), connection)
+                run.sleep(0.4)
+            if phase:
+                phase()
+        for line in "SET a 9", "SET b 9", "LLEN q", "GET c":
+            run.send(line, NEW)
+        return {k: v.valid for k, v in run.check(streamed=streamed, **options).items()}
+
+    assert verdicts(True) == verdicts(False)
