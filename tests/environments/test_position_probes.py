@@ -212,10 +212,11 @@ def acknowledged_writes(recording: Path) -> Iterator[tuple[bytes, int, int]]:
                 if exchange.reply and request[-1].startswith(b"value-"):
                     pending.append(request[-1])
             matched = len(exchanges)
-        elif found := re.search(rb"master_repl_offset:(\d+)", frame.data):
-            assert frame.kind == frames.POSITION
-            yield from ((value, offset, int(found[1])) for value in pending)
-            offset, pending = int(found[1]), []
+        elif frame.kind == frames.POSITION and frame.data[:1] != b"-":
+            found = re.search(rb"master_repl_offset:(\d+)", frame.data)
+            after = int(found[1]) if found else offset  # an unchanged line is not stored
+            yield from ((value, offset, after) for value in pending)
+            offset, pending = after, []
     yield from ((value, offset, -1) for value in pending)
 
 

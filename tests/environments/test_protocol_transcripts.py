@@ -222,7 +222,7 @@ def check(steps: Sequence[tuple], recording: Path, rng: random.Random) -> None:
         assert play(steps, recording, rng, rewrites=True, probes=probes) == expected
         assert recorded_replies(recording) == replies
         positions = {each.data for each in frames.read(recording) if each.kind == frames.POSITION}
-        assert positions <= ({POSITION.encode()} if probes else set())
+        assert positions <= ({POSITION.encode(), frames.CHANGES_PREFIX} if probes else set())
 
 
 @pytest.mark.parametrize("name", TRANSCRIPTS)

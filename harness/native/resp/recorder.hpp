@@ -27,6 +27,7 @@
 #include <cstdint>
 #include <cstring>
 #include <deque>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -146,6 +147,36 @@ class Recorder {
   }
 };
 
+// Removes the first line from `text`, and returns it with its line ending.
+inline std::string_view take_line(std::string_view& text) {
+  size_t end = text.find('\n');
+  std::string_view line = end == text.npos ? text : text.substr(0, end + 1);
+  text.remove_prefix(line.size());
+  return line;
+}
+
+// Returns `CHANGES_PREFIX` of frames.py, followed by the lines of an INFO reply that differ from
+// the previous reply. Returns nothing unless both list the same fields in the same order.
+inline std::optional<std::string> changed_info_lines(std::string_view previous,
+                                                     std::string_view reply) {
+  for (std::string_view* each : {&previous, &reply}) {
+    if (!each->starts_with('$') && !each->starts_with('=')) return std::nullopt;
+    take_line(*each);  // the length of the string
+  }
+  std::string changes = "\n";
+  while (!previous.empty() && !reply.empty()) {
+    std::string_view before = take_line(previous), line = take_line(reply);
+    if (line == before) continue;
+    std::string_view name = line.substr(0, line.find(':') + 1);  // empty without a colon
+    if (name.empty() || !before.starts_with(name)) return std::nullopt;
+    // Of two lines with the same name, the reader uses the later one.
+    if (memmem(reply.data(), reply.size(), name.data(), name.size())) return std::nullopt;
+    changes += line;
+  }
+  if (!previous.empty() || !reply.empty()) return std::nullopt;
+  return changes;
+}
+
 // Records one connection of an application.
 class ConnectionRecorder {
  public:
@@ -192,9 +223,13 @@ class ConnectionRecorder {
     reply_ends_.push_back(reply_bytes_ += reply.size());
   }
 
-  // Records the reply to a position probe, which the application does not receive.
+  // Records the reply to a position probe, which the application does not receive. If it has
+  // the same fields as this connection's previous one, only the changed lines are stored.
   void add_position(std::string_view reply) {
-    if (!recording_stopped_) write(FrameKind::POSITION, reply);
+    if (recording_stopped_) return;
+    std::optional<std::string> changes = changed_info_lines(last_position_, reply);
+    write(FrameKind::POSITION, changes ? std::string_view(*changes) : reply);
+    last_position_ = reply;
   }
 
   // Records why this connection's later requests and replies are missing.
@@ -247,6 +282,7 @@ class ConnectionRecorder {
   Recorder& recorder_;  // outlives this object
   uint32_t number_;
   std::deque<uint64_t> reply_ends_;  // stream offsets at which undelivered replies end
+  std::string last_position_;        // the whole reply to the latest probe
   uint64_t reply_bytes_ = 0, delivered_bytes_ = 0;
   int64_t now_ = 0;  // the timestamp for the frames being written
   uint32_t delivered_replies_ = 0;

@@ -38,9 +38,12 @@ INJECTED: Final = 11
 HALF_OPEN: Final = 12  # no data; the application's packets are dropped, and so are not recorded
 CLOSING: Final = 13  # which side has closed first; `CLOSED` follows when both sides have closed
 # The raw reply to a position probe (`INFO`), in stream order with the connection's `REPLY` frames.
+# If it has the same fields as the connection's previous one, the data is `CHANGES_PREFIX` and the
+# lines that differ.
 POSITION: Final = 14
 SERVER_CLOSED: Final = 15  # no data; the server has closed or reset its side of the connection
 NO_CONNECTION: Final = 0
+CHANGES_PREFIX: Final = b"\n"  # no RESP message begins with this byte
 INJECTED_ERROR: Final = b"error"
 # After a drop: the commands that are still waiting for a reply never reached the server.
 INJECTED_DRAINED: Final = b"drained"

@@ -23,6 +23,7 @@ from msgspec.structs import replace
 from harness.history.application_events import Epoch
 from harness.history.operations import Position
 from harness.redis.application.recording.aof_lengths import AofLengths
+from harness.redis.application.recording.frames import CHANGES_PREFIX
 from harness.redis.application.recording.records import RecordedOperation
 from harness.redis.application.recording.reply_matching import Exchange
 from harness.redis.application.recording.snapshots import (
@@ -35,6 +36,25 @@ from harness.redis.info import key_counts, number_in, parse_info_fields
 from harness.redis.resp import error_text
 
 _CLIENT_POSITION: Final = re.compile(r"([A-Z_|]+)=(\d{1,19})-(\d{1,19})")
+# These fields change with most writes, and affect only the offset and the length of the AOF. A
+# change of any other field makes the reader interpret the whole reply again.
+_PROGRESS_FIELDS: Final = frozenset(
+    {
+        "aof_buffer_length",
+        "aof_current_size",
+        "aof_pending_bio_fsync",
+        "client_positions",
+        "log_committed",
+        "log_offset",
+        "log_waiting",
+        "master_repl_offset",
+        "rdb_changes_since_last_save",
+        "repl_backlog_first_byte_offset",
+        "repl_backlog_histlen",
+        *(f"slave{number}" for number in range(16)),
+    }
+)
+_KEYSPACE_HEADING: Final = b"# Keyspace\r"
 # A server that returns one of these errors will answer a later probe.
 _TRANSIENT_ERRORS: Final = ("BUSY", "LOADING", "NOAUTH", "ERR Can't execute")
 
@@ -57,16 +77,22 @@ class _Replication(NamedTuple):
     fork: int | None
 
 
+def _offset_in(fields: Mapping[str, str]) -> int | None:
+    if fields.get("log_history"):
+        return number_in(fields, "log_offset")
+    has_backlog = fields.get("repl_backlog_active") == "1"
+    return number_in(fields, "master_repl_offset") if has_backlog else None
+
+
 def _replication_in(fields: Mapping[str, str]) -> _Replication | None:
     """Return the replication state of Redis or of the reference MemoryDB; None without one."""
-    number = partial(number_in, fields)
+    number, offset = partial(number_in, fields), _offset_in(fields)
     if history := fields.get("log_history"):
         parent = fields.get("log_parent_history")
-        return _Replication(history, number("log_offset"), parent, number("log_fork_offset"))
+        return _Replication(history, offset, parent, number("log_fork_offset"))
     # Without a run id, a restart could go unnoticed.
     if not (history := fields.get("master_replid")) or not fields.get("run_id"):
         return None
-    offset = number("master_repl_offset") if fields.get("repl_backlog_active") == "1" else None
     # `second_repl_offset` is the first offset that is not shared, or -1 without a parent.
     if not (first_own := number("second_repl_offset")):
         return _Replication(history, offset, None, None)
@@ -112,6 +138,23 @@ class EpochLog:
         `run_id` is needed if the reply has only the section on replication.
         """
         fields = parse_info_fields(info)
+        return self.observe_fields(node, fields, time, run_id, is_full=_KEYSPACE_HEADING in info)
+
+    def observe_progress(self, previous: Probe, fields: Mapping[str, str], time: int) -> Probe:
+        """Record a later reply that differs from that of `previous` only in `_PROGRESS_FIELDS`."""
+        epoch = self._epochs[previous.epoch]
+        if time > epoch.until:
+            epoch.until = time
+        if previous.snapshots is not None and fields.get("loading") != "1":
+            self.snapshots.note_count(epoch.process, previous.snapshots, time)
+        if fields.get("aof_enabled") == "1":
+            self.aof.observe(epoch.process, fields, time)
+        return Probe(previous.epoch, _offset_in(fields), time, previous.snapshots)
+
+    def observe_fields(
+        self, node: str, fields: dict[str, str], time: int, run_id: str, *, is_full: bool
+    ) -> Probe | None:
+        """Record a parsed reply, like `observe`. `is_full` is whether it lists the keyspace."""
         fields.setdefault("run_id", run_id)
         # A replica's parent fields describe when it reconnected, not where the history forked.
         if fields.get("role") == "slave":
@@ -138,7 +181,7 @@ class EpochLog:
         epoch.since, epoch.until = min(epoch.since, time), max(epoch.until, time)
         if epoch.parent is None and found.parent is not None:
             epoch.parent, epoch.fork = found.parent, found.fork
-        if not run_id and epoch.process and b"# Keyspace\r" in info and _is_unwritten(fields):
+        if not run_id and epoch.process and is_full and _is_unwritten(fields):
             self._empty_at[number] = min(time, self._empty_at.get(number, time))
         return Probe(number, found.offset, time, begun_snapshots(fields))
 
@@ -200,6 +243,8 @@ class ConnectionProbes:
         self._run_id = ""  # only the connection's first probe reports it
         self._refusal: str | None = None  # it matters only if the connection writes
         self._latest: Probe | None = None
+        self._fields: dict[str, str] = {}  # of the latest reply that was not an error
+        self._is_full = False  # whether that reply lists the keyspace
         # The writes since the latest probe, each with the time at which MONITOR showed it.
         self._open: list[tuple[RecordedOperation, int | None]] = []
         # By name, the operations of each successful command since the latest probe.
@@ -229,16 +274,28 @@ class ConnectionProbes:
                     op.position = Position(self._latest.epoch, self._latest.offset)
 
     def on_reply(self, info: bytes, time: int) -> None:
-        """Process the reply to a probe, which ends the open intervals."""
+        """Process the data of a `POSITION` frame, which ends the open intervals."""
         if info[0] in b"-!":
             self._refusal = error_text(info) or ""
             return
-        first = {} if self.has_answer else parse_info_fields(info)
-        if not self.has_answer and "run_id" not in first and "log_history" not in first:
+        if info.startswith(CHANGES_PREFIX):
+            changes = {} if info == CHANGES_PREFIX else parse_info_fields(info)
+            self._fields.update(changes)
+            is_progress = not self._is_full and _PROGRESS_FIELDS.issuperset(changes)
+        else:
+            self._fields, self._is_full = parse_info_fields(info), _KEYSPACE_HEADING in info
+            is_progress = False
+        fields = self._fields
+        if is_progress and self._latest is not None:
+            probe: Probe | None = self._log.observe_progress(self._latest, fields, time)
+        elif self.has_answer or "run_id" in fields or "log_history" in fields:
+            probe = self._log.observe_fields(
+                self._node, fields, time, self._run_id, is_full=self._is_full
+            )
+            if not self.has_answer:
+                self.has_answer, self._run_id = True, fields["run_id"]
+        else:
             return  # CLIENT REPLY suppressed the reply to the first probe, which the proxy repeats
-        probe = self._log.observe(self._node, info, time, self._run_id)
-        if not self.has_answer:
-            self.has_answer, self._run_id = True, first.get("run_id", "")
         before, self._latest = self._latest, probe
         for op, executed_ns in self._open:
             if probe is None or before is None or before.epoch != probe.epoch:
@@ -248,11 +305,11 @@ class ConnectionProbes:
                 op.position = Position(probe.epoch, executed=executed_ns, snapshots=snapshots)
             else:
                 op.position = Position(probe.epoch, before.offset, probe.offset)
-        if probe is not None:
+        if probe is not None and self._open:
             self._log.aof.count_unbounded(self._run_id, -len(self._open))
         self._open.clear()
         if self._commands:
-            self._narrow_intervals(parse_info_fields(info).get("client_positions", ""))
+            self._narrow_intervals(fields.get("client_positions", ""))
             self._commands.clear()
 
     def _narrow_intervals(self, client_positions: str) -> None:

@@ -93,12 +93,19 @@ class Snapshots:
             process.is_comparable = False
             return
         self.is_enabled = True
-        # The count goes back after CONFIG RESETSTAT. Replies that cross are much closer in time.
-        later = (seen for count, seen in process.last_seen.items() if count > begun)
-        process.is_comparable &= time - min(later, default=time) < CLOCK_TOLERANCE_NS
+        self.note_count(run_id, begun, time)
         finished = begun - (info.get("rdb_bgsave_in_progress") == "1")
-        process.last_seen[begun] = max(time, process.last_seen.get(begun, time))
         process.first_finished[finished] = min(time, process.first_finished.get(finished, time))
+
+    def note_count(self, run_id: str, begun: int, time: int) -> None:
+        """Record a count of begun snapshots. A repeated reply needs nothing else."""
+        process = self._processes[run_id]
+        # The count goes back after CONFIG RESETSTAT. Replies that cross are much closer in time.
+        for count, seen in process.last_seen.items():
+            if count > begun and time - seen >= CLOCK_TOLERANCE_NS:
+                process.is_comparable = False
+        if time >= process.last_seen.get(begun, time):
+            process.last_seen[begun] = time
 
     def note_uncounted(self, run_id: str, period: Period) -> None:
         """Record one of the `UNCOUNTED_COMMANDS`."""
