@@ -32,6 +32,8 @@ SETTINGS = [
     ("SETTINGS", '{"db":{"host":"db","password":"@"},"retries":3}'),
     ("SETTINGS", "{'apiKey' : '@'}"),
     ("SETTINGS", '{"auth": ["@"]}'),
+    ("SETTINGS", '{"credentials": {"user": "app", "password": "@"}}'),
+    ("SETTINGS", '["redis-cli", "-h", "db", "-a", "@"]'),
     ("SETTINGS", '{"Redis:Password": "@"}'),
     ("SETTINGS", '{"Pwd": "@"}'),
     ("SETTINGS", '{"passwords": {"app": "@"}}'),
@@ -193,8 +195,15 @@ def test_a_password_in_json_is_hidden_and_redacted_at_any_depth(seed):
         assert Redactor(*forms).redact_text(password) == "(redacted)"
 
 
-def test_other_members_of_json_stay():
-    text = '{"user": "app", "password_file": "/run/pw", "auth": "basic", "password": "{password}"}'
+@pytest.mark.parametrize(
+    "text",
+    [
+        '{"user": "app", "password_file": "/run/pw", "auth": "basic", "password": "{password}"}',
+        '{"credentials": {"user": "app"}, "auth": {"mode": "plain"}}',
+        '["ls", "-a", "data"]',
+    ],
+)
+def test_other_members_of_json_stay(text):
     assert SecretHider().setting("SETTINGS", text) == text
 
 

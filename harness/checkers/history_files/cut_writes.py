@@ -154,6 +154,8 @@ class _Completions:
         known = {*subject.names, *(name for each in declarations(self._model) for name in each)}
         if self._model in INSERTIONS:
             known.add(INSERTIONS[self._model])
+            if "enqueue" in known:
+                known.add("drain")  # the reader expands it, so the history has no such name
         elif self._row.is_step:
             known = set(STEPS)
         elif is_register(subject) or subject.has_single_steps or self._model == "text":

@@ -24,7 +24,12 @@ from targets.replicated.config.server import ServerConfig
 if TYPE_CHECKING:
     from targets.replicated.config.compose.deployment import Deployment, Member
 
-_DEFAULTS: Final = {"appendonly": "no", "appendfsync": "everysec", "replica-read-only": "yes"}
+_DEFAULTS: Final = {
+    "appendonly": "no",
+    "appendfsync": "everysec",
+    "cluster-node-timeout": "15000",
+    "replica-read-only": "yes",
+}
 _IRRELEVANT: Final = ("loglevel", "always-show-logo", "tcp-backlog", "replica-priority")
 _MAX_NAMED_SETTINGS: Final = 6
 # A failover needs the votes of a majority of the primaries, so three shards with a replica each.

@@ -347,6 +347,7 @@ LOST = SHORT + "1,add,x,1,1,2\n1,add,x,2,3,4\n2,read,x,[1],5,6\n"
 PHANTOM = SHORT + '1,add,x,1,1,2\n2,read,x,"[1,99]",3,4\n'
 LOST_THEN = "client,op,value,status,start,end\n1,add,1,ok,1,2\n1,add,2,ok,3,4\n2,read,[1],ok,5,6\n"
 REGISTER = SHORT + "1,write,x,1,10,20\n1,write,x,2,30,40\n"
+THREE_JOBS = SHORT + "1,enqueue,x,1,1,2\n1,enqueue,x,2,3,4\n1,enqueue,x,3,5,6\n1,dequeue,x,3,7,8\n"
 COUNTER = VALUE_LAST + "1,add,1,2,5\n2,read,3,4,5\n"
 
 
@@ -365,6 +366,8 @@ COUNTER = VALUE_LAST + "1,add,1,2,5\n2,read,3,4,5\n"
         ("list", PHANTOM.replace("add", "append").replace("99", "98,99") + "3,app", False),
         ("stack", SHORT + "1,push,x,1,1,2\n1,push,x,2,3,4\n1,pop,x,1,5,6\n3,po", UNKNOWN),
         ("stack", SHORT + "1,push,x,1,1,2\n1,push,x,2,3,4\n1,pop,x,9,5,6\n3,po", False),
+        ("fifo-queue", THREE_JOBS + "2,dra", UNKNOWN),
+        ("fifo-queue", THREE_JOBS + "2,deq", False),
         # These last rows look complete.
         ("register", REGISTER + "3,read,x,2,50,60\n2,read,x,1,50,60", False),
         ("register", REGISTER + "3,read,x,3,50,60\n3,read,x,2,70,80\n2,write,x,3,11,12", False),

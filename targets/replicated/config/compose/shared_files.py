@@ -45,8 +45,7 @@ class _DataFile(NamedTuple):
     """A file that a server writes to a volume.
 
     Attributes:
-        is_certain: False if a script or a variable may give each container another path, or
-            if the containers may run on different hosts.
+        is_certain: False if a script or a variable may give each container another path.
     """
 
     description: str
@@ -71,7 +70,7 @@ def shared_files(
                 subject = f"the containers of the service {name}"
             else:
                 continue
-            is_certain = file.is_certain and theirs.is_certain
+            is_certain = file.is_certain and theirs.is_certain and not _may_run_apart(member, other)
             verb = "share" if is_certain and not (member.error or other.error) else "may share"
             yield ConfigFinding(
                 kind=Kind.SHARED_DIRECTORY,
@@ -82,6 +81,15 @@ def shared_files(
                 effect=Effect.UNDECIDED if is_certain else Effect.REPAIR,
             )
             return
+
+
+def _may_run_apart(member: Member, other: Member) -> bool:
+    """Return whether a swarm may be told to place two servers on different hosts."""
+    ours, theirs = (
+        mapping(mapping(each.service.keys.get("deploy")).get("placement"))
+        for each in (member, other)
+    )
+    return ours != theirs or "max_replicas_per_node" in ours
 
 
 def _data_files(project: Project, member: Member) -> Iterator[_DataFile]:
@@ -98,7 +106,6 @@ def _data_files(project: Project, member: Member) -> Iterator[_DataFile]:
     service = member.service
     volumes = _volumes(project, service.name, set())
     is_moved = _CHANGES_DIRECTORY.search(service.commands_and_scripts()) is not None
-    is_placed = bool(mapping(service.keys.get("deploy")).get("placement"))
     for description, name in names.items():
         written = posixpath.join("", *directories, name)
         inside = service.absolute(written)
@@ -106,7 +113,7 @@ def _data_files(project: Project, member: Member) -> Iterator[_DataFile]:
         if targets and not (volume := volumes[target := max(targets, key=len)]).is_read_only:
             path = posixpath.normpath(volume.path + inside.removeprefix(target))
             is_unknown = is_placeholder(inside) or (is_moved and not posixpath.isabs(written))
-            yield _DataFile(description, path, volume, not (is_unknown or is_placed))
+            yield _DataFile(description, path, volume, not is_unknown)
 
 
 def _volumes(project: Project, name: str, visited: set[str]) -> dict[str, _Volume]:

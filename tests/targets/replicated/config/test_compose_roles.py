@@ -254,11 +254,19 @@ def test_a_change_from_a_mounted_file_to_any_server_is_a_finding(host, verb):
 
 
 @pytest.mark.parametrize(
-    ("deploy", "effect"),
-    [({}, Effect.UNDECIDED), ({"placement": {"constraints": ["node.id==a"]}}, Effect.REPAIR)],
+    ("first", "second", "effect"),
+    [
+        ({}, {}, Effect.UNDECIDED),
+        ({"constraints": ["node.id==a"]}, {"constraints": ["node.id==a"]}, Effect.UNDECIDED),
+        ({}, {"constraints": ["node.id==a"]}, Effect.REPAIR),
+        ({"max_replicas_per_node": 1}, {"max_replicas_per_node": 1}, Effect.REPAIR),
+    ],
 )
-def test_placed_services_may_have_separate_hosts(deploy, effect):
-    services = {"main": server(AOF, "/d:/data"), "copy": server(COPY, "/d:/data", deploy=deploy)}
+def test_placed_services_may_have_separate_hosts(first, second, effect):
+    services = {
+        "main": server(AOF, "/d:/data", deploy={"placement": first}),
+        "copy": server(COPY, "/d:/data", deploy={"placement": second}),
+    }
     assert effects(findings_of(services, Sentinel, 3)) == {effect}
 
 
