@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.checkers.datatypes.expiry import ClockErrors
-from harness.history.application_events import TrafficSeen, Verified
+from harness.history.application_events import VERIFIED, TrafficSeen, Verified
 from harness.history.columns import OPEN
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
@@ -158,7 +158,7 @@ class Analyzer:
             coverage,
             streamed,
             policy,
-            streamed.commands,
+            streamed.commands - _count_verified_replica_reads(recorded),
             streamed.observed,
             diagnosis.expected,
         )
@@ -182,6 +182,11 @@ class Analyzer:
         analysis.evictions = [*diagnosis.evictions.clauses()]
         analysis.tolerated_reads = len(tolerated)
         return analysis
+
+
+def _count_verified_replica_reads(recorded: Recorded) -> int:
+    """Return the number of replica reads in the sample, which are reported as unchecked."""
+    return sum(p.outcome.how == VERIFIED and not recorded.on_primary(p) for p in recorded.pairs)
 
 
 def _prepare_databases(

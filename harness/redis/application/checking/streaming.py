@@ -24,6 +24,7 @@ from typing import Any, Final, cast
 
 from harness.history.operations import Pair
 from harness.history.recorded_commands import frozen_command
+from harness.models.base import INCONSISTENT
 from harness.redis.application.checking.execution import execute_and_check, try_execute
 from harness.redis.application.checking.invisible_writes import may_be_invisible
 from harness.redis.application.checking.operations import AppOperation
@@ -60,6 +61,7 @@ class _Database:
         keyspace: The model's contents of the database.
         direct: The model's fast path, which checks simple single-key commands on their raw bytes.
         accepted: The keys verified so far, each mapped to whether it was written.
+        changed: The keys that a write has changed. A pop from a missing list changes none.
         rejected: The keys that are left to the full check.
     """
 
@@ -67,6 +69,7 @@ class _Database:
         self.keyspace = model.keyspace()
         self.direct = model.direct(self.keyspace)
         self.accepted: dict[bytes, bool] = {}
+        self.changed: set[bytes] = set()
         self.rejected: set[bytes] = set()
 
 
@@ -108,6 +111,7 @@ class StreamingVerifier:
         # The latest execution time of each connection that still has queued operations.
         self._latest_by_connection: dict[int, int] = {}
         self._finished = False
+        self._empty = _Database(model)
 
     # --- classifying operations
 
@@ -273,14 +277,17 @@ class StreamingVerifier:
             assert reply is not None
             if args[1] in database.rejected:
                 continue
+            was_changed = args[1] in database.changed
             correct = database.direct.execute(args, reply, operation)
             if correct is None:
                 self._execute_plain(database, exchange)
             elif not correct:
                 database.rejected.add(args[1])
-            elif not self.observed:
-                # A bulk string or collection that is neither null nor empty shows stored data.
-                self.observed = reply[0] in b"$*%~" and reply[1] not in b"-0"
+            elif not was_changed:
+                if operation and args[1] in database.keyspace.state.values:
+                    database.changed.add(args[1])
+            elif not self.observed and exchange.name != b"SET":  # a plain SET always returns OK
+                self.observed = self._shows_stored_data(args, reply, writes=operation)
         del waiting[:count]
         until = self._executed_until = max(self._executed_until, time_ns)
         self._latest_by_connection = {
@@ -312,13 +319,20 @@ class StreamingVerifier:
             or not keyspace.unknown.isdisjoint(op.keys)
         ):
             database.rejected |= op.keys
-        elif (
-            op.is_read
-            and type(op.value.reply) in (str, tuple)
-            and op.value.reply not in ((), "none")
-        ):
-            self.observed = True
+        elif not self.observed and not database.changed.isdisjoint(op.keys):
+            model = self._model
+            self.observed = model.step(model.init(), op.f, op.value, True) is INCONSISTENT
+        database.changed |= keyspace.written
         keyspace.written.clear()
+
+    def _shows_stored_data(self, command: Command, reply: bytes, *, writes: bool) -> bool:
+        """Return whether an empty database would reply differently to a simple command.
+
+        The full check uses the same definition.
+        """
+        is_same = self._empty.direct.execute(command, reply, writes)
+        self._empty.keyspace.state.clear()
+        return not is_same
 
     # --- the result
 
@@ -345,6 +359,10 @@ class StreamingVerifier:
                 needs_second_pass = True
                 del each.accepted[key]
         return needs_second_pass
+
+    def count_changed_keys(self) -> int:
+        """Return the number of verified keys that a write has changed."""
+        return sum(len(each.changed & each.accepted.keys()) for each in self._databases.values())
 
     def written(self) -> list[tuple[int, bytes]]:
         """Return the (database, key) pairs that the verified operations wrote."""

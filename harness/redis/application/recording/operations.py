@@ -584,7 +584,7 @@ def _traffic_summary(reader: _RecordingReader, collected: OperationCollector) ->
         commands=reader.commands,
         idle=len(reader.opened) - len(writers),
         asked=dict(collected.asked.most_common()),
-        written=len(written) + (verified.keys if verified else 0),
+        written=len(written) + (len(sampler.check.written()) if sampler else 0),
         verified=verified,
         unknown={name: len(unknown[name]) for name in sorted(unknown)[:MAX_SUMMARY_ITEMS]},
         unmodelled_reads=sorted(collected.unmodelled_reads),

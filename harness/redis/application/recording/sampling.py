@@ -91,6 +91,10 @@ class StreamingCheck(Protocol):
         """
         ...
 
+    def count_changed_keys(self) -> int:
+        """Return the number of verified keys that a write has changed."""
+        ...
+
     def written(self) -> list[tuple[int, bytes]]:
         """Return the (database, key) pairs that the verified operations wrote."""
         ...
@@ -318,7 +322,7 @@ class Sampler:
         return Verified(
             commands=len(self.sampled) + sum(self._omitted.values()),
             writes=self._acknowledged,
-            keys=len(self.check.written()),
+            keys=self.check.count_changed_keys(),
             observed=self.check.observed,
             omitted={kind: count for kind, count in sorted(self._omitted.items()) if count},
             stride=self._stride,

@@ -208,6 +208,8 @@ async def write(
     lost: str | None = None
     commands = 0
     try:
+        # Existing servers are never sampled. They may hold data, and a name may move between them,
+        # whereas the sample follows each node by its name.
         if observer is not None and found is None and _may_sample(run):
             commands = (await env.heard()).commands
         await env.end_recording()
@@ -309,14 +311,11 @@ def _reduce_gc_frequency() -> Iterator[None]:
 
 def _may_sample(run: RunContext) -> bool:
     """Return whether the history may omit most operations that were verified while reading."""
-    spec, shards = run.spec, run.target.topology().shards
+    spec = run.spec
     if spec.keep_values or spec.require_ok or spec.max_p99_s is not None:
         return False
     limits = spec.max_unavailable_s, spec.max_recovery_s
     if any(each is not None and each < MIN_SAMPLED_LIMIT_S for each in limits):
-        return False
-    # The sample follows each node by its name, so it may miss a stale primary behind that name.
-    if any(shard.server for shard in shards) and len(run.primaries.changes) > len(shards):
         return False
     checks = (definition_of(checker, id) for id, checker in run.workload.claims().items())
     return all(each is not None and "everything" not in each.sample for each in checks)

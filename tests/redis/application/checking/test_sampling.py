@@ -95,6 +95,34 @@ def test_a_redirection_is_excused_only_by_its_retry(tape, retries, valid):
     assert same_verdict(tape, "error-replies").valid == valid
 
 
+@pytest.mark.parametrize(
+    ("line", "reply", "valid"),
+    [
+        ("DEL other:1", b":1\r\n", True),
+        ("GETDEL other:1", b"$1\r\n1\r\n", True),
+        ("EXISTS other:1", b":1\r\n", True),
+        ("DEL missing", b":0\r\n", "unknown"),
+        ("MGET missing absent", b"*2\r\n" + 2 * NIL, "unknown"),
+    ],
+)
+def test_the_same_replies_show_stored_data(tape, line, reply, valid):
+    tape.exchange(line, reply)
+    assert same_verdict(tape, "linearizable").valid == valid
+    same_verdict(tape, "kept-writes")
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize(("increment", "valid"), [(5, "unknown"), (2, True)])
+def test_equal_replies_are_compared_with_their_own_arguments(
+    tape, in_transaction, increment, valid
+):
+    """An empty database also returns 5 for an increment of 5."""
+    for key, amount in ("a", 5), ("b", increment):
+        tape.exchange(f"SET {key} {5 - amount}")
+        send(tape, f"INCRBY {key} {amount}", b":5\r\n", in_transaction=in_transaction)
+    assert same_verdict(tape, "linearizable").valid == valid
+
+
 def test_a_verified_replica_read_remains_a_replica_read(tape):
     for value in "abc":
         tape.exchange(f"SET key:{value} {value}")
@@ -103,6 +131,8 @@ def test_a_verified_replica_read_remains_a_replica_read(tape):
     tape.exchange("GET key:b", b"$1\r\nb\r\n", 4)
     verdict = same_verdict(tape, "replica-values", primaries=[(0, "s1", "n1")])
     assert (verdict.valid, verdict.judged) == (True, True)
+    tape.exchange("GET key:a", b"$1\r\na\r\n")
+    assert "1 replica read" in same_verdict(tape, "linearizable", primaries=[(0, "s1", "n1")]).why
 
 
 @pytest.mark.parametrize("outage", ["pause", "refusal"])
