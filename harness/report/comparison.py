@@ -19,6 +19,7 @@ from harness.history.sentences import format_whole_percent, join_with_and
 from harness.history.simulation_wording import describe_assumed_times
 from harness.judging.principal import LOSS_WINDOW, loss_window
 from harness.report.run_labels import label_of, label_with_verdict, tone_of
+from harness.report.variant_versions import Subject, variants_with_versions
 from harness.results import Run
 from harness.results.listing import VERDICTS, Entry
 from harness.verdicts import UNKNOWN
@@ -102,6 +103,13 @@ class Column(NamedTuple):
         return f'"{self.name}"' if " " in self.name else self.name
 
     @property
+    def subtitle(self) -> str:
+        """The server's version or, if the name states that, the stored label that it replaced."""
+        if self.run.variant not in self.name:
+            return self.run.variant
+        return self.run.simulation or ("" if self.run.version in self.name else self.run.version)
+
+    @property
     def verdict(self) -> str:
         seeds = f" in {self.frequency} runs; seed {self.run.seed} is shown"
         label = label_with_verdict(self.run) + REPAIRED_MARK * self.run.is_repaired
@@ -160,13 +168,19 @@ class Comparison(NamedTuple):
         return has_variants and (has_many or self.tests_configuration)
 
 
-def subject_names(found: Sequence[Entry]) -> dict[tuple[str, str], str]:
-    """Name each (target, variant): by the variant alone, if no scenario repeats that name."""
-    short = {(run.target, run.variant): run.variant or run.target for run in found}
+def subject_names(
+    found: Sequence[Entry], variants: Mapping[Subject, str] | None = None
+) -> dict[Subject, str]:
+    """Name each (target, variant): by the variant alone, if no scenario repeats that name.
+
+    `variants` is the result of `variants_with_versions`, by default for `found`.
+    """
+    variants = variants or variants_with_versions(found)
+    short = {(r.target, r.variant): variants[r.target, r.variant] or r.target for r in found}
     cells = {(run.workload, run.nemesis, run.target, run.variant) for run in found}
     if len({(*cell[:2], short[cell[2:]]) for cell in cells}) == len(cells):
         return short
-    return {subject: " ".join(subject).strip() for subject in short}
+    return {subject: f"{subject[0]} {variants[subject]}".strip() for subject in short}
 
 
 def comparisons(
@@ -190,18 +204,29 @@ def comparisons(
             return name if all(run.workload == workload for run in found) else f"{workload}: {name}"
         return f"{workload} without faults" if nemesis == "none" else f"{workload} under {nemesis}"
 
+    # A variant has one name in all tables, even in those where its run did not start.
+    variants = variants_with_versions(found)
     tables = []
     for (workload, nemesis), runs in groups.items():
+        names = subject_names(runs, variants)
         is_named = nemesis in titles and all(run.variant for run in runs)
-        if is_named or len(subject_names(runs)) > 1:
-            tables.append(_compare(title(workload, nemesis), runs, folder, is_named=is_named))
+        if is_named or len(names) > 1:
+            heading = title(workload, nemesis)
+            tables.append(_compare(heading, runs, names, folder, is_named=is_named))
     return [
         each for each in tables if each.labels and (each.columns[1:] or each.tests_configuration)
     ]
 
 
-def _compare(title: str, found: Sequence[Entry], folder: Path, *, is_named: bool) -> Comparison:
-    names, by_name = subject_names(found), dict[str, list[Entry]]()
+def _compare(
+    title: str,
+    found: Sequence[Entry],
+    names: Mapping[Subject, str],
+    folder: Path,
+    *,
+    is_named: bool,
+) -> Comparison:
+    by_name: dict[str, list[Entry]] = {}
     for run in found:
         by_name.setdefault(names[run.target, run.variant], []).append(run)
     columns: list[Column] = []
