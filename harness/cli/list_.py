@@ -46,8 +46,9 @@ PLACEHOLDER_ADDRESSES = ",".join(f"localhost:{port}" for port in range(1, EXAMPL
 Deployment = tuple[Database, Environment]
 Deployments = tuple[dict[str, list[Deployment]], dict[str, str]]
 UNAVAILABLE = "not available on this machine"
-KINDS = ("targets", "bugs", "environments", "workloads", "models", "faults", "checks")
-KINDS_OF_TARGET = ("targets", "bugs", "environments", "workloads", "faults")
+# The lists are printed in this order, which begins with what a first run needs.
+KINDS = ("targets", "workloads", "faults", "environments", "checks", "models", "bugs")
+KINDS_OF_TARGET = ("targets", "workloads", "faults", "environments", "bugs")
 
 
 def _complete_name(context: click.Context, option: click.Parameter, typed: str) -> list[str]:
@@ -71,7 +72,7 @@ def _complete_name(context: click.Context, option: click.Parameter, typed: str) 
     "--target",
     metavar="NAME",
     shell_complete=name_completer("harness.targets"),
-    help="List only the bugs, environments, workloads and faults of this target.",
+    help="List only the workloads, faults, environments and bugs of this target.",
 )
 @click.option(
     "-v",
@@ -83,7 +84,7 @@ def _complete_name(context: click.Context, option: click.Parameter, typed: str) 
 def command(kind: str | None, name: str | None, target: str | None, verbose: bool) -> int:
     """List the available targets, workloads, faults, models and checks.
 
-    KIND is targets, bugs, environments, workloads, models, faults or checks. Without KIND,
+    KIND is targets, workloads, faults, environments, checks, models or bugs. Without KIND,
     everything is listed; if that output is piped, each entry stays on one line. NAME selects one
     fault or check to describe in full.
     """

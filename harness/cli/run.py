@@ -83,8 +83,8 @@ from harness.spec import (
 from harness.verdicts import FAILED, worst_code
 
 GROUPS = {
-    "Common options": "--target --workload --nemesis --time-limit --nodes --env --application "
-    "--gate --junit",
+    "Common options": "--target --binary --workload --nemesis --time-limit --nodes --env "
+    "--application --gate --junit",
     "Workload and clients": "--concurrency --rate --timeout --write-concern --keys --value-size "
     "--clients --client-processes --driver --workload-option",
     "Your application": "--application-must-pass --fail-on --for --application-variable --may-lose "
@@ -233,9 +233,10 @@ def require_single_value(
     "--nodes",
     multiple=True,
     metavar="N|ADDRESSES",
-    help="Number of nodes to start, or addresses of running servers. Addresses are "
-    "comma-separated: host:port, redis:// or rediss:// URLs, or paths of Unix sockets. Can be "
-    "repeated. The default is 6 for cluster, 2 for postgres and 1 for an embedded database.  "
+    help="Node count, or server addresses. A count starts that many nodes. Addresses of running "
+    "servers are comma-separated: host:port, redis:// or rediss:// URLs, or paths of Unix sockets. "
+    "Can be repeated. The default is 6 for cluster, 2 for postgres and 1 for an embedded "
+    "database.  "
     "[default: usually 3; random in a simulation with --nemesis all]",
 )
 @click.option(

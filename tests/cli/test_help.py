@@ -67,6 +67,10 @@ def test_every_option_belongs_to_a_group(name: str) -> None:
     assert len(grouped.get("Options", ())) <= 7, "more than 7 options must be split into groups"
 
 
+def test_the_short_help_shows_how_to_select_a_server(capsys: pytest.CaptureFixture[str]) -> None:
+    assert any(line.startswith("  --binary PATH ") for line in output_lines(capsys, "run -h"))
+
+
 def test_every_command_belongs_to_one_group(capsys: pytest.CaptureFixture[str]) -> None:
     assert sorted(" ".join(GROUPS.values()).split()) == sorted(COMMANDS)
     assert output_lines(capsys, "") == output_lines(capsys, "-h")
