@@ -510,4 +510,4 @@ class Results(msgspec.Struct, kw_only=True):
     def verdict_exit_code(self) -> int:
         """0 if the verdict is the expected one, 1 if not, 2 if it is unknown."""
         expected = self.valid == UNKNOWN or self.expect == "valid"
-        return CODES[self.valid if expected else not self.valid]
+        return CODES[self.valid if expected else self.valid is False]

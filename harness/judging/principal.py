@@ -166,12 +166,12 @@ def _describe_result(name: str, check: Verdict, topic: str) -> str:
     if check.is_untested:
         return topic + check.untested_clause
     if check.judged:
-        return topic + ("no violations" if check.valid else "violated")
+        return topic + ("no violations" if check.valid is True else "violated")
     return check.why
 
 
 def _model(model: str, check: Verdict) -> str:
-    if check.valid:
+    if check.valid is True:
         return model
     return f"not {model}" if check.judged else f"not {model} (not required in this run)"
 
@@ -192,7 +192,7 @@ def _staleness(check: Verdict) -> str:
 
 
 def _convergence(check: Verdict) -> str:
-    if not check.valid:
+    if check.valid is False:
         return "did not converge"
     # The nodes may have agreed before they were read, so the time is an upper bound.
     moment = "healing" if check.evidence.get("after_faults", True) else "the workload's end"
@@ -229,13 +229,13 @@ def _lost_updates(check: Verdict) -> str:
 
 def _availability(check: Verdict) -> str:
     share = describe_shares(check.evidence, "; ")  # tables begin a new line at a semicolon
-    limit = "" if check.valid else ", with an outage above the limit"
+    limit = "" if check.valid is True else ", with an outage above the limit"
     return share + limit + fault_share_suffix(check.evidence)
 
 
 def _sessions(check: Verdict) -> str:
     nodes = [each for each in check.evidence["ladder"] if each["where"] not in AGGREGATE_SOURCES]
-    if not check.valid:
+    if check.valid is False:
         return "violated"
     broken = {model for node in nodes for model in node["broke"]}
     # A model that implies a violated model is violated too, so only the weakest are named.

@@ -141,7 +141,9 @@ class AcknowledgedOnly:
         history = History(op for op in remaining if op is not None)
         verdict = self._checker.check(Recorded(history, recorded.record, fenced=recorded.fenced))
         exemptions = exempt(Excuse.WRITE_CONCERN, "unchecked", len(exposed), REPLY)
-        is_evaluated = verdict.valid == UNKNOWN or (verdict.valid and self._evaluates_exposed)
+        is_evaluated = verdict.valid == UNKNOWN or (
+            verdict.valid is True and self._evaluates_exposed
+        )
         if exposed and is_evaluated:
             complete = self._checker.check(recorded)
             if complete.valid is False:

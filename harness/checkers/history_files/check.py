@@ -119,9 +119,11 @@ def _check_interpretations(
         return checked
     if subject.is_variant:
         return checked  # its operations are no longer those of the file
-    relevant = [each for each in layout.alternatives if each.affects_valid or not verdict.valid]
+    relevant = [
+        each for each in layout.alternatives if each.affects_valid or verdict.valid is False
+    ]
     reason = layout.unproven if verdict.valid is False else None
-    if verdict.valid and layout.unchecked:
+    if verdict.valid is True and layout.unchecked:
         reason = (
             "no violation was found, but parts of the history were not checked: "
             f"{', '.join(layout.unchecked)}"

@@ -179,7 +179,7 @@ def _decide_by_short_search(problem: Problem) -> OutcomesByKey:
             return None
         remaining = [entries[i] for i in dependencies.relevant_indices(entries)]
         (outcome,) = search(Problem(OperationsByKey([remaining]), problem.model, budget))
-        return outcome if outcome.valid else None
+        return outcome if outcome.valid is True else None
 
     return _decide_each_key(problem, linearize)
 

@@ -138,7 +138,7 @@ def decide(problem: Problem) -> dict[int, KeyOutcome]:
             )
             for e in entries
         ]
-        if outcome.valid:
+        if outcome.valid is True:
             state = initial = register.init()
             is_searched = outcome.how != "zones"
             for i in outcome.order if is_searched else zone_order(entries, transitions, initial):

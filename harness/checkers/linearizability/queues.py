@@ -124,7 +124,7 @@ def _decide_or_prepare(
     if outcome.valid is False:
         # Its counterexample refers to `entries` only if it checked these operations unchanged.
         return outcome if is_plain_fifo and last is None else KeyOutcome(False, "fifo")
-    if outcome.valid and is_plain_fifo:
+    if outcome.valid is True and is_plain_fifo:
         return outcome
     if not _can_construct_order(entries, last, pushes=len(elements)):
         return None

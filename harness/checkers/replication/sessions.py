@@ -168,7 +168,7 @@ def _check_models(where: str, pairs: Sequence[Pair]) -> SourceResult:
     columns = columns_of(pairs, independent=True)
     _, outcomes = decide_columns(columns, ListAppend(), default_budget(len(columns)))
     # Linearizability implies all the other models, so they need no check.
-    if all(outcome.valid for outcome in outcomes):
+    if all(outcome.valid is True for outcome in outcomes):
         result.held.append(LINEARIZABLE)
         return result
     broken = sum(outcome.valid is False for outcome in outcomes)

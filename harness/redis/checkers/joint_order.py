@@ -172,13 +172,13 @@ def _without_constructed_order(
     return {
         key: by_key[key]
         for key, outcome in zip(by_key, outcomes, strict=True)
-        if outcome is None or not outcome.valid
+        if outcome is None or outcome.valid is not True
     }
 
 
 def _passes_short_search(entries: list[Entry]) -> bool:
     model = HoldingQueue(_observed(entries)).constrained(entries)
-    return bool(decide_by_key({0: entries}, model, SHORT_BUDGET)[0].valid)
+    return decide_by_key({0: entries}, model, SHORT_BUDGET)[0].valid is True
 
 
 def _split_by_element(entries: Sequence[Entry]) -> list[list[Entry]] | None:
@@ -215,7 +215,7 @@ def _is_valid_element(part: list[Entry]) -> bool:
     for e in part:  # the order of invocation is usually legal
         state = model.step(state, e.f, e.value, e.known)
         if state is INCONSISTENT:
-            return bool(decide_by_key({0: part}, model, SEARCH_BUDGET)[0].valid)
+            return decide_by_key({0: part}, model, SEARCH_BUDGET)[0].valid is True
     return True
 
 

@@ -33,7 +33,7 @@ def test_declined_keys_go_to_the_next_decider_and_keep_their_numbers() -> None:
     )
     outcomes = deciders.decide(Problem(keys, FifoQueue(), Budget()))
     assert [o.how for o in outcomes] == ["search", "fifo", "search", "fifo"]
-    assert all(o.valid for o in outcomes)
+    assert all(o.valid is True for o in outcomes)
 
 
 def test_a_linearization_is_found_by_the_search_only() -> None:

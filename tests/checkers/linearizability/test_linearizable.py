@@ -60,7 +60,7 @@ def test_an_order_that_the_search_returns_is_a_linearization(name: str) -> None:
     for _ in range(amount(100)):
         entries = random_history(model, random_request, random_reply, rng, 8)
         outcome = decide_entries(entries, model, BUDGET, zones=False)
-        if not outcome.valid:
+        if outcome.valid is not True:
             continue
         order = [entries[i] for i in outcome.order]
         assert {e for e in entries if e.ret != OPEN} <= set(order)

@@ -72,7 +72,7 @@ def test_a_queue_needs_no_search_even_if_the_first_guessed_order_fails(seed: int
     rng = random.Random(seed)
     keys = [random_queue_entries(rng, 100, 50) for _ in range(30)]
     first = [queues.decide([entries])[0] for entries in keys]
-    assert all(outcome is not None and outcome.valid for outcome in first)
+    assert all(outcome is not None and outcome.valid is True for outcome in first)
 
 
 def test_a_queue_without_a_final_read_needs_no_search() -> None:

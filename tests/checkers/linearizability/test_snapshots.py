@@ -116,7 +116,7 @@ def test_snapshots_that_contradict_each_other_are_found_among_many_clients() -> 
         entries[i] = replace(entries[i], value=entries[i].value[:-1])
         found = set_snapshots.decide(entries)
         assert found is not None
-        if found.how != "snapshots" or found.valid:
+        if found.how != "snapshots" or found.valid is True:
             continue
         core = shrink_to_core(entries, Set(), found)
         assert core.minimal

@@ -112,9 +112,8 @@ AFTER_BOUND_NS = 31 * 10**9  # past the time limit for convergence
 def test_only_the_last_final_read_of_a_node_counts() -> None:
     rows = [read("n1", [1, 2], AFTER_BOUND_NS), read("n2", [1], AFTER_BOUND_NS + 3)]
     assert check_convergence(*rows).valid is False
-    assert check_convergence(
-        read("n1", [1, 2], 101), read("n2", [1], 103), read("n2", [1, 2], 200)
-    ).valid
+    rows = [read("n1", [1, 2], 101), read("n2", [1], 103), read("n2", [1, 2], 200)]
+    assert check_convergence(*rows).valid is True
 
 
 def test_a_difference_within_the_bound_is_unknown() -> None:

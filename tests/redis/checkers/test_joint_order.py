@@ -236,6 +236,7 @@ def test_the_checks_agree_with_an_exhaustive_search(
         run = run_of(random_rows(random.Random(seed), server))
         expected = is_linearizable([step_of(p) for p in run.pairs], ((), ()), server)
         separately = all(each.check(run).valid is not False for each in SEPARATE)
-        assert (separately and check(run).valid) is expected, seed
+        valid = check(run).valid if separately else False
+        assert valid is expected, seed
         found[separately, expected] += 1
     assert len(found) == 3, "some violations must need the joint check"

@@ -57,4 +57,4 @@ def test_sentinels_without_an_eligible_replica_fail(nothing_left: Path, priority
     )
     check = results.claims["fails-over"]
     assert check.valid is (priority != "0"), check.why
-    assert check.valid or "replica-priority 0" in check.why
+    assert check.valid is True or "replica-priority 0" in check.why

@@ -219,7 +219,7 @@ class Reordering:
         if pipelined:
             # Once writes have been lost, every search fails, so each failure halves the budget.
             half = max(MIN_CONFIGURATIONS, self._budget.configurations // 2)
-            self._budget = BUDGET if outcome.valid else Budget(configurations=half)
+            self._budget = BUDGET if outcome.valid is True else Budget(configurations=half)
         if outcome.valid is not True:
             return False
         for i in outcome.order:

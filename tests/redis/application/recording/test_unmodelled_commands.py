@@ -80,5 +80,6 @@ def test_a_nested_write_without_keys_is_no_false_positive(tmp_path, exchanges):
 def test_a_future_read_is_reported_and_leaves_its_transaction_checked(tmp_path, streamed):
     queued = [("MULTI", OK), ("PEEK a", QUEUED), ("DEL a", QUEUED)]
     verdicts = check(tmp_path, [*queued, ("EXEC", b"*2\r\n:7\r\n:1\r\n")], "a", streamed=streamed)
-    assert all(verdicts[name].valid for name in ("kept-writes", "linearizable", "judged-keys"))
+    for name in "kept-writes", "linearizable", "judged-keys":
+        assert verdicts[name].valid is True, verdicts[name].why
     assert "some replies to PEEK" in repr(verdicts["judged-keys"])
