@@ -14,16 +14,9 @@ from harness.db import TARGETS, features_of
 from harness.inputs.description import Description
 from harness.registry import load
 from harness.spec import Spec
+from harness.violations.checks import CHECKS
 
 T = TypeVar("T")
-
-# The `Spec` field that holds a check's threshold, by check.
-_THRESHOLDS: Mapping[str, str] = {
-    "loss": "max_loss_s",
-    "kept-writes": "max_loss_s",
-    "availability": "max_unavailable_s",
-    "performance": "max_p99_s",
-}
 
 
 class HuntScenario(msgspec.Struct, frozen=True, kw_only=True):
@@ -239,7 +232,7 @@ class Hunting(msgspec.Struct, frozen=True, kw_only=True):
         Args:
             lost: Whether the violation is a lost write.
         """
-        if claim in _THRESHOLDS and getattr(run.spec, _THRESHOLDS[claim]) is not None:
+        if claim in CHECKS and CHECKS[claim].limits_set_in(run.spec):
             return False
         if claim == "kept-writes" and run.spec.must_keep:
             return False

@@ -40,7 +40,8 @@ from harness.inputs.secret_rule import is_password
 from harness.inputs.toml_file import KeyPath, TomlFile
 from harness.printing import echo
 from harness.registry import did_you_mean, names
-from harness.spec import ALL
+from harness.spec import ALL, FLAGS
+from harness.violations.checks import LIMIT_FIELDS
 
 COMMANDS: Final = ("run", "hunt", "matrix")  # each can have a table with keys for it alone
 DEFAULT_FILE: Final = "test.toml"
@@ -68,9 +69,9 @@ NOT_IN_FILES: Final = ("resume", "file")
 # Keys that no server has as a setting. Others do overlap, such as `timeout` and `port`.
 OFTEN_MISPLACED: Final = (
     *MATRIX_AXES, "time-limit", "seed", "runs", "junit", "nodes", "expect", "env", "rate",
-    "concurrency", "application", "max-unavailable", "max-loss", "max-recovery", "max-p99",
-    "require-ok", "write-concern", "application-must-pass", "fail-on", "may-lose", "must-keep",
-    "gate", "config", "sentinel-config", "acl-file", "unset", "max-degraded",
+    "concurrency", "application", *(FLAGS[field] for field in LIMIT_FIELDS), "require-ok",
+    "write-concern", "application-must-pass", "fail-on", "may-lose", "must-keep", "gate", "config",
+    "sentinel-config", "acl-file", "unset",
 )  # fmt: skip
 APPLICATION_FLAGS: Final = (
     "--application",

@@ -18,7 +18,7 @@ from harness.history.results import Design
 from harness.history.sentences import format_count
 from harness.printing import display_path, echo
 from harness.results import Run, find_run, plan_run
-from harness.spec import FLAGS, Spec
+from harness.spec import Spec
 from harness.violations import type_of
 from harness.violations.checks import CHECKS
 
@@ -117,11 +117,11 @@ def _print_result(done: ShrinkResult, folder: Run) -> None:
 
 def design_sentence(design: Design, check: str, spec: Spec) -> str:
     """Say whether the design allows a failure. A limit is the user's, and not the target's."""
-    limit = CHECKS[check].limit if check in CHECKS else ""
-    if design is not Design.BUG or getattr(spec, limit, None) is None:
+    limits = CHECKS[check].limits_set_in(spec) if check in CHECKS else []
+    if design is not Design.BUG or not limits:
         return DESIGN_SENTENCES[design]
-    flag = FLAGS.get(limit, limit).replace("_", "-")
-    return f"The run exceeded the limit of --{flag}, which alone shows no bug in the target."
+    options = " or ".join(each.option for each in limits)
+    return f"The run exceeded the limit of {options}, which alone shows no bug in the target."
 
 
 def _describe_run_size(size: RunSize) -> str:

@@ -15,6 +15,7 @@ from harness.checkers.health.available_time import fault_share_suffix, may_inclu
 from harness.checkers.health.outage_figures import format_bounds
 from harness.checkers.verdict import Checker, Verdict
 from harness.history.sentences import format_count, format_share, join_with_and
+from harness.spec import Spec
 from harness.violations.checks import CheckDefinition, definition_of
 
 # A log's line has 100 columns, of which the status and the punctuation take 14.
@@ -22,19 +23,21 @@ MAX_ID_AND_BRIEF_CHARS: Final = 86
 Checks = Mapping[str, Verdict]
 
 
-def with_briefs(checks: Checks, checkers: Mapping[str, Checker]) -> dict[str, Verdict]:
+def with_briefs(checks: Checks, checkers: Mapping[str, Checker], spec: Spec) -> dict[str, Verdict]:
     """Add `brief` to the built-in checks that passed. A user's check has only its own words."""
     found = dict(checks)
     for name, check in checks.items():
         definition = definition_of(checkers.get(name), name)
         if check.valid is True and definition is not None:
-            options = [*_options(check, definition, checks)]
+            options = [*_options(check, definition, checks, spec)]
             fitting = (text for text in options if len(name + text) <= MAX_ID_AND_BRIEF_CHARS)
             found[name] = replace(check, brief=next(fitting, min(options, key=len)))
     return found
 
 
-def _options(check: Verdict, definition: CheckDefinition, checks: Checks) -> Iterator[str]:
+def _options(
+    check: Verdict, definition: CheckDefinition, checks: Checks, spec: Spec
+) -> Iterator[str]:
     """Yield the possible statements, the most informative first."""
     excused = [each.amount for each in check.exemptions if each.is_violation]
     unchecked = [each.amount for each in check.exemptions if each.outcome == "unchecked"]
@@ -44,7 +47,9 @@ def _options(check: Verdict, definition: CheckDefinition, checks: Checks) -> Ite
         yield check.untested_clause + reservations
         yield check.untested_clause
         return
-    if definition.id in _FIGURES:
+    if within := [each.statement for each in definition.limits_set_in(spec) if each.passed]:
+        yield join_with_and(within) + reservations
+    elif definition.id in _FIGURES:
         with contextlib.suppress(LookupError):  # the run could not measure the figure
             yield _FIGURES[definition.id](check, checks) + reservations
     if definition.statement:
@@ -58,8 +63,6 @@ def _options(check: Verdict, definition: CheckDefinition, checks: Checks) -> Ite
 
 def _availability(check: Verdict, checks: Checks) -> str:
     evidence = check.evidence
-    if check.judged:
-        return "no write outage exceeded --max-unavailable"
     if "available" not in evidence:
         return _longest_outage(check, checks)
     parts = []
@@ -116,10 +119,6 @@ def _loss(check: Verdict, checks: Checks) -> str:
     return f"{text}, within --max-loss" if lost else text
 
 
-def _performance(check: Verdict, checks: Checks) -> str:
-    return "the p99 latency is within --max-p99" if check.judged else check.why
-
-
 def _applied_rules(check: Verdict, _: Checks) -> str:
     counts = check.evidence["evaluations"].values()
     return f"{sum(map(bool, counts))} of {len(counts)} rules applied, and they held"
@@ -139,7 +138,7 @@ _FIGURES: Final[Mapping[str, Callable[[Verdict, Checks], str]]] = {
     "others": _other_clients,
     "sessions": _sessions,
     "loss": _loss,
-    "performance": _performance,
+    "performance": lambda check, _: check.why,
     "global-invariants": _applied_rules,
     "persistence": _reloaded_files,
     "isolation": lambda check, _: f"satisfies {', '.join(check.evidence['holds']) or 'no level'}",

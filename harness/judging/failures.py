@@ -25,11 +25,16 @@ def internal_checks(recorded: Recorded) -> tuple[str, ...]:
     return (OBSERVER_CHECK, RELOAD_CHECK) if recorded.events.of(FileReloaded) else (OBSERVER_CHECK,)
 
 
-def measured_failure_warnings(results: Results, recorded: Recorded) -> list[str]:
-    """Return one warning if internal checks failed, but the run only measures them."""
+def measured_failures(results: Results) -> list[str]:
+    """Return the internal checks that failed, but that neither the verdict nor the gate counts."""
     checks = results.gated_claims
-    internal = [name for name in internal_checks(recorded) if name in checks]
-    failed = [name for name in internal if checks[name].valid is False and not checks[name].judged]
+    internal = [name for name in (OBSERVER_CHECK, RELOAD_CHECK) if name in checks]
+    return [name for name in internal if checks[name].valid is False and not checks[name].judged]
+
+
+def measured_failure_warnings(results: Results) -> list[str]:
+    """Return one warning if internal checks failed, but the run only measures them."""
+    failed = measured_failures(results)
     if not failed:
         return []
     return [

@@ -139,10 +139,10 @@ def judge(
     results = with_principal_results(results, workload, own, recorded)
     if record.environment.simulated:
         results = mark_modelled_figures(results)
-    results.claims = with_briefs(results.claims, checkers.all)
+    results.claims = with_briefs(results.claims, checkers.all, spec)
     results.guarantees = related_guarantees(_guarantees(record), results, recorded)
     results = with_cause(results, record, recorded, workload)
-    results.warnings[:0] = measured_failure_warnings(results, recorded)
+    results.warnings[:0] = measured_failure_warnings(results)
     results.warnings += expected_loss_warnings(results, record, fenced=recorded.fenced)
     # The application's result is separate, and its sentence joins the finished headline.
     return with_application_result(results, spec)

@@ -18,7 +18,7 @@ from harness.checkers.verdict import Checker, Verdict
 from harness.history.requirements import Requirements
 from harness.history.results import missing_check
 from harness.spec import FLAGS, Spec
-from harness.violations.checks import CHECKS
+from harness.violations.checks import CHECKS, LIMIT_FIELDS, check_limited_by
 from harness.workloads.base import LINEARIZABLE_MODELS, Workload
 
 # A workload decides linearizability by the first of these checks that it has.
@@ -54,16 +54,9 @@ def _requests(spec: Spec, own_checks: Collection[str]) -> Iterator[tuple[str, st
     """Yield (check id, option) for each option that explicitly requires a check."""
     if name := _check_of_model(spec.consistency, own_checks):
         yield name, f"--consistency {spec.consistency}"
-    limits = {
-        "max_loss_s": "kept-writes" if spec.is_recorded else "loss",
-        "max_unavailable_s": "availability",
-        "max_recovery_s": "recovers",
-        "max_degraded_s": "redundancy",
-        "max_p99_s": "performance",
-    }
-    for field, name in limits.items():
+    for field in LIMIT_FIELDS:
         if (seconds := getattr(spec, field)) is not None:
-            yield name, f"--{FLAGS[field]} {seconds:g}s"
+            yield check_limited_by(field, spec), f"--{FLAGS[field]} {seconds:g}s"
     for pattern in spec.must_keep:
         yield "kept-writes", f"--must-keep {shlex.quote(pattern)}"
     if spec.require_ok:

@@ -29,6 +29,7 @@ from harness.history.recorded import Recorded
 from harness.history.results import UnreachedLimit
 from harness.history.sentences import join_with_and
 from harness.spec import Spec
+from harness.violations.checks import check_limited_by
 from harness.workloads.base import Workload
 
 ADVISED_CYCLES: Final = 3  # a fault with a random victim may miss the primary
@@ -60,7 +61,7 @@ def with_unreached_limits(
     if spec.max_unavailable_s and has_passed and isinstance(availability, Availability):
         outages = [each for _, each in availability.write_outages(recorded).of_database()]
         unreached["availability"] = _of_downtime(spec.max_unavailable_s, outages, recorded, record)
-    name = "kept-writes" if spec.is_recorded else "loss"
+    name = check_limited_by("max_loss_s", spec)
     if spec.max_loss_s and name in checks and checks[name].valid is True:
         unreached[name] = _of_loss(spec.max_loss_s, checks[name], workload, recorded, record)
     for name, limit in unreached.items():

@@ -20,6 +20,7 @@ from harness.history.record import Results, RunRecord, Verdict
 from harness.history.remedies import Purpose
 from harness.history.sentences import join_with_and
 from harness.inputs.suggestions import options_of
+from harness.judging.failures import measured_failures
 from harness.judging.restarts import fsync_remedies
 from harness.spec import ALL, Spec
 from harness.verdicts import PASSED, UNKNOWN
@@ -109,13 +110,6 @@ def next_step(record: RunRecord, results: Results) -> Advice | None:
     if results.valid is True and _passed_besides_verdict(results):
         return next(_untested_advice(record, results), None)
     return None
-
-
-def measured_failures(results: Results) -> list[str]:
-    """Return the checks with a failure that neither the verdict nor the gate counts."""
-    checks = results.gated_claims
-    failed = dict.fromkeys(each.claim for each in results.gate_violations)
-    return [name for name in failed if not checks[name].judged]
 
 
 def _gate_advice(record: RunRecord, results: Results) -> Iterator[Advice]:

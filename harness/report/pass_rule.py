@@ -50,7 +50,6 @@ def describe_gate(results: Results, code: int) -> str:
         # A gate that cannot fail would otherwise look like evidence.
         if not definition.can_fail:
             parts.append(f"{name} has no limit, so it cannot fail")
-        elif definition.limit and not definition.fails_without_limit:
-            flag = "--" + definition.limit.removesuffix("_s").replace("_", "-")
-            parts.append(f"{name} can fail only with {flag}")
+        elif definition.options_to_fail:
+            parts.append(f"{name} can fail only with {' or '.join(definition.options_to_fail)}")
     return "; ".join(parts)

@@ -250,12 +250,13 @@ def _instructions(
 
 def _expectation(checked: CheckedRun, violation: Violation, found: Attribution) -> Iterator[str]:
     definition = CHECKS.get(violation.claim)
-    limit = getattr(checked.record.spec, definition.limit, None) if definition else None
+    limits = definition.limits_set_in(checked.record.spec) if definition else []
     if definition:
         yield f"The test asked: {definition.question}"
-    if isinstance(limit, int | float):
+    if limits:
         why = checked.results.claims[violation.claim].why
-        stated = [] if f" {limit:g} s" in why else [f"Its limit was {limit:g} s."]
+        amounts = [f"{getattr(checked.record.spec, each.field):g} s" for each in limits]
+        stated = [f"Its limit was {each}." for each in amounts if f" {each}" not in why]
         result = [] if why == violation.sentence else [f"Result: {escape_markdown(why)}."]
         if stated or result:
             yield " ".join([*stated, *result])

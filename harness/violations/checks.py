@@ -10,6 +10,7 @@ from typing import Final, Literal
 import msgspec
 
 from harness.history.observations import OPERATIONS
+from harness.spec import FLAGS, Spec
 from harness.verdicts import Basis
 
 Role = Literal["required", "measurement", "application"]
@@ -19,6 +20,31 @@ ROLE_HEADINGS: Final[Mapping[Role, str]] = {
     "application": "checks of an application's result",
     "measurement": "measurements",
 }
+
+
+class LimitDefinition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A duration that the user can set as a check's limit, which makes the check required.
+
+    Attributes:
+        field: The field of `Spec` that holds the limit in seconds, or None.
+        passed: What a pass means under this limit; `{option}` stands for its option. Empty if the
+            check's own statement or figure applies.
+        is_recorded: If two checks share the field, the value of `Spec.is_recorded` with which the
+            limit requires this check.
+    """
+
+    field: str
+    passed: str = ""
+    is_recorded: bool | None = None
+
+    @property
+    def option(self) -> str:
+        """The command-line option, such as `--max-loss`."""
+        return f"--{FLAGS[self.field]}"
+
+    @property
+    def statement(self) -> str:
+        return self.passed.format(option=self.option)
 
 
 class CheckDefinition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -42,8 +68,9 @@ class CheckDefinition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
             the check reads only events. A workload's check that needs `everything` disables
             sampling.
         promise: The target's promise that makes a measurement required.
-        limit: The field of `Spec` that holds the check's limit.
+        limits: The limits that the user can set for the check.
         fails_without_limit: The check can fail even if the user sets no limit.
+        needs_fail_on: A finding is only a warning unless --fail-on names the check.
         basis: What a finding rests on unless it states otherwise; None for a mere figure.
         checker: The name of the class to which the next three fields apply, under any id.
         observes: The kinds of observation in which a blind spot can hide a violation.
@@ -68,8 +95,9 @@ class CheckDefinition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
     role: Role
     sample: tuple[SampleContent, ...]
     promise: str = ""
-    limit: str = ""
+    limits: tuple[LimitDefinition, ...] = ()
     fails_without_limit: bool = False
+    needs_fail_on: bool = False
     basis: Basis | None = None
     checker: str = ""
     observes: tuple[str, ...] = (OPERATIONS,)
@@ -93,23 +121,34 @@ class CheckDefinition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
         is_name = rest.partition(" ")[0] != rest.partition(" ")[0].lower()  # such as Pub/Sub
         return self.title if is_name else first.lower() + rest
 
+    @property
+    def options_to_fail(self) -> list[str]:
+        """The options of which the check needs one in order to fail; empty if it needs none."""
+        if self.needs_fail_on:
+            return ["--fail-on"]
+        return [] if self.fails_without_limit else [each.option for each in self.limits]
+
+    def limits_set_in(self, spec: Spec) -> list[LimitDefinition]:
+        return [each for each in self.limits if getattr(spec, each.field) is not None]
+
     def facts(self) -> dict[str, str]:
         """Return the definition by label, as `harness list checks ID` and the manual show it."""
         role: str = self.role
         if self.promise:
             role += f"; required if the target promises `{self.promise}`"
-        if self.limit:
-            flag = f"`--{self.limit.removesuffix('_s').replace('_', '-')}`"
-            is_optional = self.fails_without_limit
-            role += f"; {flag} sets its limit" if is_optional else f"; fails only with {flag}"
+        if self.options_to_fail:
+            role += "; fails only with " + " or ".join(f"`{each}`" for each in self.options_to_fail)
+        else:
+            role += "".join(f"; `{each.option}` sets its limit" for each in self.limits)
         if self.also_of_library:
             role += "; also part of the library's result"
         observes = ", ".join(self.observes) or "nothing that a blind spot affects"
         if self.observes_on_request:
             observes += ", if `--fail-on` or `--gate` names the check"
+        article = "an" if self.occasion.startswith(tuple("aeiou")) else "a"
         return {
             "Applies": self.applies[0].lower() + self.applies[1:],
-            **({"Tested only by": f"each {self.occasion}"} if self.occasion else {}),
+            **({"Needs": f"{article} {self.occasion}"} if self.occasion else {}),
             "Role": role,
             "Basis": self.basis or "none, because the check never fails",
             "Must observe": observes,
@@ -121,6 +160,23 @@ CHECKS: Final[Mapping[str, CheckDefinition]] = {
     id: msgspec.convert({"id": id, **entry}, CheckDefinition) for id, entry in _TABLE.items()
 }
 _BY_CHECKER: Final = {each.checker: each for each in CHECKS.values() if each.checker}
+# The fields that hold a limit, in the order in which `Spec` declares them and outputs list them.
+LIMIT_FIELDS: Final = tuple(
+    sorted(
+        {limit.field for each in CHECKS.values() for limit in each.limits},
+        key=Spec.__struct_fields__.index,
+    )
+)
+
+
+def check_limited_by(field: str, spec: Spec) -> str:
+    """Return the id of the check that one of the `LIMIT_FIELDS` limits in a run."""
+    return next(
+        check.id
+        for check in CHECKS.values()
+        for limit in check.limits
+        if limit.field == field and limit.is_recorded in (None, spec.is_recorded)
+    )
 
 
 def definition_of(checker: object, check_id: str = "") -> CheckDefinition | None:

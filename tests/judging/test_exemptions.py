@@ -18,6 +18,7 @@ from harness.history.results import Results, StrictResult
 from harness.judging.briefs import _FIGURES, MAX_ID_AND_BRIEF_CHARS, with_briefs
 from harness.judging.headline import accepted_losses
 from harness.judging.principal import summarize, under_gate
+from harness.spec import Spec
 from harness.violations.checks import CHECKS
 from tests.support.histories.summaries import key_0_operation, primary_history
 from tests.support.history_builders import sequential_history
@@ -130,7 +131,8 @@ def test_a_headline_mentions_excused_and_measured_losses() -> None:
 
 def test_a_piped_line_is_selected_instead_of_cut(capsys) -> None:
     checks = {"waited": EXCUSED_LOSS, "other": Verdict(valid=True, why=EXCUSED_LOSS.why)}
-    print_checks(with_briefs(checks, {"waited": WaitDurability([], []), "other": object()}))
+    checkers = {"waited": WaitDurability([], []), "other": object()}
+    print_checks(with_briefs(checks, checkers, Spec()))
     excused, other = capsys.readouterr().out.splitlines()
     assert excused.endswith(": writes confirmed by WAIT are retained, except for 2 lost writes")
     assert other.endswith("that ends with the loss")  # a user's check has only its own words

@@ -8,6 +8,7 @@ from harness.checkers.health.availability import Availability
 from harness.history.events import FaultBegan, FaultEnded
 from harness.judging.briefs import with_briefs
 from harness.judging.principal import summarize
+from harness.spec import Spec
 from tests.support.timelines import timeline
 
 
@@ -33,7 +34,7 @@ def test_overlapping_faults_count_once(faults: list[tuple[str, float, float]], s
     checker = Availability(wrote=lambda op: True)
     checks = {"availability": checker.check(timeline(*events, requests=requests))}
     (result,) = summarize({"availability": "Availability"}, checks)
-    check = with_briefs(checks, {"availability": checker})["availability"]
+    check = with_briefs(checks, {"availability": checker}, Spec())["availability"]
     assert result.text == check.brief == f"100% for writes{suffix}"
     assert suffix in check.why
     assert ("fault_share" in check.evidence) == bool(faults)

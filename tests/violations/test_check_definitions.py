@@ -86,7 +86,6 @@ def test_definitions_name_only_what_exists():
     for check in CHECKS.values():
         assert set(check.when) <= conditions, check.id
         assert set(check.observes) <= OBSERVATIONS, check.id
-        assert check.limit in ("", *Spec.__struct_fields__), check.id
         if check.checker or check.observes != (OPERATIONS,) or check.tolerates_data_loss:
             assert classes.count(check.checker) == 1, check.id
 

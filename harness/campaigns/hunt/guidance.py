@@ -27,6 +27,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from harness.spec import Spec
+from harness.violations.checks import CHECKS
 
 MAX_CORPUS_ENTRIES = 60
 # Run n is generated without the results of the latest max(MIN_LAG, n // LAG_DIVISOR) runs.
@@ -110,7 +111,7 @@ class Corpus:
         self._runs_per_mark.update(run.points)
         self._covered.update((run.spec.workload, point) for point in run.points)
         # An availability or latency bound holds only in its exact scenario, so do not mutate it.
-        if run.spec.max_unavailable_s or run.spec.max_p99_s:
+        if any(each.under_any_fault and each.limits_set_in(run.spec) for each in CHECKS.values()):
             return
         self._entries.append(run)
         if len(self._entries) > MAX_CORPUS_ENTRIES:

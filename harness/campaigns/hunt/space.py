@@ -28,6 +28,7 @@ from harness.running.building.limit_plan import WITHOUT_LIMITS
 from harness.running.building.plan import WIDENING_DIVISOR
 from harness.running.resolution.resolving import WORKLOADS, default_durations, protocols_of
 from harness.spec import ALL, APPLICATION, DEFAULT_WORKLOAD, NONE, Spec
+from harness.violations.checks import CHECKS
 from harness.workloads.consistency import can_check
 
 SIMULATED = "simulated"
@@ -71,9 +72,7 @@ BOUND_PRESERVING_FIELDS = frozenset({"target", "environment", "bug"})
 # These spec fields make a claim about the server as the user configured it. Small thresholds would
 # break the claim, because they cause slow failovers and errors such as BUSY.
 FIELDS_PINNING_THRESHOLDS = (
-    "max_unavailable_s",
-    "max_recovery_s",
-    "max_p99_s",
+    *(limit.field for each in CHECKS.values() if each.basis == "deadline" for limit in each.limits),
     "application",
     "driver",
 )

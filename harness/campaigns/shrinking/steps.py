@@ -33,7 +33,7 @@ from harness.environments.nodes import node_names
 from harness.history.record import PlannedFault, PlannedOperation
 from harness.spec import NONE, Spec
 from harness.topology import Shard
-from harness.violations.checks import CHECKS
+from harness.violations.checks import CHECKS, LIMIT_FIELDS
 
 T = TypeVar("T")
 
@@ -57,10 +57,7 @@ OPTIONAL_FIELDS = (
     "value_size",
     "keys",
     "write_concern",
-    "max_loss_s",
-    "max_unavailable_s",
-    "max_recovery_s",
-    "max_p99_s",
+    *LIMIT_FIELDS,
     "require_ok",
     "require_faults",
     "beyond_tolerance",
@@ -551,7 +548,7 @@ def _is_promise(setting: str, trials: CandidateRunner) -> bool:
     if trials.wanted.type.rank == "crash":
         return False
     check = CHECKS.get(trials.wanted.claim)
-    is_own_limit = check is not None and check.limit == setting
+    is_own_limit = check is not None and any(each.field == setting for each in check.limits)
     keeps_options = trials.by_design or trials.wanted.claim in OUTAGE_CHECKS
     return setting in PROMISE_FIELDS or is_own_limit or (setting.startswith("--") and keeps_options)
 

@@ -88,6 +88,7 @@ def test_writable_replicas_may_diverge_only_after_a_failover() -> None:
         ("kept-writes", {"max_loss_s": 1.0}),
         ("availability", {"max_unavailable_s": 1.0}),
         ("performance", {"max_p99_s": 1.0}),
+        ("redundancy", {"max_degraded_s": 1.0, "fault_commands": {"provider": "request=true"}}),
     ],
 )
 def test_a_failover_does_not_excuse_an_exceeded_threshold(check, threshold) -> None:
