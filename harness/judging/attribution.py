@@ -22,6 +22,7 @@ from harness.checkers.replication.failover_promises import (
     loses_no_write,
 )
 from harness.errors import UsageError
+from harness.history.keyed_values import key_of
 from harness.history.recorded import Recorded
 from harness.history.results import Design, Results
 from harness.judging.failures import internal_checks
@@ -73,7 +74,8 @@ def attribute(
     if found.design is not Design.BUG or violation.id != ELEMENT_LOST.id:
         return found
     # The check lists all missing elements, although each pop without a reply may have taken one.
-    open_pops = results.claims[violation.claim].evidence.get("pops_unknown", 0)
+    has_open_pops = results.claims[violation.claim].evidence.get("pops_unknown")
+    open_pops = _open_pops(violation.key, recorded) if has_open_pops else 0
     siblings = (
         each
         for each in (violations(results, recorded) if open_pops else ())
@@ -83,6 +85,12 @@ def attribute(
     bugs = designs.count(Design.BUG)
     may_be_taken = bugs < len(designs) and bugs <= open_pops
     return found._replace(design=Design.UNDECIDED) if may_be_taken else found
+
+
+def _open_pops(queue: object, recorded: Recorded) -> int:
+    """Return the number of pops from one queue whose outcome is unknown."""
+    pops = (each for each in recorded.primary_pairs if each.invoke.f == "pop")
+    return sum(each.type == "info" and key_of(each.invoke) == queue for each in pops)
 
 
 def _attribute_alone(

@@ -571,13 +571,17 @@ def test_a_broken_rule_fails_a_hunt_and_a_gate_but_no_plain_run():
     ]
 
 
-@pytest.mark.parametrize(("unexplained", "expected"), [(1, NOT_JUDGED), (2, REPORTED)])
-def test_a_pop_without_a_reply_may_have_taken_one_unexplained_element(unexplained, expected):
+@pytest.mark.parametrize(
+    ("queue", "unexplained", "expected"), [(0, 1, NOT_JUDGED), (0, 2, REPORTED), (1, 1, REPORTED)]
+)
+def test_a_pop_without_a_reply_may_have_taken_one_element_of_its_queue(
+    queue, unexplained, expected
+):
     """A failover loses the pushes at 10 s. The pop at 5 s shows that earlier ones were gone."""
     story = Story()
     run = story.run = HandMadeRun(workload="queue")
     run.record = replace(Story().run.record, spec=run.record.spec)
-    run.operation(900, "pop", [0, None], type="info", until=2000)
+    run.operation(900, "pop", [queue, None], type="info", until=2000)
     for element in range(unexplained):
         run.operation(1000 + 2 * element, "push", [0, element])
     run.operation(5000, "pop", [0, None])
