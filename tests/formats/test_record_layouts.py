@@ -289,7 +289,8 @@ WITH_RESULT = "client,op,value,result,start,end"
     ],
 )
 def test_ambiguous_cells_are_not_misinterpreted(check, header, rows, model, code):
-    assert check(csv_text(*rows.split(), header=header), model=model, name="h.csv")[0] == code
+    text = csv_text(*rows.split(), header=header) + "\n"  # otherwise the last cell may be cut
+    assert check(text, model=model, name="h.csv")[0] == code
 
 
 @pytest.mark.parametrize(
