@@ -62,6 +62,20 @@ def test_lists_are_filtered_by_target(line, present, absent, capsys) -> None:
     assert absent not in listed
 
 
+@pytest.mark.slow
+def test_the_list_begins_with_what_a_first_run_needs(capsys) -> None:
+    assert run_command(["list"]) == 0
+    flags = re.findall(r"^\S.*?(--\w+)", capsys.readouterr().out, re.MULTILINE)
+    assert flags[:3] == ["--target", "--workload", "--nemesis"]
+    assert flags[-1] == "--bug"
+
+
+@pytest.mark.parametrize(("check", "event"), [("stuck", "a fault"), ("ttl", "an expiry")])
+def test_a_check_names_the_event_that_it_needs(check, event, capsys) -> None:
+    assert run_command(["list", "checks", check]) == 0
+    assert re.search(rf"^  Needs +{event}$", capsys.readouterr().out, re.MULTILINE)
+
+
 @pytest.mark.parametrize("line", ["--target redi", "checks --target redis"])
 def test_a_filter_that_cannot_apply_is_refused(line, capsys) -> None:
     assert run_command(["list", *line.split()]) == 254
