@@ -16,7 +16,7 @@ from pathlib import Path
 
 import msgspec
 
-from harness.checkers.findings import DETAILED_FINDINGS
+from harness.checkers.budget import DETAILED_FINDINGS
 from harness.checkers.guarantees import applicable_record
 from harness.environments.protocol import CanReplay
 from harness.errors import EnvironmentFailed, HarnessError, HistoryError, UsageError

@@ -1,4 +1,4 @@
-"""Work, time and memory limits for checkers."""
+"""Limits on work, time, memory and detail for checkers."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable
+from contextvars import ContextVar
 from types import FrameType
 from typing import Any, Final
 
@@ -17,6 +18,9 @@ REPEAT_INTERRUPT_S: Final = 0.5  # wait before raising again if `BudgetExceeded`
 # The C++ linearizability search stops by itself at the limit. The timer interrupts a check only at
 # this multiple of the limit, which gives the search time to do so.
 GRACE_FACTOR: Final = 1.1
+MAX_DETAILED_FINDINGS: Final = 20  # violations stored in detail; the rest are only counted
+# A hunt raises the limit to compare every violation with the symptoms of an accepted bug.
+DETAILED_FINDINGS = ContextVar("detailed findings", default=MAX_DETAILED_FINDINGS)
 
 
 class BudgetExceeded(BaseException):

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence
-from contextvars import ContextVar
 from itertools import pairwise
 from typing import Any
 
 import msgspec
 
+from harness.checkers.budget import DETAILED_FINDINGS
 from harness.checkers.finding_table import Row, TableBuilder
 from harness.checkers.ranking import Priority, Ranking
 from harness.checkers.verdict import Verdict
@@ -46,9 +46,6 @@ __all__ = [
     "violation_count",
 ]
 
-MAX_DETAILED_FINDINGS = 20  # violations stored in detail; the rest are only counted
-# A hunt raises the limit to compare every violation with the symptoms of an accepted bug.
-DETAILED_FINDINGS = ContextVar("detailed findings", default=MAX_DETAILED_FINDINGS)
 MAX_CANDIDATES = 1_000  # violations held in memory before the less clear ones are discarded
 
 

@@ -23,6 +23,7 @@ class GlobalViolation(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
         time: When the state occurred, in ns.
         what: A sentence that describes the state.
         clocks: The assumption about clocks on which the rule rests, if there is one.
+        primaries: If the process changed its view, the primary that it named before and after.
     """
 
     rule: str
@@ -30,6 +31,7 @@ class GlobalViolation(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
     time: int
     what: str
     clocks: ClockAssumption | None = None
+    primaries: tuple[str, ...] = ()
 
 
 class InvariantsObserved(msgspec.Struct, frozen=True, kw_only=True):

@@ -11,8 +11,9 @@ import pytest
 from msgspec.structs import replace
 
 from harness.checkers import convergence
+from harness.checkers.budget import MAX_DETAILED_FINDINGS
 from harness.checkers.datatypes.set import SetAccounting
-from harness.checkers.findings import MAX_CANDIDATES, MAX_DETAILED_FINDINGS, Findings
+from harness.checkers.findings import MAX_CANDIDATES, Findings
 from harness.checkers.history_files.check import HistoryFileOptions, check_file
 from harness.checkers.linearizability import checker as linearizability
 from harness.checkers.linearizability.checker import Linearizable

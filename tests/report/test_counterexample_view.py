@@ -15,7 +15,8 @@ from selenium.webdriver.common.action_chains import ActionChains
 from selenium.webdriver.common.by import By
 from selenium.webdriver.support.ui import WebDriverWait
 
-from harness.checkers.findings import MAX_DETAILED_FINDINGS, Findings
+from harness.checkers.budget import MAX_DETAILED_FINDINGS
+from harness.checkers.findings import Findings
 from harness.checkers.verdict import Verdict
 from harness.cli import run_command
 from harness.history import History, Op

@@ -2,60 +2,13 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-
 import pytest
 from msgspec.structs import replace
 
 from harness.history.config_findings import ConfigFinding, Effect, Kind
-from harness.history.reasons import Reason
-from harness.history.record import TargetInfo
-from harness.history.results import FaultCoverage, NodeCoverage, Scope, Verdict
 from harness.report.comparison import Column, Comparison
 from harness.report.variant_conclusion import conclude_variants
-from harness.results.listing import Entry
-from harness.spec import Spec
-
-CHANGES = {
-    "as it is": {},
-    "always": {"options": {"appendonly": "yes", "appendfsync": "always"}},
-    "appendonly yes": {"options": {"appendonly": "yes"}},
-    "noeviction": {"options": {"maxmemory-policy": "noeviction"}},
-    "WAIT 2": {"write_concern": "wait=2"},
-    "MemoryDB": {"target": "memorydb", "config": None},
-}
-EVICTED, NO_FAILOVER = "evicted", "no failover"
-
-
-def row(name, lost, nodes, findings=(), available=0.9) -> Column:
-    """`lost` is a number, EVICTED, NO_FAILOVER, or None if the run cannot tell."""
-    tested = None
-    if lost == NO_FAILOVER:
-        faults = {"kill": FaultCoverage(injected=1, effective=1)}
-        lost, tested = 0, Scope(operations={}, nodes=NodeCoverage(), faults=faults, failovers=[])
-    spec = Spec(**{"config": "r.conf", "nodes": nodes, **CHANGES[name]})
-    loss = Verdict(valid="unknown" if lost is None else not lost, why="")
-    if lost == EVICTED:
-        loss = Verdict(valid="unknown", why="", reasons=(Reason.EVICTION,), evidence={"lost": 9})
-    names = dict.fromkeys(
-        ("path", "test", "target", "version", "workload", "nemesis", "started"), ""
-    )
-    run = Entry(
-        **names,
-        seed=1,
-        verdict="valid",
-        lost=None if lost == EVICTED else lost,
-        write_available=available,
-        findings=list(findings),
-    )
-    record = SimpleNamespace(
-        spec=spec,
-        volatile=None,
-        target=TargetInfo(target="redis", version=""),
-        faults=["kill"],
-        asked=None,
-    )
-    return Column(name, run, checks={"loss": loss}, record=record, tested=tested)
+from tests.support.variant_tables import EVICTED, NO_FAILOVER, row
 
 
 def conclude(nodes=1, findings=(), **scenarios) -> str:

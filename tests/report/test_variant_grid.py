@@ -13,8 +13,7 @@ from harness.history.results import FailoverRecord
 from harness.report.comparison import Column, Comparison
 from harness.report.variant_grid import Answer, answer_of
 from harness.results.listing import entries
-from tests.report.test_variant_conclusion import EVICTED, NO_FAILOVER, row
-from tests.report.test_variant_table import NAMES, printed, store
+from tests.support.variant_tables import EVICTED, NAMES, NO_FAILOVER, printed, row, store
 
 
 def answer(**scenarios: list[Column]) -> Answer:

@@ -2,70 +2,17 @@
 
 from __future__ import annotations
 
-import re
-from pathlib import Path
-
 import pytest
 from msgspec.structs import replace
 
 from harness.cli.output import screen
-from harness.cli.output.matrix import report_matrix
-from harness.cli.output.results import Outputs
 from harness.history.record import (
-    EnvironmentInfo,
     PlannedFault,
-    Results,
-    RunRecord,
-    TargetInfo,
     Verdict,
 )
-from harness.judging import principal
 from harness.report import overview
-from harness.results import Run
 from harness.results.listing import entries
-from harness.spec import Spec
-
-NAMES = ["as it is", "min-replicas-to-write 1", "WAIT 1", "<b>|c"]
-
-
-def store(root: Path, name: str, *, lost=0, valid=None, seed=1, loss=None, **evidence) -> Run:
-    spec = Spec(
-        workload="set",
-        nemesis="kill",
-        variant=name,
-        seed=seed,
-        write_concern="wait=1" if "WAIT" in name else "none",
-    )
-    evidence |= {"lost": lost, "acknowledged": 9000}
-    evidence |= {"losses": [{"writes": lost, "seconds": 12.34}]} if lost else {}
-    shares = {"write_available": 1.0, "kept_write_available": 0.1759, "fault_share": 0.69}
-    checks = {
-        "loss": Verdict(valid=loss or not lost, why="", evidence=evidence),
-        "linearizable": Verdict(valid=loss or not lost, why=""),
-        "availability": Verdict(valid=True, why="", evidence=shares),
-    }
-    results = Results(
-        valid=not lost if valid is None else valid,
-        why="the reason",
-        expect="valid",
-        claims=checks,
-        principal=principal.summarize({"loss": "Lost writes"}, checks),
-        measurements=[principal._latency_row("Write latency", {"p50": 0.88, "p99": 502})],
-    )
-    run = Run(root / f"test-{9 - NAMES.index(name)}" / str(seed))
-    run.create()
-    target, env = TargetInfo(target="redis", version="7"), EnvironmentInfo(environment="local")
-    run.write_record(RunRecord(spec=spec, command="", target=target, environment=env))
-    run.write_results(results)
-    return run
-
-
-def printed(root: Path, capsys, width: int = screen.MAX_WIDTH) -> str:
-    order, outputs = [f"test-{9 - n}" for n in range(4)], Outputs(summary=root / "summary.md")
-    report_matrix(entries(root), root, outputs, order, {"kill": "crash"})
-    text = capsys.readouterr().out.partition("all runs")[0]
-    assert all(len(line) <= width or "report.html" in line for line in text.splitlines())
-    return re.sub("  +", " | ", text)
+from tests.support.variant_tables import NAMES, printed, store
 
 
 def test_each_variant_has_a_row_in_every_output(tmp_path, capsys, monkeypatch) -> None:

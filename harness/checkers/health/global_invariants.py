@@ -69,7 +69,7 @@ class GlobalInvariants:
         for each in observed.violations:
             (void if _is_void(each, faults) else findings).report(
                 GLOBAL_INVARIANT_BROKEN,
-                nodes=[each.process],
+                nodes=[each.process, *each.primaries],
                 time=each.time,
                 cause=each.rule,
                 severity=-each.time,  # the first violation often causes the others

@@ -18,8 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
 
-from harness.checkers.budget import BudgetExceeded
-from harness.checkers.findings import DETAILED_FINDINGS, MAX_DETAILED_FINDINGS
+from harness.checkers.budget import DETAILED_FINDINGS, MAX_DETAILED_FINDINGS, BudgetExceeded
 from harness.checkers.linearizability.deciders import (
     decide,
     decide_keys,

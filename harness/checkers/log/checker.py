@@ -8,8 +8,9 @@ from typing import Final
 
 import msgspec
 
+from harness.checkers.budget import MAX_DETAILED_FINDINGS
 from harness.checkers.durability.acknowledged import with_unconfirmed_violations
-from harness.checkers.findings import MAX_DETAILED_FINDINGS, Findings
+from harness.checkers.findings import Findings
 from harness.checkers.log.report import Counts, LogViolation, Report
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Pair

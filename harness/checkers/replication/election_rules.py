@@ -93,7 +93,11 @@ def _epochs(views: Sequence[ConfigurationSeen], recorded: Recorded) -> Iterator[
                 f"{view.primary} (epoch {view.epoch}) as the primary of {view.subject}"
             )
             violation = GlobalViolation(
-                rule=NEWER_EPOCH, process=view.observer, time=view.time, what=what
+                rule=NEWER_EPOCH,
+                process=view.observer,
+                time=view.time,
+                what=what,
+                primaries=(before.primary, view.primary),
             )
         yield Evaluation(NEWER_EPOCH, violation)
 

@@ -28,7 +28,6 @@ _UNRELATED_TO_TOPOLOGY: Final = re.compile(r" exited$|MISCONF|OOM|has not caught
 _FOLLOWS_REPLICA: Final = re.compile(
     r"(?:ROLE|INFO) on (?P<replica>\S+) lists \S+ as its primary, but \S+ is not a primary"
 )
-_OLDER_EPOCH: Final = re.compile(r"(?P<observer>\S+) replaced (?P<new>\S+) .* with (?P<old>\S+) ")
 
 
 def sentinels_disagree(failure: FailureFacts) -> bool:
@@ -85,13 +84,14 @@ def reused_votes(failure: FailureFacts) -> bool:
 def stale_gossip(failure: FailureFacts) -> bool:
     """A node that is neither the old nor the new primary briefly lists the old primary again, with
     its older epoch, just after a manual failover."""
-    view = _OLDER_EPOCH.search(failure.sentence) if failure.cause == "newer-epoch" else None
-    if view is None or view["observer"] in (view["new"], view["old"]):
+    # The violation names three distinct nodes only if the observer is neither of the primaries.
+    if failure.cause != "newer-epoch" or len(failure.nodes) < 3:
         return False
+    _observer, new, *_ = failure.nodes
     pattern = f"Manual failover user request accepted{without(STARTING)}Failover election won"
     return any(
         0 <= (failure.start_ns or 0) - each.until <= 2 * MAX_POLL_DELAY_NS
-        for each in episodes(failure, pattern, [view["new"]])
+        for each in episodes(failure, pattern, [new])
     )
 
 

@@ -22,7 +22,7 @@ from targets.replicated.config.syntax import ConfigReader, Directive
 from targets.replicated.config.trial import refused_directives
 
 if TYPE_CHECKING:
-    from targets.replicated.config.compose.deployment import Member
+    from targets.replicated.config.compose.member import Member
 
 REPLACED_PASSWORD = "{{password}}"  # every run has its own login
 

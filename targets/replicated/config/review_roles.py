@@ -22,7 +22,8 @@ from targets.replicated.config.sentinel import SentinelConfig
 from targets.replicated.config.server import ServerConfig
 
 if TYPE_CHECKING:
-    from targets.replicated.config.compose.deployment import Deployment, Member
+    from targets.replicated.config.compose.deployment import Deployment
+    from targets.replicated.config.compose.member import Member
 
 _DEFAULTS: Final = {
     "appendonly": "no",

@@ -23,7 +23,7 @@ from targets.replicated.config.directives import (
 from targets.replicated.config.syntax import ConfigReader, Directive, is_compose_file
 
 if TYPE_CHECKING:
-    from targets.replicated.config.compose.deployment import Member
+    from targets.replicated.config.compose.member import Member
 
 PRIMARY_NAME = "s1"  # the primary's name in the Sentinels, equal to the shard's name
 SERVER_DEFAULTS = {"down-after-milliseconds": 30_000, "failover-timeout": 180_000}

@@ -32,7 +32,8 @@ from targets.replicated.config.syntax import ConfigReader, Directive, is_compose
 from targets.replicated.config.trial import refused_directives
 
 if TYPE_CHECKING:
-    from targets.replicated.config.compose.deployment import Deployment, Member
+    from targets.replicated.config.compose.deployment import Deployment
+    from targets.replicated.config.compose.member import Member
 
 REQUIRED_SETTINGS = {"protected-mode": "no", "daemonize": "no"}
 # The commands with which the harness and Sentinels observe and manage servers.

@@ -116,10 +116,6 @@ REPAIR = SlotsRepaired(since=2 * S, until=7 * S, slots=1, node="n1", known=True)
 ALWAYS = {"appendonly": "yes", "appendfsync": "always"}
 
 
-def older_epoch(observer):
-    return f"at 3 s, {observer} replaced n2 (epoch 7) with n1 (epoch 1) as the primary of slot 0"
-
-
 CASES = [
     Case(
         "io-threads-reply-before-fsync",
@@ -326,10 +322,11 @@ CASES = [
     Case(
         "stale-gossip",
         "Redis 7.0.15",
-        {"check": "global-invariants", "cause": "newer-epoch", "sentence": older_epoch("n3")}
+        {"check": "global-invariants", "cause": "newer-epoch", "nodes": ["n3", "n2", "n1"]}
         | {"start_ns": 3 * S, "logs": {"n2": log(REQUESTED, ELECTION, WON)}},
         {
-            "the old primary's own view": {"sentence": older_epoch("n1")},
+            "the old primary's own view": {"nodes": ["n1", "n2"]},
+            "another node won": {"nodes": ["n2", "n3", "n1"]},
             "long after the failover": {"start_ns": 9 * S},
             "another rule": {"cause": "one-vote"},
         },

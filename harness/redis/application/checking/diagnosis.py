@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import msgspec
 
-from harness.checkers.findings import MAX_DETAILED_FINDINGS
+from harness.checkers.budget import MAX_DETAILED_FINDINGS
 from harness.history.columns import OPEN
 from harness.redis.application.checking.branches import Assignment, BranchReplay, replay_branches
 from harness.redis.application.checking.evictions.finder import EvictionFinder

@@ -6,14 +6,15 @@ import glob
 import os
 import re
 from collections.abc import Collection, Iterator, Sequence
-from dataclasses import dataclass, field
-from typing import Final, Literal, NamedTuple
+from dataclasses import dataclass
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from harness.errors import UsageError
 from harness.history.config_findings import ConfigFinding, Kind
 from harness.history.sentences import join_with_and
+from targets.replicated.config.compose.member import Member, Role
 from targets.replicated.config.compose.project import ADVICE, Project, items, text_of
 from targets.replicated.config.compose.service import Service
 from targets.replicated.config.compose.shared_files import shared_files
@@ -25,10 +26,8 @@ from targets.replicated.config.compose.unread_parts import (
     unread_commands,
     unread_files,
 )
-from targets.replicated.config.directives import canonical_name
-from targets.replicated.config.syntax import ConfigReader, Directive
+from targets.replicated.config.syntax import ConfigReader
 
-Role = Literal["primary", "replica", "sentinel"]
 # A service that the harness cannot read has the role that its name suggests.
 _ROLE_BY_NAME: Final[dict[Role, str]] = {
     "sentinel": r"sentinel",
@@ -38,7 +37,6 @@ _OTHER_PROGRAMS: Final = (
     r"exporter|insight|commander|proxy|postgres|mysql|mongo|dashboard|demo|client|admin"
     r"|\b(ui|web|app|api)\b"
 )
-_SENTINEL_ADVICE: Final = "pass its settings with --sentinel-config"
 _CREATES_CLUSTER: Final = re.compile(r"(?i)--cluster\s+create\b|\bcluster\s+addslots")
 
 
@@ -52,69 +50,6 @@ class ClusterCreation(NamedTuple):
 
     replicas: int | None
     is_cut: bool
-
-
-@dataclass(kw_only=True, eq=False)
-class Member:
-    """A service that runs a server or a Sentinel.
-
-    Attributes:
-        directives: Those of its file, and then its flags.
-        error: Why its directives could not be read.
-    """
-
-    service: Service
-    role: Role
-    directives: list[Directive] = field(default_factory=list)
-    findings: list[ConfigFinding] = field(default_factory=list)
-    error: UsageError | None = None
-
-    def value(self, name: str) -> str:
-        """Return the last value of a directive; empty if the service does not set it."""
-        found = [each for each in self.directives if each.name == name]
-        return " ".join(found[-1].arguments) if found else ""
-
-    @property
-    def is_cluster_node(self) -> bool:
-        return self.value("cluster-enabled").lower() == "yes"
-
-    def refusal(self, reason: object) -> UsageError:
-        """Return the error about an image, a Dockerfile or a script that hides the settings."""
-        conjunction = "or " if "; " in str(reason) else ""
-        return UsageError(f"{reason}; {conjunction}{self.advice}")
-
-    @property
-    def advice(self) -> str:
-        return _SENTINEL_ADVICE if self.role == "sentinel" else settings_advice(self.service.name)
-
-    @property
-    def upstream(self) -> Directive | None:
-        """The directive that names the primary of a replica, or that a Sentinel monitors."""
-        if self.role == "sentinel":
-            return next(filter(_is_monitor, self.directives), None)
-        found = [each for each in self.directives if canonical_name(each.name) == "replicaof"]
-        return found[-1] if found and " ".join(found[-1].arguments).lower() != "no one" else None
-
-    @property
-    def upstream_address(self) -> list[str]:
-        """The host and port of `upstream`."""
-        words = " ".join(self.upstream.arguments).split() if self.upstream else []
-        return words[2:4] if self.role == "sentinel" else words
-
-    def omit_primaries(self, hosts: Collection[str]) -> None:
-        """Drop a Sentinel's lines about the primaries at `hosts`, if it also monitors another."""
-        monitors = [each.arguments for each in self.directives if _is_monitor(each)]
-        names = {each[1] for each in monitors if len(each) > 2 and each[2] in hosts}
-        if len(names) < len(monitors):
-            self.directives = [
-                each
-                for each in self.directives
-                if each.name != "sentinel" or names.isdisjoint(each.arguments[1:2])
-            ]
-
-
-def _is_monitor(directive: Directive) -> bool:
-    return directive.name == "sentinel" and "".join(directive.arguments[:1]).lower() == "monitor"
 
 
 @dataclass(frozen=True, kw_only=True)

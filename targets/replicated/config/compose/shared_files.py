@@ -22,7 +22,7 @@ from targets.replicated.config.compose.service import DATA_DIRECTORY
 from targets.replicated.config.directives import is_placeholder
 
 if TYPE_CHECKING:
-    from targets.replicated.config.compose.deployment import Member
+    from targets.replicated.config.compose.member import Member
 
 _CHANGES_DIRECTORY: Final = re.compile(r"\bcd +(?!/data/?(?![\w/$]))")
 
