@@ -9,7 +9,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -20,6 +20,7 @@ from harness.environments.processes import ProcessManager
 from harness.environments.protocol import Exit, ProcessSpec
 from harness.environments.ssh import scripts, supervisors
 from harness.environments.ssh.process_tree import FUNCTIONS
+from tests.support.conditions import wait_until_async
 
 pytestmark = [pytest.mark.real, pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")]
 
@@ -70,16 +71,9 @@ def process_states(pids: list[int]) -> set[str | None]:
     return {None if (found := status(pid)) is None else found.state for pid in pids}
 
 
-async def wait_until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 20
-    while not condition():
-        assert time.monotonic() < deadline
-        await asyncio.sleep(0.01)
-
-
 async def wait_for_pids(folder: Path, count: int) -> list[int]:
     file = folder / "pids"
-    await wait_until(lambda: file.exists() and len(file.read_text().split()) == count)
+    await wait_until_async(lambda: file.exists() and len(file.read_text().split()) == count)
     return [int(word) for word in file.read_text().split()]
 
 
@@ -89,7 +83,9 @@ async def wait_for_launchers(processes: ProcessManager, pids: list[int]) -> None
     A launcher that exits during a pause orphans a stopped process group, which then gets SIGHUP.
     """
     server = processes._running["n1"]
-    await wait_until(lambda: set(server.tree.members()) == set(pids) and server.server_pid in pids)
+    await wait_until_async(
+        lambda: set(server.tree.members()) == set(pids) and server.server_pid in pids
+    )
 
 
 def sh(script: str) -> str:
@@ -194,7 +190,7 @@ def test_an_exit_is_recorded_and_leaves_no_descendant(tmp_path: Path, mode: str)
             assert not exits
             listener = next(p for p in pids if len(os.listdir(f"/proc/{p}/fd")) > 3)
             os.kill(listener if mode == "launch" else processes.pid("n1"), signal.SIGTERM)
-            await wait_until(lambda: process_states(pids) == {None})
+            await wait_until_async(lambda: process_states(pids) == {None})
             assert processes.state("n1") == "dead"
         finally:
             await processes.stop_all()
@@ -231,7 +227,7 @@ def test_the_proxy_kills_daemons_when_the_harness_is_gone(tmp_path: Path) -> Non
             pids = await wait_for_pids(tmp_path / "data" / "n1", count)
             await proxy.guard("n1", processes.pid("n1"), guard=True, marker=processes.marker("n1"))
             await proxy.close()
-            await wait_until(lambda: process_states(pids) == {None})
+            await wait_until_async(lambda: process_states(pids) == {None})
         finally:
             await proxy.close()
             await processes.stop_all()
@@ -254,9 +250,9 @@ def test_the_scripts_for_hosts_reach_every_descendant(tmp_path: Path, seed: int)
     async def main() -> None:
         sh(scripts.start(folder, "n1", argv, {}, {}, 1))
         pids = await wait_for_pids(path / "data" / "n1", count)
-        await wait_until(lambda: int((path / "n1.pid").read_text()) in pids)
+        await wait_until_async(lambda: int((path / "n1.pid").read_text()) in pids)
         sh(scripts.signal(folder, "n1", "STOP"))
-        await wait_until(lambda: process_states(pids) == {"T"})
+        await wait_until_async(lambda: process_states(pids) == {"T"})
         assert state() == ["T"]
         sh(scripts.signal(folder, "n1", "CONT"))
         assert process_states(pids) <= {"S", "R"}
@@ -265,7 +261,7 @@ def test_the_scripts_for_hosts_reach_every_descendant(tmp_path: Path, seed: int)
             assert state()[:3] == ["dead", "1", "?" if seed % 2 else "137"]
         else:
             sh(undo)
-        await wait_until(lambda: process_states(pids) == {None})
+        await wait_until_async(lambda: process_states(pids) == {None})
 
     try:
         asyncio.run(main())
@@ -287,12 +283,12 @@ def test_a_service_is_paused_and_killed_with_its_descendants(tmp_path: Path) -> 
         (tmp_path / "db" / "supervise" / "pid").write_text(str(pid))
         pids = await wait_for_pids(tmp_path, count)
         sh(fake + supervisors.PAUSE)
-        await wait_until(lambda: process_states(pids) == {"T"})
+        await wait_until_async(lambda: process_states(pids) == {"T"})
         assert sh(fake + supervisors.STATE).split() == ["T", str(pid)]
         sh(fake + supervisors.RESUME)
         assert process_states(pids) <= {"S", "R"}
         sh(fake + supervisors.KILL)
-        await wait_until(lambda: process_states(pids) == {None})
+        await wait_until_async(lambda: process_states(pids) == {None})
 
     with subprocess.Popen(argv, cwd=tmp_path) as process:
         try:

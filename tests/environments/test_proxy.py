@@ -115,7 +115,7 @@ def test_a_connection_opened_during_a_partition_waits_and_is_dropped_if_closed(
         assert await stays_silent(reader)
         assert not echo.writers, "nothing reached the server"
         gone.close()
-        await asyncio.sleep(0.05)
+        await gone.wait_closed()
         await proxy.heal()
         assert await reader.readexactly(5) == b"waits"
         assert bytes(echo.seen) == b"waits"
@@ -339,9 +339,10 @@ def test_closed_connections_leave_nothing_behind_in_the_proxy(tmp_path: Path) ->
 
 def test_held_bytes_are_bounded_after_healing_if_the_sink_does_not_read(tmp_path: Path) -> None:
     async def main() -> None:
-        stuck = asyncio.Event()
+        connected, stuck = asyncio.Event(), asyncio.Event()
 
         async def never_reads(reader, writer) -> None:
+            connected.set()
             await stuck.wait()
             writer.close()
 
@@ -353,7 +354,7 @@ def test_held_bytes_are_bounded_after_healing_if_the_sink_does_not_read(tmp_path
                 "link", source="c", sink="s", host=LOOPBACK, port=server.sockets[0].getsockname()[1]
             )
             _, writer = await asyncio.open_connection(LOOPBACK, port)
-            await asyncio.sleep(0.1)
+            await connected.wait()
             await proxy.apply(BOTH_DIRECTIONS)
             writer.write(bytes(200 << 20))
             await asyncio.sleep(0.5)

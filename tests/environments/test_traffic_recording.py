@@ -10,7 +10,8 @@ import pytest
 from redis.asyncio import Redis
 from redis.exceptions import ConnectionError
 
-from harness.environments.protocol import PRIMARY, CanPause, ServesApplications
+from harness.environments.local import LocalEnvironment
+from harness.environments.protocol import PRIMARY, ServesApplications
 from harness.redis.application.recording import frames
 from harness.redis.application.recording.frames import Frame
 from harness.spec import Spec
@@ -21,6 +22,7 @@ from tests.support.application.live_traffic import (
     record_application,
     sentinel_client,
 )
+from tests.support.conditions import wait_until_async
 from tests.support.exploration import soak
 
 pytestmark = pytest.mark.real
@@ -66,15 +68,18 @@ def test_no_write_bypasses_a_finished_recording(tmp_path: Path) -> None:
 
 def test_reply_after_client_close_is_recorded_as_undelivered(tmp_path: Path) -> None:
     async def application(env: ServesApplications) -> None:
-        assert isinstance(env, CanPause)
+        assert isinstance(env, LocalEnvironment)
+        descriptors = Path(f"/proc/{env.proxy.pid}/fd")
+        unconnected = len(os.listdir(descriptors))
         _, writer = await asyncio.open_connection(*env.public_address("n1"))
         await env.pause("n1")
         writer.write(encode_command("SET", "a", "1"))
         writer.close()
         await writer.wait_closed()
-        await asyncio.sleep(0.2)
+        while not (await env.proxy.heard()).commands:
+            await asyncio.sleep(0.01)
         await env.resume("n1")
-        await asyncio.sleep(0.5)
+        await wait_until_async(lambda: len(os.listdir(descriptors)) <= unconnected)
 
     traffic = record_application(tmp_path, Spec(target="redis", nodes=1), application)
     kinds = [frame.kind for frame in traffic if frame.kind != frames.PORT]

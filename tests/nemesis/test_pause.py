@@ -20,6 +20,7 @@ from harness.nemesis.process import Pause, PauseAtLease
 from harness.nemesis.system import System
 from harness.topology import Shard, Topology
 from tests.support.check_history import judge
+from tests.support.conditions import wait_until_async
 from tests.support.history_builders import make_run_record
 
 BEGIN, STOPPED, HEAL = 100, 110, 200  # the injection takes from BEGIN until STOPPED
@@ -78,15 +79,17 @@ class LauncherEnvironment:
 
     def __init__(self, *, stops: bool) -> None:
         self.exits: list[Any] = []
-        self.port = 0
+        self.port = self.opened = self.closed = 0
         self._stops = stops
         self._states = dict.fromkeys(self.nodes, "running")
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self.opened += 1
         while await reader.read(100):
             if not self._stops:
                 writer.write(b"-NOAUTH\r\n")
         writer.close()
+        self.closed += 1
 
     def control_address(self, node: str) -> tuple[str, int]:
         return "127.0.0.1", self.port
@@ -127,9 +130,12 @@ def test_paused_nodes_are_probed(fault: Any, arguments: Any, node: str, stops: b
         async with await asyncio.start_server(env.serve, "127.0.0.1", 0) as server:
             env.port = server.sockets[0].getsockname()[1]
             injected = await fault.inject(System(env, target), arguments)  # type: ignore[type-var]
-            await asyncio.sleep(0.2)
+            if stops:
+                await asyncio.sleep(0.2)  # no reply may arrive
+            else:
+                await wait_until_async(lambda: env.closed)  # the probe has read its reply
             effect = await injected.heal()
-            await asyncio.sleep(0.02)  # the server closes its end
+            await wait_until_async(lambda: env.closed == env.opened)
         assert effect.effective is stops
         assert effect.measured.get("replied") == (None if stops else [node])
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 import socket
 import time
@@ -24,6 +25,14 @@ def wait_until(condition: Callable[[], object], interval_s: float = 0.02) -> Non
     while not condition():
         assert time.monotonic() < deadline, f"the condition was still false after {TIMEOUT_S} s"
         time.sleep(interval_s)
+
+
+async def wait_until_async(condition: Callable[[], object], interval_s: float = 0.01) -> None:
+    """Like `wait_until`, for a condition that needs the event loop to keep running."""
+    deadline = time.monotonic() + TIMEOUT_S
+    while not condition():
+        assert time.monotonic() < deadline, f"the condition was still false after {TIMEOUT_S} s"
+        await asyncio.sleep(interval_s)
 
 
 def read_history_bytes(results: Path) -> bytes:

@@ -25,6 +25,7 @@ from harness.redis.resp import error_text
 from harness.topology import SLOTS
 from targets.replicated.client_discovery import ClusterDiscovery
 from targets.replicated.discovery import make_query_function
+from tests.support.conditions import wait_until_async
 from tests.support.workers import redis_worker
 
 CODES = [b"MOVED", b"MOVED", b"ASK", b"ASK", b"REDIRECT", b"ERR", b"TRYAGAIN", b"", b"X" * 5000]
@@ -47,9 +48,11 @@ def error_replies(seed: int, count: int) -> list[bytes]:
 @contextlib.asynccontextmanager
 async def fake_server(reply_to: Callable[[list[bytes]], bytes]) -> AsyncIterator[Address]:
     """Run a server that echoes PING and ECHO, and replies to other commands with `reply_to`."""
+    writers: list[asyncio.StreamWriter] = []
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         commands = hiredis.Reader()
+        writers.append(writer)
         with contextlib.closing(writer):
             while data := await reader.read(65536):
                 commands.feed(data)
@@ -59,7 +62,7 @@ async def fake_server(reply_to: Callable[[list[bytes]], bytes]) -> AsyncIterator
 
     async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
         yield server.sockets[0].getsockname()
-        await asyncio.sleep(0.01)  # lets the handlers see that their clients have closed
+        await wait_until_async(lambda: all(writer.is_closing() for writer in writers))
 
 
 @pytest.mark.parametrize("with_hiredis", [True, False])

@@ -183,9 +183,9 @@ def test_replies_held_by_the_fast_path_count_as_parked(resting, tmp_path):
         *waiting, late = resting(server, 4)
         for az in server.processes[:3]:
             az.send_signal(signal.SIGSTOP)
-        for each, command in zip(waiting, ("SET a 1", "GET a", "STRLEN a"), strict=True):
-            each.send(*command.split())
-            time.sleep(0.05)
+        for count, command in enumerate(("SET a 1", "GET a", "STRLEN a"), 1):
+            waiting[count - 1].send(*command.split())
+            wait_until(lambda n=count: b"parked_replies:%d" % n in late.call("INFO"))
         assert late.call("GET", "a").startswith(b"-TRYAGAIN")
         assert late.call("CLIENT", "LIST").count(b"parked=1") == 3
         assert late.line() == b""  # only this client is idle, so only it times out
