@@ -8,6 +8,7 @@ they are read and are not collected (`sampling`).
 
 from __future__ import annotations
 
+import math
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
@@ -454,18 +455,22 @@ def operations(
     """
 
     epoch_log, clocks = epochs or EpochLog(shards or {}), Clocks(since, ahead_ms * 1e6)
+    first_final_connection = math.inf
 
     def read(check: StreamingCheck | None, *, summarize: bool = False) -> _RecordingReader:
         reader = _RecordingReader(server, monitor(), check, commands, epoch_log)
         reader.activity = ActivityTracker(server, shards or {}, clocks) if summarize else None
+        if reader.sampler is not None:
+            reader.sampler.first_final_connection = first_final_connection
         reader.read(path, most_bytes)
         return read(None, summarize=summarize) if reader.must_restart else reader
 
     reader = read(check, summarize=True)
+    first_final_connection = max(reader.opened, default=0) + 1
     # If the recording is incomplete, later operations are not checked, so reading back the written
     # keys would be useless.
     if reader.until is None:
-        _append_final_read(path, reader, last)
+        _append_final_read(path, reader, last, first_final_connection)
     reader.end()
     assert reader.activity is not None
     activity = reader.activity.summary(since, whole=reader.until is None)
@@ -528,8 +533,13 @@ def _written_keys(collected: OperationCollector) -> set[int]:
     return {key for op in collected.operations if op.writes for key in op.keys}
 
 
-def _append_final_read(path: Path, reader: _RecordingReader, final_read: FinalRead) -> None:
-    """Read back the written keys, append the frames to the recording, and process them."""
+def _append_final_read(
+    path: Path, reader: _RecordingReader, final_read: FinalRead, number: int
+) -> None:
+    """Read back the written keys, append the frames to the recording, and process them.
+
+    `number` is that of the first new connection.
+    """
     collected = reader.collected
     names = [
         collected.keys.names[key]
@@ -538,13 +548,14 @@ def _append_final_read(path: Path, reader: _RecordingReader, final_read: FinalRe
     reader.in_final_read = True
     if reader.sampler is not None:
         reader.sampler.check.in_final_read = True
+        reader.sampler.first_final_connection = number
         names = list(dict.fromkeys([*names, *reader.sampler.check.written()]))
     names += [(database, ANY) for database in databases_with_unnamed_keys(collected)]
     if collected.asked["FUNCTION"]:
         names.append((0, FUNCTIONS))
     try:
         with path.open("ab") as file:
-            for batch in final_read(names, max(reader.opened, default=0) + 1):
+            for batch in final_read(names, number):
                 frames.write_batch(file, batch)
                 reader.process_batch(batch)
     except OSError as e:

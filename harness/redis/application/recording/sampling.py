@@ -16,6 +16,7 @@ A uniform sample is added for the report's plots and for measuring latency.
 
 from __future__ import annotations
 
+import math
 import re
 from bisect import bisect_right
 from collections import defaultdict
@@ -134,6 +135,7 @@ class Sampler:
         check: Verifies the operations while the recording is read.
         sampled: The file offsets of the verified operations that were forwarded.
         restored: Those of the writes that were omitted at first, and that `WaitLog` has counted.
+        first_final_connection: The connections from this number on belong to the final read.
     """
 
     def __init__(self, check: StreamingCheck, collected: OperationCollector, commands: int) -> None:
@@ -142,6 +144,7 @@ class Sampler:
         self.check = check
         self.sampled: set[int] = set()
         self.restored: set[int] = set()
+        self.first_final_connection: float = math.inf
         self._collected = collected
         self._omitted_writes = collected.waits.omitted_writes
         # An odd stride avoids always sampling the same step of a workload that repeats an even
@@ -170,7 +173,7 @@ class Sampler:
                 self._collected.command(session, exchange)
             else:
                 self._omitted[kind] += 1
-                self._omitted_final_reads += self.check.in_final_read
+                self._omitted_final_reads += session.number >= self.first_final_connection
             return
         is_null = reply in _NULL_REPLIES
         if kind == "write" and not is_error and not (is_null and exchange.name in BLOCKING):

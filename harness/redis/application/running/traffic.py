@@ -314,6 +314,9 @@ def _may_sample(run: RunContext) -> bool:
     spec = run.spec
     if spec.keep_values or spec.require_ok or spec.max_p99_s is not None:
         return False
+    # Strict linearizability also counts the lost writes that were overwritten before any read.
+    if spec.consistency or "linearizable" in spec.gate:
+        return False
     limits = spec.max_unavailable_s, spec.max_recovery_s
     if any(each is not None and each < MIN_SAMPLED_LIMIT_S for each in limits):
         return False

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -13,6 +14,11 @@ from harness.history.operations import History
 from harness.history.recorded import Recorded
 from harness.redis.application.checking.attempts import sent_writes
 from harness.redis.application.checking.streaming import StreamingVerifier
+from harness.redis.application.recording import frames
+from harness.redis.application.running.traffic import _may_sample
+from harness.redis.application.workload import Application
+from harness.spec import Spec
+from harness.workloads.base import WorkloadOptions
 from targets.engine.models.recorded import RecordedCommands
 from tests.redis.application.checking.failover_recording import NEW, OLD, SECOND, Failover
 from tests.redis.application.recording.recording_builder import MS, Tape
@@ -123,6 +129,20 @@ def test_equal_replies_are_compared_with_their_own_arguments(
     assert same_verdict(tape, "linearizable").valid == valid
 
 
+@pytest.mark.parametrize("needs_second_pass", [False, True])
+def test_only_the_harness_sends_final_reads(tape, tmp_path, needs_second_pass):
+    final = Tape(tmp_path / "final.bin", step=tape.step)
+    if needs_second_pass:
+        tape.exchange("WATCH other:1")
+    for each, connection, reads in (tape, 5, 30), (final, 6, 10):
+        each.time = tape.time
+        each.open(connection)
+        for _ in range(reads):
+            each.exchange("GET missing", NIL, connection)
+    recording = tape.recording(last=lambda *_: frames.read_batches(final.path), **sampling())
+    assert recording.seen.verified.omitted_final_reads == 10
+
+
 def test_a_verified_replica_read_remains_a_replica_read(tape):
     for value in "abc":
         tape.exchange(f"SET key:{value} {value}")
@@ -190,3 +210,19 @@ def test_lost_writes_that_leave_no_trace_get_the_same_verdicts(tmp_path, seed, o
         return {k: v.valid for k, v in run.check(streamed=streamed, **options).items()}
 
     assert verdicts(True) == verdicts(False)
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        ({"max_unavailable_s": 1, "max_recovery_s": 1, "gate": ("kept-writes",)}, True),
+        ({"max_unavailable_s": 0.9}, False),
+        ({"max_recovery_s": 0.9}, False),
+        ({"gate": ("linearizable",)}, False),
+        ({"consistency": "linearizable"}, False),
+    ],
+)
+def test_options_that_need_every_operation_disable_sampling(options, expected):
+    workload = Application(WorkloadOptions(nodes=("n1",), concurrency=1))
+    run = SimpleNamespace(spec=Spec(application="app", **options), workload=workload)
+    assert _may_sample(run) is expected

@@ -10,6 +10,7 @@ import io
 import random
 import shlex
 import sys
+from contextlib import closing
 
 import pytest
 
@@ -30,6 +31,7 @@ from targets.engine.version import REFERENCE
 from tests.redis.application.recording.recording_builder import Tape
 from tests.support.application.recordings import check_recording
 from tests.support.exploration import seeds, soak
+from tests.support.external_servers import Servers, addresses, send_command
 
 COMMANDS = [
     "SET s{k} {v}",
@@ -222,3 +224,20 @@ def test_writes_to_a_real_server_are_verified_while_streaming(tmp_path, monkeypa
     assert pipeline.run(spec, folder).valid is not False
     (seen,) = pipeline.load_checked_run(folder).recorded.events.of(TrafficSeen)
     assert (seen.what.verified.writes, seen.what.verified.keys) == (300, 3)
+
+
+@pytest.mark.real
+def test_existing_servers_are_never_sampled(tmp_path, monkeypatch, redis_server):
+    """A name may move between them, and a sample could omit the writes to the old primary."""
+    monkeypatch.setattr(traffic, "MIN_STREAMED_COMMANDS", 100)
+    folder = plan_run(tmp_path, "existing")
+    with closing(Servers(tmp_path, redis_server)) as servers:
+        port = servers.ports.take()
+        servers.start(port)
+        servers.wait(lambda port: send_command(port, "PING"), port, "the server does not answer")
+        program = shlex.join([sys.executable, "-c", PROGRAM])
+        spec = Spec(environment="external", addresses=addresses([port]), application=program)
+        pipeline.run(spec, folder)
+    (seen,) = pipeline.load_checked_run(folder).recorded.events.of(TrafficSeen)
+    assert seen.what.commands > 300
+    assert seen.what.verified is None
