@@ -39,7 +39,7 @@ from harness.redis.application.checking.lineage import Lineage
 from harness.redis.application.checking.loss_effects import LostWrite
 from harness.redis.application.checking.loss_policy import LossPolicy
 from harness.redis.application.checking.model import ServerModel
-from harness.redis.application.checking.operations import AppOperation, by_database
+from harness.redis.application.checking.operations import AppOperation, by_database, sampled_writes
 from harness.redis.application.checking.search import SearchViolations
 from harness.redis.application.checking.tolerated_losses import Losses, classify_losses
 from harness.redis.application.checking.unnamed_keys import mark_unbounded_scripts
@@ -149,6 +149,7 @@ class Analyzer:
         policy = LossPolicy(recorded, model)
         diagnosis = Diagnosis(model, lineage, policy, account, Periods(recorded, lineage))
         coverage = WriteCoverage(model, lineage, account)
+        coverage.add_sample(sampled_writes(recorded.pairs, model))
         found, outcomes, streamed = diagnosis.found, diagnosis.outcomes, verified or Verified()
         analysis = Analysis(
             found,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable, Iterator
 from typing import Any, Final
 
 import msgspec
@@ -189,6 +189,17 @@ def by_database(pairs: Collection[Pair], model: ServerModel) -> dict[str, list[A
             flushes.add(flush_id)
         databases.setdefault(database, []).append(op)
     return databases
+
+
+def sampled_writes(pairs: Iterable[Pair], model: ServerModel) -> Iterator[AppOperation]:
+    """Yield the verified writes in a history's sample, which `by_database` omits."""
+    frozen = _ReplyFreezer()
+    for p in pairs:
+        if p.outcome.how == VERIFIED and p.invoke.f != "read":
+            args, reply, called_ms, returned_ms = command_of(p)
+            value = frozen_command(args, frozen.freeze_reply(reply), called_ms, returned_ms)
+            if (op := _operation_from_pair(p, value, True, model)).writes:
+                yield op
 
 
 class _ReplyFreezer:

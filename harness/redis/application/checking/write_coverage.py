@@ -160,6 +160,7 @@ class WriteCoverage:
         self.unchecked_keys = Counter[str]()
         self.unchecked_replies: set[str] = set()
         self._model, self._lineage, self._account = model, lineage, account
+        self._sampled_at_risk = 0
         # The next two are keyed by `WriteAccount.command_of`.
         self._is_at_risk: dict[Hashable, bool] = {}
         self._unchecked: dict[Hashable, _UncheckedWrite] = {}
@@ -167,8 +168,8 @@ class WriteCoverage:
 
     @property
     def writes_at_risk(self) -> int:
-        """The number of acknowledged writes that a fault could have lost."""
-        return sum(self._is_at_risk.values())
+        """The number of acknowledged writes in the history that a fault could have lost."""
+        return sum(self._is_at_risk.values()) + self._sampled_at_risk
 
     def unchecked(
         self, is_exempt: Callable[[AppOperation], bool] = lambda write: False
@@ -211,6 +212,10 @@ class WriteCoverage:
         self._mark_undetermined_writes(writes, replay)
         self._mark_ambiguous_errors(operations)
         self._note_unchecked_replies(answered, replay)
+
+    def add_sample(self, writes: Iterable[AppOperation]) -> None:
+        """Count the risks of verified writes, which need no other check."""
+        self._sampled_at_risk += sum(map(self._lineage.is_at_risk, writes))
 
     def _classify_writes(self, answered: Sequence[AppOperation]) -> _Writes:
         """Select the acknowledged writes, and find the lost and the undetermined writes."""

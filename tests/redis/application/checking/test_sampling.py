@@ -190,6 +190,16 @@ def test_an_outage_among_reads_is_bounded(tape, outage, connections):
     assert bounds(**sampling()) == pytest.approx(bounds(), abs=0.1 * SECOND)
 
 
+def test_sampled_writes_count_as_at_risk(tmp_path):
+    def at_risk(streamed):
+        run = Failover(tmp_path / f"{streamed}.bin", measured=True)
+        run.send("SET a 1")
+        run.promote()
+        return run.check(streamed=streamed)["judged-keys"].evidence["at_risk_writes"]
+
+    assert at_risk(True) == at_risk(False) == 1
+
+
 COMMANDS = "SET a {n}", "SET b {n}", "GET a", "DEL a", "RPUSH q x", "LPOP q", "INCR c", "DECR c"
 
 
