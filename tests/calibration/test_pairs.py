@@ -9,15 +9,21 @@ import pytest
 
 from harness.history.reasons import Reason
 from harness.history.record import Results
+from harness.redis.application.workload import Application
 from harness.verdicts import CODES, UNKNOWN
 from harness.violations.checks import CHECKS
+from harness.workloads.base import WorkloadOptions
 from tests.calibration.pairs import real, simulated, simulated_servers
 from tests.calibration.pairs.variant import Pair, Variant
+from tests.calibration.sampled import BothWays
 from tests.support.skip_summary import OVERLOADED
 
 # These checks report a lack of evidence, so they fail a build by making it unknown.
 NEVER_INVALID = {"coverage", "error-replies", "judged-keys", "promised", "unlike-the-model"}
 ABSENT_UNLESS_FAILED = {"promised"}
+# A command that may involve any key disables sampling: FLUSHDB, or a script during a kill.
+MAY_DISABLE_SAMPLING = [real.application_erases_the_evidence, real.client_ignores_a_restart]
+APPLICATION_CHECKS = set(Application(WorkloadOptions(nodes=("n1",), concurrency=1)).claims())
 
 
 def pairs_in(module: ModuleType) -> dict[str, Pair]:
@@ -34,13 +40,47 @@ def test_every_check_that_can_fail_has_a_pair() -> None:
     assert paired == can_fail, "add a broken system and its twin to tests/calibration/pairs/"
 
 
+def test_every_check_of_an_application_has_a_pair_that_is_also_sampled() -> None:
+    paired = {check for pair in REAL.values() for check in pair.checks}
+    unpaired = {name for name in APPLICATION_CHECKS - paired if CHECKS[name].can_fail}
+    assert not unpaired, "add a pair that runs an application to tests/calibration/pairs/real.py"
+
+
+def outcome(results: Results, name: str) -> dict[str, object]:
+    """Return a check's verdict, its exit code, its reasons and the counts in its evidence."""
+    check = results.claims[name]
+    counts = {key: value for key, value in check.evidence.items() if type(value) is int}
+    counts |= {key: len(value) for key, value in check.evidence.items() if type(value) is list}
+    counts.pop("succeeded_but_not_stored", None)  # describes the sample itself
+    code = results.exit_codes().get(name)
+    return counts | {"valid": check.valid, "code": code, "reasons": check.reasons}
+
+
+def verify_sampling(pair: Pair, original: Results, both_ways: BothWays) -> None:
+    """Assert that neither sampling nor unrelated commands change the results of an application."""
+    whole, sampled = (both_ways.results(is_sampled=each) for each in (False, True))
+    verified = both_ways.recordings[True][0].seen.verified
+    assert (verified and verified.omitted) or pair in MAY_DISABLE_SAMPLING
+    assert sampled.claims.keys() == whole.claims.keys()
+    for name in whole.claims:
+        assert outcome(sampled, name) == outcome(whole, name), name
+    for name in pair.checks:
+        assert sampled.claims[name].valid == original.claims[name].valid, name
+
+
 def run(pair: Pair, folder: Path, *, broken: bool) -> Results:
     folder /= "broken" if broken else "twin"
     folder.mkdir()
     # Required checks must fail a build by default. The others do so only on request.
     needs_gate = any(CHECKS[name].role != "required" for name in pair.checks)
+    is_application = pair in REAL.values() and not APPLICATION_CHECKS.isdisjoint(pair.checks)
+    both_ways = BothWays()
     with pytest.MonkeyPatch.context() as patch:
+        if is_application:
+            both_ways.install(patch)
         results = pair.run(Variant(broken, folder, patch, pair.checks if needs_gate else ()))
+        if is_application:
+            verify_sampling(pair, results, both_ways)
     for name, check in results.claims.items():
         if name in pair.checks or check.valid is not True:
             print(f"{folder.name}: {name} is {check.valid}: {check.why}")

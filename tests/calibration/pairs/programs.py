@@ -57,7 +57,7 @@ def reconnect():
     while True:
         with suppress(OSError):
             connection = Connection()
-            connection("DBSIZE")  # fails while the server is loading
+            connection("PING")  # fails while the server is loading
             return connection
         time.sleep(0.05)
 
@@ -100,6 +100,9 @@ def work_through_restart(broken):
             work(consumes=True)
             time.sleep(0.1)
     redis = reconnect()
+    # Wait for the harness's MONITOR, because an unobserved script disables sampling.
+    while "flags=O" not in redis("CLIENT", "LIST"):
+        time.sleep(0.05)
     if not broken:
         _subscriber, script = set_up()
     for _ in range(80):

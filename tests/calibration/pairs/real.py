@@ -6,6 +6,7 @@ import shlex
 import sys
 from pathlib import Path
 
+from harness.redis.application.workload import Application
 from harness.redis.checkers.client_cache import STALE_CACHE_VALUE
 from harness.redis.differential import scratch_rounds, triage
 from harness.redis.differential.actions import Action, action
@@ -58,8 +59,10 @@ def server_is_out_of_memory(variant):
     return application(variant, "write_many_keys", options=options)
 
 
-@fails("replica-values")
+@fails("replica-values", "linearizable")
 def replica_invents_a_value(variant):
+    # A replay on the same binary would repeat the wrong reply, and attribute it to the model.
+    variant.break_method(Application, "confirm", lambda *_: None)
     binary = variant.break_command("GET", executes="DUMP")
     return application(variant, "read_from_replica", binary=binary, nodes=2)
 
