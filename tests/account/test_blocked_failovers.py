@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
-from harness.account.blocked_failovers import blocked_failover
+from harness.account.blocked_failovers import LOSS_WARNING, blocked_failover
 from harness.checkers.health.longest_outage import FIELD, longest_outage_results
 from harness.history.elections import FailoverBlocked
 from harness.history.events import operations
@@ -32,7 +33,7 @@ def period(since_s, until_s, *obstacles, primary="n1", is_stale=False):
 
 def explain(outage_s, *periods):
     ops = [op for i, each in enumerate(periods) for op in operations(each, None, 2 * i, 99 * S)]
-    return blocked_failover(Recorded(History(ops)), 0, int(outage_s * S), ["n1"])
+    return blocked_failover(Recorded(History(ops)), 0, int(outage_s * S), ["n1", "n4"])
 
 
 def test_stages_are_in_order_and_a_brief_one_interrupts_none():
@@ -73,3 +74,47 @@ def test_the_longest_outage_prints_the_length_by_which_it_was_chosen(proven, pri
     evidence = {FIELD: details | {"seconds": 1.7} | proven}
     checks = {"availability": Verdict(valid=True, why="", evidence=evidence)}
     assert [each.brief for each in longest_outage_results(checks)] == [printed]
+
+
+def test_a_timeout_beside_an_obstacle_still_blocks():
+    assert explain(5, period(0, 5, TIMEOUT, PRIORITY)).blocks is True
+
+
+@pytest.mark.parametrize(
+    ("periods", "verb"),
+    [
+        ([period(0, 5, TIMEOUT)], "delayed"),
+        ([period(0, 2, TIMEOUT), period(2, 5, PRIORITY)], "blocked"),
+    ],
+)
+def test_a_timeout_alone_only_delays(periods, verb):
+    assert explain(5, *periods).explanation.startswith(f"the failover of n1 was {verb}: for ")
+
+
+@pytest.mark.parametrize("is_stale", [False, True])
+def test_the_remedy_names_its_options_and_warns_of_a_stale_replica(is_stale):
+    found = explain(5, period(0, 2, PRIORITY), period(2, 5, PRIORITY, is_stale=is_stale))
+    warning = f"; the failover {LOSS_WARNING}" if is_stale else ""
+    remedy = f"{PRIORITY.remedy} (--option replica-priority=100){warning}"
+    assert str(found) == f"{found.explanation}. Remedy: {remedy}"
+
+
+def test_an_obstacle_without_a_remedy_advises_nothing():
+    found = explain(5, period(0, 5, replace(NO_REPLICA, remedy=""), is_stale=True))
+    assert (found.remedy, str(found)) == ("", found.explanation)
+
+
+@pytest.mark.parametrize(("since_s", "until_s"), [(-9, -1), (6, 9)])
+def test_a_period_outside_the_outage_changes_no_stage(since_s, until_s):
+    found = explain(5, period(0, 5, PRIORITY), period(since_s, until_s, PRIORITY, is_stale=True))
+    assert ([each.seconds for each in found.stages], found.may_lose_writes) == ([5.0], False)
+
+
+def test_a_stage_needs_a_second_within_the_outage():
+    assert explain(5, period(4.5, 9, PRIORITY)) is None
+
+
+def test_a_blocked_primary_outweighs_one_that_only_timed_out():
+    other = period(0, 5, TIMEOUT, primary="n4", is_stale=True)
+    found = explain(5, period(0, 5, PRIORITY), other)
+    assert ([each.primary for each in found.stages], found.may_lose_writes) == (["n1"], False)

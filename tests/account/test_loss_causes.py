@@ -30,20 +30,23 @@ def find_cause(
     missed=None,
     gone_by=29_000,
     settings=None,
+    is_lost=True,
+    faults=(),
 ):
     """Return the cause of a write at 10.1 s."""
-    run = set_run()
+    run = set_run(fault_commands={"mine": "begin=true;heal=true;probe=true"})
     given = [Setting(name=name, value=value, origin="") for name, value in (settings or {}).items()]
     change(run, "target", settings=given)
     for node, began, healed in kills:
         run.fault("kill", began, healed, node=node)
+    for kind, node, began in faults:
+        run.fault(kind, began, began + 100, node=node)
     run.event(FINAL_MS - 1, Primaries(changes=[(0, "s1", "n1"), (28_000 * MS, "s1", last)]))
     run.event(FINAL_MS - 1, polls.event())
     run.judge()
     written = visit(writer, 10_100)
-    write = MissingWrite(
-        written, visit(*held) if held else written, gone_by * MS, missed and visit(*missed)
-    )
+    held = visit(*held) if held else written
+    write = MissingWrite(written, held, gone_by * MS, missed and visit(*missed), is_lost)
     return cause_of_loss(write, run.recorded)
 
 
@@ -62,11 +65,16 @@ def two_failovers(first, second):
     return polls.promote(15_000, "n3", following="n2", fork=second).follow(15_100, "n2", "n3")
 
 
+def lossy_failover():
+    return nodes().promote(12_000, "n2", following="n1", fork=9_000)
+
+
 def two_restarts():
     return nodes().new_id(12_100, "n1").new_id(15_100, "n1")
 
 
 TWO_KILLS = [("n1", 12_000, 12_100), ("n1", 15_000, 15_100)]
+VOLATILE = {"appendonly": "no", "save": ""}
 TO_N2 = {"following": "n1", "fork": 4_000}
 
 
@@ -160,9 +168,118 @@ TO_N2 = {"following": "n1", "fork": 4_000}
         ),
         without_persistence_the_first_restart_loses_all=(
             two_restarts(),
-            {"kills": TWO_KILLS, "settings": {"appendonly": "no", "save": ""}},
+            {"kills": TWO_KILLS, "settings": VOLATILE},
             ["restart n1 12"],
         ),
+        a_shutdown_may_have_saved_a_snapshot=(
+            two_restarts(),
+            {"kills": TWO_KILLS, "settings": VOLATILE, "faults": [("shutdown", "n3", 1_000)]},
+            ["restart n1 12", "restart n1 15"],
+        ),
+        so_may_a_users_fault=(
+            two_restarts(),
+            {"kills": TWO_KILLS, "settings": VOLATILE, "faults": [("mine", "n3", 1_000)]},
+            ["restart n1 12", "restart n1 15"],
+        ),
+        a_later_failover_explains_no_stale_read=(
+            lossy_failover(),
+            {"last": "n2", "missed": ("n1", 11_000), "is_lost": False},
+            [],
+        ),
+        but_it_explains_a_loss=(
+            lossy_failover(),
+            {"last": "n2", "missed": ("n1", 11_000), "gone_by": 11_000},
+            ["promotion n2 12"],
+        ),
+        a_stale_reader_does_not_show_what_lost_it=(
+            nodes().promote(5_000, "n2", **TO_N2).promote(12_000, "n3", following="n2", fork=9_000),
+            {"writer": "n2", "last": "n3", "missed": ("n1", 11_000)},
+            ["promotion n3 12"],
+        ),
+        a_replica_missed_it_after_a_failover=(
+            lossy_failover(),
+            {"last": "n2", "missed": ("n3", 13_000)},
+            ["promotion n2 12"],
+        ),
+        a_replica_missed_it_for_an_unseen_reason=(nodes(), {"missed": ("n3", 13_000)}, None),
+        a_restart_cannot_lose_it_again=(
+            lossy_failover().new_id(15_100, "n2"),
+            {"last": "n2", "kills": [("n2", 15_000, 15_100)]},
+            ["promotion n2 12"],
+        ),
+        an_empty_replica_was_promoted_before_the_write=(
+            nodes().promote(5_000, "n2", following="n1", fork=None).new_id(15_100, "n2"),
+            {"last": "n2", "kills": [("n2", 4_600, 4_700), ("n2", 15_000, 15_100)]},
+            ["promotion n2 5"],
+        ),
+        a_later_promotion_displaced_no_abandoned_branch=(
+            nodes()
+            .promote(5_000, "n2", **TO_N2)
+            .follow(13_000, "n2", "n1")
+            .promote(20_000, "n3", following="n1", fork=20_000),
+            {"writer": "n2", "last": "n3"},
+            ["promotion n2 5"],
+        ),
+        nor_did_an_earlier_promotion=(
+            nodes()
+            .promote(3_000, "n3", following="n1", fork=3_000)
+            .promote(5_000, "n2", **TO_N2)
+            .follow(13_000, "n2", "n3"),
+            {"writer": "n2", "last": "n3"},
+            ["promotion n2 5"],
+        ),
+        a_read_on_an_abandoned_branch_rules_out_nothing=(
+            nodes().promote(11_000, "n2", following="n1", fork=11_000).new_id(15_100, "n1"),
+            {"kills": TWO_KILLS[1:], "held": ("n2", 16_000)},
+            ["restart n1 15"],
+        ),
+        a_primary_was_demoted_and_promoted_between_two_polls=(
+            nodes()
+            .promote(11_000, "n2", following="n1", fork=9_000)
+            .promote(12_000, "n1", following="n2", fork=12_000),
+            {},
+            ["promotion n2 11"],
+        ),
+        it_also_restarted=(
+            nodes()
+            .promote(11_000, "n2", following="n1", fork=9_000)
+            .promote(12_200, "n1", following="n2", fork=12_000),
+            {"kills": [("n1", 12_010, 12_100)]},
+            ["promotion n2 11"],
+        ),
+        a_snapshot_lacks_it=(
+            nodes().new_id(12_100, "n1", snapshot=9_000),
+            {"kills": TWO_KILLS[:1]},
+            ["restart n1 12"],
+        ),
+        two_restarts_within_one_poll_hide_the_first_snapshot=(
+            nodes().new_id(12_200, "n1", snapshot=11_000),
+            {"kills": [("n1", 12_010, 12_050), ("n1", 12_100, 12_200)]},
+            ["restart n1 12", "restart n1 12"],
+        ),
+        a_volatile_primary_loaded_a_snapshot_of_its_replication=(
+            nodes().new_id(12_100, "n1", snapshot=10_200).new_id(15_100, "n1"),
+            {"kills": TWO_KILLS, "settings": VOLATILE},
+            ["restart n1 12", "restart n1 15"],
+        ),
+        no_poll_shows_that_it_began_empty=(
+            nodes().silence(12_000, "n1"),
+            {"kills": TWO_KILLS, "settings": VOLATILE},
+            ["restart n1 12", "restart n1 15"],
+        ),
+        a_users_fault_left_the_id_unchanged=(nodes(), {"faults": [("mine", "n1", 12_000)]}, []),
+        it_changed_the_id=(
+            nodes().new_id(12_100, "n1"),
+            {"faults": [("mine", "n1", 12_000)]},
+            ["restart n1 12"],
+        ),
+        the_id_changed_long_after_it=(
+            nodes().new_id(15_100, "n1"),
+            {"faults": [("mine", "n1", 12_000)]},
+            [],
+        ),
+        no_poll_saw_the_last_primary=(nodes(), {"last": "n3"}, None),
+        only_the_reader_was_seen=(nodes(), {"writer": "n2", "missed": ("n1", 13_000)}, None),
         the_reader_missed_it_before_a_failover=(
             nodes().new_id(12_100, "n1").promote(15_000, "n2", following="n3", fork=9_000),
             {"kills": TWO_KILLS[:1], "last": "n2", "missed": ("n1", 13_000)},
@@ -205,3 +322,9 @@ def test_a_restarted_primary_is_a_second_one_only_if_it_had_been_replaced(promot
     found = find_cause(polls, last="n2", kills=[("n1", 7_000, 9_000)])
     assert found.event.new == "n2"
     assert found.has_second_primary is is_second
+
+
+def test_a_replaced_primary_that_returns_and_prevails_is_a_second_primary():
+    polls = nodes().silence(4_000, "n1").promote(5_000, "n2", **TO_N2).new_id(8_000, "n1")
+    found = find_cause(polls.follow(13_000, "n2", "n1"), writer="n2", kills=[("n1", 4_000, 8_000)])
+    assert (found.event.node, found.has_second_primary) == ("n1", True)

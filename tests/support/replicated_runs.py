@@ -12,8 +12,10 @@ from harness.topology import Shard
 from tests.support import judged_runs
 from tests.support.history_builders import MS
 from tests.support.judged_runs import ELEMENTS, END_MS, set_run
+from tests.support.short_runs import ShortRun
 
 NODES = ["n1", "n2", "n3"]
+THREE_SHARDS = [NODES, ["n4", "n5"], ["n6", "n7"]]
 
 
 def decided(results):
@@ -38,6 +40,15 @@ def replicated_run(final=ELEMENTS, primaries=((0, "n1"),), **options):
         changes = [(round(at * MS), "s1", node) for at, node in primaries]
         run.event(END_MS - 1, Primaries(changes=changes))
     return run
+
+
+def recorded_on_shards(steps, shards=(NODES,), **options):
+    """Return the unchecked history of a `ShortRun` on the shards s1, s2 and so on."""
+    found = [Shard(name=f"s{n}", nodes=each, primary=each[0]) for n, each in enumerate(shards, 1)]
+    run = ShortRun("set", steps, **options)
+    nodes = [node for each in shards for node in each]
+    change(run, nodes=nodes, found=DiscoveredServers(shards=found))
+    return run.recorded()
 
 
 def read(run, at, replied, key=0, elements=ELEMENTS, **fields):

@@ -18,7 +18,7 @@ NOTHING, SOMETHING = Promise("anything may happen", binds=False), Promise("no da
 EXCUSED, CRASHED = (UNKNOWN, "crashes"), (INVALID, "crashes")
 DISK = {"node": "n1", "fails": "write"}
 NO_OPENS, NO_FORKS = DISK | {"fails": "open"}, DISK | {"fails": "fork"}
-NO_READS = DISK | {"fails": "read"}
+NO_READS, NO_SYNCS = DISK | {"fails": "read"}, DISK | {"fails": "sync"}
 MISSING, MALFORMED = "stat: No such file or directory", "Bad file format reading the file"
 DISK_PANIC = "Replica was unable to write command to disk"
 
@@ -108,6 +108,7 @@ def test_an_excuse_ends_soon_after_the_healing(kind, guarantee, did, crashed, la
         ("full-disk", SOMETHING, NO_OPENS, crash("data", after=12_000, quote=MISSING), CRASHED),
         ("full-disk", SOMETHING, DISK, crash("data", after=12_000, quote=MALFORMED), CRASHED),
         ("unreadable-disk", SOMETHING, NO_READS, crash("data", after=1, quote=MALFORMED), EXCUSED),
+        ("full-disk", SOMETHING, NO_SYNCS, crash("data", after=12_000, quote=MALFORMED), EXCUSED),
         ("full-disk", SOMETHING, NO_FORKS, crash("data", after=12_000), CRASHED),
         ("full-disk", SOMETHING, NO_FORKS, crash(quote="pipe == -1"), CRASHED),
         ("full-disk", SOMETHING, NO_FORKS, crash(quote="Cannot allocate memory"), EXCUSED),
