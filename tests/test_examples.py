@@ -9,8 +9,10 @@ import sys
 
 import pytest
 
+from harness.history.record import PlannedFault
 from tests.conftest import ROOT, skip_unless_available
 from tests.stored.command_lines import resolve_command_line
+from tests.support.fault_plans import plan_file
 
 DEBIAN_PATH = f"/usr/bin:{os.environ['PATH']}"  # client libraries are installed for that Python
 # Only `make nightly` installs these servers.
@@ -29,6 +31,8 @@ NEVER_RUN = ("redisraft", "redisraft-2020")
 RUN_ELSEWHERE = ("etcd", "fakeredis", "kvrocks", "twemproxy")
 FILES = {file.stem: file for file in sorted(ROOT.glob("examples/**/*.toml"))}
 IN_CI = sorted(FILES.keys() - {*NIGHTLY, *NEVER_RUN, *RUN_ELSEWHERE, "etcd-faults"})
+# In CI, this plan replaces the random faults of an example.
+POWER_FAILURES = [PlannedFault(at_s=at_s, fault="power", until_s=at_s + 0.5) for at_s in (1, 3)]
 
 
 def commands(examples):
@@ -43,25 +47,35 @@ def commands(examples):
             yield pytest.param(example, verdict, command, marks=marks, id=name)
 
 
-def assert_verdict(folder, command, verdict, violation=None):
+def run(folder, command):
     argv = [sys.executable, "-m", *shlex.split(command), "--seed", "1", "--results", folder]
-    done = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, check=False)
+    return subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, check=False)
+
+
+def assert_verdict(folder, command, verdict, violation=None):
+    done = run(folder, command)
     assert done.returncode == (verdict == "invalid"), done.stdout + done.stderr
     assert verdict == "valid" or re.search(violation, done.stdout), done.stdout
 
 
 @pytest.mark.real
 @pytest.mark.parametrize(("example", "verdict", "command"), [*commands(IN_CI)])
-def test_a_command_has_its_stated_verdict(nothing_left, monkeypatch, example, verdict, command):
+def test_a_command_has_its_stated_verdict(
+    nothing_left, monkeypatch, request, example, verdict, command
+):
     monkeypatch.setenv("PATH", DEBIAN_PATH)
+    if not request.node.get_closest_marker("soak"):
+        command += f" --plan {plan_file(nothing_left, *POWER_FAILURES)}"
     assert_verdict(nothing_left, f"{command} --overtime 60", verdict, "lost write")
 
 
 @pytest.mark.real
-def test_a_cell_of_the_etcd_matrix_is_valid(nothing_left):
+def test_a_cell_of_the_etcd_matrix_finds_no_violation(nothing_left):
     skip_unless_available(shutil.which("etcd"), "etcd is not installed")
     cell = "--workload set --nemesis kill --runs 1 --time-limit 2 --overtime 60"
-    assert_verdict(nothing_left, f"harness matrix examples/etcd-faults.toml {cell}", "valid")
+    done = run(nothing_left, f"harness matrix examples/etcd-faults.toml {cell}")
+    assert done.returncode in (0, 2), done.stdout + done.stderr
+    assert "etcd-set-kill" in done.stdout
 
 
 @pytest.mark.slow

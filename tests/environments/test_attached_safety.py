@@ -106,7 +106,9 @@ def test_a_hunt_sends_no_forbidden_command(ports: list[int], tmp_path: Path) -> 
     assert not forbidden(ports)
 
     # The user may name such a fault, which also shows that this test would notice its command.
-    spec = Spec(**fixed, nemesis="debug-sleep:ms=1", time_limit_s=0.5, rate=100, keys=0)
+    spec = Spec(
+        **fixed, nemesis="debug-sleep:ms=1", time_limit_s=0.5, overtime_s=60, rate=100, keys=0
+    )
     pipeline.execute(spec, Run(tmp_path / "named"))
     assert forbidden(ports) == {"debug"}
 

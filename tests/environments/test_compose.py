@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shlex
 import shutil
 import subprocess
@@ -30,6 +31,7 @@ from tests.environments.conftest import RunResult, harness
 from tests.environments.plans import (
     OVERTIME,
     application_failover,
+    sequential_fault_options,
 )
 from tests.support.application.shop import SHOP_TEST_COMMAND
 from tests.support.conditions import wait_until
@@ -182,10 +184,11 @@ def test_the_harness_runs_in_a_container_if_the_engine_network_is_unreachable(
             EnvironmentOptions(nodes=1, run_dir=tmp_path),
         )
     assert str(refused.value).endswith(f"{RUN_ON_ENGINE_HOST} run …")
-    options = ("--compose-project", "alone", "--time-limit", "3", "--nemesis", "partition-client")
-    result = run_outside_engine_network(engine, tmp_path, image_name, *SHORT_RUN, *options, "-v")
+    plan = sequential_fault_options(tmp_path, "partition-client")
+    options = "--compose-project", "alone", *plan, *OVERTIME, "-v"
+    result = run_outside_engine_network(engine, tmp_path, image_name, *options)
     assert result.code == 0, result.out + result.err
-    assert "1 of 1 partition-client fault had an effect" in result.out
+    assert re.search(r"1 of \d+ partition-client faults? had an effect", result.out)
 
 
 def test_suggested_command_matches_the_docs() -> None:

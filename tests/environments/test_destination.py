@@ -39,6 +39,7 @@ def test_it_is_printed_once_before_the_first_fault(
     begin = f"{shlex.join(['cp', '-n', str(log), str(copy)])} || true; touch on"
     fault = f"begin={begin};heal=rm on;probe=test -e on"
     options = f"{command} --nodes {servers.nodes} --time-limit 1 --interval 0.2 --rate 100"
+    options += " --overtime 60"  # until the fault has been injected
     argv = [sys.executable, "-m", "harness", *options.split(), "--fault-command", "copy", fault]
     with log.open("w") as stderr:
         done = subprocess.run(

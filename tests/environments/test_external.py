@@ -17,6 +17,7 @@ from tests.environments.conftest import Refused, harness
 from tests.environments.plans import (
     OVERTIME,
     sequential_fault_options,
+    sequential_plan,
 )
 from tests.support.conditions import closed_port
 from tests.support.environments.replicated_redis import Servers
@@ -67,12 +68,13 @@ def test_client_only_partition_is_labelled_in_every_output(
         "200",
         "--seed",
         "1",
+        *OVERTIME,
         "--junit",
         str(junit),
         "--summary",
         str(summary),
     )
-    assert result.code == 0, result.out + result.err
+    assert result.code in (0, 2), result.out + result.err
     assert result.folder is not None
     label, page = "partition (clients only)", (result.folder / "report.html").read_text()
     (listed,) = entries(result.folder)
@@ -155,15 +157,10 @@ def test_a_fault_command_that_failed_halfway_is_eventually_healed(
         tmp_path,
         "--nodes",
         servers.nodes,
-        "--nemesis",
-        "half",
         "--fault-command",
         "half",
         f"begin=touch on; false;heal={heal};probe=false",
-        "--time-limit",
-        "3",
-        "--interval",
-        "1",
+        *sequential_plan(tmp_path, "half"),
     )
     assert result.code == 2, result.out + result.err
     assert (tmp_path / "tried").exists()

@@ -15,7 +15,7 @@ from harness.environments.kubernetes.network import LEASE_S, TABLE
 from harness.environments.kubernetes.permissions import PERMISSIONS
 from harness.history.reasons import Reason
 from tests.environments.conftest import SHORT_WAITS, harness
-from tests.environments.plans import OVERTIME, sequential_fault_options
+from tests.environments.plans import OVERTIME, plan_options, sequential_fault_options
 from tests.support.exploration import soak
 from tests.support.kubernetes.cluster import HERE, IMAGE
 
@@ -208,9 +208,9 @@ def test_runs_share_one_ephemeral_container_and_remove_their_rules(replicated, t
 
 def test_a_replacement_with_another_name_is_checked_and_logged(single, tmp_path):
     (old,) = single.pod_uids()
-    options = "--nemesis", "rolling-restart", "--time-limit", "6", "--rest", "2"
+    plan = plan_options(tmp_path, [{"at_s": 2, "until_s": 3, "fault": "rolling-restart"}], 4)
     result = harness(
-        tmp_path, *single.options(), *SECRET, *LOAD, *options, prefix=single.cluster.laptop_prefix
+        tmp_path, *single.options(), *SECRET, *plan, *LOAD, prefix=single.cluster.laptop_prefix
     )
     assert result.results["claims"]["set"]["valid"] is False, result.out  # it has no volume
     assert result.results["claims"]["recovers"]["valid"] is True
@@ -245,17 +245,9 @@ def test_policies_are_respected_and_quoted(single, tmp_path):
     error = error_of(single, tmp_path, prefix, "--nemesis", "partition", "--image", IMAGE)
     assert 'violates PodSecurity "baseline' in error
     assert "PID 1" in error_of(single, tmp_path, prefix, "--nemesis", "kill")
-    result = harness(
-        tmp_path,
-        *single.options(),
-        *SECRET,
-        *LOAD,
-        "--nemesis",
-        "evict",
-        "--time-limit",
-        "3",
-        prefix=prefix,
-    )
+    evict = {"at_s": 1, "until_s": 2, "fault": "evict", "arguments": {"victim": "primary"}}
+    plan = plan_options(tmp_path, [evict], 3)
+    result = harness(tmp_path, *single.options(), *SECRET, *plan, *LOAD, prefix=prefix)
     assert result.results["valid"] == "unknown"
     assert Reason.INEFFECTIVE_FAULTS in result.reasons()
     assert "disruption budget keep-one" in result.results["why"]

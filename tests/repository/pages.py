@@ -11,6 +11,7 @@ Above a shell block:
     time limit: 6             The expected results hold in runs this short. `full`: run as written.
     time limit: night         The results need long runs, so only `make nightly` checks them.
     shortened: OPTIONS        CI sets these options, which make the results quick and certain.
+                              A `--plan` among them replaces `--nemesis` and `--hold`.
     before: COMMAND           Prepares something that the reader already has. It must succeed.
     after: COMMAND            Checks the effect of the block. It must succeed.
 Above a shell block or a file:
@@ -27,10 +28,10 @@ CI runs the README and every guide, but the `LONG_GUIDES` of `test_commands.py` 
 first run. `make nightly` adds the rest of these guides, the other pages and full-length runs.
 A run lasts one second unless its block has `time limit` or `shortened`, so a block that states a
 verdict or output needs one of them. The result must then be the same every time, even on a busy
-machine: the run is simulated, or its options force the faults that cause the result. Otherwise
-choose `night`, which guides may not use. A run whose result is not checked may be valid or
-unknown. It may be invalid only if the page says so, it has a deliberate bug, or it injects faults
-into a target that loses writes by design.
+machine: the run is simulated, has no faults, or follows a fault plan. Otherwise choose `night`,
+which guides may not use. A run whose result is not checked may be valid or unknown. It may be
+invalid only if the page says so, it has a deliberate bug, or it injects faults into a target that
+loses writes by design.
 
 Commands that are not run, and `harness` commands in inline code, are parsed and resolved.
 `test_docs.py` executes the Python blocks that no shell block uses as a file.

@@ -138,6 +138,8 @@ def shorten_command(command: str, time_limit: str) -> str:
 
 def with_options(command: str, options: str) -> str:
     """Return a run's command with the options of a `shortened` mark, and a fixed seed."""
+    if "--plan " in options:
+        command = re.sub(r" --(nemesis|hold) \S+", "", command)
     for option, value in re.findall(r"(--\S+) (\S+)", f"--seed 1 {options}"):
         command = with_option(command, option, value)
     return command
@@ -498,6 +500,17 @@ def test_ci_runs_the_main_command_of_a_guide(page: str) -> None:
         assert f"def {function}(" in source
         assert page in source, f"{file} does not read the guide"
         assert test not in tomllib.loads((ROOT / "tests/nightly_only.toml").read_text())
+
+
+@pytest.mark.parametrize("page", GUIDES)
+def test_ci_requires_no_verdict_of_random_faults_in_real_time(page: str) -> None:
+    for block in blocks_in_ci(page):
+        for command in filter(block.is_run, block.commands() if block.values("verdicts") else ()):
+            in_ci = with_options(
+                block.apply_replacements(command), " ".join(block.values("shortened"))
+            )
+            is_random = re.search(r"--nemesis (?!none)", in_ci)
+            assert not is_random or "--env simulated" in in_ci, f"{block.where}: pass a --plan"
 
 
 @pytest.mark.parametrize("guide", ["tour", "my-configuration"])

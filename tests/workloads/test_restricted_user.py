@@ -13,6 +13,7 @@ import pytest
 
 from harness import Spec, pipeline
 from harness.errors import UsageError
+from harness.history.record import PlannedFault
 from harness.redis.probes.commands import HARMLESS_ARGUMENTS
 from harness.redis.probes.permissions import QUEUED_ARGUMENTS
 from harness.registry import names
@@ -20,6 +21,7 @@ from harness.results import Run
 from tests.conftest import require_server_binary
 from tests.support.exploration import soak
 from tests.support.external_servers import Servers, addresses, cluster, send_command
+from tests.support.fault_plans import plan_file
 
 pytestmark = pytest.mark.real
 EXISTING = ("app:r0", "app:harness:absent", "app:harness:recovered:0", "other")
@@ -141,8 +143,10 @@ def test_loss_of_an_existing_key_under_the_prefix_is_reported(
 ) -> None:
     restrict(port, rules)
     code = f"import redis; redis.Redis('127.0.0.1', {port}).delete('app:harness:absent')"
-    erase = f"begin={shlex.join([sys.executable, '-c', code])};heal=true;probe=true"
-    run(tmp_path, port, nemesis="erase", fault_commands={"erase": erase}, time_limit_s=2)
+    begin, marker = shlex.join([sys.executable, "-c", code]), shlex.quote(str(tmp_path / "on"))
+    erase = f"begin={begin} && touch {marker};heal=rm {marker};probe=test -e {marker}"
+    plan = plan_file(tmp_path, PlannedFault(at_s=0, fault="erase", until_s=0.2))
+    run(tmp_path, port, plan=plan, fault_commands={"erase": erase}, overtime_s=60)
     deployment = Run(tmp_path / "run").read_record().deployment
     assert deployment.changes == ["the number of existing keys went from 4 to 3"]
     assert denied_names(port) == []

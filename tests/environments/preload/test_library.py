@@ -20,6 +20,7 @@ import pytest
 from harness.redis.binaries import find_server
 from tests.conftest import require_server_binary, skip_unless_available
 from tests.environments.conftest import harness
+from tests.environments.plans import OVERTIME, sequential_plan
 from tests.environments.preload.conftest import PreloadedDisk
 from tests.support.live_redis import Redis, redis_server
 
@@ -149,20 +150,12 @@ def test_redis_survives_power_loss_only_with_appendfsync_always(
         folder,
         "--workload",
         "set",
-        "--nemesis",
-        nemesis,
+        *sequential_plan(folder, *nemesis.split(",")),
+        *OVERTIME,
         "--option",
         "appendonly=yes",
         "--option",
         f"appendfsync={appendfsync}",
-        "--time-limit",
-        "5",
-        "--interval",
-        "0.8",
-        "--rate",
-        "200",
-        "--seed",
-        "1",
         "--env-option",
         "unsynced=lost",
     )
@@ -206,18 +199,12 @@ def test_a_server_that_syncs_directly_is_never_invalid(tmp_path: Path, how: str,
         str(binary),
         "--workload",
         "set",
-        "--nemesis",
-        "power",
         "--option",
         "appendonly=yes",
         "--option",
         "appendfsync=always",
-        "--time-limit",
-        "3",
-        "--interval",
-        "0.5",
-        "--seed",
-        "1",
+        *sequential_plan(tmp_path, "power"),
+        *OVERTIME,
     )
     assert result.code == code, result.out + result.err
     assert (
@@ -239,16 +226,9 @@ def test_a_monotonic_clock_that_faults_cannot_affect_causes_a_warning(
         "1",
         "--binary",
         str(require_server_binary(name)),
-        "--nemesis",
-        "clock-drift",
         "--workload",
         "ttl",
-        "--time-limit",
-        "2",
-        "--interval",
-        "0.5",
-        "--seed",
-        "1",
+        *sequential_plan(tmp_path, "clock-drift", length_s=0.5),
     )
     warning = "clock-drift affected only the wall clock of n1"
     for text in (

@@ -20,6 +20,7 @@ from harness.host import Address
 from harness.redis.client import ConnectFailed, Credentials, RedisConnection, connection
 from tests.conftest import require_server_binary as binary
 from tests.conftest import skip_unless_available
+from tests.environments.plans import OVERTIME, plan_options
 from tests.support.conditions import PROGRESS
 from tests.support.daemon import redis_process
 from tests.support.exploration import soak
@@ -141,18 +142,15 @@ def test_a_password_in_a_url_is_neither_printed_nor_stored(
     server: Server, nemesis: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     """With the `reset` fault, clients reach the Unix socket through the proxy."""
+    plan = [] if nemesis == "none" else [{"at_s": 0.5, "until_s": 1, "fault": nemesis}]
     at = server.path.replace(" ", "%20")
     code = run_command(
         [
             "run",
             "--nodes",
             f"unix://:{URL_ENCODED_PASSWORD}@{at}",
-            "--nemesis",
-            nemesis,
-            "--time-limit",
-            "1500ms",
-            "--seed",
-            "1",
+            *plan_options(tmp_path, plan, 1.5),
+            *OVERTIME,
             "--results",
             str(tmp_path),
         ]
@@ -180,17 +178,11 @@ def test_fault_commands_receive_the_socket_path_of_the_primary(
             "run",
             "--nodes",
             f"unix://:{URL_ENCODED_PASSWORD}@{at}",
-            "--nemesis",
-            "mine",
             "--fault-command",
             "mine",
             command,
-            "--time-limit",
-            "3s",
-            "--interval",
-            "1s",
-            "--seed",
-            "1",
+            *plan_options(tmp_path, [{"at_s": 0.5, "until_s": 1, "fault": "mine"}], 1.5),
+            *OVERTIME,
             "--results",
             str(tmp_path / "results"),
         ]

@@ -10,6 +10,7 @@ import pytest
 from harness import pipeline
 from harness.cli.output.verdict import print_checks
 from harness.errors import UsageError
+from harness.history.record import PlannedFault
 from harness.redis.differential import scratch_rounds, triage, trials
 from harness.redis.differential.actions import LOCAL_WRITE, Action, action, commands_of, name_of
 from harness.redis.differential.checker import CHECKS
@@ -23,6 +24,7 @@ from harness.spec import Spec
 from tests.conftest import require_server_binary
 from tests.support.environments.custom_targets import describe
 from tests.support.exploration import soak
+from tests.support.fault_plans import plan_file
 
 
 def checks_of(folder: Path, server: Path, **fields) -> dict:
@@ -164,7 +166,8 @@ def test_generated_rounds_are_valid(tmp_path, redis_server, nemesis: str, second
 def test_a_disconnected_replica_is_compared_once_healed(tmp_path, redis_server, monkeypatch):
     plant(monkeypatch, action("INCR h:k"), scratch=False)
     monkeypatch.setattr("harness.redis.differential.session.SCHEDULE", ())
-    faults = {"nemesis": "cut-replication", "interval_s": 0.4, "time_limit_s": 2}
+    plan = plan_file(tmp_path, PlannedFault(at_s=0.4, fault="cut-replication", until_s=0.8))
+    faults = {"plan": plan, "time_limit_s": 2, "overtime_s": 60}
     check = checks_of(tmp_path, redis_server, nodes=2, **faults)["replication"]
     assert (check.valid, list(check.evidence["comparisons_by_node"])) == (True, ["n2"])
 

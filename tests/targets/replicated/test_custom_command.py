@@ -12,8 +12,9 @@ import pytest
 from harness.errors import UsageError
 from harness.results.listing import entries
 from targets.replicated.command import CommandTemplate
-from tests.environments.conftest import Refused, harness
+from tests.environments.conftest import Refused, RunResult, harness
 from tests.environments.conftest import refused as refused
+from tests.environments.plans import OVERTIME
 from tests.support.exploration import soak
 
 NODE = {"host": "::1", "port": "7000", "dir": "/data", "node": "n2"}
@@ -95,6 +96,7 @@ set -- --bind "${at%:*}" --port "${at##*:}" --save "" --appendonly yes --appendf
 [ -z "$of" ] || set -- "$@" --replicaof "${of%:*}" "${of##*:}"
 exec SERVER "$@"
 """
+KILL_AND_FAILOVER = "--nemesis", "kill,failover", "--seed", "1", "--time-limit", "5s", *OVERTIME
 
 
 @pytest.fixture
@@ -105,6 +107,15 @@ def mydb(tmp_path: Path, redis_server: Path) -> Path:
     return program
 
 
+def assert_recovered_from_both_faults(result: RunResult) -> None:
+    """The run may be invalid, because a failover of Redis can lose acknowledged writes."""
+    assert result.code in (0, 1, 2), result.out + result.err
+    assert min(result.effects("kill"), result.effects("failover")) >= 1
+    checks = result.results["claims"]
+    for name in "node-values", "replies", "copies", "crashes", "recovers":
+        assert checks[name]["valid"] is not False, result.out
+
+
 @pytest.mark.real
 @pytest.mark.parametrize("follows", ["[--copy-of {primary}]", soak("")])
 def test_custom_database_is_killed_and_fails_over(mydb: Path, follows: str) -> None:
@@ -113,18 +124,12 @@ def test_custom_database_is_killed_and_fails_over(mydb: Path, follows: str) -> N
         mydb.parent,
         "--command",
         command,
-        "--nemesis",
-        "kill,failover",
-        "--seed",
-        "1",
-        "--time-limit",
-        "5s",
+        *KILL_AND_FAILOVER,
         "--password",
         "word",
     )
-    assert result.code == 0, result.out + result.err
-    assert result.out.startswith("valid  mydb register, faults kill,failover, seed 1, mydb ")
-    assert min(result.effects("kill"), result.effects("failover")) >= 1
+    assert_recovered_from_both_faults(result)
+    assert "  mydb register, faults kill,failover, seed 1, mydb " in result.out.splitlines()[0]
     assert shlex.join(["--command", command]) in result.out
     assert result.folder is not None
     assert result.folder.parent.name == "mydb-register-kill,failover"
@@ -142,16 +147,10 @@ def test_documented_custom_target_example_runs(mydb: Path) -> None:
         mydb.parent,
         "--target",
         "mine:MyServer",
-        "--nemesis",
-        "kill,failover",
-        "--seed",
-        "1",
-        "--time-limit",
-        "5s",
+        *KILL_AND_FAILOVER,
         env=path,
     )
-    assert result.code == 0, result.out + result.err
-    assert min(result.effects("kill"), result.effects("failover")) >= 1
+    assert_recovered_from_both_faults(result)
 
 
 @pytest.mark.real
