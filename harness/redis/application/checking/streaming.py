@@ -319,7 +319,7 @@ class StreamingVerifier:
             or not keyspace.unknown.isdisjoint(op.keys)
         ):
             database.rejected |= op.keys
-        elif not self.observed and not database.changed.isdisjoint(op.keys):
+        elif not (self.observed or database.changed.isdisjoint(op.keys) or _is_blind_write(op)):
             model = self._model
             self.observed = model.step(model.init(), op.f, op.value, True) is INCONSISTENT
         database.changed |= keyspace.written
@@ -372,6 +372,14 @@ class StreamingVerifier:
             for key, written in database.accepted.items()
             if written
         ]
+
+
+def _is_blind_write(op: AppOperation) -> bool:
+    """Return whether an operation is a common write whose reply cannot depend on stored data."""
+    name, args = op.value.name.upper(), op.value.args
+    if name == "SET":
+        return len(args) == 3 or (len(args) == 5 and str(args[3]).upper() in ("EX", "PX"))
+    return name in ("MSET", "PSETEX", "SETEX")
 
 
 def _expand_long_args(args: Sequence[Any], sent: dict[int, Command]) -> tuple[Any, ...]:

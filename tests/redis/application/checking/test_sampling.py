@@ -107,6 +107,8 @@ def test_a_redirection_is_excused_only_by_its_retry(tape, retries, valid):
         ("DEL other:1", b":1\r\n", True),
         ("GETDEL other:1", b"$1\r\n1\r\n", True),
         ("EXISTS other:1", b":1\r\n", True),
+        ("SET other:1 2 XX", OK, True),
+        ("SET other:1 2 EX 9", OK, "unknown"),
         ("DEL missing", b":0\r\n", "unknown"),
         ("MGET missing absent", b"*2\r\n" + 2 * NIL, "unknown"),
     ],
