@@ -62,7 +62,7 @@ class Story:
         if "n5" in self.run.record.nodes:
             self.roles.append(NodeRole(since=0, node="n5", role="replica", history="b"))
         self.observed = {} if simulated else None
-        self.script, self.inherited = [], None
+        self.script, self.inherited, self.polls = [], None, None
 
     def promote(self, at, how=None, *, old="n1", new="n2", demoted_after=100, shard="s0"):
         if how is not None:
@@ -79,6 +79,14 @@ class Story:
         """Let the nodes report ids and offsets. Each promotion has the writes until a time."""
         self.inherited = list(inherited)
         return self
+
+    def returns_as_primary(self, *, prevails):
+        """After n2's promotion at 5 s, n1 restarts as a primary. One of the two then yields."""
+        polls = PolledNodes(NODES).promote(5_000, "n2", following="n1", fork=5_000)
+        winner, loser = ("n1", "n2") if prevails else ("n2", "n1")
+        self.polls = polls.silence(7_000, "n1").new_id(8_000, "n1").follow(13_000, loser, winner)
+        self.routes.append((13_000 * MS, "s0", winner))
+        return self.fault("kill", 7_000, 8_000, node="n1", was_primary=False)
 
     def backing_off(self):
         binaries = SimulatedBinaries(
@@ -107,13 +115,14 @@ class Story:
         self.run.event(FINAL_MS - 1, Primaries(changes=self.routes))
         self.run.event(FINAL_MS - 1, RolesSeen(changes=self.roles))
         if self.inherited is not None:
-            polls = PolledNodes(NODES)
+            polls = self.polls = PolledNodes(NODES)
             for (at, old, new, demoted_after), fork in zip(
                 self.script, self.inherited, strict=True
             ):
                 polls.promote(at, new, following=old, fork=fork)
                 polls.follow(at + demoted_after, old, new)
-            self.run.event(FINAL_MS - 1, polls.event())
+        if self.polls is not None:
+            self.run.event(FINAL_MS - 1, self.polls.event())
             self.final_reply.node = self.routes[-1][2]
         if self.observed is not None:
             self.run.event(FINAL_MS - 1, ReplicationObserved(**self.observed))
@@ -153,6 +162,13 @@ def late(how, demoted_after, **timeouts):
     """A planned failover during a partition that delays it, but starts no election."""
     settings = {name.replace("_", "-"): str(ms) for name, ms in timeouts.items()}
     return planned(how, demoted_after, settings=settings).cut(9_000, 30_000, ["n3"], ["n1"])
+
+
+def isolated_in_real_time(began):
+    """n1 must stop accepting writes 5 s after a partition. It had no reason to in a first one."""
+    settings = {"min-replicas-to-write": "1", "min-replicas-max-lag": "1"}
+    story = Story(simulated=False, settings=settings).cut(100, 5_500)
+    return story.cut(began, 12_000).promote(11_000)
 
 
 COORDINATED = "SENTINEL FAILOVER COORDINATED"
@@ -219,6 +235,34 @@ LOSSES = {
     "confirmed, and the successor restarted": (
         lambda: restart(Story(write_concern="wait=2"), 10_500, "n2").promote(11_000),
         EXCUSED,
+    ),
+    "confirmed after the successor had restarted": (
+        lambda: restart(Story(write_concern="wait=2"), 5_000, "n2").promote(11_000),
+        REPORTED,
+    ),
+    "an isolated primary accepted it in time": (lambda: isolated_in_real_time(6_000), EXCUSED),
+    "it accepted it too late": (lambda: isolated_in_real_time(4_000), REPORTED),
+    "a second primary prevailed, with durable settings": (
+        lambda: (
+            Story(settings=DURABLE, writer="n2").promote(5_000).returns_as_primary(prevails=True)
+        ),
+        EXCUSED,
+    ),
+    "a second primary accepted it after a planned failover": (
+        lambda: planned("FAILOVER", at=5_000).returns_as_primary(prevails=False),
+        EXCUSED,
+    ),
+    "a restart after the AOF was turned off": (
+        lambda: restart(Story(settings=DURABLE), 11_000).fault(
+            "config-set", 2_000, 2_100, node="n1", setting="appendonly"
+        ),
+        EXCUSED,
+    ),
+    "an earlier removal of a node voids no setting": (
+        lambda: restart(Story(settings=DURABLE | {"appendfsync": "no"}), 11_000).fault(
+            "membership", 2_000, 2_100, node="n3"
+        ),
+        REPORTED,
     ),
     "a volatile restart": (lambda: restart(Story(), 11_000), EXCUSED),
     "a durable restart": (lambda: restart(Story(settings=DURABLE), 11_000), REPORTED),
@@ -410,6 +454,7 @@ def test_only_a_measured_cause_is_stated_as_a_fact(story, text):
         (lambda: Story(target="redis-model", write_concern="wait=2").promote(11_000), "bug"),
         (lambda: Story(program="my-server").promote(11_000), "undecided"),
         (lambda: Story(program="my-server"), "bug"),
+        (lambda: Story(program="my-server", consistency="linearizable").promote(11_000), "bug"),
         (lambda: Story(max_loss_s=0.2).promote(11_000).polled(9_000), "allowed"),
     ],
 )
@@ -424,6 +469,63 @@ def test_the_settings_decide_about_a_restart_by_a_users_command(volatile, design
     story.roles.append(NodeRole(since=11_500 * MS, node="n1", role=None))
     story.run.record = replace(story.run.record, volatile=volatile)
     assert story.check().results.cause.design == design
+
+
+@pytest.mark.parametrize(
+    ("options", "kind", "design"),
+    [
+        ({"program": "my-server"}, "kill", "allowed"),
+        ({}, "delete-pod", "allowed"),
+        ({"settings": DURABLE}, "kill", "bug"),
+    ],
+)
+def test_volatile_data_excuses_only_the_restarts_that_no_weakness_covers(options, kind, design):
+    story = Story(**options).fault(kind, 11_000, 12_000, node="n1")
+    story.run.record = replace(story.run.record, volatile="saves nothing")
+    assert story.check().results.cause.design == design
+
+
+@pytest.mark.parametrize(
+    ("story", "is_measured", "by_failover"),
+    [
+        (Story, False, False),
+        (lambda: Story().promote(11_000), False, True),
+        (lambda: Story().promote(11_000).polled(9_000), True, True),
+        (lambda: restart(Story(), 10_500).promote(11_000), False, False),
+        (LOSSES["a second primary prevailed, with durable settings"][0], True, True),
+    ],
+)
+def test_the_results_call_a_loss_a_failovers_only_if_every_candidate_is_one(
+    story, is_measured, by_failover
+):
+    results = story().check().results
+    assert (results.cause.is_measured, results.cause.by_failover) == (is_measured, by_failover)
+    assert any("loss in a failover is expected" in w for w in results.warnings) is by_failover
+
+
+def losing_twice():
+    """A failover may lose the write, but nothing explains the loss of an earlier one."""
+    story = Story().promote(11_000).polled(9_000)
+    story.run.operation(5_000, "add", [0, 100])
+    return story
+
+
+UNEXPLAINED = "is not expected: no failover or restart explains it"
+
+
+@pytest.mark.parametrize(
+    ("story", "warnings"),
+    [
+        (losing_twice, [f"another data loss of this run {UNEXPLAINED}"]),
+        (lambda: Story().polled(), [f"this data loss {UNEXPLAINED}"]),
+        (Story, []),  # without polled ids, an event may have gone unseen
+        (lambda: Story(write_concern="wait=2").promote(11_000).polled(9_000), []),
+    ],
+)
+def test_only_a_loss_that_provably_has_no_cause_is_called_unexplained(story, warnings):
+    results = story().check().results
+    assert results.cause.design == "bug"
+    assert [each for each in results.warnings if "not expected" in each] == warnings
 
 
 def isolated(began, timeout="2000", shards=CLUSTER, **cut):
@@ -477,6 +579,10 @@ HOST_1, HOST_2, HOST_3 = ([f"n{n}", f"sentinel{n}"] for n in (1, 2, 3))
 IN_CLUSTER = {"cluster-node-timeout": "500"}
 RULES = {
     "a planned failover loses": (planned, "planned-failover"),
+    "a second primary loses": (
+        LOSSES["a second primary accepted it after a planned failover"][0],
+        None,
+    ),
     "it loses nothing": (lambda: planned(is_lost=False), None),
     "an automatic failover loses": (lambda: Story().promote(11_000), None),
     "another shard elects": (lambda: resharded_with_election("s1", "n4", "n5"), "planned-failover"),
@@ -515,6 +621,7 @@ RULES = {
     "the demoted primary is ahead": (lambda: election(node="n1"), None),
     "another history": (lambda: election(history="b"), None),
     "a requested failover": (lambda: election("SENTINEL FAILOVER"), None),
+    "an unknown node was killed": (lambda: election().fault("chase", 12_000, 13_000), None),
     "it was paused": (lambda: election().fault("pause", 12_000, 13_000, node="n3"), None),
     "the better replica was delayed": (lambda: delayed("n3"), None),
     "a Sentinel was delayed": (lambda: delayed("sentinel2"), None),

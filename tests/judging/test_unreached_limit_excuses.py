@@ -8,6 +8,7 @@ from tests.support.health_runs import HealthRun, primaries, table
 
 REFUSED = "connect: Connection refused"
 N1 = {"node": "n1"}
+REQUEST = {"requested": True, "command": "a"}
 ISOLATED = {"grudge": {"n1": ["n2", "n3"], "n2": ["n1"], "n3": ["n1"]}}
 
 
@@ -49,16 +50,66 @@ def assert_unreached(run, check, remedy):
             "pass --hold 15s",
         ),
         a_restart_needs_no_healing=([("restart", 1000, 4000, N1)], (1000, 1200), None),
+        nor_does_a_pod=([("delete-pod", 1000, 4000, N1)], None, None),
+        nor_does_a_failover=([("failover", 1000, 4000, N1)], None, None),
+        nor_does_a_request=([("mine", 1000, 4000, REQUEST)], None, None),
+        the_fault_is_never_healed=([("pause", 1000, None, N1)], None, None),
+        a_short_fault_hits_a_replica=([("kill", 1000, 4000)], None, "pass --hold 15s"),
+        a_long_fault_names_no_node=([("lossy", 1000, 11100, {})], None, None),
+        one_of_two_faults_stops_all=(
+            [("power-all", 1000, 4000, {"nodes": ["n1", "n2", "n3"]}), ("kill", 5000, 6000)],
+            (1000, 4100),
+            "choose a database and a fault that allow a failover",
+        ),
         no_fault=([], None, None),
     ),
 )
 def test_downtime(faults, outage, remedy):
-    options = {"events": [primaries()], "asked": {"failover_timeout_ms": 1000}}
-    run = HealthRun(faults=faults, max_unavailable_s=10, time_limit_s=40, **options)
-    run.record = replace(run.record, nodes=["n1", "n2", "n3"])
+    assert_unreached(run_with_outage(faults, outage), "availability", remedy)
+
+
+@pytest.mark.parametrize(
+    ("options", "remedy"),
+    **table(
+        a_failover_ends_a_brief_outage=({"changes": [(1250, "n2"), (9000, "n1")]}, None),
+        an_earlier_failover=({"changes": [(200, "n2"), (400, "n1")]}, "pass --hold 15s"),
+        a_later_failover=({"changes": [(9000, "n2")]}, "pass --hold 15s"),
+        no_automatic_failover=({"asked": {}}, "choose a database"),
+        a_failover_without_a_known_timeout=({"asked": {"fails_over": True}}, "pass --hold 15s"),
+        a_single_node=({"nodes": ["n2"]}, "choose a database"),
+        a_storm_has_no_options=({"storm": True}, "keep a fault in effect for 15 s"),
+    ),
+)
+def test_a_brief_outage_during_a_kill(options, remedy):
+    run = run_with_outage([("kill", 1000, 4000, N1)], (1000, 1200), **options)
+    assert_unreached(run, "availability", remedy)
+
+
+@pytest.mark.parametrize(
+    ("outage", "why"),
+    [
+        ((1000, 4100), "every outage ended when the harness healed a fault"),
+        (None, "kill never affected a primary for longer than the limit"),
+    ],
+)
+def test_the_reason_why_downtime_was_not_tested(outage, why):
+    results = run_with_outage([("kill", 1000, 4000, N1)], outage).finish().judge()
+    assert [each.why for each in results.unreached_limits] == [why]
+
+
+def test_an_exceeded_limit_was_tested():
+    results = run_with_outage([("kill", 1000, 15_000, N1)], (1000, 15_100)).finish().judge()
+    assert (results.claims["availability"].valid, results.unreached_limits) == (False, [])
+
+
+def run_with_outage(faults, outage, changes=(), nodes=("n1", "n2", "n3"), **options):
+    options = {"asked": {"failover_timeout_ms": 1000}, "time_limit_s": 40} | options
+    options |= {"events": [primaries(*changes)], "fault_commands": {"mine": "request=a"}}
+    run = HealthRun(faults=faults, max_unavailable_s=10, **options)
+    run.record = replace(run.record, nodes=[*nodes])
     for at in range(100, 20_000, 100):
         run.write(at, error=REFUSED if outage and outage[0] <= at < outage[1] else None)
-    assert_unreached(run, "availability", remedy)
+    return run
 
 
 def run_with_loss(faults, lost, refused=(0, 0), changes=(), **spec):
@@ -75,6 +126,7 @@ def run_with_loss(faults, lost, refused=(0, 0), changes=(), **spec):
 
 
 FAILOVER = [(11_000, "n2")]
+SENTINELS = {"failover_timeout_ms": 3000}
 
 
 @pytest.mark.parametrize(
@@ -145,6 +197,42 @@ FAILOVER = [(11_000, "n2")]
             },
             "pass --hold 8s",
         ),
+        the_primary_stays_until_the_healing=(
+            {
+                "faults": [("partition", 8000, 11_000, ISOLATED)],
+                "lost": (8000, 11_000),
+                "changes": FAILOVER,
+            },
+            "pass --hold 8s",
+        ),
+        a_short_partition_loses_nothing=(
+            {
+                "faults": [("partition", 8000, 12_000, ISOLATED)],
+                "lost": (0, 0),
+                "changes": FAILOVER,
+            },
+            None,
+        ),
+        no_write_was_sent_before_the_restart=(
+            {"faults": [("kill", 50, 1000, N1)], "lost": (0, 0), "refused": (50, 1000)},
+            "pass --rest 10s",
+        ),
+        a_refused_write_is_not_retained=(
+            {"faults": [("kill", 3000, 4000, N1)], "lost": (0, 3000), "refused": (2500, 4000)},
+            "pass --rest 10s",
+        ),
+        a_short_partition_causes_no_failover=(
+            {"faults": [("partition", 8000, 9000, ISOLATED)], "lost": (0, 0), "asked": SENTINELS},
+            "pass --hold 9s",
+        ),
+        nor_does_a_long_one=(
+            {"faults": [("partition", 8000, 17_000, ISOLATED)], "lost": (0, 0), "asked": SENTINELS},
+            "add a fault",
+        ),
+        no_partition_would=(
+            {"faults": [("partition", 8000, 9000, ISOLATED)], "lost": (0, 0)},
+            "add a fault",
+        ),
         a_plan_has_no_options=(
             {
                 "faults": [("kill", 3000, 4000, N1)],
@@ -165,3 +253,31 @@ FAILOVER = [(11_000, "n2")]
 )
 def test_loss(options, remedy):
     assert_unreached(run_with_loss(**options), "loss", remedy)
+
+
+PARTITION = ("partition", 8000, 12_000, ISOLATED)
+SHORT = {
+    "rest": {"faults": [("kill", 3000, 4000, N1)], "lost": (0, 3000), "refused": (3000, 4000)},
+    "hold": {"faults": [PARTITION], "lost": (8000, 11_000), "changes": FAILOVER},
+    "interval": {
+        "faults": [PARTITION, ("failover", 10_900, 12_000, {"old": "n1", "new": "n2"})],
+        "lost": (8000, 11_000),
+        "changes": FAILOVER,
+    },
+}
+
+
+@pytest.mark.parametrize(
+    ("option", "spec", "remedy"),
+    [
+        ("rest", {"hold_s": 2}, "pass --rest 10s --time-limit 63s"),
+        ("rest", {"time_limit_s": 57}, "pass --rest 10s"),
+        ("hold", {"rest_s": 5}, "pass --hold 8s --time-limit 60s"),
+        ("interval", {}, "pass --interval 10s --time-limit 99s"),
+        ("interval", {"rest_s": 5}, "pass --interval 10s --time-limit 78s"),
+    ],
+)
+def test_the_remedy_leaves_time_for_three_cycles(option, spec, remedy):
+    """A cycle takes up to 1.4 times its rests, its hold, and 5 s."""
+    results = run_with_loss(**SHORT[option], **spec).finish().judge()
+    assert [each.remedy for each in results.unreached_limits] == [remedy]

@@ -1,10 +1,13 @@
 """The nodes whose reload does not count, and what a reload decides."""
 
+import re
+
 import pytest
+from msgspec.structs import replace
 
 from harness.history.differential_events import Mismatch, MismatchFound
 from harness.history.reloads import FileReloaded
-from harness.judging.failures import failures
+from harness.judging.failures import failures, measured_failure_warnings
 from tests.support.health_runs import HealthRun, table
 from tests.support.judged_runs import INVALID, UNKNOWN, VALID
 
@@ -82,3 +85,59 @@ def test_a_node_without_a_file_is_named_if_another_has_one():
 
 def test_a_run_without_reloads_has_no_such_check():
     assert CHECK not in HealthRun().finish().judge().claims
+
+
+def test_a_failed_sync_also_excuses_a_reload_that_could_not_be_compared():
+    broken = FileReloaded(node="n1", problem="no reply")
+    gated(SAME, broken, faults=[disk_error("failing-sync", "sync")]).assert_result(CHECK, VALID)
+
+
+@pytest.mark.parametrize(
+    ("skipped", "why"),
+    [
+        ("no-file", "no node has an AOF"),
+        (
+            "damaged",
+            "no node's AOF could be reloaded; skipped n1, because a fault damaged its files",
+        ),
+    ],
+)
+def test_the_reason_why_nothing_was_reloaded(skipped, why):
+    check = gated(FileReloaded(node="n1", skipped=skipped)).assert_result(CHECK, UNKNOWN)
+    assert check.why == f"not tested: {why}"
+
+
+@pytest.mark.parametrize(
+    ("mismatch", "cause"),
+    [
+        (LOST_KEY, ""),
+        (replace(LOST_KEY, aspect="expiry"), "set expiry"),
+        (replace(LOST_KEY, logged="ERR syntax"), "ERR syntax"),
+    ],
+)
+def test_different_contents_are_no_specific_cause(mismatch, cause):
+    run = HealthRun(events=[failed(mismatch)]).finish()
+    assert [each.cause for each in failures(run.judge(), run.recorded)] == [cause]
+
+
+def test_the_message_has_only_the_details_that_apply():
+    unusual = failed(replace(LOST_KEY, type="function", db=3, logged="ERR syntax"))
+    details = "library", "in database 3", "the server logged ERR syntax", "one of 2 differences"
+    why = gated(replace(unusual, differences=2)).assert_result(CHECK, INVALID).why
+    assert [each for each in details if each not in why] == []
+    why = gated(failed(LOST_KEY)).assert_result(CHECK, INVALID).why
+    assert not re.search("library|database|logged|differences", why)
+
+
+def test_the_violation_of_the_verdict_precedes_a_failed_reload():
+    run = HealthRun(events=[failed(BAD_FORMAT)], max_p99_s=0.0001).finish()
+    assert [each.claim for each in failures(run.judge(), run.recorded)] == ["performance", CHECK]
+
+
+@pytest.mark.parametrize(
+    ("reload", "gate", "is_warned"),
+    [(failed(LOST_KEY), (), True), (failed(LOST_KEY), (CHECK,), False), (SAME, (), False)],
+)
+def test_a_violation_that_does_not_count_gives_a_warning(reload, gate, is_warned):
+    warnings = measured_failure_warnings(HealthRun(events=[reload], gate=gate).finish().judge())
+    assert [f"pass --gate {CHECK} " in each for each in warnings] == [True] * is_warned

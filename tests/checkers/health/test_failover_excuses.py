@@ -1,6 +1,7 @@
 """The conditions under which a primary that is not replaced passes the check `fails-over`."""
 
 import pytest
+from msgspec.structs import replace
 
 from harness.history.elections import FailoverAwaited, FailoverStatus, FailoverTiming
 from harness.history.observations import LOGS
@@ -160,6 +161,18 @@ def test_an_election_counts_while_a_removed_pod_is_seen_to_be_down(at, code):
     run = outage(9000, cause="delete-pod", healed=25_000, changes=[(at, "n2")])
     run.begin_healing("delete-pod", 11_000)
     run.assert_result("fails-over", code)
+
+
+@pytest.mark.parametrize(
+    ("primary", "since", "code"),
+    [("n1", 39_000, VALID), ("n3", 39_000, UNKNOWN), ("n1", 45_000, UNKNOWN)],
+)
+def test_only_the_replaced_pod_must_be_down_at_that_election(primary, since, code):
+    down = replace(wait(since, since + 2000), primary=primary)
+    removal = "delete-pod", 35_000, 50_000, {"node": "n1"}
+    run = outage(9000, faults=[removal], events=[down], changes=[(40_000, "n2")])
+    run.begin_healing("delete-pod", 36_000)
+    assert run.judge().exit_codes()["fails-over"] == code
 
 
 @pytest.mark.parametrize(("events", "code"), [([primaries()], VALID), ([], UNKNOWN)])

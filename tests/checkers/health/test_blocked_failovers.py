@@ -1,0 +1,88 @@
+"""The checks name what blocked a failover, and its remedy. n1 is down from 10 s to 30 s."""
+
+import pytest
+
+from harness.checkers.health.available_time import low_availability_warning
+from harness.checkers.health.longest_outage import blocked_failover_of, longest_outage_results
+from harness.history.elections import (
+    FailoverAwaited,
+    FailoverBlocked,
+    FailoverStatus,
+    FailoverTiming,
+)
+from harness.history.events import Primaries
+from targets.replicated import failover_conditions as conditions
+from tests.support.health_runs import HealthRun
+
+S = 10**9
+TIMEOUT, PRIORITY = conditions.DOWN_AFTER.timeout(30_000), conditions.PRIORITY.obstacle()
+REASON = "no votes"
+
+
+def blocked(obstacle, since_s=10, until_s=30, primary="n1"):
+    times = {"since": since_s * S, "until": until_s * S}
+    return FailoverBlocked(primary=primary, obstacles=(obstacle,), **times)
+
+
+def checks_with(*periods, error="refused", excused=None, **spec):
+    wait = FailoverAwaited(
+        primary="n1",
+        since=10 * S,
+        until=30 * S,
+        timing=FailoverTiming(expected_ms=3000, retry_ms=5000),
+        status=FailoverStatus(reason=REASON),
+        excused=excused,
+    )
+    run = HealthRun(
+        asked={"fails_over": True},
+        faults=[("kill", 10_000, 30_000, {"node": "n1"})],
+        events=[wait, Primaries(changes=[(0, "s1", "n1")]), *periods],
+        **spec,
+    )
+    for at in range(9_500, 31_000, 500):
+        run.write(at, error=error if 10_000 <= at < 30_000 else None)
+    return run.finish().judge().claims
+
+
+def test_an_overdue_failover_names_its_obstacle_but_not_the_usual_timeout():
+    checks = checks_with(blocked(TIMEOUT, 10, 12), blocked(PRIORITY, 12, 30))
+    why = checks["fails-over"].why
+    assert f": for 18.0 s, {PRIORITY.text}; " in why
+    assert f"; the remedy is to {PRIORITY.remedy}" in why
+    assert TIMEOUT.text not in why
+    assert blocked_failover_of({"fails-over": checks["fails-over"]}).blocks is True
+
+
+def test_the_monitors_reason_says_more_than_a_timeout():
+    why = checks_with(blocked(TIMEOUT))["fails-over"].why
+    assert (REASON in why, "remedy" in why) == (True, False)
+
+
+def test_an_excused_outage_names_its_obstacle():
+    checks = checks_with(blocked(PRIORITY), excused="no-candidate")
+    assert f"(for 20.0 s, {PRIORITY.text})" in checks["fails-over"].why
+    assert blocked_failover_of(checks).blocks is True
+
+
+@pytest.mark.parametrize(("limit_s", "is_named"), [(5, True), (50, False)])
+def test_only_an_exceeded_limit_names_the_obstacle(limit_s, is_named):
+    check = checks_with(blocked(PRIORITY), max_unavailable_s=limit_s)["availability"]
+    assert (PRIORITY.text in check.why) is is_named
+
+
+@pytest.mark.parametrize(
+    ("periods", "has_obstacle", "has_reason"),
+    [
+        ([blocked(PRIORITY)], True, False),
+        ([blocked(PRIORITY, 40, 50)], False, False),
+        ([], False, True),
+    ],
+    ids=["blocked", "the conditions held", "no conditions are reported"],
+)
+def test_the_longest_outage_quotes_the_monitors_only_without_conditions(
+    periods, has_obstacle, has_reason
+):
+    checks = checks_with(*periods)
+    (result,) = longest_outage_results(checks)
+    assert (PRIORITY.text in result.text, REASON in result.text) == (has_obstacle, has_reason)
+    assert ("apply the remedy" in low_availability_warning(checks["availability"])) is has_obstacle

@@ -1,0 +1,304 @@
+"""A cut last row makes a violation unknown only if a completion of the row may explain it.
+
+See "The last line is truncated" in docs/reference/histories.md.
+"""
+
+import json
+
+from harness.checkers.history_files import cut_writes
+from harness.checkers.history_files.check import HistoryFileOptions, check_file
+from harness.checkers.verdict import UNKNOWN
+from tests.support.short_runs import table
+
+HEADER = "client,op,key,value,start,end,node"
+STATUS = "client,op,key,value,status,start,end,node"
+START_FIRST = "client,op,key,start,value,end,node"
+
+
+def check(folder, model, lines, name="h.csv", **options):
+    """Check a file whose last line has no newline."""
+    (folder / name).write_text("\n".join(lines))
+    return check_file(folder / name, HistoryFileOptions(model=model, **options))
+
+
+def rows(*lines, header=HEADER):
+    """Complete all lines but the last with a cell `node`."""
+    return [header, *(f"{line},a" for line in lines[:-1]), lines[-1]]
+
+
+def elements(count):
+    return f'1,read,x,"{list(range(1, count + 2))}",5,6'
+
+
+WRITE, PHANTOM, ADD = "0,write,x,1,0,1", "1,read,x,7,5,6", "0,add,x,1,0,1"
+TEXT = "0,put,x,a,0,1", "1,get,x,ab,5,6"
+CAS, OPEN_CAS = '1,cas,x,"[5,6]",5,6', ("0,write,x,1,ok,0,1", '1,cas,x,"[5,6]",info,2,3')
+SUM = "0,add,x,0,1,1", "1,read,x,5,6,6"
+
+
+@table(
+    "model, lines, valid",
+    {
+        "it began after the read": ("register", rows(WRITE, PHANTOM, "2,write,x,7,9,"), False),
+        "a model without real time": (
+            "sequential",
+            rows(WRITE, PHANTOM, "2,write,x,7,9,"),
+            UNKNOWN,
+        ),
+        "a delete": ("register", rows(WRITE, "1,read,x,,5,6", "2,del"), UNKNOWN),
+        "a write is no delete": ("register", rows(WRITE, "1,read,x,,5,6", "2,write,x,3,"), False),
+        "the first write": ("register", rows(PHANTOM, "1,read,x,7,8,9", "2,wr"), UNKNOWN),
+        "the first put": ("text", rows(TEXT[1], "1,get,x,ab,8,9", "2,put,x,ab,0"), UNKNOWN),
+        "a put": ("text", rows(*TEXT, "2,put,x,ab,2"), UNKNOWN),
+        "the first append": ("text", rows(*TEXT, "2,append,x,b,2"), UNKNOWN),
+        "a put after appends": ("text", rows("0,append,x,a,0,1", "1,get,x,b,5,6", "2,pu"), UNKNOWN),
+        "a cas needs it": ("cas-register", rows(WRITE, CAS, "2,write,x,5,2"), UNKNOWN),
+        "it needs another value": ("cas-register", rows(WRITE, CAS, "2,write,x,4,2"), False),
+        "an indeterminate cas needs it": (
+            "cas-register",
+            rows(*OPEN_CAS, "0,read,x,6,ok,5,6", "2,write,x,5,o", header=STATUS),
+            UNKNOWN,
+        ),
+        "the first cas": ("cas-register", rows(WRITE, PHANTOM, '2,cas,x,"[1,'), UNKNOWN),
+        "a cas with a cut bracket": ("cas-register", rows(WRITE, PHANTOM, '2,cas,x,"['), UNKNOWN),
+        "few elements are tried": ("set", rows(ADD, elements(2), "2,add,x,"), False),
+        "too many to try": ("set", rows(ADD, elements(25), "2,add,x,"), UNKNOWN),
+        "its digits exclude them": ("set", rows(ADD, elements(25), "2,add,x,9"), False),
+        "an element is a list": (
+            "set",
+            rows(ADD, '0,add,x,"[1,2]",2,3', '1,read,x,"[1,[1,2],[3,4]]",5,6', "2,add,x,"),
+            UNKNOWN,
+        ),
+        "an unknown amount": ("counter", rows(*SUM, "2,add,x,2,", header=START_FIRST), UNKNOWN),
+        "added after the read": ("counter", rows(*SUM, "2,add,x,7,", header=START_FIRST), False),
+        "two keys need it": (
+            "counter",
+            rows(*SUM, "1,read,y,7,6,8", "2,add,", header=START_FIRST),
+            False,
+        ),
+        "a cut name": ("counter", rows(*SUM, "2,ad", header=START_FIRST), UNKNOWN),
+        "no such operation": ("counter", rows(*SUM, "2,wr", header=START_FIRST), False),
+        "the first decrement": ("pn-counter", rows(ADD, "1,read,x,0,5,6", "2,add,x,-"), UNKNOWN),
+    },
+)
+def test_single_operations(tmp_path, model, lines, valid):
+    assert check(tmp_path, model, lines).verdict.valid == valid
+
+
+def test_a_violation_is_unproven_if_too_many_writes_remain_to_try(tmp_path, monkeypatch):
+    monkeypatch.setattr(cut_writes, "MAX_CHECKS", 1)
+    assert check(tmp_path, "set", rows(ADD, elements(2), "2,add,x,")).verdict.valid == UNKNOWN
+
+
+def records(*operations):
+    """Return a JSON line for each (name, value). They follow each other at intervals of 5."""
+    return [
+        json.dumps({"client": n, "op": f, "value": value, "start": 5 * n, "end": 5 * n + 1})
+        for n, (f, value) in enumerate(operations)
+    ]
+
+
+@table(
+    "cut, valid",
+    {
+        "the value": ('"write","value":["x",7],', UNKNOWN),
+        "another value": ('"write","value":["x",3],', False),
+        "another key": ('"write","value":["y",7],', False),
+        "no argument yet": ('"write","val', UNKNOWN),
+        "a cas": ('"cas","value":["x",[1,7]],', UNKNOWN),
+        "a flat argument": ('"write","value":["x",1,7],', UNKNOWN),
+    },
+)
+def test_the_argument_may_contain_the_key(tmp_path, cut, valid):
+    lines = [*records(("write", ["x", 1]), ("read", ["x", 7])), '{"client":2,"op":' + cut]
+    result = check(tmp_path, "cas-register", lines, "h.jsonl", independent=True)
+    assert result.verdict.valid == valid
+
+
+W, APPEND = [["w", "x", 1]], [["append", "x", 1]]
+CUT_STEPS = '"value":[["'
+
+
+@table(
+    "transactions, cut, valid",
+    {
+        "a read of an unwritten value": ([W, [["r", "x", 2]]], CUT_STEPS, UNKNOWN),
+        "it began later": ([W, [["r", "x", 2]]], '"start":9,' + CUT_STEPS, False),
+        "an older value again": ([W, [["w", "x", 2]], [["r", "x", 1]]], CUT_STEPS, UNKNOWN),
+        "which began later": (
+            [W, [["w", "x", 2]], [["r", "x", 1]]],
+            '"start":19,' + CUT_STEPS,
+            False,
+        ),
+        "an unknown element": (
+            [APPEND, [["r", "x", [1, 2]], ["r", "y", None]]],
+            CUT_STEPS,
+            UNKNOWN,
+        ),
+        "no append hides another": (
+            [APPEND, [["append", "x", 2]], [["r", "x", [1]], ["r", "y", None]]],
+            CUT_STEPS,
+            False,
+        ),
+        "its reads are omitted": (
+            [W, [["r", "x", 2]]],
+            '"value":[["r","y",9],["w","x",2]],',
+            UNKNOWN,
+        ),
+        "one malformed step": ([W, [["r", "x", 2]]], '"value":[["w","y",2],["w","x"]],', UNKNOWN),
+    },
+)
+def test_whole_transactions(tmp_path, transactions, cut, valid):
+    lines = [*records(*(("txn", each) for each in transactions)), '{"client":9,"op":"txn",' + cut]
+    assert check(tmp_path, "strict-serializable", lines, "h.jsonl").verdict.valid == valid
+
+
+def steps(*lines):
+    return rows(*lines, header="session,txn,op,key,value,start,end,node")
+
+
+REGISTERS = "0,1,w,x,1,0,1", "1,2,r,x,2,5,6"
+LISTS = "0,1,append,x,1,0,1", '1,2,r,x,"[1,2]",5,6'
+ABSENT = "0,1,w,x,1,0,1", "1,2,r,x,,5,6"
+
+
+@table(
+    "model, lines, valid",
+    {
+        "the write": ("strict-serializable", steps(*REGISTERS, "2,3,w,x,2,3"), UNKNOWN),
+        "another key": ("strict-serializable", steps(*REGISTERS, "2,3,w,y,2,3"), False),
+        "another value": ("strict-serializable", steps(*REGISTERS, "2,3,w,x,3,3"), False),
+        "a delete is no write": ("strict-serializable", steps(*REGISTERS, "2,3,del"), False),
+        "it began later": ("strict-serializable", steps(*REGISTERS, "2,3,w,x,2,9,"), False),
+        "without real time": ("serializable", steps(*REGISTERS, "2,3,w,x,2,9,"), UNKNOWN),
+        "a delete": ("strict-serializable", steps(*ABSENT, "2,3,del"), UNKNOWN),
+        "a write is no delete": ("strict-serializable", steps(*ABSENT, "2,3,w,x,3,3"), False),
+        "the append": ("serializable", steps(*LISTS, "2,3,append,x,2,3"), UNKNOWN),
+        "another element": ("serializable", steps(*LISTS, "2,3,append,x,3,3"), False),
+        "a write to a list": ("serializable", steps(*LISTS, "2,3,w,x,"), False),
+        "the reader may roll back": ("serializable", steps(*REGISTERS, "1,2,rollb"), UNKNOWN),
+        "another session may": ("serializable", steps(*REGISTERS, "0,1,rollb"), False),
+    },
+)
+def test_single_steps(tmp_path, model, lines, valid):
+    assert check(tmp_path, model, lines).verdict.valid == valid
+
+
+def value_last(*lines):
+    return ["client,op,key,start,end,value", *lines]
+
+
+def end_last(*lines):
+    return ["client,op,key,value,start,end", *lines]
+
+
+TWO_WRITES = "0,write,x,1,2,12", "0,write,x,3,4,1", "0,write,x,5,6,123"
+ONE_ADD = "0,add,x,1,2,5", "0,read,x,3,4,5"
+
+
+@table(
+    "model, lines, valid",
+    {
+        "a longer value repairs it": (
+            "register",
+            value_last(*TWO_WRITES, "1,read,x,7,8,12"),
+            UNKNOWN,
+        ),
+        "a longer value occurs": (
+            "register",
+            value_last(*TWO_WRITES, "0,write,x,7,8,4", "1,read,x,9,10,12"),
+            UNKNOWN,
+        ),
+        "no longer value occurs": (
+            "register",
+            value_last("0,write,x,1,2,1", "0,write,x,3,4,2", "1,read,x,5,6,1"),
+            False,
+        ),
+        "a closed bracket": (
+            "set",
+            value_last("0,add,x,1,2,1", "1,read,x,2,3,[1]", "0,add,x,3,4,2", "1,read,x,5,6,[1]"),
+            False,
+        ),
+        "a longer sum": (
+            "counter",
+            value_last(*ONE_ADD, "0,add,x,5,6,47", "1,read,x,7,8,5"),
+            UNKNOWN,
+        ),
+        "no longer sum": (
+            "counter",
+            value_last(*ONE_ADD, "0,add,x,5,6,2", "1,read,x,7,8,5"),
+            False,
+        ),
+        "too many sums to try": (
+            "counter",
+            value_last(*ONE_ADD, "0,add,x,5,6,900", "1,read,x,7,8,5"),
+            UNKNOWN,
+        ),
+        "a longer negative sum": (
+            "pn-counter",
+            value_last("0,add,x,1,2,-5", "0,add,x,3,4,-47", "1,read,x,7,8,-5"),
+            UNKNOWN,
+        ),
+        "no sum begins with 0": (
+            "counter",
+            value_last("0,read,x,0,1,0", "0,add,x,2,3,5", "1,read,x,7,8,0"),
+            False,
+        ),
+        "a longer concatenation": (
+            "text",
+            value_last("0,put,x,1,2,a", "0,append,x,3,4,b", "1,get,x,5,6,a"),
+            UNKNOWN,
+        ),
+        "a later end repairs it": (
+            "register",
+            end_last(
+                "0,write,x,1,10,11", "1,read,x,1,50,60", "1,read,x,2,70,80", "2,write,x,2,20,30"
+            ),
+            UNKNOWN,
+        ),
+        "its client went on": (
+            "register",
+            end_last(
+                "0,write,x,1,10,11", "0,write,x,2,20,30", "1,read,x,2,70,80", "1,read,x,1,50,60"
+            ),
+            False,
+        ),
+        "a longer client is irrelevant": (
+            "register",
+            ["op,value,start,end,client", "write,1,1,2,1", "write,2,3,4,2", "read,1,5,6,1"],
+            False,
+        ),
+        "unless sessions decide": (
+            "sequential",
+            ["op,value,start,end,client", "write,1,1,2,1", "write,2,3,4,1", "read,1,5,6,1"],
+            UNKNOWN,
+        ),
+        "a longer key": (
+            "register",
+            [
+                "client,op,value,start,end,key",
+                "0,write,1,1,2,k",
+                "0,write,2,3,4,k1",
+                "1,read,2,5,6,k",
+            ],
+            UNKNOWN,
+        ),
+        "a whole name": (
+            "register",
+            ["client,value,start,end,op", "0,1,1,2,write", "1,1,3,4,read", "1,2,5,6,read"],
+            False,
+        ),
+    },
+)
+def test_a_row_that_looks_complete(tmp_path, model, lines, valid):
+    assert check(tmp_path, model, lines).verdict.valid == valid
+
+
+@table(
+    "last, warning",
+    {"it looks complete": ("1,read,x,7,8,12", False), "it may be cut": ("1,read,x,7,8,9", True)},
+)
+def test_only_a_suspicious_row_gives_a_warning(tmp_path, last, warning):
+    result = check(tmp_path, "register", value_last("0,write,x,1,2,12", "1,read,x,3,4,98", last))
+    assert result.verdict.valid is False
+    assert any("incomplete" in each for each in result.warnings) is warning
