@@ -18,6 +18,12 @@ does not count.
 The work is done in a copy of the tree in FOLDER, which also stores each test's line coverage, so a
 second run with the same folder only tests mutants. Lines that a child process runs count for the
 test that started the process.
+
+    python -m tests.mutation FOLDER --since COMMIT --sources harness/account --tests tests/account
+
+This form instead tests every condition on the lines that changed since a commit, with the given
+unit tests (`support/forced_conditions.py`). A second run with the same folder copies the tree
+again, and tests only the survivors.
 """
 
 from __future__ import annotations
@@ -27,13 +33,14 @@ import contextlib
 import json
 import os
 import random
+import re
 import shutil
 import signal
 import subprocess
 import sys
 import sysconfig
 import time
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import islice
 from pathlib import Path
@@ -41,6 +48,7 @@ from typing import NamedTuple
 
 import coverage
 
+from tests.support import forced_conditions
 from tests.support.mutate import Mutant, mutants
 
 ROOT = Path(__file__).resolve().parents[1]
@@ -351,13 +359,51 @@ def bisect_mutants(
     return bisect_mutants(copy, applied[:half], test) or bisect_mutants(copy, applied[half:], test)
 
 
+def changed_lines(commit: str, sources: Sequence[str]) -> dict[str, set[int]]:
+    """Return the numbers of the lines that were added to each Python file since a commit."""
+    command = ["git", "diff", "--unified=0", "--no-prefix", commit, "--", *sources]
+    diff = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout
+    lines, file = defaultdict(set), ""
+    for line in diff.splitlines():
+        if line.startswith("+++ "):
+            file = line.removeprefix("+++ ")
+        elif file.endswith(".py") and (hunk := re.match(r"@@ \S+ \+(\d+),?(\d*)", line)):
+            lines[file].update(range(int(hunk[1]), int(hunk[1]) + int(hunk[2] or 1)))
+    return lines
+
+
+def force_changed_conditions(
+    copy: SourceTreeCopy, commit: str, sources: Sequence[str], tests: Sequence[str]
+) -> None:
+    """Print the mutants of changed conditions that the tests do not detect."""
+    copy.create()
+    listed, occurrences = [], Counter()
+    for file, lines in changed_lines(commit, sources).items():
+        for line, text in forced_conditions.instrument(copy.tree / file, lines, len(listed)):
+            occurrences[file, text] += 1
+            key = f"{file} {occurrences[file, text]} {text}"  # survives the edits of other lines
+            listed.append((file, line, text, key))
+    (copy.folder / forced_conditions.MUTANTS_FILE).write_text(json.dumps(listed))
+    (copy.folder / forced_conditions.DETECTED_FILE).touch()
+    options = ["-p", forced_conditions.__name__, "-p", "no:cacheprovider", "-q", "--tb=no"]
+    marks = f"{UNIT_AND_SIMULATED_MARKS} and not system"
+    argv = [copy.folder / "venv/bin/python", "-m", "pytest", *options, "-m", marks, *tests]
+    subprocess.run([*argv, "--no-summary"], cwd=copy.tree, check=False)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("folder", type=Path)
     parser.add_argument("--count", type=int, default=100)
     parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--since", metavar="COMMIT", help="test all conditions changed since then")
+    parser.add_argument("--sources", nargs="+", default=["harness"], help="with --since")
+    parser.add_argument("--tests", nargs="+", default=["tests"], help="with --since")
     args = parser.parse_args()
     copy = SourceTreeCopy(args.folder.resolve())
+    if args.since:
+        force_changed_conditions(copy, args.since, args.sources, args.tests)
+        return
     if not copy.tree.exists():
         copy.create()
     line_coverage = LineCoverage(copy)

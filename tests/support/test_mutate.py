@@ -7,6 +7,7 @@ import ast
 import pytest
 
 from tests.conftest import ROOT
+from tests.support.forced_conditions import instrument
 from tests.support.mutate import mutants
 
 
@@ -37,3 +38,21 @@ def test_mutants_of_the_sources_can_be_compiled() -> None:
     assert len(all_mutants) > 50
     for each in all_mutants[::4]:
         ast.parse(each.apply_to(source))
+
+
+@pytest.mark.parametrize(
+    ("source", "expected"),
+    [
+        ("x = a if b else c", {"b -> False", "b -> True"}),
+        ("x = [a for a in b if c and d]", {"c -> True", "d -> True", "c and d -> False"}),
+        ("x = a or []", {"a -> False"}),
+        ("x = a < b < c", {"a < b -> True", "b < c -> True"}),
+        ("x = all(a)", {"all(a) -> any"}),
+        ("assert a < b", set()),
+        ("pass\nx = a < b", set()),  # the line is unchanged
+    ],
+)
+def test_the_conditions_of_a_changed_line(tmp_path, source: str, expected: set[str]) -> None:
+    (path := tmp_path / "source.py").write_text(source)
+    assert {" ".join(text.split()) for _, text in instrument(path, {1}, 0)} == expected
+    ast.parse(path.read_text())
