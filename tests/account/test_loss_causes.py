@@ -247,6 +247,16 @@ TO_N2 = {"following": "n1", "fork": 4_000}
             {"kills": [("n1", 12_010, 12_100)]},
             ["promotion n2 11"],
         ),
+        a_replica_restarted_as_a_primary=(
+            nodes().silence(11_000, "n2").new_id(12_100, "n2"),
+            {"kills": [("n2", 11_000, 12_010)], "last": "n2"},
+            ["restart n2 11"],
+        ),
+        a_successor_that_no_poll_saw_as_a_replica=(
+            nodes().silence(0, "n2").promote(12_000, "n2", following="n1", fork=9_000),
+            {"last": "n2"},
+            ["promotion n2 12"],
+        ),
         a_snapshot_lacks_it=(
             nodes().new_id(12_100, "n1", snapshot=9_000),
             {"kills": TWO_KILLS[:1]},

@@ -1,10 +1,11 @@
-"""The promotions that routes, roles and requests show without polled ids. Times are in ms."""
+"""The promotions that routes, roles and requests show. Times are in ms."""
 
 from harness.account.primary_changes import Change, PrimaryChanges
 from tests.support.health_runs import roles
 from tests.support.history_builders import MS
 from tests.support.judged_runs import END_MS
-from tests.support.replicated_runs import THREE_SHARDS, recorded_on_shards
+from tests.support.polled_nodes import PolledNodes
+from tests.support.replicated_runs import NODES, THREE_SHARDS, recorded_on_shards
 from tests.support.short_runs import event, fault, primaries, table
 
 
@@ -118,3 +119,10 @@ def test_only_known_nodes_are_in_different_shards(old, other_old, other_new, exp
 def test_faults_after_which_a_successor_may_lack_data(kind, details, count):
     changes = changes_of(routes((5_000, "n2")), fault(kind, 2_000, 3_000, **details))
     assert len(changes.faults_that_emptied(changes.changes[0], 0)) == count
+
+
+def test_a_node_that_is_promoted_on_its_own_data_replaces_no_known_primary():
+    polls = PolledNodes(NODES).follow(4_000, "n1", "n2")
+    polls.promote(5_000, "n1", following="n2", fork=4_000)
+    (change,) = changes_of(event(END_MS, polls.event())).changes
+    assert (change.old, change.new) == (None, "n1")

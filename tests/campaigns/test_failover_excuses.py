@@ -21,6 +21,9 @@ from harness.history.global_invariants import (
     VoteSeen,
 )
 from harness.history.record import Setting, SimulatedBinaries, UnevenTimings
+from harness.hunting import Hunting, Weakness
+from harness.judging.attribution import attribute
+from harness.judging.violations import violations
 from harness.report.transcript import with_transcripts
 from harness.running.resolution.resolving import workload_of
 from harness.topology import Shard, Topology
@@ -28,6 +31,7 @@ from tests.support.exploration import seeds
 from tests.support.history_builders import MS
 from tests.support.judged_runs import ELEMENTS, FINAL_MS, HandMadeRun, set_run
 from tests.support.polled_nodes import PolledNodes
+from tests.support.replicated_runs import change
 
 NODES = ["n1", "n2", "n3"]
 CLUSTER = [NODES, ["n4", "n5"], ["n6", "n7"]]
@@ -164,10 +168,12 @@ def late(how, demoted_after, **timeouts):
     return planned(how, demoted_after, settings=settings).cut(9_000, 30_000, ["n3"], ["n1"])
 
 
-def isolated_in_real_time(began):
+NEEDS_REPLICA = {"min-replicas-to-write": "1", "min-replicas-max-lag": "1"}
+
+
+def isolated_in_real_time(began, **spec):
     """n1 must stop accepting writes 5 s after a partition. It had no reason to in a first one."""
-    settings = {"min-replicas-to-write": "1", "min-replicas-max-lag": "1"}
-    story = Story(simulated=False, settings=settings).cut(100, 5_500)
+    story = Story(simulated=False, settings=NEEDS_REPLICA, **spec).cut(100, 5_500)
     return story.cut(began, 12_000).promote(11_000)
 
 
@@ -301,7 +307,7 @@ LOSSES = {
         EXCUSED,
     ),
     "within the Sentinels' timeout": (
-        lambda: late(COORDINATED, 9_000, failover_timeout=10_000),
+        lambda: late(COORDINATED, 9_000, failover_timeout=10_000, repl_timeout=60),
         REPORTED,
     ),
     "beyond the Sentinels' timeout": (
@@ -503,6 +509,116 @@ def test_the_results_call_a_loss_a_failovers_only_if_every_candidate_is_one(
     assert any("loss in a failover is expected" in w for w in results.warnings) is by_failover
 
 
+def design_of(story):
+    """Return the design's answer about the most severe violation."""
+    checked = story.check()
+    worst = violations(checked.results, checked.recorded)[0]
+    return attribute(worst, checked.results, checked.recorded, checked.workload).design
+
+
+def reading(story, elements=ELEMENTS, node="n1"):
+    """Add a read at 14 s, which by default lacks the write."""
+    story.run.operation(14_000, "read", [0, None], [0, elements], served_by=node)
+    return story
+
+
+def writing(story):
+    """Let n1 acknowledge an element again at 8 s."""
+    story.run.operation(8_000, "add", [0, 0])
+    return story
+
+
+def stale_read(**options):
+    return reading(Story(is_lost=False, writer="n2", **options).promote(9_000))
+
+
+def phantom(**options):
+    return reading(Story(is_lost=False, **options).promote(11_000), [*ELEMENTS, 99, 7_777], "n2")
+
+
+def with_record(story, part=None, **fields):
+    change(story.run, part, **fields)
+    return story
+
+
+def custom_failover():
+    return Story(program="my-server").promote(11_000)
+
+
+DESIGNS = {
+    "a confirmed write is missed at the old primary": (
+        lambda: stale_read(write_concern="wait=2"),
+        "allowed",
+    ),
+    "a target without weaknesses serves a stale read": (
+        lambda: stale_read(program="my-server"),
+        "undecided",
+    ),
+    "it returns an element that nobody added": (lambda: phantom(program="my-server"), "bug"),
+    "its description claims a model": (
+        lambda: with_record(custom_failover(), "target", consistency="linearizable"),
+        "bug",
+    ),
+    "it guarantees a single primary": (
+        lambda: with_record(custom_failover(), "asked", promises=["fenced"]),
+        "bug",
+    ),
+    "volatile data excuses no write that returns": (
+        lambda: with_record(
+            reading(restart(Story(is_lost=False, program="my-server"), 11_000)), volatile="no files"
+        ),
+        "undecided",
+    ),
+    "a broken rule is no bug of a stale read": (
+        lambda: writing(stale_read(simulated=False, settings=NEEDS_REPLICA)).cut(1_000, 30_000),
+        "allowed",
+    ),
+    "in the simulator, the rule is reported by itself": (
+        lambda: Story(settings=NEEDS_REPLICA).cut(4_000, 12_000).promote(11_000),
+        "allowed",
+    ),
+    "it binds no other target": (
+        lambda: isolated_in_real_time(4_000, program="my-server"),
+        "undecided",
+    ),
+}
+
+
+@pytest.mark.parametrize("name", DESIGNS)
+def test_the_design_of_other_violations(name):
+    story, design = DESIGNS[name]
+    assert design_of(story()) == design
+
+
+@pytest.mark.parametrize(
+    ("story", "per_event", "failovers", "restart_involved"),
+    [
+        (lambda: Story().promote(11_000), False, [("n1", "n2")], False),
+        (lambda: Story().promote(11_000), True, [("n1", "n2")], False),
+        (lambda: restart(Story(), 11_000), False, [], True),
+        (stale_read, False, [("n1", "n2")], True),  # a restart is only ruled out for a loss
+        (LOSSES["a second primary prevailed, with durable settings"][0], True, [("", "n1")], True),
+    ],
+)
+def test_the_facts_that_a_targets_weakness_receives(
+    monkeypatch, story, per_event, failovers, restart_involved
+):
+    def applies(run):
+        return (run.failovers, run.restart_involved) == (failovers, restart_involved)
+
+    faults = frozenset({"failover", "kill"})
+    weakness = Weakness(faults=faults, keeps=frozenset(), when=applies, per_event=per_event)
+    monkeypatch.setattr("harness.hunting.hunt_config_of", lambda *_: Hunting(weaknesses=[weakness]))
+    assert design_of(story()) == "allowed"
+
+
+def test_only_lost_or_missed_writes_have_a_cause_and_only_a_loss_has_a_warning():
+    assert phantom().check().results.cause is None
+    results = reading(Story(is_lost=False).polled()).check().results
+    assert results.cause.design == "bug"
+    assert not [each for each in results.warnings if "data loss" in each]
+
+
 def losing_twice():
     """A failover may lose the write, but nothing explains the loss of an earlier one."""
     story = Story().promote(11_000).polled(9_000)
@@ -518,6 +634,8 @@ UNEXPLAINED = "is not expected: no failover or restart explains it"
     [
         (losing_twice, [f"another data loss of this run {UNEXPLAINED}"]),
         (lambda: Story().polled(), [f"this data loss {UNEXPLAINED}"]),
+        (lambda: Story(bug="a deliberate bug").polled(), []),
+        (lambda: with_record(Story().polled(), "asked", promises=["fenced"]), []),
         (Story, []),  # without polled ids, an event may have gone unseen
         (lambda: Story(write_concern="wait=2").promote(11_000).polled(9_000), []),
     ],
@@ -525,7 +643,7 @@ UNEXPLAINED = "is not expected: no failover or restart explains it"
 def test_only_a_loss_that_provably_has_no_cause_is_called_unexplained(story, warnings):
     results = story().check().results
     assert results.cause.design == "bug"
-    assert [each for each in results.warnings if "not expected" in each] == warnings
+    assert [each for each in results.warnings if UNEXPLAINED in each] == warnings
 
 
 def isolated(began, timeout="2000", shards=CLUSTER, **cut):
@@ -583,6 +701,7 @@ RULES = {
         LOSSES["a second primary accepted it after a planned failover"][0],
         None,
     ),
+    "it preceded the lost write": (lambda: planned(at=5_000, writer="n2"), None),
     "it loses nothing": (lambda: planned(is_lost=False), None),
     "an automatic failover loses": (lambda: Story().promote(11_000), None),
     "another shard elects": (lambda: resharded_with_election("s1", "n4", "n5"), "planned-failover"),
@@ -592,6 +711,12 @@ RULES = {
     "with a majority": (lambda: isolated(1_000, side=["n1", "n4"]), None),
     "with its own replica": (lambda: isolated(1_000, side=["n1", "n2"]), "isolated-primary"),
     "a node reaches both sides": (lambda: isolated(1_000, spared=["n2"]), None),
+    "only its bus is cut": (
+        lambda: Story(is_lost=False, shards=CLUSTER, settings=IN_CLUSTER).fault(
+            "partition", 1_000, 12_000, grudge={"n1/bus": [f"n{n}/bus" for n in range(2, 8)]}
+        ),
+        "isolated-primary",
+    ),
     "one shard": (lambda: isolated(1_000, shards=[NODES]), None),
     "paused lately": (lambda: isolated(1_000).fault("pause", 2_000, 7_000, node="n1"), None),
     "paused earlier": (
@@ -603,6 +728,12 @@ RULES = {
     "past the lag": (lambda: without_replicas(6_400), "isolated-primary"),
     "within the lag": (lambda: without_replicas(6_600), None),
     "no replica is needed": (lambda: without_replicas(1_000, "0"), None),
+    "only the bus is blocked": (
+        lambda: Story(is_lost=False, settings=NEEDS_REPLICA).fault(
+            "partition", 1_000, 12_000, grudge={"n1/bus": ["n2/bus", "n3/bus"]}
+        ),
+        None,
+    ),
     "a replica remains": (lambda: without_replicas(1_000, side=["n1", "n2"]), None),
     "two votes": (lambda: votes(4, 4), "one-vote"),
     "two epochs": (lambda: votes(4, 5), None),

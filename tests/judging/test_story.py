@@ -4,13 +4,24 @@ In each run, n1 acknowledges an element at 10 s, which the final read lacks.
 """
 
 from harness.history.events import FaultBegan, FaultEnded
-from harness.judging.story import Kind, story_of, story_of_operations
-from harness.judging.story_wording import circumstance_clause, describe_event, label_of
-from harness.judging.violations import violations
+from harness.judging.story import Kind, Part, story_of, story_of_operations
+from harness.judging.story_wording import (
+    circumstance_clause,
+    describe_event,
+    label_of,
+    stale_primary_clause,
+)
+from harness.judging.violations import Violation, violations
 from tests.support.history_builders import MS
 from tests.support.judged_runs import FINAL_MS
 from tests.support.polled_nodes import PolledNodes
-from tests.support.replicated_runs import NODES, change, recorded_on_shards, replicated_run
+from tests.support.replicated_runs import (
+    NODES,
+    THREE_SHARDS,
+    change,
+    recorded_on_shards,
+    replicated_run,
+)
 from tests.support.short_runs import call, event, fault, primaries, read, replied_by, table
 
 CANDIDATE = "  (a candidate for the cause)"
@@ -18,18 +29,24 @@ COMMANDS = {"mine": "begin=cut;heal=true;probe=true", "ask": "request=ask"}
 CUT = {"n1": ["n2", "n3"], "n2": ["n1"], "n3": ["n1"]}
 
 
-def tell(steps, routes=(), *, writer="n1", minimized=False):
-    """Return the lines of the story without those of operations, and its clause for a headline."""
+def story_with(steps, routes=(), *, writer="n1", minimized=False, violation=None):
+    """Return the story of the loss or of another `violation`, and that violation's span."""
     run = replicated_run(primaries=[(0, "n1"), *routes], fault_commands=COMMANDS)
     run._operations[-1].node = routes[-1][1] if routes else "n1"
     change(run, minimized=minimized)
     for step in (call(10_000, "add", 99, served_by=writer), *steps):
         step(run)
-    violation = violations(run.judge(), run.recorded)[0]
-    story = story_of(violation, run.recorded)
+    results = run.judge()
+    violation = violation or violations(results, run.recorded)[0]
+    return story_of(violation, run.recorded), (violation.start_ns, violation.end_ns)
+
+
+def tell(*arguments, **options):
+    """Return the lines of the story without those of operations, and its clause for a headline."""
+    story, span = story_with(*arguments, **options)
     events = (each for each in story.events if each.operation is None)
     lines = [f"{round(each.time / MS)} {describe_event(each, story)}" for each in events]
-    return lines, circumstance_clause(story, (violation.start_ns, violation.end_ns))
+    return lines, circumstance_clause(story, span)
 
 
 def slow_fault(kind, began, injected, healed, effect=None, arguments=None, **did):
@@ -42,6 +59,10 @@ def slow_fault(kind, began, injected, healed, effect=None, arguments=None, **did
         run.event(healed, FaultEnded(fault=kind, number=99, effective=True, effect=effect or {}))
 
     return add
+
+
+def pause(began, healed=None, node="n3"):
+    return fault("pause", began, healed, node=node)
 
 
 def on_n1(kind, began=12_000, healed=13_000, **did):
@@ -98,6 +119,11 @@ def on_n1(kind, began=12_000, healed=13_000, **did):
                 "13000 n1 was restarted",
             ],
             " after n1 was killed",
+        ),
+        "a kill without a measured effect is not notable": (
+            [on_n1("kill", effective=False)],
+            [f"12000 n1 was killed{CANDIDATE}", "13000 n1 was restarted"],
+            "",
         ),
         "two restarts": (
             [on_n1("restart"), on_n1("restart", 14_000, 15_000)],
@@ -236,15 +262,107 @@ def test_only_a_minimized_run_tells_everything(minimized, count):
     assert len(lines) == count
 
 
+def test_a_minimized_run_has_the_writes_that_prepared_the_final_read():
+    steps = [
+        call(FINAL_MS + 0.1, "add", 0, until=FINAL_MS + 0.2),
+        call(FINAL_MS + 0.3, "add", 1, until=FINAL_MS + 0.4, type="fail"),
+        call(FINAL_MS + 0.5, "add", 2, until=FINAL_MS + 0.6, key=1),
+        call(FINAL_MS + 10, "add", 3),
+    ]
+    story, _ = story_with(steps, minimized=True)
+    values = [each.operation.invoke.value for each in story.of_kind(Kind.OPERATION)]
+    assert values == [[0, 99], [0, 0], [0, None]]  # 41 planned operations are too many to list
+
+
+def test_a_partition_or_a_migration_that_prepares_a_kill():
+    split = slow_fault("split-and-kill", 12_000, 12_500, 13_000, node="n1", grudge=CUT)
+    lines, clause = tell([split])
+    assert (lines[1], clause) == (f"12500 n1 was killed{CANDIDATE}", " after n1 was killed")
+    assert "killed" not in lines[0]
+
+
+def test_a_migration_is_not_counted_among_the_restarts():
+    _, clause = tell([fault("move-slots", 11_000, 11_500), on_n1("kill")])
+    assert clause == " after n1 was killed"
+
+
+def test_a_replaced_pod():
+    (line, *_), _ = tell([on_n1("delete-pod")])
+    assert line.endswith(f" and replaced{CANDIDATE}")
+
+
+@table(
+    "steps, suffix",
+    {
+        "its own fault": ([pause(2_000, 2_500), pause(4_500, 5_500, "n1")], " after n1 was paused"),
+        "a fault on the successor": ([pause(4_500, 5_500, "n2")], ""),
+        "a later fault": ([fault("partition", 9_000, 11_000, grudge=CUT)], ""),
+    },
+)
+def test_the_fault_after_which_a_primary_was_stale(steps, suffix):
+    story, _ = story_with(steps, [(5_000, "n2")])
+    clause = stale_primary_clause(story, story.found.replacement)
+    assert clause == f" at the stale primary n1, which n2 had replaced{suffix}"
+
+
+def test_a_log_replica_that_lags_while_another_is_erased():
+    did = {"process": "az1", "behind": "az2", "cut_off": "az3"}
+    lines, _ = tell([slow_fault("wipe-behind", 1_000, 1_500, 2_000, **did)], minimized=True)
+    assert lines == [
+        "1000 az2 was briefly partitioned from all others",
+        "1500 az1 restarted with an empty disk, while az2 was lagging and az3 was partitioned",
+        "2000 the partition of az3 was healed",
+    ]
+
+
+OUTAGE = Violation(
+    claim="availability",
+    id="availability",
+    kind="availability",
+    rank="time",
+    sentence="",
+    start_ns=20_000 * MS,
+    end_ns=30_000 * MS,
+)
+
+
+@table(
+    "steps, clause",
+    {
+        "a fault at its start": (
+            [fault("kill", 20_100, 31_000, node="n3")],
+            " after n3 was killed",
+        ),
+        "clocks are not preferred": (
+            [on_n1("clock-jump", 19_900, 31_000), fault("kill", 20_100, 31_000, node="n3")],
+            " after n3 was killed",
+        ),
+        "the primary died earlier": (
+            [on_n1("kill", 15_000, 31_000, was_primary=True)],
+            " after n1, the primary, was killed",
+        ),
+        "a later fault": ([on_n1("kill", 25_000, 31_000, was_primary=True)], ""),
+    },
+)
+def test_the_fault_that_began_an_outage(steps, clause):
+    assert tell(steps, violation=OUTAGE)[1] == clause
+
+
+def test_an_outage_has_its_own_promotions_and_the_last_faults():
+    faults = [fault("pause", at, at + 500, node="n4") for at in (1_000, 40_000)]
+    story, _ = story_with(faults, [(5_000, "n2"), (25_000, "n3"), (35_000, "n1")], violation=OUTAGE)
+    assert [(each.kind, each.time // MS, each.part) for each in story.events] == [
+        (Kind.FAULT, 1_000, Part.CONTEXT),
+        (Kind.HEALING, 1_500, Part.CONTEXT),
+        (Kind.PROMOTION, 25_000, Part.CONTEXT),
+    ]
+
+
 def labels(*steps):
     """Return the story of a history's operations, with `op` for each of them."""
     recorded = recorded_on_shards(steps)
     events = story_of_operations(recorded.pairs, recorded).events
     return ["op" if each.kind is Kind.OPERATION else label_of(each) for each in events]
-
-
-def pause(began, healed=None, node="n3"):
-    return fault("pause", began, healed, node=node)
 
 
 def at_n2(at, **fields):
@@ -293,3 +411,53 @@ ROUTED, FAILED_OVER = primaries((0, "n1")), primaries((0, "n1"), (15_000, "n2"))
 )
 def test_operations_without_a_violation(steps, expected):
     assert labels(*steps) == expected
+
+
+def cut_n1(began):
+    return fault("partition", began, 16_000, grudge=CUT)
+
+
+PAUSE_AND_KILL = {"node": "n1", "paused": ["n3"]}
+
+
+@table(
+    "steps, routes, bounds",
+    {
+        "the polls allow 2 s": ([], [], (13_000, 15_000)),
+        "the successor served earlier": ([at_n2(14_000)], [], (13_000, 14_000)),
+        "it refused": ([at_n2(14_000, type="fail")], [], (13_000, 15_000)),
+        "it served as a replica": ([at_n2(14_000, node="n2")], [], (13_000, 15_000)),
+        "it served in an earlier term": ([at_n2(12_000)], [], (13_000, 15_000)),
+        "it followed the old primary's promotion": (
+            [],
+            [(1_000, "n3"), (14_000, "n1"), (14_500, "n5", "s2"), (18_000, "n1")],
+            (14_000, 15_000),
+        ),
+        "it followed a fault on the old primary": ([cut_n1(14_000)], [], (14_000, 15_000)),
+        "a fault on the successor says nothing": (
+            [pause(14_000, 14_500, "n2")],
+            [],
+            (13_000, 15_000),
+        ),
+        "nor does a fault after its first reply": (
+            [at_n2(13_500), cut_n1(14_000)],
+            [],
+            (13_000, 13_500),
+        ),
+        "a compound fault counts from its kill": (
+            [slow_fault("pause-and-kill", 13_500, 14_000, 16_000, **PAUSE_AND_KILL)],
+            [],
+            (14_000, 15_000),
+        ),
+        "unless it began with a partition": (
+            [slow_fault("split-and-kill", 13_500, 14_000, 16_000, node="n1", grudge=CUT)],
+            [],
+            (13_500, 15_000),
+        ),
+    },
+)
+def test_the_bounds_of_an_election_that_was_seen_at_15_s(steps, routes, bounds):
+    routed = primaries((0, "n1"), (0, "n4", "s2"), (15_000, "n2"), *routes)
+    recorded = recorded_on_shards([routed, *steps], THREE_SHARDS, record={"minimized": True})
+    promotions = story_of(OUTAGE, recorded).of_kind(Kind.PROMOTION)
+    assert [(e.earliest // MS, e.time // MS) for e in promotions if e.node == "n2"] == [bounds]

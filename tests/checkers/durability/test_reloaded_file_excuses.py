@@ -141,3 +141,12 @@ def test_the_violation_of_the_verdict_precedes_a_failed_reload():
 def test_a_violation_that_does_not_count_gives_a_warning(reload, gate, is_warned):
     warnings = measured_failure_warnings(HealthRun(events=[reload], gate=gate).finish().judge())
     assert [f"pass --gate {CHECK} " in each for each in warnings] == [True] * is_warned
+
+
+@pytest.mark.parametrize(
+    ("others", "suffix"),
+    [([], ""), ([FileReloaded(node="n1", skipped="damaged")], "; skipped n1 (damaged)")],
+)
+def test_the_brief_names_the_skipped_nodes(others, suffix):
+    check = gated(SAME, *others).assert_result(CHECK, VALID)
+    assert check.brief == f"the AOF restored the data of 1 node{suffix}"

@@ -1,6 +1,7 @@
 """The checks name what blocked a failover, and its remedy. n1 is down from 10 s to 30 s."""
 
 import pytest
+from msgspec.structs import replace
 
 from harness.checkers.health.available_time import low_availability_warning
 from harness.checkers.health.longest_outage import blocked_failover_of, longest_outage_results
@@ -24,7 +25,7 @@ def blocked(obstacle, since_s=10, until_s=30, primary="n1"):
     return FailoverBlocked(primary=primary, obstacles=(obstacle,), **times)
 
 
-def checks_with(*periods, error="refused", excused=None, **spec):
+def checks_with(*periods, excused=None, **spec):
     wait = FailoverAwaited(
         primary="n1",
         since=10 * S,
@@ -40,7 +41,7 @@ def checks_with(*periods, error="refused", excused=None, **spec):
         **spec,
     )
     for at in range(9_500, 31_000, 500):
-        run.write(at, error=error if 10_000 <= at < 30_000 else None)
+        run.write(at, error="refused" if 10_000 <= at < 30_000 else None)
     return run.finish().judge().claims
 
 
@@ -51,6 +52,20 @@ def test_an_overdue_failover_names_its_obstacle_but_not_the_usual_timeout():
     assert f"; the remedy is to {PRIORITY.remedy}" in why
     assert TIMEOUT.text not in why
     assert blocked_failover_of({"fails-over": checks["fails-over"]}).blocks is True
+
+
+def test_an_obstacle_without_a_remedy_advises_nothing():
+    checks = checks_with(blocked(replace(PRIORITY, remedy="", options={})))
+    assert "remedy" not in checks["fails-over"].why + low_availability_warning(
+        checks["availability"]
+    )
+
+
+def test_the_overdue_failover_outweighs_the_longest_outage():
+    checks = checks_with(blocked(TIMEOUT))
+    checks["fails-over"] = checks_with(blocked(PRIORITY))["fails-over"]
+    assert blocked_failover_of(checks).blocks is True
+    assert blocked_failover_of({}) is None
 
 
 def test_the_monitors_reason_says_more_than_a_timeout():

@@ -1,11 +1,18 @@
 """The limits apply to a scenario's requests, and to the time beyond a wait. Times are in ms."""
 
+from types import SimpleNamespace
+
 import pytest
 from msgspec.structs import replace
 
 from harness.checkers.health.availability import Availability
+from harness.checkers.health.available_time import low_availability_warning
 from harness.checkers.health.performance import Performance
 from harness.history.operations import Pair
+from harness.history.results import Results, Verdict
+from harness.history.sentences import format_ms
+from harness.judging.principal import with_principal_results
+from harness.spec import Spec
 from tests.support.history_builders import MS
 from tests.support.short_runs import ShortRun, call, table
 
@@ -76,3 +83,30 @@ def test_a_limit_needs_recognized_writes(results, is_recognized):
     verdict = check.check(writes((0, 1, 1), (2, 3, 2)))
     assert (verdict.valid is True) is is_recognized
     assert ("not measured for writes" not in verdict.why) is is_recognized
+
+
+def test_the_latency_of_a_run_omits_the_waits():
+    workload = SimpleNamespace(
+        reads=(), principal={}, intended_wait_s=lambda op: 2 * (op.value[1] == 2)
+    )
+    results = Results(valid=True, why="", expect="valid", claims={})
+    (row,) = with_principal_results(results, workload, [], writes(*SLOW)).measurements
+    assert row.text.endswith("; without 1 that waited on purpose")
+    assert row.text.startswith(f"p50 {format_ms(1)}, p99 {format_ms(1)};")
+
+
+def test_an_operation_without_a_reply_waits_until_the_end_of_the_run():
+    def without_reply(run):
+        run.operation(100, "add", [0, 2])
+        run._operations.pop()
+
+    recorded = ShortRun("set", [call(0, "add", 1), without_reply]).recorded()
+    assert Performance(0.1).check(recorded).valid is False
+
+
+@pytest.mark.parametrize(("concern", "is_warned"), [("wait=1", True), ("waitaof=1,0", False)])
+def test_waiting_for_the_disk_on_request_is_no_low_availability(concern, is_warned):
+    evidence = {"write_available": 1.0, "write_available_without_waits": 0.1}
+    verdict = Verdict(valid=True, why="", evidence=evidence)
+    warning = low_availability_warning(verdict, spec=Spec(write_concern=concern))
+    assert (warning is not None) is is_warned

@@ -31,6 +31,7 @@ def elements(count):
 
 
 WRITE, PHANTOM, ADD = "0,write,x,1,0,1", "1,read,x,7,5,6", "0,add,x,1,0,1"
+PHANTOM_SET = '1,read,x,"[1,7]",5,6'
 TEXT = "0,put,x,a,0,1", "1,get,x,ab,5,6"
 CAS, OPEN_CAS = '1,cas,x,"[5,6]",5,6', ("0,write,x,1,ok,0,1", '1,cas,x,"[5,6]",info,2,3')
 SUM = "0,add,x,0,1,1", "1,read,x,5,6,6"
@@ -61,6 +62,38 @@ SUM = "0,add,x,0,1,1", "1,read,x,5,6,6"
         ),
         "the first cas": ("cas-register", rows(WRITE, PHANTOM, '2,cas,x,"[1,'), UNKNOWN),
         "a cas with a cut bracket": ("cas-register", rows(WRITE, PHANTOM, '2,cas,x,"['), UNKNOWN),
+        "an indeterminate cas that no counterexample shows": (
+            "cas-register",
+            rows(*OPEN_CAS, "0,read,x,6,ok,5,6", "2,write,x,4,o", header=STATUS),
+            False,
+        ),
+        "a cut put beside a get": (
+            "register",
+            rows("0,put,x,1,0,1", "1,get,x,7,5,6", "1,get,x,8,7,8", "2,pu"),
+            False,
+        ),
+        "a cut name on another model": (
+            "text",
+            rows(*TEXT, "0,append,x,c,7,8", "2,ap"),
+            UNKNOWN,
+        ),
+        "only a queue is drained": ("set", rows(ADD, PHANTOM_SET, "2,dr"), False),
+        "removals on its own key": (
+            "set",
+            rows(
+                ADD,
+                "1,read,x,[],5,6",
+                *(f"0,add,y,{n},7,8" for n in range(30)),
+                "1,read,x,[9],9,10",
+                "2,rem",
+            ),
+            False,
+        ),
+        "a user's model may have any operation": (
+            "harness.models.register:Register",
+            rows(WRITE, PHANTOM, "2,zz"),
+            UNKNOWN,
+        ),
         "few elements are tried": ("set", rows(ADD, elements(2), "2,add,x,"), False),
         "too many to try": ("set", rows(ADD, elements(25), "2,add,x,"), UNKNOWN),
         "its digits exclude them": ("set", rows(ADD, elements(25), "2,add,x,9"), False),
@@ -244,6 +277,39 @@ ONE_ADD = "0,add,x,1,2,5", "0,read,x,3,4,5"
             value_last("0,read,x,0,1,0", "0,add,x,2,3,5", "1,read,x,7,8,0"),
             False,
         ),
+        "a fraction may follow": (
+            "counter",
+            value_last(*ONE_ADD, "0,add,x,5,6,0.25", "1,read,x,7,8,5"),
+            UNKNOWN,
+        ),
+        "a longer size": (
+            "set",
+            value_last(
+                *(f"0,add,x,{n},{n},{v}" for n, v in enumerate([1, *range(21, 30)])),
+                "1,size,x,20,21,1",
+            ),
+            UNKNOWN,
+        ),
+        "the values of transactions are not tried": (
+            "strict-serializable",
+            [
+                "session,txn,op,key,start,end,value",
+                "0,1,w,x,1,2,1",
+                "0,2,w,x,3,4,2",
+                "1,3,r,x,5,6,1",
+            ],
+            UNKNOWN,
+        ),
+        "a later end would split the session": (
+            "sequential",
+            end_last("0,write,x,1,10,11", "0,read,x,1,50,60", "0,write,x,2,20,30"),
+            UNKNOWN,
+        ),
+        "an end before the start was cut": (
+            "register",
+            end_last("0,write,x,1,1,2", "1,read,x,1,3,4", "2,write,x,3,10,1"),
+            True,
+        ),
         "a longer concatenation": (
             "text",
             value_last("0,put,x,1,2,a", "0,append,x,3,4,b", "1,get,x,5,6,a"),
@@ -262,6 +328,29 @@ ONE_ADD = "0,add,x,1,2,5", "0,read,x,3,4,5"
                 "0,write,x,1,10,11", "0,write,x,2,20,30", "1,read,x,2,70,80", "1,read,x,1,50,60"
             ),
             False,
+        ),
+        "a longer sum on one of two keys": (
+            "counter",
+            value_last(*ONE_ADD, "0,add,y,1,2,3", "0,add,x,5,6,47", "1,read,x,7,8,5"),
+            UNKNOWN,
+        ),
+        "a longer amount": (
+            "counter",
+            value_last(
+                "0,add,x,1,2,1",
+                "1,read,x,7,8,21",
+                "0,add,y,1,2,2",
+                "0,read,x,0,0,0",
+                "0,add,x,3,4,2",
+            ),
+            UNKNOWN,
+        ),
+        "its client's later operation does not bound its end": (
+            "register",
+            end_last(
+                "0,write,x,1,10,11", "1,read,x,1,50,60", "2,read,x,2,70,80", "2,write,x,2,20,30"
+            ),
+            UNKNOWN,
         ),
         "a longer client is irrelevant": (
             "register",
@@ -292,6 +381,52 @@ ONE_ADD = "0,add,x,1,2,5", "0,read,x,3,4,5"
 )
 def test_a_row_that_looks_complete(tmp_path, model, lines, valid):
     assert check(tmp_path, model, lines).verdict.valid == valid
+
+
+def test_an_initial_value_may_be_the_longer_sum(tmp_path):
+    lines = value_last("0,add,y,1,2,5", "0,add,x,3,4,1", "1,read,x,7,8,5")
+    assert check(tmp_path, "counter", lines, initial_per_key={"x": 58}).verdict.valid == UNKNOWN
+
+
+def test_the_last_rows_of_two_files_are_not_tried_together(tmp_path):
+    (other := tmp_path / "other.csv").write_text(
+        "\n".join(end_last("3,read,x,2,70,80", "2,write,x,2,20,30"))
+    )
+    lines = end_last("0,write,x,1,10,11", "1,read,x,1,50,60")
+    assert check(tmp_path, "register", lines, merge=[other]).verdict.valid == UNKNOWN
+
+
+LOST = "0,add,x,1,0,1", "0,add,x,2,2,3", "1,read,x,[1],5,6"
+
+
+def test_a_cut_final_read_excuses_only_its_own_key(tmp_path):
+    other = (line.replace("x", "y") for line in LOST)
+    assert check(tmp_path, "g-set", rows(*LOST, *other, "3,read,")).verdict.valid is False
+
+
+@table(
+    "pending, valid",
+    {
+        "a read of the key": (":read :value [:x nil]", UNKNOWN),
+        "a read of another key": (":read :value [:y nil]", False),
+        "a read of an unknown key": (":read :value nil", UNKNOWN),
+        "an insertion": (":add :value [:x 3]", False),
+    },
+)
+def test_a_cut_completion_needs_a_pending_read(tmp_path, pending, valid):
+    done = [("add", 1, 1), ("add", 2, 2), ("read", "nil", "[1]")]
+    lines = [
+        f"{{:process 0 :type :{type} :f :{f} :value [:x {value}]}}"
+        for f, *values in done
+        for type, value in zip(("invoke", "ok"), values, strict=True)
+    ]
+    lines += [f"{{:process 1 :type :invoke :f {pending}}}", "{:process 1 :ty"]
+    assert check(tmp_path, "g-set", lines, "h.edn", independent=True).verdict.valid == valid
+
+
+def test_a_failed_cas_may_have_observed_any_other_value(tmp_path):
+    lines = rows(OPEN_CAS[0], '1,cas,x,"[1,2]",fail,5,6', "2,write,x,9,o", header=STATUS)
+    assert check(tmp_path, "cas-register", lines, observe_differed=True).verdict.valid == UNKNOWN
 
 
 @table(
