@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from harness.account.faults import Faults
+from harness.account.faults import Faults, is_automatic_failover
 from harness.history.fault_timeline import FaultSpan
 from tests.support.fault_histories import END_MS, MS, ScriptedFault, with_faults
 
@@ -61,3 +61,7 @@ def test_imported_faults_may_be_loaded_after_a_query() -> None:
     assert not Faults.of(recorded)
     recorded.imported_faults = [FaultSpan(fault="start", began=1, injected=2)]
     assert Faults.of(recorded).possibly_active(5).names() == {"start"}
+
+
+def test_a_failover_during_a_fault_that_is_never_healed_is_automatic():
+    assert is_automatic_failover(9, [FaultSpan(fault="kill", began=1, injected=2)]) is True

@@ -509,6 +509,20 @@ def test_the_results_call_a_loss_a_failovers_only_if_every_candidate_is_one(
     assert any("loss in a failover is expected" in w for w in results.warnings) is by_failover
 
 
+@pytest.mark.parametrize(
+    "story",
+    [
+        lambda: Story(consistency="linearizable").promote(11_000),
+        lambda: with_record(restart(Story(), 12_000, "n2").promote(15_000), volatile="no files"),
+    ],
+    ids=["a model is claimed", "the successor had restarted"],
+)
+def test_an_allowed_loss_is_not_always_blamed_on_replication(story):
+    results = story().check().results
+    assert (results.cause.design, results.cause.by_failover) == ("allowed", True)
+    assert not [each for each in results.warnings if "loss in a failover" in each]
+
+
 def design_of(story):
     """Return the design's answer about the most severe violation."""
     checked = story.check()
@@ -820,6 +834,7 @@ def test_a_pop_without_a_reply_may_have_taken_one_element_of_its_queue(
     run = story.run = HandMadeRun(workload="queue")
     run.record = replace(Story().run.record, spec=run.record.spec)
     run.operation(900, "pop", [queue, None], type="info", until=2000)
+    run.operation(800, "push", [0, 50], type="info")  # unlike a pop, it takes nothing
     for element in range(unexplained):
         run.operation(1000 + 2 * element, "push", [0, element])
     run.operation(5000, "pop", [0, None])

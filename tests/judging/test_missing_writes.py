@@ -1,12 +1,15 @@
-"""What follows from the cause of a write at 10 s on n1. Times are in ms."""
+"""The write that a violation lacks, at 10 s on n1, and its cause. Times are in ms."""
 
 from harness.account.loss_causes import Cause, MissingWrite, Visit
 from harness.account.primary_changes import Change
-from harness.judging.missing_writes import ViolationCause
+from harness.judging.missing_writes import ViolationCause, cause_of, cause_of_write
 from harness.judging.restarts import restart_explains
+from harness.judging.violations import Violation, violations
 from tests.support.history_builders import MS
-from tests.support.replicated_runs import recorded_on_shards
-from tests.support.short_runs import fault, table
+from tests.support.judged_runs import FINAL_MS
+from tests.support.polled_nodes import PolledNodes
+from tests.support.replicated_runs import NODES, recorded_on_shards
+from tests.support.short_runs import ShortRun, call, event, fault, final, primaries, read, table
 
 WRITTEN = Visit("n1", 10_000 * MS, 10_001 * MS)
 LOST = MissingWrite(WRITTEN, WRITTEN, 20_000 * MS)
@@ -60,3 +63,56 @@ TO_N2 = Cause([promotion(15_000)])
 )
 def test_a_restart_explains_only_data_that_the_node_had(faults, cause, write, expected):
     assert restart_explains(ViolationCause(cause, write), recorded_on_shards(faults)) is expected
+
+
+def found_in(workload, *steps):
+    run = ShortRun(workload, steps)
+    return cause_of(violations(run.judge(), run.recorded)[0], run.recorded)
+
+
+def visit(node, sent, answered):
+    return Visit(node, sent * MS, answered * MS)
+
+
+SEEN = read(11_000, [1], served_by="n2")
+
+
+@table(
+    "fields, written, is_confirmed",
+    {
+        "acknowledged": ({}, WRITTEN, True),
+        "only a read shows it": (
+            {"type": "info", "served_by": None},
+            visit("n2", 10_000, 11_001),
+            False,
+        ),
+    },
+)
+def test_where_a_lost_write_was_executed_held_and_missed(fields, written, is_confirmed):
+    found = found_in("set", call(10_000, "add", 1, **fields), SEEN, final([], served_by="n3"))
+    assert (found.write.written, found.is_confirmed) == (written, is_confirmed)
+    assert found.write.held[:2] == ("n2", 11_000 * MS)
+    assert found.write.missed == visit("n3", FINAL_MS + 1, FINAL_MS + 2)
+
+
+def test_a_reply_without_a_node_locates_nothing():
+    assert found_in("set", call(10_000, "add", 1), final([], served_by=None)).write.missed is None
+    assert found_in("set", call(10_000, "add", 1, served_by=None), final([])).write is None
+
+
+def test_the_node_of_a_lost_write_places_it_in_the_lineage():
+    polls = PolledNodes(NODES).promote(12_000, "n2", following="n1", fork=9_000)
+    steps = (
+        call(10_000, "add", 1),
+        primaries((0, "n1"), (12_000, "n2")),
+        event(60_000, polls.event()),
+    )
+    recorded = recorded_on_shards(steps)
+    assert cause_of_write(recorded.pairs[0], recorded).event.new == "n2"
+
+
+@table("end_ns, count", {"it ended earlier": (5_000 * MS, 0), "it has no known end": (None, 1)})
+def test_only_earlier_events_explain_a_violation_without_operations(end_ns, count):
+    violation = Violation(claim="c", id="c", kind="c", rank="wrong", sentence="", end_ns=end_ns)
+    recorded = recorded_on_shards([primaries((0, "n1"), (12_000, "n2"))])
+    assert len(cause_of(violation, recorded).cause.events) == count

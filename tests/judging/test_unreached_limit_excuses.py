@@ -233,6 +233,25 @@ SENTINELS = {"failover_timeout_ms": 3000}
             {"faults": [("partition", 8000, 9000, ISOLATED)], "lost": (0, 0)},
             "add a fault",
         ),
+        both_restarts_lose_everything=(
+            {
+                "faults": [("kill", 2000, 2001, N1), ("kill", 4000, 4001, N1)],
+                "lost": (0, 4000),
+            },
+            "pass --rest 10s",
+        ),
+        only_the_later_restart_does=(
+            {"faults": [("kill", 2050, 2060, N1), ("kill", 4050, 4060, N1)], "lost": (1500, 4050)},
+            "pass --rest 10s",
+        ),
+        only_the_earlier_restart_does=(
+            {"faults": [("kill", 2050, 2060, N1), ("kill", 4050, 4060, N1)], "lost": (0, 2050)},
+            "pass --rest 10s",
+        ),
+        an_idle_period_is_no_loss=(
+            {"faults": [("kill", 50, 60, N1), ("kill", 4050, 4060, N1)], "lost": (0, 0)},
+            None,
+        ),
         a_plan_has_no_options=(
             {
                 "faults": [("kill", 3000, 4000, N1)],
