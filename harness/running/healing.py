@@ -153,7 +153,9 @@ async def heal(run: RunContext) -> None:
     await heal_once(run)
     if run.redundancy is not None:
         await _await_redundancy(run, run.redundancy)
-    await run.primaries.stop_polling()
+    # A database that has not recovered may still fail over during the final reads.
+    if not run.recovery_failed:
+        await run.primaries.stop_polling()
 
 
 async def heal_once(run: RunContext) -> None:

@@ -19,6 +19,7 @@ from harness.running.execution.invariants import broken_invariants
 async def probe_nodes(run: RunContext) -> None:
     """Compare the nodes' data, and record the role changes that were observed during the run."""
     run.begin("ask-nodes", "inspecting the nodes")
+    await run.primaries.stop_polling()
     await run.probes.check_routes([node for _, _, node in run.primaries.changes])
     await run.probes.compare_replicas()
     await run.probes.record_takeovers()
