@@ -1,6 +1,8 @@
 """The CPU time that the harness adds to an application, as a multiple of redis-server's.
 
     python benchmarks/applications.py [--commands 1000000] [--connections 1 8 64]
+    python benchmarks/applications.py --workload writes --commands 100000 --connections 8
+        [--release FOLDER] [--max-unavailable 10s] [--rounds 3] [--run-options='--target cluster']
     python benchmarks/applications.py --failover [bullmq rate-limiter] [--rate-factor 1 10]
 
 A shop sends pipelines of ten commands on sessions, carts, counters and queues: first directly to a
@@ -8,6 +10,12 @@ redis-server, then as the application of `harness run`. The added time is that o
 with all its processes, minus the shop's and minus the server's in the direct run. It includes the
 start, the recorder, the MONITOR observer, the final read, the checks and the report. Needs
 redis-server on PATH.
+
+With --workload writes, each connection sends one short SET at a time instead, which is the worst
+case for the position probes. "own s" is the CPU time of the harness's process alone, and "bytes" is
+the size of the recording for each command. --release also measures another checkout, which needs
+its own .venv, and --max-unavailable also measures a run with that limit. These variants take turns,
+and each row has the medians of its rounds.
 
 --failover measures `harness check` for the programs in libraries/ instead. Each runs without
 faults, and with a primary that is partitioned for 1.5 s and then replaced. The ratio compares the
@@ -24,11 +32,13 @@ import random
 import shlex
 import shutil
 import socket
+import statistics
 import subprocess
 import sys
 import tempfile
 import time
 from pathlib import Path
+from typing import NamedTuple
 
 from bug_reports import install
 
@@ -39,11 +49,54 @@ PROGRAMS = Path(__file__).resolve().parent / "libraries"
 LIBRARY_PROGRAMS = {"bullmq": "bullmq_jobs.cjs", "rate-limiter": "rate_limiter.cjs"}
 PACKAGES = "bullmq@6.9.0", "ioredis@5.11.1", "rate-limiter-flexible@11.7.1"
 FAILOVER_ROW = "{:<14}{:>7}{:>10}{:>14}{:>9}{:>13}{:>9}{:>9}{:>7}{:>6}"
+OVERHEAD_ROW = "{:<19}{:>10}{:>13}{:>10}{:>9}{:>7}{:>7}{:>6}{:>7}"
+# Runs the harness, and stores the CPU time of its process, without that of its children.
+TIMED_HARNESS = """
+import atexit, pathlib, runpy, sys, time
+file = pathlib.Path(sys.argv.pop(1))
+atexit.register(lambda: file.write_text(str(time.process_time())))
+runpy.run_module("harness", run_name="__main__")
+"""
+
+
+class Load(NamedTuple):
+    """The traffic of the application. `workload` is `shop` or `writes`."""
+
+    workload: str
+    commands: int
+    connections: int
+
+
+class Variant(NamedTuple):
+    """One way to run the harness. `options` are passed to `harness run`."""
+
+    name: str
+    python: str
+    options: list[str]
+
+
+class Overhead(NamedTuple):
+    """The measurements of one run; see the module's docstring."""
+
+    server_s: float
+    added_s: float
+    own_s: float
+    peak_mb: float
+    recorded_bytes: float
+
+
+def encode(command: str) -> bytes:
+    arguments = command.split()
+    return (f"*{len(arguments)}\r\n" + "".join(f"${len(w)}\r\n{w}\r\n" for w in arguments)).encode()
+
+
+def random_write(rng: random.Random, number: int) -> bytes:
+    return encode(f"SET session:{rng.randrange(USERS)} token{number}")
 
 
 def random_request(rng: random.Random, number: int) -> bytes:
     user = rng.randrange(USERS)
-    arguments = rng.choice(
+    command = rng.choice(
         (
             f"SET session:{user} token{number}",
             f"GET session:{user}",
@@ -54,24 +107,21 @@ def random_request(rng: random.Random, number: int) -> bytes:
             f"RPUSH jobs:{user % 50} {number}",
             f"LPOP jobs:{user % 50}",
         )
-    ).split()
-    return (f"*{len(arguments)}\r\n" + "".join(f"${len(w)}\r\n{w}\r\n" for w in arguments)).encode()
+    )
+    return encode(command)
 
 
-def run_shop_workload(address: tuple[str, int], commands: int, connections: int) -> None:
+def run_shop_workload(address: tuple[str, int], load: Load) -> None:
     rng = random.Random(1)
-    sockets = [socket.create_connection(address) for _ in range(connections)]
+    request = random_request if load.workload == "shop" else random_write
+    depth = PIPELINE_DEPTH if load.workload == "shop" else 1
+    sockets = [socket.create_connection(address) for _ in range(load.connections)]
     readers = [each.makefile("rb") for each in sockets]
-    for first in range(0, commands, connections * PIPELINE_DEPTH):
+    for first in range(0, load.commands, load.connections * depth):
         for i, each in enumerate(sockets):
-            each.sendall(
-                b"".join(
-                    random_request(rng, first + i * PIPELINE_DEPTH + j)
-                    for j in range(PIPELINE_DEPTH)
-                )
-            )
+            each.sendall(b"".join(request(rng, first + i * depth + j) for j in range(depth)))
         for reader in readers:
-            for _ in range(PIPELINE_DEPTH):
+            for _ in range(depth):
                 line = reader.readline()
                 if line[:1] == b"$" and line[1:2] != b"-":
                     reader.readline()
@@ -84,7 +134,7 @@ def wait_for_resource_usage(process: subprocess.Popen[bytes]) -> tuple[float, fl
     return used.ru_utime + used.ru_stime, used.ru_maxrss / 1024
 
 
-def measure_direct_server_cpu_s(commands: int, connections: int, folder: Path) -> float:
+def measure_direct_server_cpu_s(load: Load, folder: Path) -> float:
     """Run the shop workload directly against redis-server; return the server's CPU seconds."""
     with socket.create_server(("127.0.0.1", 0)) as free:
         address = free.getsockname()
@@ -93,43 +143,59 @@ def measure_direct_server_cpu_s(commands: int, connections: int, folder: Path) -
     try:
         assert server.stdout is not None
         next(line for line in server.stdout if b"Ready to accept" in line)
-        run_shop_workload(address, commands, connections)
+        run_shop_workload(address, load)
     finally:
         server.terminate()
     return wait_for_resource_usage(server)[0]
 
 
-def measure_harness_overhead(commands: int, connections: int, folder: Path) -> None:
-    """Print one table row: the CPU time that the harness adds, and its peak memory."""
-    server_s = measure_direct_server_cpu_s(commands, connections, folder)
-    shop_cpu_file = folder / "shop-cpu"
-    program = [sys.executable, __file__, "--commands", str(commands)]
-    program += ["--connections", str(connections), "--shop", str(shop_cpu_file)]
-    run = subprocess.Popen(
-        [
-            *HARNESS,
-            "run",
-            "--target",
-            "redis",
-            "--nodes",
-            "1",
-            "--quiet",
-            "--results",
-            str(folder),
-            "--application",
-            shlex.join(program),
-        ],
-        stdout=subprocess.DEVNULL,
-    )
+def measure_harness_overhead(load: Load, variant: Variant, folder: Path) -> Overhead:
+    server_s = measure_direct_server_cpu_s(load, folder)
+    program = [sys.executable, str(Path(__file__).resolve()), "--workload", load.workload]
+    program += ["--commands", str(load.commands), "--connections", str(load.connections)]
+    program += ["--shop", str(folder)]
+    command = [variant.python, "-c", TIMED_HARNESS, str(folder / "own-cpu"), "run", "--quiet"]
+    command += ["--results", str(folder), *variant.options]
+    command += ["--application", shlex.join(program)]
+    # In a checkout, Python would import that checkout's harness instead of the installed one.
+    run = subprocess.Popen(command, stdout=subprocess.DEVNULL, cwd=folder)
     total_s, peak_mb = wait_for_resource_usage(run)
     if run.returncode:
-        sys.exit(f"the run with {connections} connections ended with exit code {run.returncode}")
-    added_s = total_s - float(shop_cpu_file.read_text()) - server_s
-    print(
-        f"{commands:>10,}{connections:>13}{server_s:>10.2f}{added_s:>9.1f}"
-        f"{added_s / server_s:>7.1f}{peak_mb:>6.0f}",
-        flush=True,
-    )
+        sys.exit(f"the run of {load} ({variant.name}) ended with exit code {run.returncode}")
+    shop = json.loads((folder / "shop.json").read_text())
+    own_s = float((folder / "own-cpu").read_text())
+    added_s = total_s - shop["cpu_s"] - server_s
+    return Overhead(server_s, added_s, own_s, peak_mb, shop["recorded_bytes"])
+
+
+def compare_variants(load: Load, variants: list[Variant], rounds: int) -> None:
+    """Print one table row for each variant."""
+    runs: dict[str, list[Overhead]] = {variant.name: [] for variant in variants}
+    for variant in variants * rounds:
+        with tempfile.TemporaryDirectory() as folder:
+            runs[variant.name].append(measure_harness_overhead(load, variant, Path(folder)))
+    for name, measured in runs.items():
+        median = Overhead(*map(statistics.median, zip(*measured, strict=True)))
+        row = OVERHEAD_ROW.format(
+            name,
+            f"{load.commands:,}",
+            load.connections,
+            f"{median.server_s:.2f}",
+            f"{median.added_s:.2f}",
+            f"{median.added_s / median.server_s:.1f}",
+            f"{median.own_s:.2f}",
+            f"{median.peak_mb:.0f}",
+            f"{median.recorded_bytes / load.commands:.0f}",
+        )
+        print(row, flush=True)
+
+
+def run_application(load: Load, folder: Path) -> None:
+    """Act as the application. It measures the recording, which the harness deletes at the end."""
+    run_shop_workload((os.environ["REDIS_HOST"], int(os.environ["REDIS_PORT"])), load)
+    (recording,) = {each.resolve() for each in folder.rglob("traffic.bin")}
+    measured = {"cpu_s": time.process_time(), "recorded_bytes": recording.stat().st_size}
+    (folder / "shop.json").write_text(json.dumps(measured))
 
 
 def record_library(program: Path, seconds: int, factor: int, folder: Path, *, lossy: bool) -> None:
@@ -214,6 +280,13 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--commands", type=int, nargs="+", default=[1_000_000])
     parser.add_argument("--connections", type=int, nargs="+", default=[1, 8, 64])
+    parser.add_argument("--workload", choices=("shop", "writes"), default="shop", help="[shop]")
+    parser.add_argument("--rounds", type=int, default=1, help="runs of each variant [1]")
+    parser.add_argument("--release", type=Path, help="also measure this checkout")
+    parser.add_argument("--max-unavailable", help="also measure a run with this limit")
+    parser.add_argument(
+        "--run-options", type=shlex.split, default="--target redis --nodes 1", help="[%(default)s]"
+    )
     parser.add_argument("--shop", type=Path, help=argparse.SUPPRESS)
     group = parser.add_argument_group("real libraries")
     group.add_argument("--failover", nargs="*", choices=LIBRARY_PROGRAMS, help="[both]")
@@ -228,15 +301,20 @@ def main() -> None:
             measure_libraries(args, Path(folder))
         return
     if args.shop:
-        address = os.environ["REDIS_HOST"], int(os.environ["REDIS_PORT"])
-        run_shop_workload(address, args.commands[0], args.connections[0])
-        args.shop.write_text(str(time.process_time()))
+        run_application(Load(args.workload, args.commands[0], args.connections[0]), args.shop)
         return
-    print(f"{'commands':>10}{'connections':>13}{'server s':>10}{'added s':>9}{'ratio':>7}{'MB':>6}")
+    variants = [Variant("this checkout", sys.executable, args.run_options)]
+    if args.max_unavailable:
+        options = [*args.run_options, "--max-unavailable", args.max_unavailable]
+        variants.append(Variant("limit on downtime", sys.executable, options))
+    if args.release:
+        python = args.release.resolve() / ".venv/bin/python"
+        variants.append(Variant("release", str(python), args.run_options))
+    headings = "commands", "connections", "server s", "added s", "ratio", "own s", "MB", "bytes"
+    print(OVERHEAD_ROW.format("variant", *headings))
     for commands in args.commands:
         for connections in args.connections:
-            with tempfile.TemporaryDirectory() as folder:
-                measure_harness_overhead(commands, connections, Path(folder))
+            compare_variants(Load(args.workload, commands, connections), variants, args.rounds)
 
 
 if __name__ == "__main__":
