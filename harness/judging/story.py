@@ -254,7 +254,8 @@ def _add_coincident(
     )
     if fault is None and is_outage:  # idle clients notice an outage late
         fault = causes.stop_of_unreplaced_primary(recorded, window[0])
-    teller.add_faults([fault] if fault else [], Part.COINCIDENT)
+    if fault is not None:
+        teller.add_coincident_fault(fault, until=window[1])
     if exposing is not None:
         teller.add_faults_during(*window, nodes=nodes)
 
@@ -273,6 +274,7 @@ class _Teller:
         self._all_changes = PrimaryChanges.of(recorded)
         self._changes: list[tuple[Change, Part]] = []
         self._faults: list[tuple[FaultSpan, Part]] = []
+        self._healed_too_late: FaultSpan | None = None
         self._is_whole = False
 
     def add_cause(self, cause: Cause, write: MissingWrite) -> None:
@@ -311,6 +313,12 @@ class _Teller:
                 self._faults.append((fault, part))
             elif part is not Part.CONTEXT:
                 self._faults = [(f, part if f == fault else p) for f, p in self._faults]
+
+    def add_coincident_fault(self, fault: FaultSpan, *, until: int) -> None:
+        """Add the most notable fault of a violation that had arisen by `until`."""
+        self.add_faults([fault], Part.COINCIDENT)
+        if fault.healing is not None and fault.healing > until:
+            self._healed_too_late = fault
 
     def add_faults_during(self, begin: int, end: int, *, nodes: Sequence[str]) -> bool:
         """Add the first faults that began in an interval, or else the last that were active.
@@ -439,7 +447,7 @@ class _Teller:
     def _injection(self, fault: FaultSpan, part: Part) -> StoryEvent:
         """A process runs until its kill or pause is complete, whereas a link may fail at once."""
         time = fault.began
-        if fault.facts.has("kills-when-healed") and fault.healing is not None:
+        if self._healing_has_part(fault) and fault.healing is not None:
             part = Part.CONTEXT  # see `_healings`
         elif fault.facts.has("kills-when-injected"):
             time = _before_end_of_injection(fault, fault.arguments.get("silent_ms"))
@@ -450,6 +458,10 @@ class _Teller:
             killed = _before_end_of_injection(fault, fault.effect.get("away_ms"))
             time = max(fault.began, min([killed, *(p.invoke.time for p in self._pairs[-1:])]))
         return StoryEvent(kind=Kind.FAULT, time=time, part=part, fault=fault)
+
+    def _healing_has_part(self, fault: FaultSpan) -> bool:
+        """A kill stands for its whole fault, unless the violation arose before the kill."""
+        return fault.facts.has("kills-when-healed") and fault != self._healed_too_late
 
     def _preparations(self) -> Iterator[StoryEvent]:
         for fault, part in self._faults:
@@ -470,7 +482,7 @@ class _Teller:
                 yield StoryEvent(
                     kind=Kind.HEALING,
                     time=max(time, fault.injected + 1),
-                    part=part if fault.facts.has("kills-when-healed") else Part.CONTEXT,
+                    part=part if self._healing_has_part(fault) else Part.CONTEXT,
                     fault=fault,
                 )
 
