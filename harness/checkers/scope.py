@@ -310,6 +310,8 @@ def _failover_risks(recorded: Recorded, workload: KeyedWorkload) -> list[_Failov
         time = reads.latest("began", -1)
         last_read |= {key: max(time, last_read.get(key, -1)) for key in keys}
 
+    # The harness finally reads every key that a program wrote, even if a sample omits the read.
+    omits_final_reads = _omitted_own_reads(recorded) > 0
     changed = change_test(workload)
 
     def at_risk(windows: Iterable[RiskWindow]) -> set[int]:
@@ -318,7 +320,7 @@ def _failover_risks(recorded: Recorded, workload: KeyedWorkload) -> list[_Failov
         for window in windows:
             acknowledged = writes.acknowledged_by(window.node, window.start, window.end)
             for keys, group in acknowledged.groups(keys_of, by_keys).items():
-                if any(last_read.get(key, -1) > window.visible_at for key in keys):
+                if any(omits_final_reads or last_read.get(k, -1) > window.visible_at for k in keys):
                     calls.update(pair.invoke.index for pair in group if changed(pair.outcome))
         return calls
 

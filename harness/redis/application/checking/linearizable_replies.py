@@ -125,6 +125,12 @@ class LinearizableReplies:
                 "were or may have been lost (see the check `kept-writes`)"
             )
             return StrictResult(valid=UNKNOWN, why=why)
+        if analysis.coverage.sampled_at_risk:
+            why = (
+                "the replies may not be linearizable: the history has only a sample of the writes "
+                "that a fault could have lost; run again with --gate linearizable or --keep-values"
+            )
+            return StrictResult(valid=UNKNOWN, why=why)
         return None
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
+from itertools import islice
 from typing import Any, Final
 
 import msgspec
@@ -109,9 +110,8 @@ class AppOperation(msgspec.Struct, eq=False, gc=False):
 
     @property
     def reads_other_keys(self) -> bool:
-        """Whether the operation has a SORT whose patterns refer to keys that it does not name."""
-        sorts = (args for args in self.value.commands if str(args[0]).upper().startswith("SORT"))
-        return any("*" in str(arg) for args in sorts for arg in args[2:])
+        """Whether the operation has a command that reads keys that it does not name."""
+        return any(map(reads_other_keys, self.value.commands))
 
     @property
     def leaves_database(self) -> bool:
@@ -189,6 +189,12 @@ def by_database(pairs: Collection[Pair], model: ServerModel) -> dict[str, list[A
             flushes.add(flush_id)
         databases.setdefault(database, []).append(op)
     return databases
+
+
+def reads_other_keys(command: Iterable[object]) -> bool:
+    """Return whether a command, in the history's form, is a SORT or SORT_RO with a key pattern."""
+    args = map(str, command)
+    return next(args).upper().startswith("SORT") and any("*" in a for a in islice(args, 1, None))
 
 
 def sampled_writes(pairs: Iterable[Pair], model: ServerModel) -> Iterator[AppOperation]:

@@ -27,7 +27,7 @@ from harness.history.recorded_commands import frozen_command
 from harness.models.base import INCONSISTENT
 from harness.redis.application.checking.execution import execute_and_check, try_execute
 from harness.redis.application.checking.invisible_writes import may_be_invisible
-from harness.redis.application.checking.operations import AppOperation
+from harness.redis.application.checking.operations import AppOperation, reads_other_keys
 from harness.redis.application.recording.collector import OperationCollector
 from harness.redis.application.recording.command_classes import (
     BLOCKING,
@@ -172,6 +172,8 @@ class StreamingVerifier:
         if scripted:
             keys |= self._traced_keys(exchange)
         if recorded[0].f == "other" or (len(recorded) > 1 and not scripted):
+            self.gave_up = True
+        if any(reads_other_keys(map(to_history_arg, each.words)) for each in sent):
             self.gave_up = True
         is_special |= scripted or any(may_be_invisible(each.words) for each in sent)
         if is_special or recorded[0].type != "ok" or not database.rejected.isdisjoint(keys):

@@ -153,6 +153,7 @@ class WriteCoverage:
         unchecked_keys: The number of keys with unchecked writes, by reason.
         unchecked_replies: The names of the commands with a reply that was not compared with the
             model's reply.
+        sampled_at_risk: The number of verified writes in the sample that a fault could have lost.
     """
 
     def __init__(self, model: ServerModel, lineage: Lineage, account: WriteAccount) -> None:
@@ -160,7 +161,7 @@ class WriteCoverage:
         self.unchecked_keys = Counter[str]()
         self.unchecked_replies: set[str] = set()
         self._model, self._lineage, self._account = model, lineage, account
-        self._sampled_at_risk = 0
+        self.sampled_at_risk = 0
         # The next two are keyed by `WriteAccount.command_of`.
         self._is_at_risk: dict[Hashable, bool] = {}
         self._unchecked: dict[Hashable, _UncheckedWrite] = {}
@@ -169,7 +170,7 @@ class WriteCoverage:
     @property
     def writes_at_risk(self) -> int:
         """The number of acknowledged writes in the history that a fault could have lost."""
-        return sum(self._is_at_risk.values()) + self._sampled_at_risk
+        return sum(self._is_at_risk.values()) + self.sampled_at_risk
 
     def unchecked(
         self, is_exempt: Callable[[AppOperation], bool] = lambda write: False
@@ -215,7 +216,7 @@ class WriteCoverage:
 
     def add_sample(self, writes: Iterable[AppOperation]) -> None:
         """Count the risks of verified writes, which need no other check."""
-        self._sampled_at_risk += sum(map(self._lineage.is_at_risk, writes))
+        self.sampled_at_risk += sum(map(self._lineage.is_at_risk, writes))
 
     def _classify_writes(self, answered: Sequence[AppOperation]) -> _Writes:
         """Select the acknowledged writes, and find the lost and the undetermined writes."""

@@ -260,10 +260,13 @@ class _RecordingReader:
         check: StreamingCheck | None,
         commands: int,
         epochs: EpochLog,
+        concern: WriteConcern | None,
     ) -> None:
         self.epochs = epochs
         self.collected = OperationCollector(server)
-        self.sampler = None if check is None else Sampler(check, self.collected, commands)
+        self.sampler: Sampler | None = None
+        if check is not None:
+            self.sampler = Sampler(check, self.collected, commands, has_concern=concern is not None)
         self.opened: dict[int, tuple[int, str]] = {}
         self.commands = 0
         self.lost: Counter[str] = Counter()
@@ -458,7 +461,7 @@ def operations(
     first_final_connection = math.inf
 
     def read(check: StreamingCheck | None, *, summarize: bool = False) -> _RecordingReader:
-        reader = _RecordingReader(server, monitor(), check, commands, epoch_log)
+        reader = _RecordingReader(server, monitor(), check, commands, epoch_log, concern)
         reader.activity = ActivityTracker(server, shards or {}, clocks) if summarize else None
         if reader.sampler is not None:
             reader.sampler.first_final_connection = first_final_connection

@@ -138,15 +138,24 @@ class Sampler:
         first_final_connection: The connections from this number on belong to the final read.
     """
 
-    def __init__(self, check: StreamingCheck, collected: OperationCollector, commands: int) -> None:
-        """`commands` is the approximate size of the recording, which determines the sampling
-        rate."""
+    def __init__(
+        self,
+        check: StreamingCheck,
+        collected: OperationCollector,
+        commands: int,
+        *,
+        has_concern: bool,
+    ) -> None:
+        """`commands` is the approximate size of the recording, which determines the sampling rate.
+
+        Only a write concern needs the time of each omitted write.
+        """
         self.check = check
         self.sampled: set[int] = set()
         self.restored: set[int] = set()
         self.first_final_connection: float = math.inf
         self._collected = collected
-        self._omitted_writes = collected.waits.omitted_writes
+        self._omitted_writes = collected.waits.omitted_writes if has_concern else None
         # An odd stride avoids always sampling the same step of a workload that repeats an even
         # number of commands.
         self._stride = commands // SAMPLE_SIZE | 1
@@ -183,8 +192,9 @@ class Sampler:
             self._collected.command(session, exchange)
         else:
             self._omitted[kind] += 1
-            self._omitted_writes[session.number] += 1
             self._omitted_polls += is_null
+            if self._omitted_writes is not None:
+                self._omitted_writes[session.number].append(exchange.returned)
 
     def watch(self, session: Session, exchange: Exchange, /) -> Watch:
         self.check.reject(session.database, exchange.words[1:])
@@ -214,7 +224,8 @@ class Sampler:
             self._collected.transaction(session, exchange, commands, watches)
         else:
             self._omitted[kind] += 1
-            self._omitted_writes[session.number] += self.check.wrote
+            if self._omitted_writes is not None and self.check.wrote:
+                self._omitted_writes[session.number].append(exchange.returned)
 
     def mark_delivered(self, number: int, replies: int) -> None:
         """Count the verified writes among a connection's first `replies` as acknowledged."""

@@ -18,6 +18,8 @@ ignored.
 
 from __future__ import annotations
 
+import math
+from array import array
 from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -56,30 +58,31 @@ class _Wait(NamedTuple):
     """A WAIT or WAITAOF.
 
     Attributes:
-        omitted_writes: The verified writes since the connection's previous WAIT that the history
-            does not store.
+        omitted_writes: The reply times, in order, of the verified writes since the connection's
+            previous WAIT that the history does not store.
     """
 
     op: Operation
     args: Command
     reply: bytes | None
-    omitted_writes: int
+    omitted_writes: Sequence[int]
 
 
 class WaitLog:
     """The WAIT and WAITAOF commands of a recording.
 
     Attributes:
-        omitted_writes: By connection, the writes since its last WAIT that the history omits.
+        omitted_writes: By connection, the reply times of the writes since its last WAIT that the
+            history omits.
     """
 
     def __init__(self) -> None:
-        self.omitted_writes: defaultdict[int, int] = defaultdict(int)
+        self.omitted_writes: defaultdict[int, array[int]] = defaultdict(lambda: array("q"))
         self._waits: defaultdict[int, list[_Wait]] = defaultdict(list)
 
     def add(self, op: Operation, args: Command, reply: bytes | None) -> None:
         """Record a WAIT or WAITAOF that was sent outside a transaction."""
-        omitted = self.omitted_writes.pop(op.connection, 0)
+        omitted = self.omitted_writes.pop(op.connection, ())
         self._waits[op.connection].append(_Wait(op, args, reply, omitted))
 
     def mark_unconfirmed(
@@ -108,7 +111,7 @@ class WaitLog:
             begin, end = since(first.called), since(last.returned) + PROMOTION_DETECTION_DELAY_NS
             return any(node == first.node and begin < time < end for time, node in returns)
 
-        counts = Counter[str](unwaited=sum(self.omitted_writes.values()))
+        counts = Counter[str](unwaited=sum(map(len, self.omitted_writes.values())))
         for connection in writes.keys() | self._waits.keys():
             waits = self._waits.get(connection, [])
             offsets = [wait.op.at for wait in waits]
@@ -116,16 +119,17 @@ class WaitLog:
             batches: list[list[list[Operation]]] = [[] for _ in range(len(waits) + 1)]
             for at, parts in writes[connection].items():
                 batches[bisect_left(offsets, at)].append(parts)
-            sizes = [len(batches[i]) + wait.omitted_writes for i, wait in enumerate(waits)]
-            sizes.append(len(batches[-1]))
+            omitted = [*(wait.omitted_writes for wait in waits), ()]
+            sizes = [len(batch) + len(times) for batch, times in zip(batches, omitted, strict=True)]
             outcomes = _batch_outcomes(concern, waits, sizes, was_replaced)
             for i, outcome, sent in [(-1, UNWAITED, 0), *outcomes]:
-                counts[outcome] += sizes[i] - len(batches[i])
+                # The WAIT came too late for the writes that were answered before this time.
+                earliest = sent - MAX_WAIT_DELAY_NS if outcome == UNCONFIRMED else -math.inf
+                too_early = bisect_left(omitted[i], earliest)
+                counts[UNWAITED] += too_early
+                counts[outcome] += len(omitted[i]) - too_early
                 for parts in batches[i]:
-                    is_late = (
-                        outcome == UNCONFIRMED and sent - parts[0].returned > MAX_WAIT_DELAY_NS
-                    )
-                    mark = UNWAITED if is_late else outcome
+                    mark = UNWAITED if parts[0].returned < earliest else outcome
                     counts[mark] += 1
                     for op in parts if mark in (UNCONFIRMED, UNWAITED) else ():
                         op.wait_mark = mark

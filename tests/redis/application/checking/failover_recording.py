@@ -13,6 +13,8 @@ from harness.history.record import EnvironmentInfo, RunRecord, TargetInfo
 from harness.history.recorded import Recorded
 from harness.redis.application.checking.loss_policy import matching_patterns
 from harness.redis.application.checking.streaming import StreamingVerifier
+from harness.redis.application.recording import frames
+from harness.redis.application.recording.operations import no_final_read
 from harness.redis.application.workload import Application
 from harness.redis.client import parse_concern
 from harness.redis.resp import encode
@@ -23,7 +25,7 @@ from targets.engine.execution import Call
 from targets.engine.protocol import Context
 from targets.engine.state import State
 from targets.engine.version import REFERENCE
-from tests.redis.application.recording.recording_builder import model_with_json_module
+from tests.redis.application.recording.recording_builder import Tape, model_with_json_module
 from tests.support.application.probed_tape import ProbedTape
 
 SECOND = 10**9
@@ -125,10 +127,22 @@ class Failover:
         self.wait(2)
         self.partition()
 
-    def check(self, *, fenced=False, streamed=False, **options):
-        """Read the keys of all SETs on the new primary; return the verdicts under some options."""
+    def _final_read(self, _written, connection):
+        final = Tape(self.tape.path.with_suffix(".final"), step=self.tape.step)
+        final.time = self.tape.time
+        final.open(connection, self._nodes[self._reader])
+        for key in reversed(self._keys):
+            final.exchange(f"GET {key}", self.execute(f"GET {key}", self._reader), connection)
+        self.tape.time = final.time
+        return frames.read_batches(final.path)
+
+    def check(self, *, fenced=False, streamed=False, final_read=False, **options):
+        """Read the keys of all SETs on the new primary; return the verdicts under some options.
+
+        If `final_read`, the harness sends these reads instead of the application.
+        """
         self.sleep(2)
-        for key in self._keys:
+        for key in () if final_read else self._keys:
             self.send(f"GET {key}", self._reader)
         program = {} if "driver" in options else {"application": "app"}
         spec, model = Spec(**program, **options), model_with_json_module()
@@ -136,6 +150,7 @@ class Failover:
             model,
             primaries=self.changes,
             commands=10**7,
+            last=self._final_read if final_read else no_final_read,
             concern=None if fenced else parse_concern(spec.write_concern),
             check=StreamingVerifier(model, 0) if streamed else None,
         )

@@ -10,14 +10,18 @@ from msgspec.structs import replace
 
 from harness.account.attempts import Attempts
 from harness.account.outages import OutageFinder
+from harness.checkers.scope import scope_of, untested
 from harness.history.operations import History
 from harness.history.recorded import Recorded
+from harness.judging.selection import common_checkers
 from harness.redis.application.checking.attempts import sent_writes
 from harness.redis.application.checking.streaming import StreamingVerifier
 from harness.redis.application.recording import frames
 from harness.redis.application.running.traffic import _may_sample
 from harness.redis.application.workload import Application
+from harness.redis.client import parse_concern
 from harness.spec import Spec
+from harness.violations.checks import CHECKS
 from harness.workloads.base import WorkloadOptions
 from targets.engine.models.recorded import RecordedCommands
 from tests.redis.application.checking.failover_recording import NEW, OLD, SECOND, Failover
@@ -36,6 +40,10 @@ def tape(tmp_path):
         for _ in range(20):
             tape.exchange(f"SET other:{connection} 1", connection=connection)
     return tape
+
+
+def application():
+    return Application(WorkloadOptions(nodes=("n1",), concurrency=1))
 
 
 def sampling():
@@ -202,6 +210,81 @@ def test_sampled_writes_count_as_at_risk(tmp_path):
     assert at_risk(True) == at_risk(False) == 1
 
 
+def scope_of_run(run):
+    return scope_of(run.recorded, application(), ("n1", "n2"))
+
+
+def test_max_loss_is_tested_although_the_final_reads_are_sampled(tmp_path):
+    def missing(streamed):
+        run = Failover(tmp_path / f"{streamed}.bin", measured=True)
+        for number in range(10):
+            run.send(f"SET order:{number} paid")
+        run.promote()
+        run.send("SET order:new paid", NEW)
+        run.check(streamed=streamed, final_read=True, max_loss_s=1)
+        return list(untested(scope_of_run(run), run.recorded.record))
+
+    assert missing(True) == missing(False) == []
+
+
+def overwritten_loss(path, *commands, streamed):
+    """Return the verdicts if a lost write is overwritten unread, but after a transaction."""
+    run = Failover(path / f"{streamed}.bin", measured=True)
+    run.partition()
+    run.send("SET weight:1 1")
+    run.promote()
+    run.send("RPUSH list 1 2", NEW)
+    if len(commands) > 1:
+        run.transaction(*commands, connection=NEW)
+    elif commands:
+        run.send(*commands, NEW)
+    run.send("SET weight:1 2", NEW)
+    return run.check(streamed=streamed)
+
+
+@pytest.mark.parametrize(
+    ("commands", "valid"),
+    [
+        (["SORT list BY weight:*"], False),
+        (["sort_ro list GET weight:*"], False),
+        (["SORT list BY weight:* STORE sorted"], False),
+        (["LLEN list", "SORT list GET weight:*"], False),
+        (["SORT list"], True),
+        (["SORT list*"], True),
+    ],
+)
+@pytest.mark.parametrize("streamed", [False, True])
+def test_a_sort_by_pattern_may_show_any_lost_write(tmp_path, commands, valid, streamed):
+    assert overwritten_loss(tmp_path, *commands, streamed=streamed)["kept-writes"].valid is valid
+
+
+@pytest.mark.parametrize("streamed", [False, True])
+def test_an_overwritten_loss_is_not_strictly_linearizable(tmp_path, streamed):
+    verdict = overwritten_loss(tmp_path, streamed=streamed)["linearizable"]
+    assert (verdict.valid, verdict.as_required().valid) == (True, "unknown")
+    assert ("--keep-values" in verdict.strict.why) is streamed
+
+
+def test_a_sample_without_writes_at_risk_is_strictly_linearizable(tape):
+    tape.exchange("GET other:1", b"$1\r\n1\r\n")
+    assert check_recording(tape, **sampling())["linearizable"].as_required().valid is True
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize(("reached", "unwaited", "unconfirmed"), [(0, 30, 20), (1, 0, 0)])
+def test_a_late_wait_covers_the_same_writes(tape, in_transaction, reached, unwaited, unconfirmed):
+    tape.open(4, "n1")
+    for writes, pause_ms in (30, 200), (20, 100):
+        for _ in range(writes):
+            send(tape, "SET a 1", OK, 4, in_transaction=in_transaction)
+        tape.time += pause_ms * MS
+    tape.exchange("WAIT 1 20", b":%d\r\n" % reached, 4)
+    concern = parse_concern("wait=1")
+    whole, sampled = (tape.recording(concern=concern, **x).seen.waits for x in ({}, sampling()))
+    assert sampled == whole
+    assert (whole.unwaited, whole.unconfirmed) == (60 + unwaited, unconfirmed)
+
+
 COMMANDS = "SET a {n}", "SET b {n}", "GET a", "DEL a", "RPUSH q x", "LPOP q", "INCR c", "DECR c"
 
 
@@ -235,6 +318,20 @@ def test_lost_writes_that_leave_no_trace_get_the_same_verdicts(tmp_path, seed, o
     ],
 )
 def test_options_that_need_every_operation_disable_sampling(options, expected):
-    workload = Application(WorkloadOptions(nodes=("n1",), concurrency=1))
-    run = SimpleNamespace(spec=Spec(application="app", **options), workload=workload)
+    run = SimpleNamespace(spec=Spec(application="app", **options), workload=application())
     assert _may_sample(run) is expected
+
+
+def test_no_generic_check_of_an_application_needs_every_operation(tmp_path):
+    """`_may_sample` reads only the declarations of the workload's own checks."""
+    run, workload = Failover(tmp_path / "traffic.bin", measured=True), application()
+    run.send("SET a 1")
+    run.promote()
+    run.check()
+    recorded, scope = run.recorded, scope_of_run(run)
+    selected = common_checkers(workload.claims(), workload, recorded, recorded.record, scope)
+    # Only a workload that generates its operations has these features.
+    impossible = {"generated-operations", "confirmed-everywhere"}
+    conditional = [name for name, each in CHECKS.items() if set(each.when) - impossible]
+    assert "availability" in selected
+    assert [name for name in (*selected, *conditional) if "everything" in CHECKS[name].sample] == []
