@@ -36,6 +36,7 @@ MAX_CHECKS: Final = 200  # for all rows together; beyond that the violation coun
 _QUERIES: Final = READS | {"contains", "score", "size", "any", "select"}
 _OVERWRITES: Final = frozenset({"write", "w", "put", "set", "cas"}) | synonyms.DELETES
 _REGISTER_OPERATIONS: Final = frozenset({"read", "write", "cas", "get", "put"})
+_RETURNS_ELEMENT: Final = frozenset({"dequeue", "pop", "any"})  # an element may be a list
 # The models whose reads return the very elements that these operations insert.
 INSERTIONS: Final = {
     **dict.fromkeys(("set", "g-set", "set-full"), "add"),
@@ -89,7 +90,11 @@ class _Completions:
         if self._keyed and not subject.layout.keyed:  # the argument is [key, value]
             key, value = [*row.argument, ANY][:2] if type(row.argument) is list else (ANY, ANY)
             is_flat = type(row.argument) is list and len(row.argument) > 2
-            row = row._replace(key=key, argument=ANY if is_flat or row.f == "cas" else value)
+            row = row._replace(key=key, argument=ANY if is_flat else value)
+        self._deleted: Any = None  # the value that a delete writes
+        if subject.layout.keyed and not self._keyed and not subject.has_transactions:
+            # With --no-independent, the key field is a part of the value.
+            row, self._deleted = row._replace(argument=[row.key, row.argument]), [row.key, None]
         self._row = row
         self._violations = result.verdict.evidence.get("violations_by_id", ())
         self._start = row.start if uses_real_time(self._model) else None
@@ -217,10 +222,12 @@ class _Completions:
     def _register_values(self, names: set[str], key: Any) -> list[Any]:
         """Return the values that agree with the row, and that a read or a `cas` may have needed."""
         pattern, lower = self._row.argument, {name.lower() for name in names}
-        patterns: list[Any] = [None] if lower & synonyms.DELETES else []
-        if lower - synonyms.DELETES - {"cas"}:
+        patterns = [self._deleted] if lower & synonyms.DELETES else []
+        if may_write := lower - synonyms.DELETES - {"cas"}:
             patterns.append(pattern)
-        if "cas" in lower and (self._row.f == "cas" or "cas" in self._subject.names):
+        # In a history without a `cas`, only a row's name or a list can show that it is one.
+        suggests_cas = not may_write or type(pattern) is list or "cas" in self._subject.names
+        if "cas" in lower and suggests_cas:
             is_whole = type(pattern) is list and len(pattern) == 2
             patterns.append(pattern[1] if is_whole else ANY if is_cut(pattern) else pattern)
         seen: list[Any] = [ANY] if self._subject.how.observe_differed else []  # any other value
@@ -239,12 +246,12 @@ class _Completions:
         f = INSERTIONS[self._model]
         # The result of another insertion may also show that the element was present.
         observers = (p for p in self._pairs if p.invoke.f != f or p.value != p.invoke.value)
-        on_key = [p for p in observers if self._may_see_write(p, key)]
-        values = [self._split(pair.value)[1] for pair in on_key]
-        values += [each for value in values if type(value) is list for each in value]
-        inserted = [self._split(p.invoke.value)[1] for p in self._pairs if p.invoke.f == f]
-        has_lists = any(type(each) is list for each in inserted)
-        possible = (v for v in values if v is not None and (has_lists or type(v) is not list))
+        values: list[Any] = []
+        for pair in (p for p in observers if self._may_see_write(p, key)):
+            value = self._split(pair.value)[1]
+            is_element = type(value) is not list or pair.invoke.f in _RETURNS_ELEMENT
+            values += [value] if is_element else value
+        possible = (v for v in values if v is not None)
         return [*_distinct(v for v in possible if agrees(self._row.argument, v)), ANY]
 
     # --- transactions

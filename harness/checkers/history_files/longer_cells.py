@@ -22,6 +22,7 @@ from harness.formats.last_lines import LastLine, Truncation
 from harness.history.operations import Pair
 
 _COUNTERS: Final = ("counter", "pn-counter", "g-counter")
+_LATE_TIME: Final = 1 << 62  # also after the start of a cut row in another file
 
 
 def longer_variants(
@@ -93,7 +94,7 @@ def _with_latest_end(
             return None  # the overlap would split the session
         process = "last row"
     ops = [op for pair in pairs for op in (pair.invoke, pair.done) if op]
-    index, time = max(op.index for op in ops) + 1, max(op.time for op in ops) + 1
+    index, time = max(op.index for op in ops) + 1, max(_LATE_TIME, *(op.time + 1 for op in ops))
     done = replace(done, process=process, index=index, time=time)
     return [Pair(replace(invoke, process=process), done)]
 

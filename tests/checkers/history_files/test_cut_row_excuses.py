@@ -12,6 +12,9 @@ from tests.support.short_runs import table
 
 HEADER = "client,op,key,value,start,end,node"
 STATUS = "client,op,key,value,status,start,end,node"
+VALUE_FIRST = "client,key,value,start,op,end,node"
+RESULT = "client,op,key,value,result,start,end,node"
+FINAL = "client,op,key,value,final,start,end,node"
 START_FIRST = "client,op,key,start,value,end,node"
 
 
@@ -26,6 +29,10 @@ def rows(*lines, header=HEADER):
     return [header, *(f"{line},a" for line in lines[:-1]), lines[-1]]
 
 
+def events(*lines):
+    return rows(*lines, header="time,process,type,f,value,node")
+
+
 def elements(count):
     return f'1,read,x,"{list(range(1, count + 2))}",5,6'
 
@@ -34,6 +41,7 @@ WRITE, PHANTOM, ADD = "0,write,x,1,0,1", "1,read,x,7,5,6", "0,add,x,1,0,1"
 PHANTOM_SET = '1,read,x,"[1,7]",5,6'
 TEXT = "0,put,x,a,0,1", "1,get,x,ab,5,6"
 CAS, OPEN_CAS = '1,cas,x,"[5,6]",5,6', ("0,write,x,1,ok,0,1", '1,cas,x,"[5,6]",info,2,3')
+TWO_PHANTOMS = "1,read,x,98,95,96", "1,read,x,99,97,98"
 SUM = "0,add,x,0,1,1", "1,read,x,5,6,6"
 
 
@@ -112,6 +120,202 @@ SUM = "0,add,x,0,1,1", "1,read,x,5,6,6"
         "a cut name": ("counter", rows(*SUM, "2,ad", header=START_FIRST), UNKNOWN),
         "no such operation": ("counter", rows(*SUM, "2,wr", header=START_FIRST), False),
         "the first decrement": ("pn-counter", rows(ADD, "1,read,x,0,5,6", "2,add,x,-"), UNKNOWN),
+        "a user's write may mean anything": (
+            "harness.models.register:Register",
+            rows(*TWO_PHANTOMS, "2,write,x,"),
+            UNKNOWN,
+        ),
+        "only the values of the counterexample count towards the limit": (
+            "register",
+            rows(
+                *(
+                    f"0,{f},x,{n},{3 * n + at},{3 * n + at}"
+                    for n in range(25)
+                    for at, f in enumerate(("write", "read"))
+                ),
+                *TWO_PHANTOMS,
+                "2,wr",
+            ),
+            False,
+        ),
+        "a failed write": (
+            "register",
+            rows(OPEN_CAS[0], "1,read,x,7,ok,5,6", "2,write,x,7,fail,", header=STATUS),
+            False,
+        ),
+        "a marked final read is not replaced": (
+            "g-set",
+            rows(
+                "0,add,x,1,,0,1",
+                "0,add,x,2,,2,3",
+                "1,read,x,[1],true,5,6",
+                "2,read,x,",
+                header=FINAL,
+            ),
+            False,
+        ),
+        "the final read stays marked": (
+            "g-set",
+            rows(
+                "0,add,x,1,,0,1",
+                '1,read,x,"[1,7]",true,5,6',
+                "1,read,x,[],,7,8",
+                "2,add,x,",
+                header=FINAL,
+            ),
+            UNKNOWN,
+        ),
+        "a failed update stays failed": (
+            "counter",
+            rows(
+                "0,add,x,5,fail,0,9",
+                "0,add,x,1,ok,10,11",
+                "1,read,x,5,ok,2,3",
+                "2,add,x,,ok,7,",
+                header=STATUS,
+            ),
+            False,
+        ),
+        "the model rejects it": ("counter", rows(*SUM, "2,incr,x,5,2"), UNKNOWN),
+        "a cut set after an append": (
+            "text",
+            rows("0,append,x,a,0,1", "1,get,x,b,5,6", "2,se"),
+            UNKNOWN,
+        ),
+        "a write beside appends": (
+            "sequential",
+            rows("0,append,y,1,0,1", "0,read,y,[1],2,3", PHANTOM, "2,wr"),
+            UNKNOWN,
+        ),
+        "it began after the timeout of a cas": (
+            "cas-register",
+            rows(*OPEN_CAS, "0,read,x,6,ok,5,6", "2,write,x,5,ok,4,", header=STATUS),
+            UNKNOWN,
+        ),
+        "unrelated cas operations do not count towards the limit": (
+            "cas-register",
+            rows(
+                OPEN_CAS[0],
+                *(f'0,cas,x,"[{n},{n + 1}]",ok,{2 * n},{2 * n + 1}' for n in range(1, 27)),
+                *(f'{n},cas,y,"[{n},0]",info,1,2' for n in range(3, 29)),
+                "1,read,x,98,ok,95,96",
+                "1,read,x,99,ok,97,98",
+                "2,wr",
+                header=STATUS,
+            ),
+            False,
+        ),
+        "the model rejects its argument": (
+            "set",
+            rows(ADD, "0,add,x,2,2,3", "1,read,x,[],5,6", '2,remove,x,"[1,'),
+            UNKNOWN,
+        ),
+        "a write of a pair is no cas": (
+            "cas-register",
+            rows(WRITE, '0,cas,x,"[1,2]",2,3', PHANTOM, '2,write,x,"[2,7]",2'),
+            False,
+        ),
+        "the cut name of the first cas": ("cas-register", rows(WRITE, PHANTOM, "2,ca"), UNKNOWN),
+        "the argument of the first cas": (
+            "cas-register",
+            rows("0,x,1,0,write,1", "1,x,7,5,read,6", '2,x,"[1,7]",2,', header=VALUE_FIRST),
+            UNKNOWN,
+        ),
+        "another value before the name": (
+            "cas-register",
+            rows(
+                "0,x,1,0,write,1",
+                '0,x,"[1,2]",2,cas,3',
+                "1,x,7,5,read,6",
+                "2,x,3,2,",
+                header=VALUE_FIRST,
+            ),
+            False,
+        ),
+        "another cut value before the name": (
+            "register",
+            rows("0,x,1,0,write,1", "1,x,7,5,read,6", "2,x,3", header=VALUE_FIRST),
+            False,
+        ),
+        "two reads need different cas operations": (
+            "cas-register",
+            rows(WRITE, *TWO_PHANTOMS, '2,cas,x,"[1'),
+            False,
+        ),
+        "unobserved elements do not count towards the limit": (
+            "set",
+            rows(ADD, elements(2), *(f"0,add,x,{n},{n},{n}" for n in range(10, 35)), "2,add,x,"),
+            False,
+        ),
+        "nor do those of another key": (
+            "set",
+            rows(
+                ADD,
+                elements(2),
+                *(f"0,add,y,{n},{n},{n}" for n in range(10, 35)),
+                f'1,read,y,"{list(range(10, 35))}",40,41',
+                "2,add,x,",
+            ),
+            False,
+        ),
+        "two dequeues need different elements": (
+            "fifo-queue",
+            rows("1,dequeue,x,7,5,6", "1,dequeue,x,8,7,8", "0,enqueue,x,1,9,10", "2,enqueue,x,"),
+            False,
+        ),
+        "no element explains an empty queue": (
+            "fifo-queue",
+            rows("0,enqueue,x,1,0,1", "1,dequeue,x,,5,6", "1,dequeue,x,1,7,8", "2,enqueue,x,"),
+            False,
+        ),
+        "the first list in a queue": (
+            "fifo-queue",
+            rows('1,dequeue,x,"[3,4]",5,6', "0,enqueue,x,1,7,8", '2,enqueue,x,"[3,'),
+            UNKNOWN,
+        ),
+        "a log on another key": (
+            "log",
+            rows('0,poll,k,,"[[1,12]]",5,6', "1,append,k,5,0,0,1", "1,append,j,12,", header=RESULT),
+            False,
+        ),
+        "a pop with a legible end": (
+            "stack",
+            [
+                RESULT + ",host",
+                "0,push,x,1,,0,1,a,b",
+                "0,push,x,2,,2,3,a,b",
+                "1,pop,x,,1,8,9,a,b",
+                "2,pop,x,,2,4,5,",
+            ],
+            UNKNOWN,
+        ),
+        "an operation is pending": (
+            "register",
+            events(
+                "5,1,invoke,read,",
+                "6,1,ok,read,7",
+                "7,1,invoke,read,",
+                "8,1,ok,read,8",
+                "9,0,invoke,write,1",
+                "1,2,invoke,write,",
+            ),
+            False,
+        ),
+        "a dequeue names its element twice": (
+            "fifo-queue",
+            events("5,1,invoke,dequeue,7", "6,1,ok,dequeue,7", "1,2,invoke,enqueue,"),
+            UNKNOWN,
+        ),
+        "the first list in a list": (
+            "list",
+            rows("0,append,x,1,0,1", '1,read,x,"[1,[3,4]]",5,6', '2,append,x,"[3,'),
+            UNKNOWN,
+        ),
+        "a size does not help": (
+            "set",
+            rows(ADD, "1,size,x,1,2,3", elements(2), "2,add,x,"),
+            False,
+        ),
     },
 )
 def test_single_operations(tmp_path, model, lines, valid):
@@ -144,6 +348,29 @@ def records(*operations):
 )
 def test_the_argument_may_contain_the_key(tmp_path, cut, valid):
     lines = [*records(("write", ["x", 1]), ("read", ["x", 7])), '{"client":2,"op":' + cut]
+    result = check(tmp_path, "cas-register", lines, "h.jsonl", independent=True)
+    assert result.verdict.valid == valid
+
+
+def keyed(*operations, cut):
+    return [*records(("write", ["x", 1]), *operations), '{"client":9,"op":' + cut]
+
+
+@table(
+    "lines, valid",
+    {
+        "a read without a value": (keyed(("read", ["x", 7]), cut='"read","value":null,'), False),
+        "a cas of another value": (
+            keyed(("read", ["x", 7]), cut='"cas","value":["x",[1,3]],'),
+            False,
+        ),
+        "a cas that may get its expected value later": (
+            keyed(("read", ["x", 7]), cut='"cas","value":["x",7],'),
+            UNKNOWN,
+        ),
+    },
+)
+def test_the_legible_part_limits_an_argument_with_a_key(tmp_path, lines, valid):
     result = check(tmp_path, "cas-register", lines, "h.jsonl", independent=True)
     assert result.verdict.valid == valid
 
@@ -182,8 +409,76 @@ CUT_STEPS = '"value":[["'
     },
 )
 def test_whole_transactions(tmp_path, transactions, cut, valid):
-    lines = [*records(*(("txn", each) for each in transactions)), '{"client":9,"op":"txn",' + cut]
+    lines = with_cut(*transactions, cut=cut)
     assert check(tmp_path, "strict-serializable", lines, "h.jsonl").verdict.valid == valid
+
+
+def with_cut(*transactions, cut):
+    return [*records(*(("txn", each) for each in transactions)), '{"client":9,"op":"txn",' + cut]
+
+
+@table(
+    "model, lines, valid",
+    {
+        "real time does not matter": (
+            "serializable",
+            with_cut(W, [["r", "x", 2]], cut='"start":9,' + CUT_STEPS),
+            UNKNOWN,
+        ),
+        "a read": (
+            "serializable",
+            [*records(("txn", W), ("txn", [["r", "x", 2]])), '{"op":"read","val'],
+            False,
+        ),
+        "no steps, and it began later": (
+            "strict-serializable",
+            with_cut(W, [["r", "x", 2]], cut='"start":9,"value":null,'),
+            False,
+        ),
+        "a short step, and it began later": (
+            "strict-serializable",
+            with_cut(W, [["r", "x", 2]], cut='"start":9,"value":[["w","y",2],["w","x"]],'),
+            False,
+        ),
+        "a scalar step, and it began later": (
+            "strict-serializable",
+            with_cut(W, [["r", "x", 2]], cut='"start":9,"value":[7],'),
+            False,
+        ),
+        "a register holds a list": (
+            "serializable",
+            with_cut(W, [["w", "x", 2]], [["r", "x", [1, 2]]], cut='"start":19,' + CUT_STEPS),
+            UNKNOWN,
+        ),
+        "groups of keys": (
+            "serializable",
+            with_cut([0, W], [0, [["r", "x", 2]]], cut='"start":9,"value":[0,[["'),
+            UNKNOWN,
+        ),
+        "a failed append is repeated": (
+            "serializable",
+            [
+                '{"client":3,"op":"txn","value":[["append","x",2]],"start":0,"end":1,"status":"fail"}',
+                *(
+                    line[:-1] + ',"status":"ok"}'
+                    for line in records(("txn", APPEND), ("txn", [["r", "x", [1, 2]]]))
+                ),
+                '{"client":9,"op":"txn",' + CUT_STEPS,
+            ],
+            UNKNOWN,
+        ),
+        "a failure without steps": (
+            "strict-serializable",
+            [
+                '{"client":3,"op":"txn","value":null,"start":0,"end":1,"error":"timeout"}',
+                *with_cut(W, [["r", "x", 2]], cut='"start":9,' + CUT_STEPS),
+            ],
+            False,
+        ),
+    },
+)
+def test_unusual_transactions(tmp_path, model, lines, valid):
+    assert check(tmp_path, model, lines, "h.jsonl").verdict.valid == valid
 
 
 def steps(*lines):
@@ -211,6 +506,21 @@ ABSENT = "0,1,w,x,1,0,1", "1,2,r,x,,5,6"
         "a write to a list": ("serializable", steps(*LISTS, "2,3,w,x,"), False),
         "the reader may roll back": ("serializable", steps(*REGISTERS, "1,2,rollb"), UNKNOWN),
         "another session may": ("serializable", steps(*REGISTERS, "0,1,rollb"), False),
+        "an append to an absent key": (
+            "serializable",
+            steps(*LISTS, "1,2,r,y,,6,7", "2,3,append,y,3,3"),
+            False,
+        ),
+        "a rollback without sessions": (
+            "serializable",
+            rows("1,w,x,1,0,1", "2,r,x,2,5,6", "2,rollb", header="txn,op,key,value,start,end,node"),
+            UNKNOWN,
+        ),
+        "an aborted write stays aborted": (
+            "serializable",
+            steps("0,1,w,x,2,0,1", "0,1,abort,,,1,2", REGISTERS[1], "0,1,r,y"),
+            False,
+        ),
     },
 )
 def test_single_steps(tmp_path, model, lines, valid):
@@ -226,6 +536,7 @@ def end_last(*lines):
 
 
 TWO_WRITES = "0,write,x,1,2,12", "0,write,x,3,4,1", "0,write,x,5,6,123"
+STALE = "0,write,x,1,1,2", "0,write,x,2,3,4"
 ONE_ADD = "0,add,x,1,2,5", "0,read,x,3,4,5"
 
 
@@ -377,10 +688,204 @@ ONE_ADD = "0,add,x,1,2,5", "0,read,x,3,4,5"
             ["client,value,start,end,op", "0,1,1,2,write", "1,1,3,4,read", "1,2,5,6,read"],
             False,
         ),
+        "the first of two equal operations": (
+            "counter",
+            end_last("0,add,x,1,20,30", "1,read,x,0,21,22", "0,add,x,1,10,15"),
+            UNKNOWN,
+        ),
+        "the end of a session": (
+            "sequential",
+            end_last("0,write,x,1,10,11", "0,write,x,2,20,30", "0,read,x,1,50,60"),
+            False,
+        ),
+        "only another session went on": (
+            "sequential",
+            end_last(
+                "0,write,x,1,10,11", "0,write,x,2,20,30", "1,read,x,2,70,80", "0,read,x,1,50,60"
+            ),
+            False,
+        ),
+        "an amount that a read needs": (
+            "counter",
+            value_last("0,add,x,1,2,10", "0,add,y,3,4,2", "1,read,x,7,8,31", "0,add,x,5,6,2"),
+            UNKNOWN,
+        ),
+        "no longer amount": (
+            "counter",
+            value_last("0,add,x,1,2,10", "0,add,y,3,4,2", "1,read,x,7,8,45", "0,add,x,5,6,2"),
+            False,
+        ),
+        "reads do not raise the limit of a sum": (
+            "counter",
+            value_last(
+                *ONE_ADD, "0,add,x,5,6,2", "2,add,y,1,2,300", "2,read,y,3,4,300", "1,read,x,7,8,5"
+            ),
+            False,
+        ),
+        "no negative sum begins with 0": (
+            "pn-counter",
+            value_last("0,add,y,0,1,0", "0,add,x,2,3,-5", "1,read,x,7,8,0"),
+            False,
+        ),
+        "no longer result": (
+            "counter",
+            [
+                "client,op,value,start,end,result",
+                "0,add,5,1,2,",
+                "0,read,,3,4,5",
+                "0,add,2,5,6,",
+                "1,read,,7,8,5",
+            ],
+            False,
+        ),
+        "an empty remark": (
+            "register",
+            [HEADER, *(f"{line}," for line in (*STALE, "1,read,x,1,5,6"))],
+            False,
+        ),
+        "a closed list of several elements": (
+            "set",
+            value_last("0,add,x,1,2,1", "0,add,x,3,4,2", "0,add,x,5,6,3", '1,read,x,7,8,"[1,2]"'),
+            False,
+        ),
+        "nothing begins with nil": (
+            "register",
+            value_last("1,read,x,0,0,nil", "0,write,x,1,2,1", "1,read,x,3,4,1", "1,read,x,5,6,nil"),
+            False,
+        ),
+        "no longer value repairs a cas": (
+            "cas-register",
+            [
+                "client,op,start,end,expected,value",
+                "0,write,1,2,,1",
+                "0,write,3,4,,2",
+                "1,cas,5,6,1,2",
+            ],
+            False,
+        ),
+        "steps without times": (
+            "read-atomic",
+            ["session,txn,op,key,value", "0,1,w,x,1", "0,2,w,x,2", "0,3,r,x,1"],
+            UNKNOWN,
+        ),
+        "a longer amount in a pn-counter": (
+            "pn-counter",
+            value_last("0,add,x,1,2,10", "0,add,y,3,4,2", "1,read,x,7,8,31", "0,add,x,5,6,2"),
+            UNKNOWN,
+        ),
+        "a longer size after a removal": (
+            "set",
+            value_last(
+                *(f"0,add,x,{n},{n},{v}" for n, v in enumerate([1, *range(21, 30)])),
+                "0,remove,x,11,12,29",
+                "0,add,x,13,14,29",
+                "1,size,x,20,21,1",
+            ),
+            UNKNOWN,
+        ),
+        "the other rows alone are rejected": (
+            "register",
+            end_last("0,write,x,,1,2", "1,read,x,,50,60", "1,read,x,1,70,80", "2,write,x,1,20,30"),
+            UNKNOWN,
+        ),
     },
 )
 def test_a_row_that_looks_complete(tmp_path, model, lines, valid):
     assert check(tmp_path, model, lines).verdict.valid == valid
+
+
+@table(
+    "model, lines, options, valid",
+    {
+        "keys that are not independent": (
+            "register",
+            rows(WRITE, PHANTOM, "2,write,x,7,2"),
+            {"independent": False},
+            UNKNOWN,
+        ),
+        "a longer initial value": (
+            "register",
+            value_last("0,write,y,1,2,1", "1,read,x,5,6,1"),
+            {"initial": 12},
+            UNKNOWN,
+        ),
+        "an overwritten initial value": (
+            "register",
+            value_last("0,write,x,1,2,1", "0,write,x,3,4,900", "1,read,x,5,6,1"),
+            {"initial": 12},
+            False,
+        ),
+        "a log of steps": (
+            "read-atomic",
+            ["w x 1", "---", "w x 2", "---", "r x 1"],
+            {"name": "h.txt"},
+            False,
+        ),
+        "a valid row that spans lines": (
+            "register",
+            value_last('0,write,x,1,2,"a', 'b"', '1,read,x,3,4,"a', 'b"'),
+            {},
+            True,
+        ),
+        "a pending read of an unknown key": (
+            "g-set",
+            [
+                *(
+                    f"{{:process 0 :type :{t} :f :{f} :value [:{k} {v}]}}"
+                    for k in "xy"
+                    for f, *vs in (("add", 1, 1), ("read", "nil", "[]"))
+                    for t, v in zip(("invoke", "ok"), vs, strict=True)
+                ),
+                "{:process 1 :type :invoke :f :read :value nil}",
+                "{:process 1 :ty",
+            ],
+            {"name": "h.edn", "independent": True},
+            False,
+        ),
+        "a log of events": (
+            "counter",
+            [
+                "0 :invoke :add 5",
+                "0 :ok :add 5",
+                "0 :invoke :add 2",
+                "0 :ok :add 2",
+                "0 :invoke :add 45",
+                "0 :ok :add 45",
+                "1 :invoke :read nil",
+                "1 :ok :read 5",
+            ],
+            {"name": "h.txt"},
+            UNKNOWN,
+        ),
+        "a delete without independent keys": (
+            "register",
+            rows(WRITE, "1,read,x,,5,6", "2,del"),
+            {"independent": False},
+            UNKNOWN,
+        ),
+        "another value without independent keys": (
+            "register",
+            rows(WRITE, PHANTOM, "2,write,x,3,2"),
+            {"independent": False},
+            False,
+        ),
+    },
+)
+def test_other_options_and_formats(tmp_path, model, lines, options, valid):
+    assert check(tmp_path, model, lines, **options).verdict.valid == valid
+
+
+@table(
+    "cut, valid",
+    {
+        "it repairs the later end": ("2,write,x,1,70,", UNKNOWN),
+        "another value": ("2,write,x,3,70,", False),
+    },
+)
+def test_a_later_end_may_need_the_cut_write_of_another_file(tmp_path, cut, valid):
+    (other := tmp_path / "other.csv").write_text("\n".join(rows("3,read,x,2,31,32", cut)))
+    lines = end_last("0,write,x,1,10,11", "0,write,x,2,20,30", "1,read,x,1,50,60")
+    assert check(tmp_path, "register", lines, merge=[other]).verdict.valid == valid
 
 
 def test_an_initial_value_may_be_the_longer_sum(tmp_path):
@@ -437,3 +942,14 @@ def test_only_a_suspicious_row_gives_a_warning(tmp_path, last, warning):
     result = check(tmp_path, "register", value_last("0,write,x,1,2,12", "1,read,x,3,4,98", last))
     assert result.verdict.valid is False
     assert any("incomplete" in each for each in result.warnings) is warning
+
+
+@table(
+    "end, is_ignored",
+    {"it looks complete": ("60", False), "it may be cut": ("6", True)},
+)
+def test_a_violation_among_the_other_rows_omits_only_a_suspicious_row(tmp_path, end, is_ignored):
+    lines = end_last("0,write,x,1,10,11", "1,read,x,7,20,30", f"2,read,x,1,5,{end}")
+    result = check(tmp_path, "register", lines)
+    assert result.verdict.valid is False
+    assert any("was ignored" in each for each in result.warnings) is is_ignored
