@@ -52,3 +52,20 @@ def test_a_wait_of_one_second_is_no_failure(fields, expected):
     recorded = ShortRun("set", [call(1000, "add", 1, **fields)]).recorded()
     failures = Attempts.of_table(recorded.table, recorded, lambda op: 1000 * MS).failures
     assert [(began // MS, ended // MS) for began, ended in zip(*failures, strict=True)] == expected
+
+
+def test_an_operation_without_a_reply_keeps_its_interval():
+    run = ShortRun("set", [])
+    run.operation(1000, "add", [0, 1])
+    run._operations.pop()
+    recorded = run.recorded()
+    failures = Attempts.of_table(recorded.table, recorded, lambda op: 1000 * MS).failures
+    assert [*failures[0]] == [1000 * MS]
+
+
+@table(
+    "until, invoked", {"within the wait": (1900, {}), "after it": (3000, {2000 * MS: 1000 * MS})}
+)
+def test_only_an_overdue_success_has_a_time_at_which_it_was_due(until, invoked):
+    recorded = ShortRun("set", [call(1000, "add", 1, until=until)]).recorded()
+    assert Attempts.of_table(recorded.table, recorded, lambda op: 1000 * MS).invoked == invoked

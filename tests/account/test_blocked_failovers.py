@@ -118,3 +118,8 @@ def test_a_blocked_primary_outweighs_one_that_only_timed_out():
     other = period(0, 5, TIMEOUT, primary="n4", is_stale=True)
     found = explain(5, period(0, 5, PRIORITY), other)
     assert ([each.primary for each in found.stages], found.may_lose_writes) == (["n1"], False)
+
+
+def test_the_remedy_skips_an_obstacle_that_has_none():
+    found = explain(5, period(0, 5, replace(QUORUM, remedy="", options={}), PRIORITY))
+    assert found.remedy == PRIORITY.remedy

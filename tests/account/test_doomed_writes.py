@@ -13,14 +13,14 @@ WHOLE_PARTITION = [DoomedPeriod("n1", seconds(PARTITIONED_S), OPEN)]
 AFTER_PROMOTION = [DoomedPeriod("n1", seconds(PROMOTED_S), OPEN)]
 
 
-def failover(*, grudge=None, healed_s=8, lag=500, returns_s=None, roles=()):
+def failover(*, grudge=None, healed_s=8, lag=500, returns_s=None, roles=(), effective=True):
     """Return a run in which n2 replaces n1. `roles` has further reports as (time, node, role)."""
     did = {"grudge": grudge or {"n2": ["n1"]}}
     routes = [(0, "s1", "n1"), (seconds(PROMOTED_S), "s1", "n2")]
     routes += [(seconds(returns_s), "s1", "n1")] if returns_s else []
     reports = [(0, "n1", "primary"), (0, "n2", "replica"), (PROMOTED_S, "n2", "primary"), *roles]
     changes = [NodeRole(since=seconds(at), node=node, role=role) for at, node, role in reports]
-    ended = FaultEnded(fault="partition", number=1, effective=True, effect={"bytes_held": 9})
+    ended = FaultEnded(fault="partition", number=1, effective=effective, effect={"bytes_held": 9})
     return timeline(
         (PARTITIONED_S, FaultBegan(fault="partition", number=1, did=did)),
         (healed_s, ended),
@@ -37,6 +37,7 @@ def failover(*, grudge=None, healed_s=8, lag=500, returns_s=None, roles=()):
         pytest.param({"healed_s": 4}, AFTER_PROMOTION, id="healed before the promotion"),
         pytest.param({"grudge": {"n3": ["n1"]}}, AFTER_PROMOTION, id="another replica"),
         pytest.param({"grudge": {"n1": ["n2"]}}, AFTER_PROMOTION, id="only acknowledgements"),
+        pytest.param({"effective": False}, AFTER_PROMOTION, id="the partition had no effect"),
         pytest.param({"lag": 0}, AFTER_PROMOTION, id="the successor kept up"),
         pytest.param({"lag": None}, [], id="no replication offsets"),
         pytest.param({"returns_s": 20}, [], id="the old primary was never demoted"),

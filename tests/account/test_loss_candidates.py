@@ -4,7 +4,8 @@ The write is acknowledged at 10.1 s. Times are in ms.
 """
 
 from harness.account.loss_causes import MissingWrite, Visit, cause_of_loss, earlier_events
-from harness.account.primary_changes import Change
+from harness.account.primary_changes import Change, PrimaryChanges
+from harness.history.recorded import Recorded
 from tests.support.history_builders import MS
 from tests.support.polled_nodes import PolledNodes
 from tests.support.replicated_runs import NODES, THREE_SHARDS, recorded_on_shards
@@ -143,3 +144,23 @@ def test_such_a_migration_makes_a_measured_cause_a_candidate(reader, is_measured
     steps = [routes((12_000, "n2")), migration(2_000), event(60_000, polls.event())]
     cause = find_cause(steps, reader=reader)
     assert (names(cause), cause.is_measured) == (["to n2"], is_measured)
+
+
+def test_a_primary_is_not_stale_because_a_slow_read_began_before_its_promotion():
+    written, held = Visit("n2", 10_100 * MS, 10_101 * MS), Visit("n2", 9_000 * MS, 11_000 * MS)
+    write = MissingWrite(written, held, 25_000 * MS, Visit("n3", 24_999 * MS, 25_000 * MS))
+    recorded = recorded_on_shards([routes((9_500, "n2"), (15_000, "n3"))], THREE_SHARDS)
+    assert names(cause_of_loss(write, recorded)) == ["to n3"]
+
+
+def test_a_shard_without_a_primary_does_not_affect_a_measured_cause():
+    polls = PolledNodes(NODES).promote(12_000, "n2", following="n1", fork=9_000)
+    steps = [primaries((0, "n1"), (0, None, "s2"), (12_000, "n2")), event(60_000, polls.event())]
+    cause = find_cause(steps)
+    assert (names(cause), cause.is_measured) == (["to n2"], True)
+
+
+def test_a_history_without_a_record_has_no_initial_shards():
+    steps = [routes(), event(60_000, PolledNodes(NODES).event())]
+    recorded = Recorded(recorded_on_shards(steps).history)
+    assert PrimaryChanges.of(recorded).shard_of("n2", 0) is None

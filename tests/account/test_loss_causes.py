@@ -338,3 +338,9 @@ def test_a_replaced_primary_that_returns_and_prevails_is_a_second_primary():
     polls = nodes().silence(4_000, "n1").promote(5_000, "n2", **TO_N2).new_id(8_000, "n1")
     found = find_cause(polls.follow(13_000, "n2", "n1"), writer="n2", kills=[("n1", 4_000, 8_000)])
     assert (found.event.node, found.has_second_primary) == ("n1", True)
+
+
+def test_a_replica_that_returns_as_a_second_primary_loses_its_own_writes():
+    polls = nodes().silence(5_000, "n2").new_id(5_100, "n2").follow(13_000, "n2", "n1")
+    cause = find_cause(polls, writer="n2", kills=[("n2", 5_000, 5_100)])
+    assert [str(each) for each in cause.events] == ["the restart of n2 at 5.000 s"]

@@ -6,7 +6,8 @@ from msgspec.structs import replace
 from harness.account.epoch_tree import WHOLE, EpochTree, Fork
 from harness.account.polled_lineage import polled_lineage
 from harness.history.columns import OPEN
-from harness.history.replication_polls import ReplicationPolled
+from harness.history.record import Setting
+from harness.history.replication_polls import ReplicationPolled, ReplicationReply
 from tests.support.history_builders import MS
 from tests.support.polled_nodes import PolledNodes
 from tests.support.replicated_runs import NODES, recorded_on_shards
@@ -61,6 +62,16 @@ def test_ids_that_do_not_identify_the_primaries_give_no_lineage(history):
             [kill("n2", 5_000)],
             [("n1", None, None)],
         ),
+        "a replica becomes a primary without a fault": (
+            PolledNodes(NODES).new_id(5_100, "n2"),
+            [],
+            [("n1", None, None), ("n2", None, None)],
+        ),
+        "one fault explains only one new id": (
+            PolledNodes(NODES).new_id(3_100, "n1").new_id(6_100, "n1"),
+            [fault("full-disk", 1_000, 9_000, node="n1")],
+            [("n1", 3_250, None), ("n1", None, None)],
+        ),
         "a replica returns as a primary": (
             PolledNodes(NODES).silence(3_000, "n2").new_id(5_100, "n2"),
             [kill("n2", 3_000), kill("n2", 5_000)],
@@ -96,3 +107,46 @@ def test_a_reported_cycle_ends_the_line():
     tree = EpochTree([])
     tree.forks = {0: Fork(1, None), 1: Fork(0, None)}
     assert tree.line(1) == [0, 1]
+
+
+def reply(at, node, history, *, is_primary=True, **fields):
+    times = {"asked": at * MS, "answered": at * MS, "previous": (at - 250) * MS}
+    return ReplicationReply(node=node, history=history, is_primary=is_primary, **times, **fields)
+
+
+def test_a_restart_before_the_first_poll_and_a_reply_without_an_offset_add_nothing():
+    polled = ReplicationPolled(replies=[reply(2_000, "n1", "a"), reply(2_250, "n1", "a")])
+    (term,) = lineage(polled, kill("n1", 1_000)).epochs
+    assert term.replies == []
+
+
+def test_one_poll_shows_two_successive_promotions():
+    replies = [
+        reply(1_000, "n1", "a"),
+        reply(2_000, "n3", "c", parent="b", fork=20),
+        reply(2_000, "n2", "b", parent="a", fork=10),
+        reply(2_000, "n1", "a", is_primary=False),
+    ]
+    assert lineage(ReplicationPolled(replies=replies)).forks == {1: Fork(0, 10), 2: Fork(1, 20)}
+
+
+@table("parent, offset", {"its own term": ("b", 5), "an older term": ("a", None)})
+def test_the_offset_of_a_loaded_snapshot_counts_only_in_its_term(parent, offset):
+    replies = [
+        reply(1_000, "n1", "a"),
+        reply(2_000, "n2", "b", parent="a", fork=3),
+        reply(4_000, "n2", "c", parent=parent, fork=5),
+    ]
+    assert lineage(ReplicationPolled(replies=replies), kill("n2", 3_000)).forks[2] == Fork(
+        1, offset
+    )
+
+
+@pytest.mark.parametrize("is_traffic", [False, True])
+def test_an_application_may_have_saved_a_snapshot(monkeypatch, is_traffic):
+    volatile = {"appendonly": "no", "save": ""}
+    settings = [Setting(name=name, value=value, origin="") for name, value in volatile.items()]
+    steps = [kill("n1", 5_000), event(60_000, PolledNodes(NODES).new_id(5_100, "n1").event())]
+    recorded = recorded_on_shards(steps, info={"settings": settings})
+    monkeypatch.setattr(type(recorded), "is_traffic", is_traffic)
+    assert polled_lineage(recorded).epochs[-1].began_empty is not is_traffic

@@ -1,6 +1,9 @@
 """The promotions that routes, roles and requests show. Times are in ms."""
 
+from msgspec.structs import replace
+
 from harness.account.primary_changes import Change, PrimaryChanges
+from harness.history.events import RolesSeen
 from tests.support.health_runs import roles
 from tests.support.history_builders import MS
 from tests.support.judged_runs import END_MS
@@ -126,3 +129,10 @@ def test_a_node_that_is_promoted_on_its_own_data_replaces_no_known_primary():
     polls.promote(5_000, "n1", following="n2", fork=4_000)
     (change,) = changes_of(event(END_MS, polls.event())).changes
     assert (change.old, change.new) == (None, "n1")
+
+
+def test_a_second_name_of_the_primary_is_not_promoted():
+    seen = [(0, "n1", "primary"), (0, "n2", "replica"), (10_000, "n2", "primary")]
+    reported = [replace(each, history="a") for each in roles(*seen).changes]
+    steps = primaries((0, "n1"), servers=["x"]), event(END_MS, RolesSeen(changes=reported))
+    assert changes_of(*steps).changes == []

@@ -1,9 +1,11 @@
 """When a fault may have restarted a process, and whether it certainly did. Times are in ms."""
 
 from harness.account.restarts import possible_restarts
+from harness.history import History, Op
 from harness.history.events import FaultBegan, FaultEnded
+from harness.history.recorded import Recorded
 from tests.support.health_runs import roles
-from tests.support.history_builders import MS
+from tests.support.history_builders import MS, make_run_record
 from tests.support.judged_runs import END_MS
 from tests.support.replicated_runs import recorded_on_shards
 from tests.support.short_runs import event, fault, table
@@ -51,6 +53,10 @@ def restarts(steps):
             [on_n1("kill"), on_n1("kill", 1500, 3000)],
             [("n1", 1000, 2000, True)],
         ),
+        "a kill before the healing kills": (
+            [on_n1("cut-and-kill"), on_n1("kill", 1500, 1600)],
+            [("n1", 2000, 2000, False), ("n1", 1500, 1600, True)],
+        ),
         "another node is killed meanwhile": (
             [on_n1("kill"), fault("kill", 1500, 3000, node="n2")],
             [("n1", 1000, 2000, True), ("n2", 1500, 3000, True)],
@@ -86,3 +92,13 @@ def test_a_restart_is_named_by_the_time_of_its_kill():
     assert [str(each) for each in restarts([on_n1("cut-and-kill")])] == [
         "the restart of n1 at 2.000 s"
     ]
+
+
+def test_a_kill_whose_injection_never_ended_may_not_have_stopped_the_node():
+    history = recorded_on_shards([on_n1("kill", healed=None)]).history
+    invoked = next(op.index for op in history if op.f == "start-kill")
+    later = Op(invoked + 1, 5000 * MS, "invoke", 0, "read", [0, None])
+    (restart,) = possible_restarts(
+        Recorded(History([*[*history][: invoked + 1], later]), make_run_record())
+    )
+    assert (restart.stopped, restart.returned) == (5000 * MS, 1000 * MS)

@@ -6,6 +6,7 @@ In each run, n1 acknowledges the element 99 at 10 s, and the final read may lack
 import random
 import re
 from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
@@ -21,6 +22,7 @@ from harness.history.global_invariants import (
     VoteSeen,
 )
 from harness.history.record import Setting, SimulatedBinaries, UnevenTimings
+from harness.history.recorded import Recorded
 from harness.hunting import Hunting, Weakness
 from harness.judging.attribution import attribute
 from harness.judging.violations import violations
@@ -568,6 +570,10 @@ DESIGNS = {
         lambda: stale_read(program="my-server"),
         "undecided",
     ),
+    "it loses a write of an unknown node": (
+        lambda: Story(program="my-server", writer=None).promote(11_000),
+        "undecided",
+    ),
     "it returns an element that nobody added": (lambda: phantom(program="my-server"), "bug"),
     "its description claims a model": (
         lambda: with_record(custom_failover(), "target", consistency="linearizable"),
@@ -683,11 +689,11 @@ def views(epoch):
     return Story(is_lost=False).observe(configurations=[first, second])
 
 
-def election(how=None, settings=None, **rival):
+def election(how=None, settings=None, shards=(NODES,), **rival):
     winner = ReplicaState(node="n2", role="replica", history="a", offset=100, priority=100)
     other = replace(winner, **{"node": "n3", "offset": 200, "ahead_ms": 1500, **rival})
     seen = PromotionSeen(time=20_020 * MS, promoted=winner, others=[other])
-    story = Story(is_lost=False, settings=settings).cut(15_000, 21_000)
+    story = Story(is_lost=False, settings=settings, shards=shards).cut(15_000, 21_000)
     return story.promote(20_000, how).observe(promotions=[seen])
 
 
@@ -781,6 +787,10 @@ RULES = {
     "a Sentinel reached only the winner": (lambda: separated(HOST_1, HOST_3), None),
     "a Sentinel reached neither": (lambda: separated(HOST_1, HOST_2 + HOST_3), "best-replica"),
     "it reached them again": (lambda: separated(HOST_1, HOST_2 + HOST_3, 19_000), None),
+    "the winner was cut off from another shard": (
+        lambda: election(shards=CLUSTER).fault("partition", 12_000, 13_000, grudge={"n2": ["n4"]}),
+        None,
+    ),
     "the replicas were separated": (lambda: separated(["n2"], ["n3"], 13_000), None),
     "a Sentinel was down": (
         lambda: election().fault("power", 15_000, 21_000, nodes=HOST_1),
@@ -847,3 +857,51 @@ def test_a_pop_without_a_reply_may_have_taken_one_element_of_its_queue(
     reported, unjudged = unexpected_violations(checked), unjudged_violations(checked)
     found = reported if expected == REPORTED else unjudged
     assert sum(each.id == "queue-element-lost" for each in found) == unexplained
+
+
+def test_a_history_without_a_record_has_no_design():
+    checked = Story().promote(11_000).check()
+    worst = violations(checked.results, checked.recorded)[0]
+    recorded = Recorded(checked.recorded.history)
+    assert attribute(worst, checked.results, recorded).design == "undecided"
+
+
+def test_an_allowed_loss_stays_allowed_beside_a_wrong_reply():
+    story = reading(Story().promote(11_000), [*ELEMENTS, 7_777], "n2")
+    assert story.check().results.cause.design == "allowed"
+
+
+@pytest.mark.parametrize(
+    ("story", "design"),
+    [
+        (stale_read, "bug"),
+        (phantom, "allowed"),  # no write concern applies to a reply that misses no write
+        (lambda **spec: Story(writer=None, **spec).promote(11_000), "undecided"),
+    ],
+)
+def test_a_write_concern_counts_only_for_a_write_that_it_confirmed(monkeypatch, story, design):
+    weakness = Weakness(
+        faults=frozenset({"failover"}),
+        keeps=frozenset(),
+        when=lambda run: run.spec.write_concern == "none",
+        per_event=True,
+    )
+    monkeypatch.setattr("harness.hunting.hunt_config_of", lambda *_: Hunting(weaknesses=[weakness]))
+    assert design_of(story(write_concern="wait=2")) == design
+
+
+def test_only_a_workload_lists_the_writes_that_a_broken_rule_lost():
+    checked = isolated_in_real_time(4_000).check()
+    worst = violations(checked.results, checked.recorded)[0]
+    assert attribute(worst, checked.results, checked.recorded).design == "allowed"
+
+
+def test_an_earlier_pause_voids_no_setting():
+    story = restart(Story(settings=DURABLE), 11_000).fault("pause", 2_000, 2_100, node="n1")
+    facts = []
+    weakness = Weakness(
+        faults=frozenset({"kill"}), keeps=frozenset(), when=facts.append, per_event=True
+    )
+    with patch("harness.hunting.hunt_config_of", lambda *_: Hunting(weaknesses=[weakness])):
+        design_of(story)
+    assert {kind for each in facts for kind, _ in each.injections} == {"kill"}

@@ -5,12 +5,14 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from harness.checkers.coverage import _failovers_of_idle_shards
 from harness.checkers.empty_shards import EmptyShardFaults
 from harness.history.events import FaultBegan, FaultEnded
 from harness.history.record import DiscoveredServers
 from harness.topology import Shard
 from tests.support.histories.summaries import primary_history, with_events
 from tests.support.history_builders import Row, make_run_record
+from tests.support.short_runs import ShortRun, call, fault, primaries
 
 SHARDS = [Shard(name=f"s{i}", nodes=[f"n{i}", f"n{i + 3}"], primary=f"n{i}") for i in (1, 2, 3)]
 
@@ -28,9 +30,9 @@ def examine(*faults):
     )
     recorded.record = replace(make_run_record(), found=DiscoveredServers(shards=SHARDS))
     events = []
-    for number, (fault, did) in enumerate(faults):
-        events.append((20, FaultBegan(fault=fault, number=number, did=did)))
-        events.append((30, FaultEnded(fault=fault, number=number, effective=True)))
+    for number, (kind, did) in enumerate(faults):
+        events.append((20, FaultBegan(fault=kind, number=number, did=did)))
+        events.append((30, FaultEnded(fault=kind, number=number, effective=True)))
     return EmptyShardFaults(with_events(recorded, *events), {"read"})
 
 
@@ -56,3 +58,10 @@ def test_a_kind_that_missed_the_data_is_a_warning_if_another_kind_reached_it():
     found = examine(("kill", {"node": "n1"}), ("pause", {"node": "n1"}), ("pause", {"node": "n3"}))
     assert not any(found.untested())
     assert next(found.warnings()).startswith("kill hit only shards")
+
+
+def test_a_request_without_a_failover_names_no_idle_shard():
+    request = fault("mine", 1000, 2000, requested=True, command="a")
+    steps = [call(0, "add", 1), request, primaries((0, "n1"), (0, "n4", "s2"))]
+    recorded = ShortRun("set", steps, fault_commands={"mine": "request=a"}).recorded()
+    assert [*_failovers_of_idle_shards(recorded)] == []

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 import pytest
 
 from harness.checkers.finding_table import TableBuilder
-from harness.checkers.findings import format_violation_count
+from harness.checkers.findings import DETAILED_FINDINGS, Findings, format_violation_count
 from harness.history import History, Op
+from harness.history.differential_events import Mismatch
 from harness.history.events import NodeRole, RolesSeen, operations
 from harness.history.recorded import Recorded
+from harness.violations import TYPES
 
 
 @pytest.mark.parametrize(
@@ -50,3 +54,14 @@ def test_the_primary_is_named_only_in_rows_of_a_replaced_node() -> None:
     recorded = Recorded(history)
     table_rows = TableBuilder(recorded).rows([(pair, "read") for pair in recorded.pairs])
     assert [row.outcome for row in table_rows] == ["succeeded", "succeeded; the primary was n2"]
+
+
+def test_a_rare_cause_is_stored_after_a_frequent_one_has_reached_the_limit() -> None:
+    limit = DETAILED_FINDINGS.get()
+    findings = Findings(Recorded(History()))
+    mismatch = Mismatch(comparison="aof", aspect="", actual="Bad format")
+    fields = {"mismatch": mismatch, "copy": "AOF", "after": "", "replays": ""}
+    for time, cause in enumerate(["frequent"] * (2 * limit) + ["rare"]):
+        findings.report(TYPES["saved-data-unloadable"], time=time, cause=cause, **fields)
+    causes = [each["cause"] for each in findings.verdict({}).evidence["findings"]]
+    assert Counter(causes) == {"frequent": limit, "rare": 1}

@@ -102,6 +102,7 @@ RETURN = [(3_000, "n3"), (5_000, "n1")]
     {
         "on the old primary": ([on("n1", 1_000), on("n1", 9_000)], [], [9_000]),
         "on both primaries": ([on("n1", 9_000), on("n2", 9_200)], [], [9_000, 9_200]),
+        "twice on the old primary": ([on("n1", 9_000), on("n1", 9_200)], [], [9_000, 9_200]),
         "on another node": ([on("n3", 9_000)], [], []),
         "on a link of the old primary": ([cut("n1", "n3")], [], [9_000]),
         "on other links": ([cut("n3", "n5")], [], []),
@@ -134,3 +135,20 @@ def test_only_a_link_from_the_writer_isolates_a_write(link, expected_ms):
 def test_no_fault_hits_an_unknown_node():
     (partition,) = Faults.of(run(cut("n1", "n2")))
     assert not causes.hits(partition, None)
+
+
+@table(
+    "step, change, expected_ms",
+    {
+        "an election may be seen late": (
+            fault("pause", 9_100, 9_200, node="n2"),
+            Change("n1", "n2", 9_900 * MS, 10_000 * MS),
+            [9_100],
+        ),
+        "a request does not explain itself": (fault("failover", 10_000, old="n1"), None, []),
+    },
+)
+def test_the_faults_behind_a_promotion_that_routes_do_not_show(step, change, expected_ms):
+    recorded = run(step)
+    change = change or PrimaryChanges.of(recorded).changes[0]
+    assert starts(*causes.faults_behind(change, recorded)) == expected_ms

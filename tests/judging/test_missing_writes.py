@@ -1,5 +1,7 @@
 """The write that a violation lacks, at 10 s on n1, and its cause. Times are in ms."""
 
+from msgspec.structs import replace
+
 from harness.account.loss_causes import Cause, MissingWrite, Visit
 from harness.account.primary_changes import Change
 from harness.judging.missing_writes import ViolationCause, cause_of, cause_of_write
@@ -8,6 +10,7 @@ from harness.judging.violations import Violation, violations
 from tests.support.history_builders import MS
 from tests.support.judged_runs import FINAL_MS
 from tests.support.polled_nodes import PolledNodes
+from tests.support.redis_plugin.judged_runs import RedisRun
 from tests.support.replicated_runs import NODES, recorded_on_shards
 from tests.support.short_runs import ShortRun, call, event, fault, final, primaries, read, table
 
@@ -116,3 +119,37 @@ def test_only_earlier_events_explain_a_violation_without_operations(end_ns, coun
     violation = Violation(claim="c", id="c", kind="c", rank="wrong", sentence="", end_ns=end_ns)
     recorded = recorded_on_shards([primaries((0, "n1"), (12_000, "n2"))])
     assert len(cause_of(violation, recorded).cause.events) == count
+
+
+@table(
+    "rank, is_traffic, sent_ms",
+    {
+        "an application's loss": ("lost", True, 11_000),
+        "its stale read": ("order", True, 10_000),
+        "a workload's loss": ("lost", False, 10_000),
+    },
+)
+def test_only_an_applications_loss_begins_with_its_write(monkeypatch, rank, is_traffic, sent_ms):
+    run = ShortRun("set", [call(10_000, "add", 1), SEEN, final([], served_by="n3")])
+    violation = violations(run.judge(), run.recorded)[0]
+    recorded, first = run.recorded, run.recorded.pairs[1].invoke.index
+    monkeypatch.setattr(type(recorded), "is_traffic", is_traffic)
+    found = cause_of(replace(violation, rank=rank, first=first), recorded)
+    assert (found.write.written.sent, found.is_confirmed) == (sent_ms * MS, not is_traffic)
+    assert found.write.written.answered == (sent_ms + 1) * MS
+
+
+def test_an_undone_delivery_is_the_missing_write_of_a_held_element():
+    run = RedisRun("stream")
+    run.operation(0, "push", [0, 1], [0, [1, 1]])
+    run.operation(10_000, "pop", [0, None], [0, 1], how="c0")
+    run.operation(FINAL_MS + 1, "read", [0, None], [0, []])
+    run.operation(FINAL_MS + 5, "kept", [0, None], [0, []])
+    (violation,) = (e for e in violations(run.judge(), run.recorded) if e.id == "held-element-lost")
+    assert cause_of(violation, run.recorded).write.written == WRITTEN
+
+
+def test_a_loss_that_no_reply_locates_stays_at_the_writer():
+    first = call(10_000, "add", 1, type="info", served_by="n1")
+    found = found_in("set", first, read(11_000, [1], served_by=None), final([], served_by="n3"))
+    assert found.write.held.node == "n1"

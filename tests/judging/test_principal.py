@@ -175,3 +175,16 @@ def test_a_listing_names_the_deliberate_bug(folder, tmp_path) -> None:
     record = Run(folder / "memorydb").read_record()
     Run(tmp_path).write_record(replace(record, spec=replace(record.spec, bug="reads-not-held")))
     assert "with --bug reads-not-held" in failure_signature(entries(tmp_path)[0])
+
+
+@pytest.mark.parametrize(
+    ("name", "valid", "evidence", "text"),
+    [
+        ("converged", False, {"within_s": 1, "keys": 2}, "did not converge"),
+        ("sessions", False, {"ladder": []}, "violated"),
+        ("sessions", True, {"ladder": []}, "no violations"),
+        ("availability", False, {"available": 0.5}, ", with an outage above the limit"),
+    ],
+)
+def test_a_phrase_states_a_failure_whatever_its_figures(name, valid, evidence, text) -> None:
+    assert describe(name, valid, evidence).endswith(text)

@@ -1,10 +1,21 @@
 """A limit that only the run's schedule kept is not tested. Times are in ms."""
 
+from types import SimpleNamespace
+
 import pytest
 from msgspec.structs import replace
 
+from harness.account.loss_exposures import Exposure
+from harness.checkers.health.availability import Availability
+from harness.history.results import Verdict
+from harness.judging.unreached_limits import _lost_in, with_unreached_limits
 from harness.report.run_summary import summarize
-from tests.support.health_runs import HealthRun, primaries, table
+from harness.running.resolution.resolving import workload_of
+from harness.spec import APPLICATION
+from harness.violations.checks import check_limited_by
+from tests.support.health_runs import HealthRun, primaries, roles, table
+from tests.support.history_builders import MS
+from tests.support.short_runs import ShortRun, call, event
 
 REFUSED = "connect: Connection refused"
 N1 = {"node": "n1"}
@@ -112,11 +123,11 @@ def run_with_outage(faults, outage, changes=(), nodes=("n1", "n2", "n3"), **opti
     return run
 
 
-def run_with_loss(faults, lost, refused=(0, 0), changes=(), **spec):
+def run_with_loss(faults, lost, refused=(0, 0), changes=(), idle_until=0, **spec):
     """Return a run in which the writes of the interval `lost` are missing at the end."""
     events = [primaries(*changes)]
     run = HealthRun(adds=0, reads=0, faults=faults, events=events, max_loss_s=5, **spec)
-    for at in range(0, 20_000, 100):
+    for at in range(idle_until, 20_000, 100):
         node = next((node for since, node in reversed(changes) if since <= at), "n1")
         run.write(at, error="NOREPLICAS" if refused[0] <= at < refused[1] else None, served_by=node)
     run.elements = [(at, each) for at, each in run.elements if not lost[0] <= at < lost[1]]
@@ -252,6 +263,14 @@ SENTINELS = {"failover_timeout_ms": 3000}
             {"faults": [("kill", 50, 60, N1), ("kill", 4050, 4060, N1)], "lost": (0, 0)},
             None,
         ),
+        the_loss_outlasts_the_partition=(
+            {
+                "faults": [("partition", 8000, 10_500, ISOLATED)],
+                "lost": (8000, 11_000),
+                "changes": FAILOVER,
+            },
+            "pass --hold 8s",
+        ),
         a_plan_has_no_options=(
             {
                 "faults": [("kill", 3000, 4000, N1)],
@@ -300,3 +319,135 @@ def test_the_remedy_leaves_time_for_three_cycles(option, spec, remedy):
     """A cycle takes up to 1.4 times its rests, its hold, and 5 s."""
     results = run_with_loss(**SHORT[option], **spec).finish().judge()
     assert [each.remedy for each in results.unreached_limits] == [remedy]
+
+
+def test_a_tested_limit_and_a_failed_check_keep_their_reasons():
+    results = run_with_outage([("kill", 1000, 4000, N1)], (1000, 3000)).finish().judge()
+    assert not results.claims["availability"].why.startswith(("not tested", ";"))
+    results = run_with_outage([("kill", 1000, 15_000, N1)], (1000, 15_100)).finish().judge()
+    assert results.claims["availability"].unreached_limit is None
+
+
+def test_a_run_without_faults_has_no_unreached_limit_on_downtime():
+    run = run_with_outage([("restart", 1000, 4000, N1)], None)
+    assert run.finish().judge().claims["availability"].unreached_limit is None
+
+
+def unreached_after(run, *, checks=None, checkers=None, workload=None, **fields):
+    """Return the unreached limits of a run whose checks, workload or record were replaced."""
+    results = run.finish().judge()
+    passed = {name: replace(each, unreached_limit=None) for name, each in results.claims.items()}
+    record = replace(run.recorded.record, **fields)
+    found = with_unreached_limits(
+        passed if checks is None else checks,
+        {"availability": Availability(10)} if checkers is None else checkers,
+        workload or workload_of(run.recorded.record),
+        run.recorded,
+        record,
+    )
+    return [each.unreached_limit for each in found.values() if each.unreached_limit]
+
+
+@pytest.mark.parametrize(
+    ("options", "remedies"),
+    **table(
+        a_check_is_absent=({"checks": {}}, []),
+        a_user_replaced_the_check=({"checkers": {"availability": object()}}, []),
+        an_old_record_names_no_failover=({"asked": None}, ["choose a database"]),
+    ),
+)
+def test_downtime_of_an_unusual_run(options, remedies):
+    run = run_with_outage([("kill", 1000, 4000, N1)], (1000, 4100))
+    assert [each.remedy[:17] for each in unreached_after(run, **options)] == remedies
+
+
+def test_a_loss_check_may_be_absent():
+    assert unreached_after(run_with_loss(**SHORT["rest"]), checks={}) == []
+
+
+def test_an_old_record_names_no_failover_timeout():
+    run = run_with_loss([("partition", 8000, 9000, ISOLATED)], (0, 0))
+    (limit,) = unreached_after(run, asked=None)
+    assert limit.remedy.startswith("add a fault")
+
+
+def test_unknown_losses_leave_a_short_uptime_untested():
+    run = run_with_loss([("kill", 3000, 4000, N1)], (2000, 3000), (3000, 4000))
+    (limit,) = unreached_after(run, workload=SimpleNamespace(reads=("read",)))
+    assert limit.remedy.startswith("pass --rest 10s")
+
+
+def test_a_database_in_the_background_has_no_options():
+    run = run_with_loss(**SHORT["rest"])
+    spec = replace(run.record.spec, workload=APPLICATION)
+    checks = dict.fromkeys([check_limited_by("max_loss_s", spec)], Verdict(valid=True, why=""))
+    (limit,) = unreached_after(run, checks=checks, spec=spec)
+    assert limit.remedy == "let the primary run for 10 s before a fault"
+
+
+def test_the_reason_is_the_schedule_that_cut_a_loss_short():
+    """The restart after 4.5 s of uptime found an idle client, so it shows nothing."""
+    faults = [("kill", 4500, 4600, N1), PARTITION]
+    run = run_with_loss(faults, (8000, 11_000), changes=FAILOVER, idle_until=4600)
+    (limit,) = run.finish().judge().unreached_limits
+    assert limit.why == "no partition that caused a failover lasted longer than 4.0 s"
+
+
+def test_reads_do_not_show_that_writes_were_retained():
+    run = run_with_loss([("kill", 3000, 4000, N1)], (0, 0), idle_until=4000)
+    run.read(1000)
+    assert_unreached(run, "loss", "pass --rest 10s")
+
+
+@pytest.mark.parametrize(
+    "fields", [{"type": "info", "error": "timeout"}, {"served_by": "n2"}], ids=["open", "elsewhere"]
+)
+def test_only_the_primarys_acknowledged_writes_show_that_it_retained_some(fields):
+    run = run_with_loss(**SHORT["rest"])
+    run.operation(1050, "add", [1, 1], **fields)
+    assert unreached_after(run) != []
+
+
+@pytest.mark.parametrize(("repeat_s", "suffix"), [(57, ""), (56, " --for 57s")])
+def test_an_application_is_repeated_for_three_cycles(repeat_s, suffix):
+    run = run_with_loss(**SHORT["rest"])
+    options = {"workload": APPLICATION, "application": "true", "repeat_s": repeat_s}
+    spec = replace(run.record.spec, **options, time_limit_s=10)
+    checks = dict.fromkeys([check_limited_by("max_loss_s", spec)], Verdict(valid=True, why=""))
+    (limit,) = unreached_after(run, checks=checks, spec=spec)
+    assert limit.remedy == f"pass --rest 10s{suffix}"
+
+
+def test_a_long_fault_may_hit_the_primary_if_none_is_known():
+    run = HealthRun(faults=[("kill", 1000, 11_100)], max_unavailable_s=10)
+    for at in range(100, 20_000, 400):
+        run.write(at)
+    assert_unreached(run, "availability", None)
+
+
+def test_a_single_error_at_the_healing_is_no_outage():
+    run = run_with_outage([("kill", 1000, 11_100, N1)], None)
+    run.write(11_110, error=REFUSED)
+    run.write(11_090)
+    run.write(11_120)
+    assert_unreached(run, "availability", None)
+
+
+LOST_WRITES = table(
+    before_the_exposure=("rest", 500, "n1", False),
+    during_it=("rest", 1500, "n1", True),
+    on_another_node=("rest", 1500, "n2", False),
+    after_the_restart=("rest", 2500, "n1", False),
+    before_the_demotion=("hold", 2500, "n1", True),
+    after_the_demotion=("hold", 3500, "n1", False),
+)
+
+
+@pytest.mark.parametrize(("set_by", "at", "node", "is_exposed"), **LOST_WRITES)
+def test_a_partition_exposes_writes_until_the_next_demotion(set_by, at, node, is_exposed):
+    reports = roles((0, "n1", "replica"), (400, "n1", "primary"), (3000, "n1", "replica"))
+    recorded = ShortRun(
+        "set", [call(at, "add", 1, served_by=node), event(9000, reports)]
+    ).recorded()
+    exposure = Exposure("n1", 1000 * MS, 2000 * MS, set_by)
+    assert bool(_lost_in(exposure, recorded.pairs, recorded)) is is_exposed

@@ -251,3 +251,7 @@ def test_the_summary_answers_first(tmp_path: Path, capsys, monkeypatch, terminal
             "which a hunt ignores: set",
         ):
             assert part in text
+
+
+def test_an_entry_is_written_without_its_defaults() -> None:
+    assert KnownFailure(bug="a").as_toml() == '[[known]]\nbug = "a"'

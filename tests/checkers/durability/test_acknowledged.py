@@ -358,3 +358,11 @@ def test_a_list_workload_of_release_0_5_still_shows_a_loss(monkeypatch, elements
     monkeypatch.setattr(f"{workload}.without", pytest.fail, raising=False)
     monkeypatch.setattr("harness.checkers.durability.acknowledged.ReadsWholeKeys", type(None))
     test_an_unconfirmed_element_excuses_no_other_defect("sessions", elements, valid)
+
+
+def test_exposed_replies_stay_unchecked_if_an_acknowledged_write_is_lost() -> None:
+    register = RedisRegister(WorkloadOptions(nodes=("n1", "n2"), concurrency=5))
+    recorded = sequential_history(write(1), write(3), write(2, "info"), read(2), final=[(0, 1)])
+    verdict = AcknowledgedOnly(Linearizable(CasRegister()), register).check(recorded)
+    assert verdict.valid is False
+    assert [(each.outcome, each.count) for each in verdict.exemptions] == [("unchecked", 1)]

@@ -7,9 +7,11 @@ from msgspec.structs import replace
 
 from harness.history.differential_events import Mismatch, MismatchFound
 from harness.history.reloads import FileReloaded
-from harness.judging.failures import failures, measured_failure_warnings
+from harness.history.results import Verdict
+from harness.judging.failures import failures, internal_checks, measured_failure_warnings
 from tests.support.health_runs import HealthRun, table
 from tests.support.judged_runs import INVALID, UNKNOWN, VALID
+from tests.support.replicated_runs import judge_with, returning
 
 CHECK = "persistence"
 BAD_FORMAT = Mismatch(comparison="aof", failure=True, aspect="Bad format", actual="Bad format")
@@ -150,3 +152,20 @@ def test_a_violation_that_does_not_count_gives_a_warning(reload, gate, is_warned
 def test_the_brief_names_the_skipped_nodes(others, suffix):
     check = gated(SAME, *others).assert_result(CHECK, VALID)
     assert check.brief == f"the AOF restored the data of 1 node{suffix}"
+
+
+@pytest.mark.parametrize(
+    ("mismatch", "copy"), [(BAD_FORMAT, "its AOF on n1"), (LOST_KEY, "replayed AOF of n1")]
+)
+def test_the_message_says_whether_the_file_was_replayed(mismatch, copy):
+    assert copy in gated(failed(mismatch)).assert_result(CHECK, INVALID).why
+
+
+def test_a_workloads_own_check_with_that_id_stays_an_ordinary_check():
+    own = {CHECK: returning(Verdict(valid=False, why="mine"))}
+    run = HealthRun(events=[SAME]).finish()
+    assert judge_with(run, own).claims[CHECK].why == "mine"
+    run = HealthRun().finish()
+    results = judge_with(run, own | {"second": returning(Verdict(valid=False, why="also mine"))})
+    assert CHECK not in internal_checks(run.recorded)
+    assert [each.claim for each in failures(results, run.recorded)] == [CHECK, "second"]

@@ -3,7 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from harness.checkers.health.crashes import Crashes
+from harness.account.faults import Faults
+from harness.checkers.health.crashes import Crashes, _may_corrupt
 from harness.history.events import Alarm, Crashed, FaultBegan, InvariantBroken, ProcessEnded
 from harness.history.operations import History
 from harness.history.reasons import Reason
@@ -252,3 +253,20 @@ def test_corrupt_data_must_be_noticed_and_needs_a_disk_fault(kind, events, effec
 def test_a_broken_invariant_is_a_violation():
     broken = InvariantBroken(process="n1", what="a gap in the log")
     assert decided(run_with("power", None, broken).judge()) == (INVALID, "invariants")
+
+
+def test_a_disk_fault_that_was_never_healed_excuses_a_later_process():
+    run = replicated_run(guarantees={"full-disk": SOMETHING})
+    run.fault("full-disk", 10_000, **DISK)
+    run.event(61_900, crash(at=50_000, after=20_001, quote=DISK_PANIC))
+    assert run.judge().exit_codes()["crashes"] == UNKNOWN
+
+
+@pytest.mark.parametrize("has_record", [True, False])
+def test_a_failed_write_may_corrupt_data_if_no_guarantee_was_recorded(has_record):
+    run = run_with("full-disk", SOMETHING, **DISK)
+    run.judge()
+    recorded = Recorded(
+        run.recorded.history, replace(run.record, asked=None) if has_record else None
+    )
+    assert _may_corrupt(next(iter(Faults.of(run.recorded))), recorded)

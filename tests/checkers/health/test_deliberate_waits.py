@@ -5,11 +5,14 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
+from harness.account.attempts import deliberate_waits
+from harness.account.primary_operations import PrimaryOperations
 from harness.checkers.health.availability import Availability
 from harness.checkers.health.available_time import low_availability_warning
 from harness.checkers.health.performance import Performance
 from harness.history.operations import Pair
 from harness.history.results import Results, Verdict
+from harness.history.routine_failures import WATCH_ABORT
 from harness.history.sentences import format_ms
 from harness.judging.principal import with_principal_results
 from harness.spec import Spec
@@ -110,3 +113,79 @@ def test_waiting_for_the_disk_on_request_is_no_low_availability(concern, is_warn
     verdict = Verdict(valid=True, why="", evidence=evidence)
     warning = low_availability_warning(verdict, spec=Spec(write_concern=concern))
     assert (warning is not None) is is_warned
+
+
+def test_only_a_declared_wait_of_an_executed_operation_is_counted():
+    recorded = writes((0, 200, 1), (300, 500, 2), (600, 800, 3, "fail"))
+
+    def wait_of(op):
+        return 100 * MS * (op.value[1] > 1)
+
+    assert deliberate_waits(recorded.table, wait_of).keys() == {1, 2}
+    assert Performance(1, wait_of=wait_of).check(recorded).evidence["deliberate_waits"] == 1
+
+
+def test_reads_and_writes_have_their_own_latency():
+    steps = call(0, "add", 1, until=7), call(10, "read", None, [1], until=13)
+    workload = SimpleNamespace(reads=("read",), principal={})
+    results = Results(valid=True, why="", expect="valid", claims={})
+    rows = with_principal_results(results, workload, [], ShortRun("set", steps).recorded())
+    assert [each.text.split(",")[0] for each in rows.measurements] == [
+        f"p50 {format_ms(ms)}" for ms in (3, 7)
+    ]
+    assert not any("waited" in each.text for each in rows.measurements)
+
+
+def no_ops(latency_ms):
+    """Successes with the value 0, which change nothing, throughout the slow write of `SLOW`."""
+    return [(at, at + latency_ms, 0) for at in range(110, 1_900, 200)]
+
+
+@table(
+    "rows, is_valid",
+    {
+        "they overtake a slow write": ([*SLOW, *no_ops(1)], False),
+        "they overtake a slow no-op": ([SLOW[0], (100, 2100, 0), SLOW[2], *no_ops(1)], True),
+        "they are slow themselves": ([*SLOW, *no_ops(150)], True),
+    },
+)
+def test_prompt_no_ops_do_not_end_an_outage(rows, is_valid):
+    check = Availability(1.5, wrote=lambda op: op.value[1] > 0)
+    assert check.check(writes(*rows)).valid is is_valid
+
+
+@table("wrote, is_long", {"they changed nothing": (False, True), "that is unknown": (None, False)})
+def test_successes_between_refused_writes_count_unless_writes_are_recognized(wrote, is_long):
+    refused = [(at, at + 1, 9, "fail") for at in range(100, 2_100, 200)]
+    recorded = writes(SLOW[0], *refused, *no_ops(1), SLOW[2])
+    evidence = Availability(wrote=lambda op: wrote).check(recorded).evidence
+    assert (evidence["longest_outage_at_least_s"] > 1.5) is is_long
+
+
+def test_an_operation_that_a_replica_served_is_not_split():
+    steps = call(0, "add", 1), call(10, "add", 2, role="replica")
+    recorded = ShortRun("set", steps).recorded()
+    found = PrimaryOperations(recorded, (), lambda op: (), lambda pair: [], lambda op: True, None)
+    assert [each.value[1] for each in found.writes] == [2]
+
+
+def test_a_run_of_reads_has_no_share_for_writes():
+    recorded = ShortRun("set", [call(at, "read", None, []) for at in (0, 10)]).recorded()
+    evidence = Availability(reads=frozenset({"read"})).check(recorded).evidence
+    assert ("read_available" in evidence, "write_available" in evidence) == (True, False)
+
+
+@table("wait_ms, count", {"it hung": (0, 1), "it waited on purpose": (2000, 0)})
+def test_a_slow_conflict_is_a_failure_only_beyond_its_wait(wait_ms, count):
+    conflict = call(100, "add", 2, until=2100, type="fail", error=WATCH_ABORT)
+    recorded = ShortRun("set", [call(0, "add", 1), conflict, call(2200, "add", 3)]).recorded()
+    found = PrimaryOperations(
+        recorded, (), lambda op: (), None, lambda op: True, lambda op: wait_ms * MS
+    )
+    assert len(found.attempts(found.writes).failures[0]) == count
+
+
+def test_a_no_op_counts_if_it_overtakes_only_a_prompt_write():
+    recorded = writes((0, 90, 1), (10, 11, 0), (200, 400, 2))
+    found = PrimaryOperations(recorded, (), lambda op: (), None, lambda op: op.value[1] > 0, None)
+    assert len(found._without_no_ops(found.writes)) == 3

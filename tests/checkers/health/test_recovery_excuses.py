@@ -189,3 +189,8 @@ def test_only_a_compare_and_set_that_matched_ends_the_failures(found, code):
 )
 def test_a_success_without_an_effect_shows_no_recovery(found, wrote, expected):
     assert may_have_written(Op(0, 0, "ok", 0, "cas", [0, [1, 2, found]]), wrote) is expected
+
+
+def test_the_problem_that_prevented_a_recovery_is_its_cause():
+    run = HealthRun(**LIMIT).finish(Settled(waited_ms=10_000), "a replica is loading")
+    assert run.judge().claims["recovers"].evidence["cause"] == "a replica is loading"

@@ -14,6 +14,7 @@ from harness.models.containers import FifoQueue
 from harness.models.counter import Counter
 from harness.models.list_queue import ListQueue
 from harness.models.register import Register
+from harness.models.transactions import Transactions
 
 
 def queue_entries(*values: int) -> list[Entry]:
@@ -102,3 +103,13 @@ def test_the_former_module_name_still_imports_with_a_warning() -> None:
     with pytest.deprecated_call():
         earlier = importlib.import_module("harness.checkers.linearizability.fast_paths")
     assert earlier.decide_keys is deciders.decide_keys
+
+
+@pytest.mark.parametrize(("seen", "valid"), [(1, True), (None, False)])
+def test_the_short_search_decides_only_valid_transactions(seen: int | None, valid: bool) -> None:
+    entries = [
+        Entry("txn", (("w", "x", 1),), True, 0, 1),
+        Entry("txn", (("r", "x", seen),), True, 2, 3),
+    ]
+    (outcome,) = deciders.decide(Problem(OperationsByKey([entries]), Transactions(), Budget()))
+    assert (outcome.valid, outcome.how == "search") == (valid, valid)

@@ -149,3 +149,9 @@ def test_a_wrong_length_is_found_in_little_memory() -> None:
     entries[last] = replace(e, value=(e.value[0], e.value[1] + 1))
     budget = Budget(configurations=500_000, bytes=1 << 26)
     assert decide_by_key({0: entries}, ListQueue(), budget)[0].valid is False
+
+
+def test_the_conditions_for_a_fifo_queue_prove_a_plain_queue_valid() -> None:
+    entries = [Entry("push", 1, True, 0, 1), Entry("pop", 1, True, 2, 3)]
+    outcome = decide_queue(entries)
+    assert (outcome.valid, outcome.how) == (True, "fifo")

@@ -373,3 +373,9 @@ def test_a_replica_may_serve_for_the_primary_unless_the_target_forbids_it(fenced
     verdict = AnsweredByReplica().check(Recorded(ops, fenced=fenced))
     assert (verdict.valid, verdict.judged) == (not fenced, fenced)
     assert violation_ids(verdict) == ({"answered-by-replica"} if fenced else set())
+
+
+def test_a_lost_append_is_no_lag_of_the_replica_that_missed_it() -> None:
+    rows = append(1, 1, 0), ("read", "n2", [], 5 * MS, 6 * MS)
+    recorded = history(*rows, ("read", None, [], 11 * MS, 12 * MS), final_at=10 * MS)
+    assert "; no lag behind retained writes was observed;" in Staleness().check(recorded).why
