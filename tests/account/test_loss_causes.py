@@ -1,6 +1,9 @@
 """The polled ids and offsets identify the event that lost a write. Times are in ms."""
 
+from types import SimpleNamespace
+
 import pytest
+from msgspec.structs import replace
 
 from harness.account.loss_causes import MissingWrite, Visit, cause_of_loss
 from harness.history.events import Primaries
@@ -344,3 +347,12 @@ def test_a_replica_that_returns_as_a_second_primary_loses_its_own_writes():
     polls = nodes().silence(5_000, "n2").new_id(5_100, "n2").follow(13_000, "n2", "n1")
     cause = find_cause(polls, writer="n2", kills=[("n2", 5_000, 5_100)])
     assert [str(each) for each in cause.events] == ["the restart of n2 at 5.000 s"]
+
+
+def test_offsets_that_never_advance_rule_out_no_later_restart():
+    """The offset of a primary stays 0 until its first replica connects."""
+    polled = nodes().new_id(12_100, "n1").new_id(15_100, "n1").event()
+    replies = [replace(each, offset=0) for each in polled.replies]
+    polls = SimpleNamespace(event=lambda: replace(polled, replies=replies))
+    cause = find_cause(polls, kills=[("n1", 12_000, 12_100), ("n1", 15_000, 15_100)])
+    assert [each.time // MS for each in cause.events] == [12_000, 15_000]

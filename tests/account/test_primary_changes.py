@@ -9,7 +9,7 @@ from tests.support.history_builders import MS
 from tests.support.judged_runs import END_MS
 from tests.support.polled_nodes import PolledNodes
 from tests.support.replicated_runs import NODES, THREE_SHARDS, recorded_on_shards
-from tests.support.short_runs import event, fault, primaries, table
+from tests.support.short_runs import ShortRun, event, fault, primaries, table
 
 
 def changes_of(*steps):
@@ -136,3 +136,7 @@ def test_a_second_name_of_the_primary_is_not_promoted():
     reported = [replace(each, history="a") for each in roles(*seen).changes]
     steps = primaries((0, "n1"), servers=["x"]), event(END_MS, RolesSeen(changes=reported))
     assert changes_of(*steps).changes == []
+
+
+def test_a_run_without_discovered_servers_has_no_initial_shards():
+    assert PrimaryChanges.of(ShortRun("set", []).recorded()).shard_of("n1", 0) is None

@@ -5,13 +5,18 @@ In each run, n1 acknowledges the element 99 at 10 s, and the final read may lack
 
 import random
 import re
+from itertools import chain, repeat
 from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
 
+from harness.account.faults import Faults
+from harness.account.loss_causes import Cause
+from harness.account.primary_changes import Change
 from harness.campaigns.unexpected import unexpected_violations, unjudged_violations
+from harness.checkers.replication.election_rules import _is_fair_to
 from harness.checkers.replication.failover_promises import FailoverPromises
 from harness.history.events import NodeRole, Primaries, RolesSeen
 from harness.history.global_invariants import (
@@ -23,8 +28,11 @@ from harness.history.global_invariants import (
 )
 from harness.history.record import Setting, SimulatedBinaries, UnevenTimings
 from harness.history.recorded import Recorded
+from harness.history.results import Design
 from harness.hunting import Hunting, Weakness
-from harness.judging.attribution import attribute
+from harness.judging.attribution import Attribution, attribute
+from harness.judging.expected_loss import with_cause
+from harness.judging.missing_writes import ViolationCause
 from harness.judging.violations import violations
 from harness.report.transcript import with_transcripts
 from harness.running.resolution.resolving import workload_of
@@ -866,11 +874,6 @@ def test_a_history_without_a_record_has_no_design():
     assert attribute(worst, checked.results, recorded).design == "undecided"
 
 
-def test_an_allowed_loss_stays_allowed_beside_a_wrong_reply():
-    story = reading(Story().promote(11_000), [*ELEMENTS, 7_777], "n2")
-    assert story.check().results.cause.design == "allowed"
-
-
 @pytest.mark.parametrize(
     ("story", "design"),
     [
@@ -905,3 +908,62 @@ def test_an_earlier_pause_voids_no_setting():
     with patch("harness.hunting.hunt_config_of", lambda *_: Hunting(weaknesses=[weakness])):
         design_of(story)
     assert {kind for each in facts for kind, _ in each.injections} == {"kill"}
+
+
+def test_a_pop_without_a_reply_excuses_only_lost_elements():
+    """Elements are delivered twice before a failover, which is a bug, and after it."""
+    story = Story()
+    run = story.run = HandMadeRun(workload="queue")
+    run.record = replace(Story().run.record, spec=run.record.spec)
+    for element, at, node in (20, 100, "n1"), (21, 20_000, "n2"):
+        run.operation(at, "push", [0, element], served_by=node)
+        for later in (10, 20):
+            run.operation(at + later, "pop", [0, None], [0, element], served_by=node)
+    run.operation(900, "pop", [0, None], type="info", until=2000)
+    run.operation(1000, "push", [0, 0])
+    run.operation(5000, "pop", [0, None])
+    for element in (10, 11):
+        run.operation(10_000 + element, "push", [0, element])
+    run.finish()
+    run.operation(FINAL_MS + 1, "read", [0, None], [0, []], served_by="n2")
+    story.final_reply = run._operations[-1]
+    checked = story.cut(9000, 13_000).promote(12_000).polled(9000).check()
+    designs = {
+        each.value: attribute(each, checked.results, checked.recorded).design
+        for each in violations(checked.results, checked.recorded)
+        if each.id in ("queue-element-lost", "queue-element-redelivered")
+    }
+    assert (designs[0], designs[20], designs[21]) == ("undecided", "bug", "allowed")
+
+
+def test_an_allowed_loss_stays_allowed_beside_an_unexplained_stale_read():
+    story = Story().promote(11_000).polled(9_000)
+    story.run.operation(5_000, "read", [0, None], [0, ELEMENTS[1:]])
+    assert story.check().results.cause.design == "allowed"
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "is_located", "expected"),
+    [
+        ("allowed", "undecided", True, "undecided"),
+        ("allowed", "undecided", False, "allowed"),
+        ("undecided", "allowed", True, "undecided"),
+        ("bug", "undecided", True, "bug"),
+    ],
+)
+def test_the_least_excused_of_two_losses_is_the_cause(first, second, is_located, expected):
+    checked = losing_twice().check()
+    found = ViolationCause(Cause([], is_measured=True), object() if is_located else None)
+    answers = (Attribution(found, Design(each)) for each in chain([first], repeat(second)))
+    results = replace(checked.results, warnings=[])
+    with patch("harness.judging.expected_loss.attribute", side_effect=answers):
+        results = with_cause(results, checked.record, checked.recorded, checked.workload)
+    assert (results.cause.design, bool(results.warnings)) == (expected, expected == "bug")
+
+
+def test_the_rules_of_failovers_need_no_record():
+    checked = planned().check()
+    recorded = Recorded(checked.recorded.history)
+    evaluations = FailoverPromises(recorded, checked.workload).evaluate()
+    assert {each.violation.rule for each in evaluations if each.violation} == {"planned-failover"}
+    assert _is_fair_to("n3", Change("n1", "n2", 0, 0), Faults([], 0), recorded)

@@ -62,6 +62,11 @@ REQUEST = fault("failover", 9_000, 9_100, old="n1", new="n2")
             N1,
             PRIMARY,
         ),
+        "its successor joined this shard later": (
+            [routes((5_000, "n5", "s2"), (20_000, "n5"))],
+            N1,
+            PRIMARY,
+        ),
         "clients never used the successor": ([routes(), REQUEST], N1, PRIMARY),
         "they used it only before": ([routes((1_000, "n2"), (2_000, "n1")), REQUEST], N1, PRIMARY),
         "they used it again": (
@@ -74,3 +79,9 @@ REQUEST = fault("failover", 9_000, 9_100, old="n1", new="n2")
 def test_role(steps, fields, expected):
     recorded = recorded_on_shards([*steps, read(10_000, [], **fields)], THREE_SHARDS)
     assert role_of(recorded.pairs[0], recorded) == expected
+
+
+def test_a_request_without_a_known_successor_replaces_no_primary():
+    steps = [routes((2_000, None), (3_000, "n1")), fault("failover", 1_000, 1_100, old="n1")]
+    recorded = recorded_on_shards([*steps, read(20_000, [], **N1)], THREE_SHARDS)
+    assert role_of(recorded.pairs[0], recorded) == PRIMARY

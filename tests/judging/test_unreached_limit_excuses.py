@@ -15,6 +15,7 @@ from harness.spec import APPLICATION
 from harness.violations.checks import check_limited_by
 from tests.support.health_runs import HealthRun, primaries, roles, table
 from tests.support.history_builders import MS
+from tests.support.judged_runs import HandMadeRun
 from tests.support.short_runs import ShortRun, call, event
 
 REFUSED = "connect: Connection refused"
@@ -271,6 +272,15 @@ SENTINELS = {"failover_timeout_ms": 3000}
             },
             "pass --hold 8s",
         ),
+        it_stops_only_as_the_partition_ends=(
+            {
+                "faults": [("partition", 8000, 11_000, ISOLATED)],
+                "lost": (8000, 10_800),
+                "refused": (10_800, 11_000),
+                "changes": FAILOVER,
+            },
+            "pass --hold 8s",
+        ),
         a_plan_has_no_options=(
             {
                 "faults": [("kill", 3000, 4000, N1)],
@@ -425,14 +435,6 @@ def test_a_long_fault_may_hit_the_primary_if_none_is_known():
     assert_unreached(run, "availability", None)
 
 
-def test_a_single_error_at_the_healing_is_no_outage():
-    run = run_with_outage([("kill", 1000, 11_100, N1)], None)
-    run.write(11_110, error=REFUSED)
-    run.write(11_090)
-    run.write(11_120)
-    assert_unreached(run, "availability", None)
-
-
 LOST_WRITES = table(
     before_the_exposure=("rest", 500, "n1", False),
     during_it=("rest", 1500, "n1", True),
@@ -451,3 +453,25 @@ def test_a_partition_exposes_writes_until_the_next_demotion(set_by, at, node, is
     ).recorded()
     exposure = Exposure("n1", 1000 * MS, 2000 * MS, set_by)
     assert bool(_lost_in(exposure, recorded.pairs, recorded)) is is_exposed
+
+
+@pytest.mark.parametrize(
+    ("healed", "changes", "remedy"), [(11_105, [], None), (4005, [(4100, "n2")], "pass --hold 15s")]
+)
+def test_a_single_error_at_the_healing_is_no_outage(healed, changes, remedy):
+    run = run_with_outage([("kill", 1000, healed, N1)], None, changes)
+    run.write(healed - 2, error=REFUSED)
+    run.write(healed + 15)
+    assert_unreached(run, "availability", remedy)
+
+
+def test_a_write_that_the_addressed_primary_refused_is_not_retained():
+    run = run_with_loss(**SHORT["rest"])
+    HandMadeRun.operation(run, 1050, "add", [0, 777], type="fail", node="n1")
+    assert unreached_after(run) != []
+
+
+def test_the_brief_of_a_tested_limit_on_loss_has_its_figures():
+    run = run_with_loss([("kill", 5100, 6000, N1)], (4000, 5100), (5100, 6000))
+    brief = run.finish().judge().claims["loss"].brief
+    assert brief == "11 of 191 acknowledged writes lost, within --max-loss"

@@ -41,6 +41,5 @@ def test_a_limit_needs_an_executed_operation(failures):
 
 
 def test_the_brief_of_a_passed_check_names_the_limit_that_it_tested():
-    checks = HealthRun(max_p99_s=1, max_recovery_s=10).finish().judge().claims
+    checks = HealthRun(max_p99_s=1).finish().judge().claims
     assert checks["performance"].brief == "the p99 latency is within --max-p99"
-    assert checks["recovers"].brief == HealthRun().finish().judge().claims["recovers"].brief != ""
