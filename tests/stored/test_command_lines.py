@@ -40,6 +40,8 @@ def with_known_changes(release: str, line: str, old: dict[str, Any]) -> dict[str
         if spec.pop("swarm"):
             assert line == SWARM
             del spec["nodes"], spec["interval_s"], spec["world"]
+    if line.startswith("bench") and "--clients" not in line and "clients" in old:
+        old["clients"] += ",1000"  # since 0.9, the default also has the paper's number
     if release == "8f14c01" and "budget" in old:
         old["budget"] *= 60  # the same duration, now parsed into seconds instead of minutes
     if release == "c9740fa9" and old.get("simulated") and old["specs"][0]["target"] == "redis":

@@ -43,7 +43,7 @@ SPARE_FILES = 200  # for everything but the clients' connections
 )
 @click.option(
     "--clients",
-    default="1,10,100,1000",
+    default="1,10,50,100,1000",
     show_default=True,
     metavar="N,…",
     help="Client counts to measure.",
