@@ -107,15 +107,16 @@ _JSON_MEMBERS: Final = (
     + _JSON_NAME,
     rf"(?=--){_JSON_NAME},\s*{_JSON_STRING}",  # "--requirepass", "SECRET"
     # "redis-cli", "-a", "SECRET"
-    r"[\w/.-]{0,99}(?:redis|valkey)-(?:cli|benchmark)(?P=quote)[^\]]{0,999}?(?P=quote)-a"
+    r"[\w/.-]{0,99}(?:redis|valkey)-(?:cli|benchmark)(?P=quote)[^{}]{0,999}?(?P=quote)-a"
     rf"(?P=quote)\s*,\s*{_JSON_STRING}",
 )
 # "passwords": ["SECRET", …], or an object without further objects. Its values are all secrets.
 _JSON_COLLECTION: Final = (
     rf"{_JSON_NAME}:\s*[\[{{]+(?P<word>(?:(?P=quote){_JSON_TEXT}(?P=quote)|[^\]}}])*+)"
 )
-# Such an object also names a user or a method, so only its members with secret names count.
+# Such an object also names a user or a method, and those common words are not secrets.
 _JSON_LOGIN_OBJECT: Final = r"(?i)(credentials?|auth)\W*\{"
+_JSON_PUBLIC_MEMBERS: Final = ("user", "username", "login", "mode", "method", "type")
 # To redis-cli, a login without a colon is a password.
 # JSON may escape the slashes.
 _URL_LOGIN: Final = r"(?::\\?/\\?/[^\s:/@]*:|\b(?:redis|valkey)s?:\\?/\\?/(?![^@]*:))(?P<word>{}+)@"
@@ -244,10 +245,14 @@ def _json_spans(text: str) -> Iterator[Span]:
                 yield Span(*match.span("word"))
     for match in re.finditer(f"(?={_JSON_QUOTE}{_JSON_COLLECTION})", text):
         is_login = re.search(_JSON_LOGIN_OBJECT, text[match.start("name") : match.start("word")])
-        if not is_login and _is_secret_member(match["name"].removesuffix("s"), ""):
+        if _is_secret_member(match["name"].removesuffix("s"), ""):
             strings = re.compile(rf"{_JSON_QUOTE}(?P<word>{_JSON_TEXT})(?P=quote)(?P<key>\s*:)?")
-            values = strings.finditer(text, *match.span("word"))
-            yield from (Span(*each.span("word")) for each in values if not each["key"])
+            name = ""
+            for each in strings.finditer(text, *match.span("word")):
+                if each["key"]:
+                    name = each["word"]
+                elif not (is_login and name.lower() in _JSON_PUBLIC_MEMBERS):
+                    yield Span(*each.span("word"))
 
 
 def _is_secret_member(name: str, value: str) -> bool:

@@ -146,6 +146,10 @@ def _answers(
     """Yield the design's answer about one event: two if the write may or may not be confirmed."""
     record, lost = recorded.record, violation.rank == "lost"
     assert record is not None
+    # A successor that lacks an earlier write is no stale primary, even if the write reappears.
+    write = found.write
+    if isinstance(event, Change) and write is not None and write.missed is not None:
+        lost |= write.missed.node == event.new and write.written.answered < event.latest
     # No weakness can name a user's command, or know what a pod's controller does.
     is_foreign = not isinstance(event, Change) and (
         not hunting.weaknesses or event.fault.facts.is_opaque or event.fault.facts.has("gradual")

@@ -552,6 +552,13 @@ def writing(story):
     return story
 
 
+@pytest.mark.parametrize(("concern", "expected"), [("wait=2", REPORTED), ("wait=1", EXCUSED)])
+def test_a_successor_must_show_a_write_that_every_replica_confirmed(concern, expected):
+    story = Story(is_lost=False, write_concern=concern).promote(11_000)
+    story.run.operation(12_000, "read", [0, None], [0, ELEMENTS], served_by="n2")
+    assert story.outcome() == expected
+
+
 def stale_read(**options):
     return reading(Story(is_lost=False, writer="n2", **options).promote(9_000))
 

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from targets.replicated.config.compose.member import Member
 
 _CHANGES_DIRECTORY: Final = re.compile(r"\bcd +(?!/data/?(?![\w/$]))")
+_NAMES_HOST: Final = re.compile(r"\s*node\.(id|hostname)\s*==")
 
 
 class _Volume(NamedTuple):
@@ -89,7 +90,8 @@ def _may_run_apart(member: Member, other: Member) -> bool:
         mapping(mapping(each.service.keys.get("deploy")).get("placement"))
         for each in (member, other)
     )
-    return ours != theirs or "max_replicas_per_node" in ours
+    names_host = any(map(_NAMES_HOST.match, map(text_of, items(ours.get("constraints")))))
+    return ours != theirs or "max_replicas_per_node" in ours or (bool(ours) and not names_host)
 
 
 def _data_files(project: Project, member: Member) -> Iterator[_DataFile]:

@@ -253,12 +253,16 @@ def test_a_change_from_a_mounted_file_to_any_server_is_a_finding(host, verb):
     assert effects(findings_of(services, Sentinel, 3)) == expected
 
 
+WORKERS = {"constraints": ["node.role==worker"]}
+
+
 @pytest.mark.parametrize(
     ("first", "second", "effect"),
     [
         ({}, {}, Effect.UNDECIDED),
         ({"constraints": ["node.id==a"]}, {"constraints": ["node.id==a"]}, Effect.UNDECIDED),
         ({}, {"constraints": ["node.id==a"]}, Effect.REPAIR),
+        (WORKERS, WORKERS, Effect.REPAIR),
         ({"max_replicas_per_node": 1}, {"max_replicas_per_node": 1}, Effect.REPAIR),
     ],
 )
