@@ -6,7 +6,7 @@ A statement is selected and never cut. `Verdict.why` keeps the details.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from harness.checkers.health.available_time import fault_share_suffix, may_include_lost_writes
 from harness.checkers.health.outage_figures import format_bounds
 from harness.checkers.verdict import Checker, Verdict
+from harness.history.exemptions import Exemption
 from harness.history.sentences import format_count, format_share, join_with_and
 from harness.spec import Spec
 from harness.violations.checks import CheckDefinition, definition_of
@@ -39,8 +40,8 @@ def _options(
     check: Verdict, definition: CheckDefinition, checks: Checks, spec: Spec
 ) -> Iterator[str]:
     """Yield the possible statements, the most informative first."""
-    excused = [each.amount for each in check.exemptions if each.is_violation]
-    unchecked = [each.amount for each in check.exemptions if each.outcome == "unchecked"]
+    excused = _amounts([each for each in check.exemptions if each.is_violation])
+    unchecked = _amounts([each for each in check.exemptions if each.outcome == "unchecked"])
     reservations = f", except for {join_with_and(excused)}" if excused else ""
     reservations += f"; {join_with_and(unchecked)} not checked" if unchecked else ""
     if check.is_untested:
@@ -59,6 +60,15 @@ def _options(
     if reservations:
         yield f"passed{reservations}"
         yield f"passed, with {format_count(len(excused + unchecked), 'exemption')}"
+
+
+def _amounts(exemptions: Sequence[Exemption]) -> list[str]:
+    """Return the amounts, with their reasons where two would otherwise name the same unit."""
+    units = [each.unit for each in exemptions]
+    return [
+        f"{each.amount} {each.circumstance}" if units.count(each.unit) > 1 else each.amount
+        for each in exemptions
+    ]
 
 
 def _availability(check: Verdict, checks: Checks) -> str:

@@ -138,6 +138,14 @@ def test_a_piped_line_is_selected_instead_of_cut(capsys) -> None:
     assert other.endswith("that ends with the loss")  # a user's check has only its own words
 
 
+def test_two_amounts_of_one_unit_have_their_reasons() -> None:
+    reasons = Excuse.LOSS_OPTION, Excuse.REPLICA
+    exemptions = [each for reason in reasons for each in exempt(reason, "violated", 7, "read")]
+    checks = {"waited": Verdict(valid=True, why="", exemptions=exemptions)}
+    brief = with_briefs(checks, {"waited": WaitDurability([], [])}, Spec())["waited"].brief
+    assert "7 reads as the options allow and 7 reads " in brief
+
+
 def test_every_statement_of_a_pass_fits_its_line() -> None:
     for name, definition in CHECKS.items():
         assert len(name + definition.statement) <= MAX_ID_AND_BRIEF_CHARS, name

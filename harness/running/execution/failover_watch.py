@@ -198,7 +198,9 @@ class FailoverWatch:
         now, index, term.blocked = self._now(), term.blocked, None
         if index is not None:
             self.blocked[index] = replace(self.blocked[index], until=now)
-        if not obstacles:
+        # No remedy brings about a failover while every node and monitor is stopped.
+        is_switched_off = bool(shard.replicas) and stopped >= {*shard.nodes, *policy.monitors}
+        if not obstacles or is_switched_off:
             return
         # A primary that is only partitioned keeps acknowledging writes.
         is_partitioned = is_down and term.primary not in stopped

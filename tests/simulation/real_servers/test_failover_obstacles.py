@@ -175,6 +175,15 @@ def test_an_isolated_sentinel_that_misses_the_primary_first_blocks_nothing(tmp_p
     assert "sentinel-majority" not in named
 
 
+@pytest.mark.parametrize("target", soak_except(["sentinel", "cluster"], "sentinel"))
+def test_no_remedy_is_offered_while_all_hosts_are_off(target, tmp_path):
+    fields = {"target": target, "rate": 15, "concurrency": 3, "time_limit_s": 5}
+    power = fault("power", 1.0, 4.0, victim="all")
+    checked = run_on(binary_named(REDIS_7), tmp_path, power, beyond_tolerance=True, **fields)
+    assert checked.results.tested.faults["power"].injected == 1
+    assert blocked_failover_of(checked.results.claims) is None
+
+
 def test_no_further_sentinels_are_offered_for_a_host_that_lost_power(tmp_path):
     fields = {"target": "sentinel", "nodes": 2, "rate": 15, "concurrency": 3, "time_limit_s": 8}
     power = fault("power", 2.0, 7.0, victim="n1")
