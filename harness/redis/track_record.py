@@ -147,6 +147,12 @@ SYMPTOMS: Final[Mapping[KnownBug, Callable[[FailureFacts], bool]]] = {
         versions={"valkey": "8.0..9.2"},
     ): failovers.returning_importer,
     KnownBug(
+        id="imported-keys-deleted",
+        summary="a promoted replica deletes the keys that its shard was importing",
+        reference="docs/findings/valkey-imported-keys.md",
+        versions={"valkey": "9.1..9.2"},
+    ): failovers.imported_keys_deleted,
+    KnownBug(
         id="failover-during-import",
         summary="a node that is importing a slot misses the failover of the slot's owner",
         reference="redis 6339",

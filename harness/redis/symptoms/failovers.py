@@ -111,6 +111,24 @@ def returning_importer(failure: FailureFacts) -> bool:
     return is_harm and any(each.since > 0 and follows(failure, each) for each in restarts)
 
 
+def imported_keys_deleted(failure: FailureFacts) -> bool:
+    """A demoted primary misses its successor's `Importing slot`. Promoted again, it logs `I have
+    keys for slot` for that slot, and a write is lost."""
+    if failure.lost is None:
+        return False
+    text = "\n".join(text_of(failure.logs.get(node, ())) for node in failure.nodes)
+    for slot in set(re.findall(r"I have keys for slot (\d+),", text)):
+        importing = f"Importing slot {slot} "
+        unaware = without(importing, _DEMOTED, STARTING)
+        pattern = f"{_DEMOTED}{unaware}Failover election won{unaware}I have keys for slot {slot},"
+        imports = [each.until for each in episodes(failure, importing, failure.logs)]
+        for each in episodes(failure, pattern):
+            has_missed = any(each.since <= time <= each.until for time in imports)
+            if has_missed and failure.lost.invoke.time <= each.until and follows(failure, each):
+                return True
+    return False
+
+
 def import_outlasts_its_source(failure: FailureFacts) -> bool:
     """A node names the wrong owner of a slot from just after an election until it finishes its
     import of a slot."""

@@ -113,6 +113,9 @@ IN_PAUSE = "server.c:1 '!(isPausedActions(A) && (!server.client_pause_in_transac
 NO_CONFIG = "No cluster configuration found, I'm dc7a"
 IMPORTED = "configEpoch updated after importing slot 1584"
 REPAIR = SlotsRepaired(since=2 * S, until=7 * S, slots=1, node="n1", known=True)
+IMPORTING = "Importing slot 7 from node ba0a"
+DELETING = "I have keys for slot 7, but the slot is assigned to another node."
+REPROMOTED = log(DEMOTED, WON, DELETING)
 ALWAYS = {"appendonly": "yes", "appendfsync": "always"}
 
 
@@ -329,6 +332,17 @@ CASES = [
             "another node won": {"nodes": ["n2", "n3", "n1"]},
             "long after the failover": {"start_ns": 9 * S},
             "another rule": {"cause": "one-vote"},
+        },
+    ),
+    Case(
+        "imported-keys-deleted",
+        VALKEY,
+        lost(1) | {"logs": {"n1": REPROMOTED, "n2": log(IMPORTING, since_s=1.5)}},
+        {
+            "no import": {"logs": {"n1": REPROMOTED}},
+            "an earlier import": {"logs": {"n1": REPROMOTED, "n2": log(IMPORTING, since_s=0.5)}},
+            "it knew of the import": on_n1(DEMOTED, IMPORTING, WON, DELETING),
+            "a later write": lost(9),
         },
     ),
     Case(
