@@ -278,6 +278,9 @@ def printed_verdict(output: str) -> str | None:
             return str(json.loads(line)["verdict"])
         if (word := line.partition(" ")[0].removesuffix(",")) in EXIT_CODES:
             return word
+        # A configuration's table has no line for each run, so only its last line has the verdict.
+        if (last := re.match(r"\w+ \(exit code \d\): (\w+)", line)) and last[1] in EXIT_CODES:
+            return last[1]
     return None
 
 
