@@ -15,6 +15,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
+import msgspec
+
 from harness.formats import FORMATS, Format, field_names
 from harness.formats.lazy_history import map_or_read
 from harness.formats.text import HEAD_BYTES, check_line_lengths
@@ -52,6 +54,17 @@ class LastLine(NamedTuple):
     @property
     def location(self) -> str:
         return f"{self.path}:{self.number}"
+
+    @property
+    def ends_inside_json(self) -> bool:
+        """Whether the final quote may be half of a doubled quote in a cell of unfinished JSON."""
+        if not (self.text.endswith('"') and self.cell.startswith(("[", "{", '"'))):
+            return False
+        try:
+            msgspec.json.decode(self.cell)
+        except msgspec.DecodeError:
+            return True
+        return False
 
 
 def find_incomplete(path: Path, form: Format) -> LastLine | None:

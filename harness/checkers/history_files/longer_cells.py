@@ -35,7 +35,7 @@ def longer_variants(
         shorter: The result without the line.
     """
     subject, pairs = whole.subject, whole.recorded.pairs
-    if subject is None or not line.cell:
+    if subject is None or not line.cell or line.ends_inside_json:
         return None
     if not (positions := _extra_positions(pairs, shorter.recorded.pairs)):
         return None

@@ -145,6 +145,8 @@ def _may_matter(line: LastLine, result: FileCheckResult) -> bool:
         return not line.cell and line.role is not None
     if line.role not in ("value", "result", "expected", "steps") or not line.cell:
         return True
+    if line.ends_inside_json:
+        return True
     if line.cell.endswith(("]", "}")):
         return False
     if not is_register(subject) and subject.form.source is not None:

@@ -130,7 +130,8 @@ def test_no_cut_of_a_valid_history_is_invalid(tmp_path, kind, suffix, seed):
     rng = random.Random(f"{kind} {suffix} {seed}")
     records = operations(kind, rng)
     last = records.pop(2 * rng.randrange(6) + (rng.random() < 0.2))
-    if rng.random() < 0.5:
+    # A convergent set is valid only if a read begins after each add has ended.
+    if rng.random() < 0.5 and kind != "g-set":
         last |= {"client": 12, "start": 1, "end": rng.choice([last["end"], 1000])}
     columns = rng.sample(list(last), len(last))
     rows = [{name: each[name] for name in columns} for each in (*records, last)]
@@ -348,6 +349,7 @@ PHANTOM = SHORT + '1,add,x,1,1,2\n2,read,x,"[1,99]",3,4\n'
 LOST_THEN = "client,op,value,status,start,end\n1,add,1,ok,1,2\n1,add,2,ok,3,4\n2,read,[1],ok,5,6\n"
 REGISTER = SHORT + "1,write,x,1,10,20\n1,write,x,2,30,40\n"
 THREE_JOBS = SHORT + "1,enqueue,x,1,1,2\n1,enqueue,x,2,3,4\n1,enqueue,x,3,5,6\n1,dequeue,x,3,7,8\n"
+QUOTED_READ = VALUE_LAST + '1,write,1,2,5\n1,read,3,4,"""\\""x"""\n'
 COUNTER = VALUE_LAST + "1,add,1,2,5\n2,read,3,4,5\n"
 
 
@@ -369,6 +371,8 @@ COUNTER = VALUE_LAST + "1,add,1,2,5\n2,read,3,4,5\n"
         ("fifo-queue", THREE_JOBS + "2,dra", UNKNOWN),
         ("fifo-queue", THREE_JOBS + "2,deq", False),
         # These last rows look complete.
+        ("register", QUOTED_READ + '2,write,0,9,"""\\"', UNKNOWN),
+        ("register", QUOTED_READ + '2,write,0,9,"""y"""', False),
         ("register", REGISTER + "3,read,x,2,50,60\n2,read,x,1,50,60", False),
         ("register", REGISTER + "3,read,x,3,50,60\n3,read,x,2,70,80\n2,write,x,3,11,12", False),
         ("register", REGISTER + "3,read,x,3,50,60\n2,write,x,3,11,12", UNKNOWN),
