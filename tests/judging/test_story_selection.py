@@ -76,7 +76,7 @@ def unanswered(at):
 
 
 def without_final_phase(run):
-    """As the first step, remove the invocation and the completion of `FinalBegan`."""
+    """Remove the two lines of `FinalBegan` from a run to which nothing else has been added yet."""
     del run._operations[-2:]
 
 

@@ -52,7 +52,7 @@ def replica_of_demoted_primary(failure: FailureFacts) -> bool:
     """The only wrong views are replicas that follow another replica. Each learned of the failover
     from the demoted primary, and did not log `Reconfiguring myself` afterwards."""
     views = [_FOLLOWS_REPLICA.fullmatch(view) for view in failure.wrong_routes]
-    # A replica that has already heard from the new primary logs that the old one lost 0 slots.
+    # A replica that already knows the new primary logs that the old primary lost 0 slots.
     pattern = rf"A failover occurred in shard[^\n]* lost [1-9]{without(_DEMOTED, STARTING)}\Z"
     # The new primary also waits in vain for that replica.
     is_harm = failure.check == "routes" or "waiting for acknowledgements" in failure.cause

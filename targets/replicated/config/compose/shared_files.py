@@ -85,7 +85,7 @@ def shared_files(
 
 
 def _may_run_apart(member: Member, other: Member) -> bool:
-    """Return whether a swarm may be told to place two servers on different hosts."""
+    """Return whether the placements of two servers allow a swarm to use different hosts."""
     ours, theirs = (
         mapping(mapping(each.service.keys.get("deploy")).get("placement"))
         for each in (member, other)
