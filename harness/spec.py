@@ -252,6 +252,8 @@ class Spec(msgspec.Struct, metaclass=_TakesOptionNames, kw_only=True, frozen=Tru
         variant: A label that distinguishes tests with the same target, workload and faults.
         hold_s: The minimum time for which the faults of a cycle stay in effect; None for the
             target's failover time.
+        disposable: The run may destroy the data of running servers. This consent holds for one
+            invocation, so neither the stored spec nor `command` includes it.
     """
 
     target: str = DEFAULT_TARGET
@@ -325,6 +327,7 @@ class Spec(msgspec.Struct, metaclass=_TakesOptionNames, kw_only=True, frozen=Tru
     acl_file: str | None = None
     variant: str | None = None
     hold_s: float | None = None
+    disposable: bool = False
 
     def __post_init__(self) -> None:
         for name in self.__struct_fields__:
