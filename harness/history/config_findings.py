@@ -26,7 +26,7 @@ class Kind(StrEnum):
     SHARED_DIRECTORY = "shared-directory"
     NEEDS_REPLICAS = "needs-replicas"
     ASSUMPTION = "assumption"
-    UNFILTERED_INCLUDE = "unfiltered-include"
+    UNFILTERED_INCLUDE = "unfiltered-include"  # only in stored runs
     KNOWN_BUG = "known-bug"
     UNREAD_PART = "unread-part"
     UNREAD_SENTINEL = "unread-sentinel"

@@ -35,7 +35,7 @@ SHORT_RUN_FLAGS = {
     "strict-reconfig-check": "false",  # it rejects membership changes for 5 s after a reconnect
 }
 ALLOW_ARCH = "ETCD_UNSUPPORTED_ARCH"  # has no flag; etcd 3.4 needs it on ARM
-RESERVED = ("name", "data-dir", "wal-dir", "config-file", "initial-cluster")
+RESERVED = ("name", "data-dir", "wal-dir", "config-file", "initial-cluster", "discovery")
 
 
 class Etcd(harness.Reconfigurable):

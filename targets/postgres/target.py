@@ -34,7 +34,12 @@ DEFAULTS = {
     "unix_socket_directories": "",
     "shared_buffers": "16MB",
 }
-RESERVED = ("port", "listen_addresses", "primary_conninfo", "default_transaction_isolation")
+RESERVED = (
+    "port", "listen_addresses", "primary_conninfo", "default_transaction_isolation",
+    # These could point a server at the files of another database.
+    "include", "include_if_exists", "include_dir", "config_file", "data_directory", "hba_file",
+    "ident_file", "external_pid_file", "log_directory",
+)  # fmt: skip
 # The words before the pid depend on the version and on the kind of child.
 CHILD_CRASH = r"\(PID \d+\) was terminated by signal (?P<signal>\d+)"
 HUNTED_FAULTS = ("partition,failover", "kill,failover", "pause", "power")

@@ -164,9 +164,7 @@ def _origin(observed: Setting, configured: Mapping[str, Setting]) -> str:
     given = configured.get(observed.name)
     if given is None:
         return _SERVER_DEFAULT if configured else ""
-    # The harness cannot read an included file that exists only on the servers' hosts.
-    is_overridden = given.origin == SET_BY_HARNESS and given.value != observed.value
-    return "an included file" if is_overridden else given.origin
+    return given.origin
 
 
 def _with_rewrite_warning(setting: Setting) -> Setting:

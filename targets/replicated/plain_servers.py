@@ -14,6 +14,7 @@ from harness.redis.bindings.literal_commands import literal_commands
 from harness.redis.version import Version
 from targets.replicated.config.base import REPLACED_PASSWORD
 from targets.replicated.config.sentinel import DEFAULT_SENTINELS, PRIMARY_NAME
+from targets.replicated.config.server import FILE_OPTIONS
 from targets.replicated.config.syntax import Directive
 
 PORT: Final = 6379  # of every process, because each has its own address
@@ -55,7 +56,12 @@ probe() {{  # KEY NODE...: write to whichever node is the primary, and print eac
 
 
 def can_describe(record: RunRecord) -> bool:
-    """Return whether the harness started the run's servers, all from one binary."""
+    """Return whether the harness started the run's servers, all from one binary.
+
+    A script must not pass the file of an option to its servers unfiltered, and no run stores it.
+    """
+    if any(name.lower() in FILE_OPTIONS for name in record.spec.options):
+        return False
     nodes = [node for shard in record.found.shards for node in shard.nodes] if record.found else []
     has_own_names = all(re.fullmatch(r"n\d+", node) for node in nodes)
     is_mixed = "=" in (record.spec.binary or "")

@@ -19,7 +19,6 @@ _UNSUPPORTED: Final = {
     "tls-(port|replication|cluster)|rdma-port": "only plain TCP is simulated",
     "mptcp|repl-mptcp": "only plain TCP is simulated",
     "loadmodule": "a module may use threads and system calls that are not simulated",
-    "include": "the file could turn on settings that are not simulated; pass it with --config",
     "cluster-announce-hostname": "host names are not simulated",
     "watchdog-period": "interval timers are not simulated",
     "syslog-enabled": "the system log is outside the simulation",

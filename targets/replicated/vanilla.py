@@ -47,6 +47,7 @@ from targets.replicated.command import CustomCommandTarget
 from targets.replicated.config import review, review_replaced, review_roles
 from targets.replicated.config.base import hash_of_files
 from targets.replicated.config.bug_exposure import exposed_bugs
+from targets.replicated.config.directives import canonical_name
 from targets.replicated.config.sentinel import SentinelConfig
 from targets.replicated.config.server import REQUIRED_SETTINGS, ServerConfig
 from targets.replicated.config.syntax import quote_argument
@@ -125,8 +126,9 @@ RESERVED_OPTIONS = frozenset(
         "dir",
         "daemonize",
         "logfile",
+        "pidfile",
+        "cluster-config-file",
         "replicaof",
-        "slaveof",
         "replica-announce-ip",
         "replica-announce-port",
         "requirepass",
@@ -193,7 +195,7 @@ class Vanilla(ObservedDatabase):
         directives = dict(options.options)
         upgrade_paths = directives.pop("upgrade-to", "")
         acl = directives.pop("acl", "no")
-        reserved = sorted(RESERVED_OPTIONS & set(directives))
+        reserved = sorted(name for name in directives if canonical_name(name) in RESERVED_OPTIONS)
         if reserved:
             raise UsageError(
                 f"--option {reserved[0]} cannot be changed, because the harness sets it"

@@ -70,6 +70,7 @@ def test_errors_after_a_proposal_are_indeterminate(error: str) -> None:
     [
         ("--option reads=fast", "linearizable or serializable"),
         ("--option data-dir=elsewhere", "the harness sets"),
+        ("--option discovery-srv=example.invalid", "the harness sets"),
         ("--option election-timeout=1s", "milliseconds"),
         ("--binary no-such-etcd", "apt install etcd-server"),
         ("--env simulated", "simulated"),

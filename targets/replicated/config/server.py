@@ -1,11 +1,12 @@
-"""The settings of servers: the harness's defaults or --config, and then --option."""
+"""The settings of servers: the harness's defaults or --config, `FILE_OPTIONS`, and --option."""
 
 from __future__ import annotations
 
-import contextlib
+import glob
 import os
+import re
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -18,8 +19,6 @@ from targets.replicated.config.base import REPLACED_PASSWORD, Config
 from targets.replicated.config.directives import (
     COMMAND_NAME,
     LOGIN,
-    PATH,
-    PEER,
     canonical_name,
     is_for_valkey,
     replacement_reason,
@@ -42,6 +41,8 @@ ADMIN_COMMANDS = ("CLIENT", "CLUSTER", "CONFIG", "DEBUG", "INFO", "REPLICAOF", "
 _CUMULATIVE = ("client-output-buffer-limit", "rename-command", "user")
 # These directives are no settings, so the output of CONFIG GET must not pass them to a server.
 _NOT_SETTINGS = ("include", "rename-command", "sentinel", "user")
+# The harness reads the files that these options name, and filters them like --config.
+FILE_OPTIONS = ("include", "aclfile")
 
 
 class ServerConfig(Config):
@@ -82,14 +83,21 @@ class ServerConfig(Config):
         self._username, self._required = options.credentials.username, required
         self._secret_names: set[str] = set()
         given = {name: _split_option(name, value) for name, value in options.options.items()}
-        self._overridden = {canonical_name(name) for name in given}.difference(_CUMULATIVE)
+        files = {name: given.pop(name) for name in [*given] if name.lower() in FILE_OPTIONS}
+        included = [each for item in files.items() for each in self._read_option(*item)]
+        self._overridden = _overridden_by([*given, *files, *(each.name for each in included)])
         if self.path is not None:
             self._read(self.path)
+        self._overridden = _overridden_by([*given])
+        for directive in included:
+            require_well_formed(directive)
+            self._add(directive)
+        self._included = {each.origin for each in included}
         own = {**(defaults or {}), **required} if self.path is None else required
-        self.arguments = {name: [value] for name, value in own.items()} | given
+        self.arguments = {
+            name: [value] for name, value in own.items() if name not in self.settings
+        } | given
         for name, arguments in self.arguments.items():
-            if name.lower() == "include":
-                self._warn_about_places(arguments[0])
             if name.lower() != "user":
                 origin = SET_BY_OPTION if name in given else SET_BY_HARNESS
                 self._set(name, " ".join(arguments), origin)
@@ -128,8 +136,8 @@ class ServerConfig(Config):
         return command if renaming is None else renaming.arguments[1].upper()
 
     def effective_text(self) -> str:
-        """Return a file without secrets that gives the servers the same settings."""
-        lines = [each.readable for each in self.kept]
+        """Return a file without secrets that can replace --config, given the same options."""
+        lines = [each.readable for each in self.kept if each.origin not in self._included]
         if self.login_rules is not None:
             lines.append(Directive("", "user", (self._username or "", *self.login_rules)).readable)
         if self.has_password:
@@ -184,6 +192,20 @@ class ServerConfig(Config):
         for directive in directives:
             require_well_formed(directive)
             self._add(directive)
+
+    def _read_option(self, name: str, arguments: Sequence[str]) -> Iterator[Directive]:
+        """Yield the directives of the file that one of `FILE_OPTIONS` names."""
+        option = Directive(f"--option {name}", name.lower(), tuple(arguments))
+        reader, path = ConfigReader(self.findings), option.only_argument()
+        if path and not (os.path.exists(path) or glob.glob(path)):
+            raise option.error(f"no file matches {path}; name a copy on this machine")
+        if option.name == "aclfile":
+            yield from reader.read_users(option)
+        elif path:
+            directives = [*reader.include(option)]
+            yield from directives
+            for aclfile in [each for each in directives if each.name == "aclfile"][-1:]:
+                yield from reader.read_users(aclfile)
 
     def _add_listed(self, settings: Sequence[Directive]) -> None:
         """Add the output of CONFIG GET. Its paths are those of another machine, so none is read."""
@@ -299,21 +321,9 @@ class ServerConfig(Config):
             self.disabled_commands[command] = directive
             self.kept.append(directive)
 
-    def _warn_about_places(self, path: str) -> None:
-        """Warn if a file that the servers read unchanged names a peer or a path."""
-        places = []
-        with contextlib.suppress(UsageError):  # the file may exist only on the servers' hosts
-            for each in ConfigReader().include(Directive(SET_BY_OPTION, "include", (path,))):
-                reason = replacement_reason(each.name)
-                if reason in (PEER, PATH) or each.name in ("aclfile", "unixsocket"):
-                    places += [f"{each.name} ({each.origin})"] if any(each.arguments) else []
-        if places:
-            self._report(
-                Kind.UNFILTERED_INCLUDE,
-                "",
-                f"--option include passes {', '.join(places)} to the servers, which may contact "
-                "that host or write there; use --config, which replaces such directives",
-            )
+
+def _overridden_by(names: Sequence[str]) -> set[str]:
+    return set(map(canonical_name, names)).difference(_CUMULATIVE)
 
 
 def _is_harmless_setting(directive: Directive) -> bool:
@@ -326,7 +336,15 @@ def _is_harmless_setting(directive: Directive) -> bool:
 
 
 def _split_option(name: str, value: str) -> list[str]:
+    """Return an option's arguments. Raises `UsageError` if a server would see further flags."""
+    if not re.fullmatch(r"\w[\w.-]*", name):
+        raise UsageError("--option takes NAME=VALUE, where NAME is the name of one directive")
     try:
-        return shlex.split(value) or [""]
+        arguments = shlex.split(value) or [""]
     except ValueError as e:
         raise UsageError(f"--option {name}={value}: {e}") from e
+    if any(each.startswith("--") for each in arguments):
+        raise UsageError(
+            f"--option {name} contains a flag; pass each directive as its own --option"
+        )
+    return arguments

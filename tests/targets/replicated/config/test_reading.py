@@ -13,6 +13,7 @@ from harness.cli.run import command, read_durations
 from harness.db import TargetOptions
 from harness.errors import UsageError
 from harness.inputs.credentials import Credentials
+from harness.running.building.assembly import assemble
 from harness.running.resolution.resolving import resolve
 from harness.spec import Spec
 from targets.replicated.config.sentinel import SentinelConfig
@@ -149,10 +150,53 @@ def test_a_refusal_names_the_line_but_no_secret(line: str, reason: str) -> None:
     assert "s3cret" not in str(refusal.value)
 
 
-def test_an_included_option_warns_about_places() -> None:
-    options = {"include": write("i.conf", 'hz 5\nlogfile ""\nslaveof 127.0.0.1 1\ndir d')}
-    (finding,) = ServerConfig(TargetOptions(options=options)).findings
-    assert "passes slaveof (i.conf:3), dir (i.conf:4) to" in finding.text
+@pytest.mark.parametrize("option", ["include", "INCLUDE"])
+def test_an_included_option_is_filtered_and_replaces_defaults(option: str) -> None:
+    write("acl", "user app on >s3cret ~*")
+    write("nested.conf", "slaveof 127.0.0.1 1\nrequirepass s3cret\nappendonly yes")
+    text = "save 9 1\ninclude nested.conf\naclfile acl\ndir d"
+    config = Redis.read_config(TargetOptions(options={option: write("i.conf", text)}))
+    assert kept(config) == ["save 9 1", "appendonly yes", "user app on ~*"]
+    assert not {option, "save", "appendonly"} & config.arguments.keys()
+    assert config.arguments["repl-diskless-sync-delay"] == ["0"]
+    assert config.settings["appendonly"].origin == "nested.conf:3"
+    assert config.has_password
+
+
+def test_an_included_option_overrides_the_file_but_no_other_option() -> None:
+    included = write("i.conf", 'save 2 2\nhz 2\nrename-command KEYS ""')
+    config = server("save 1 1\nhz 1\ntimeout 1", options={"hz": "3", "include": included})
+    assert [config.value(name) for name in ("timeout", "save", "hz")] == ["1", "2 2", "3"]
+    # A minimized run has this text as its file, and the same options.
+    assert config.effective_text() == "timeout 1\n"
+
+
+def test_the_users_of_an_acl_option_are_copied_without_passwords() -> None:
+    write("old", "user old on")
+    config = server("aclfile old", options={"aclfile": write("acl", "user app on >s3cret ~*")})
+    assert kept(config) == ["user app on ~*"]
+    assert "aclfile" not in config.arguments
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "reason"),
+    [
+        ("include", "/absent/i.conf", "no file matches"),
+        ("include", "i.conf i.conf", "takes one argument"),
+        ("include", "i.conf", "i.conf:1: .* may be a path"),
+        ("hz", "10 --include i.conf", "contains a flag"),
+        ("include i.conf", "", "the name of one directive"),
+        ("SlaveOf", "127.0.0.1 1", "the harness sets it"),
+        ("primaryauth", "s3cret", "the harness sets it"),
+        ("pidfile", "pid", "the harness sets it"),
+        ("cluster-config-file", "nodes.conf", "the harness sets it"),
+    ],
+)
+def test_no_option_passes_a_file_or_peer_unfiltered(name: str, value: str, reason: str) -> None:
+    write("i.conf", "future-token s3cret")
+    with pytest.raises(UsageError, match=reason) as refusal:
+        assemble(Spec(target="redis", options={name: value}), Path("run"))
+    assert "s3cret" not in str(refusal.value)
 
 
 def test_sentinels_follow_the_first_primary() -> None:

@@ -12,7 +12,7 @@ from harness.environments.ports import PortReservations
 from harness.errors import UsageError
 from harness.redis.client.replies import pairs_to_dict
 from targets.replicated.config.directives import canonical_name
-from targets.replicated.vanilla import Vanilla
+from targets.replicated.vanilla import Redis, Vanilla
 from tests.conftest import require_server_binary
 from tests.support.daemon import Daemon
 from tests.support.external_servers import send_command
@@ -111,7 +111,7 @@ def test_settings_equal_those_of_a_server_that_reads_the_file(
     }
 
 
-@pytest.mark.parametrize("target", ["sentinel", "cluster"])
+@pytest.mark.parametrize("target", ["sentinel", "cluster", "redis"])
 def test_a_production_file_is_harmless(tmp_path: Path, target: str) -> None:
     folder, results_folder = tmp_path / "production", tmp_path / "results"
     folder.mkdir()
@@ -125,17 +125,20 @@ def test_a_production_file_is_harmless(tmp_path: Path, target: str) -> None:
             port = listener.getsockname()[1]
             (folder / name).write_text((COMMON + text).format(folder=folder, port=port))
         before, files = contents(folder), {name: str(folder / name) for name in texts}
-        _, run = run_and_check(results_folder, target=target, nodes=3, **files, **SHORT)
+        given = {"options": {"include": files["config"]}} if target == "redis" else files
+        _, run = run_and_check(results_folder, target=target, nodes=3, **given, **SHORT)
         listener.setblocking(False)
         with pytest.raises(BlockingIOError):
             listener.accept()
     assert contents(folder) == before
     assert not [path for path, data in contents(results_folder).items() if b"s3cret" in data]
+    assert target != "redis" or Redis.plain_servers(run.read_record()) is None
     info = run.read_record().target
     assert {"slaveof", "dir", "requirepass"} <= {each.name for each in info.replaced}
     expected = {
         "sentinel": {"down-after-milliseconds": "30000", "parallel-syncs": "4"},
         "cluster": {"cluster-node-timeout": "5000", "min-replicas-max-lag": "10"},
+        "redis": {"appendonly": "yes", "min-replicas-max-lag": "2"},
     }
     assert expected[target].items() <= info.common_settings.items()
 
