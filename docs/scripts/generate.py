@@ -27,6 +27,7 @@ from harness.cli.list_ import (
 from harness.history import Op, events
 from harness.history.record import Setting
 from harness.history.results import Results, Verdict, ViolationRecord
+from harness.inputs.safe_steps import as_sentence, safe_steps
 from harness.nemesis import catalogue
 from harness.redis.track_record import SYMPTOMS
 from harness.registry import load, names
@@ -180,12 +181,29 @@ def failover_conditions_table() -> str:
             f"`{each.id}`",
             shown(each.text),
             each.observed,
-            each.remedy + (f" (`{each.option}={shown(each.value)}`)" if each.option else ""),
+            each.remedy
+            + (f" (`{each.option}={shown(each.value)}`)" if each.option else "")
+            + (each.safe_steps and f"; {each.safe_steps}"),
         ]
         for topology, conditions in CONDITIONS.items()
         for each in conditions
     ]
     return markdown_table(("topology", "condition", "wording", "evidence", "remedy"), rows)
+
+
+def safe_steps_table() -> str:
+    changes = (
+        "appendonly yes",
+        "appendonly no",
+        "appendfsync always",
+        "save ''",
+        "dbfilename NAME",
+        "dir PATH",
+        "maxmemory BYTES",
+        "cluster-replica-validity-factor 0",
+    )
+    rows = [[f"`{each}`", as_sentence(safe_steps(dict([each.split()])))] for each in changes]
+    return markdown_table(("Change", "Steps"), rows)
 
 
 def recognized_bugs_table() -> str:
@@ -276,6 +294,7 @@ TABLES: Mapping[str, Callable[[], str]] = {
     "target options": target_options_table,
     "thresholds": thresholds_table,
     "failover conditions": failover_conditions_table,
+    "safe steps": safe_steps_table,
     "recognized bugs": recognized_bugs_table,
     "environment options": environment_options_table,
     "history fields": partial(fields_table, Op),

@@ -75,7 +75,10 @@ class BlockedFailover(msgspec.Struct, frozen=True, kw_only=True):
         text = join_with_and([each.remedy for each in self._decisive if each.remedy])
         if flags := " ".join(f"--option {name}={value}" for name, value in self.options.items()):
             text += f" ({flags})"
-        return f"{text}; the failover {LOSS_WARNING}" if text and self.may_lose_writes else text
+        if text and self.may_lose_writes:
+            text += f"; the failover {LOSS_WARNING}"
+        steps = (each.safe_steps for each in self._decisive if each.remedy and each.safe_steps)
+        return "; ".join([text, *steps])
 
     @property
     def _decisive(self) -> Sequence[Obstacle]:

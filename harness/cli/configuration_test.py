@@ -14,6 +14,7 @@ from harness.campaigns.hunt.space import DRY_RUN_FOLDER
 from harness.db import TARGETS, TargetOptions
 from harness.errors import HarnessError, UsageError
 from harness.history.config_findings import EVICTIONS
+from harness.inputs.safe_steps import safe_steps
 from harness.registry import load
 from harness.running.building.assembly import assemble
 from harness.spec import Spec
@@ -95,6 +96,7 @@ def configuration_test(
         time_limit_s=hold_s + FAULT_FREE_S,
         replicas=replicas,
         replica_options=remedy,
+        safe_steps=safe_steps,
     )
     spec = Spec(
         target=name,

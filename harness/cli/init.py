@@ -54,7 +54,8 @@ time-limit = "30s"
 # [faults.partition]
 # kind = "primary"
 
-# The server's configuration, here for target = "redis".
+# The server's configuration, here for target = "redis". Your own servers lose their data if they
+# restart with a new appendonly; see docs/guides/my-configuration.md#apply-a-remedy.
 # [option]
 # appendonly = "yes"
 

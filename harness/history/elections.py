@@ -83,6 +83,7 @@ class Obstacle(msgspec.Struct, frozen=True, kw_only=True):
         remedy: An instruction that removes the condition; empty for a short timeout.
         options: The target options that carry out the remedy, if any do.
         is_timeout: Every failover waits for this condition to pass.
+        safe_steps: A clause on how to apply the remedy to servers that hold data.
     """
 
     condition: str
@@ -90,6 +91,7 @@ class Obstacle(msgspec.Struct, frozen=True, kw_only=True):
     remedy: str
     options: dict[str, str] = {}
     is_timeout: bool = False
+    safe_steps: str = ""
 
 
 class FailoverBlocked(msgspec.Struct, frozen=True, kw_only=True):

@@ -6,14 +6,17 @@ import re
 from collections.abc import Mapping
 from typing import Final, Self
 
+from harness.inputs.safe_steps import with_safe_steps
+
 _OPTION: Final = re.compile(r"--option ([\w-]+)=([\w.-]*\w)")
 
 
 class Suggestion(str):
     """A sentence that recommends target options, with those options attached as `options`.
 
-    The placeholder `{options}` in the sentence is replaced with `--option` flags. The class extends
-    `str` because the released interface of targets returns plain sentences.
+    The placeholder `{options}` in the sentence is replaced with `--option` flags, and the steps
+    that apply the options safely are appended. The class extends `str` because the released
+    interface of targets returns plain sentences.
     """
 
     __slots__ = ("options",)
@@ -23,7 +26,8 @@ class Suggestion(str):
     def __new__(cls, sentence: str, options: Mapping[str, object] | None = None) -> Self:
         values = {name: str(value) for name, value in (options or {}).items()}
         flags = " ".join(f"--option {name}={value}" for name, value in values.items())
-        suggestion = super().__new__(cls, sentence.replace("{options}", flags))
+        text = with_safe_steps(sentence.replace("{options}", flags), values)
+        suggestion = super().__new__(cls, text)
         suggestion.options = values
         return suggestion
 

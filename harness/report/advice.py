@@ -283,7 +283,7 @@ def _memory_advice(record: RunRecord, problem: str) -> Iterator[Advice]:
     """Yield the remedy for a server that reached its memory limit."""
     options = {name: value for name, value in record.spec.options.items() if name != "maxmemory"}
     if options == record.spec.options:
-        yield Advice(text=f"{problem} Raise the server's maxmemory, or write less data.")
+        yield Advice(text=f"{problem} Raise maxmemory with CONFIG SET, or write less data.")
     else:
         yield from _suggest(record, f"{problem} Remove the memory limit.", options=options)
 

@@ -9,14 +9,17 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from harness.history.config_findings import EVICTIONS, Effect, Kind
-from harness.history.record import SET_BY_HARNESS, RunRecord
+from harness.history.record import SET_BY_HARNESS, SET_BY_OPTION, RunRecord
 from harness.history.results import NOT_TESTED
 from harness.history.sentences import format_share, join_with_and
+from harness.inputs.safe_steps import safe_steps
 from harness.report.comparison import Column, Comparison
 from harness.verdicts import UNKNOWN
 
 NOTABLE_AVAILABILITY: Final = 0.75  # a remedy's cost is stated below this share of the original's
 Rows = Mapping[str, Sequence[Column]]  # by scenario; the first row has the original settings
+# A single server must turn min-replicas-to-write off to accept any write, and has one shard.
+_SINGLE_SERVER_OPTIONS: Final = {("min-replicas-to-write", "0"), ("shards", "1")}
 
 
 def conclude_variants(compared: Sequence[Comparison]) -> list[str]:
@@ -34,6 +37,7 @@ def conclude_variants(compared: Sequence[Comparison]) -> list[str]:
     if not any("loss" in each.checks for each in columns):
         return []
     return [" ".join(_sentences(nodes, rows)) for nodes, rows in by_nodes.items()] + [
+        *_steps_to_apply(by_nodes.values(), columns),
         *_unobserved_eviction(columns),
         *_unexercised_risks(columns),
         *_known_bugs(columns),
@@ -94,8 +98,7 @@ def name_nodes(nodes: int) -> str:
 def name_original(column: Column) -> str:
     """Name the user's file, and the variant if that changes the file."""
     spec = _record(column).spec
-    # A single server must turn min-replicas-to-write off to accept any write, and has one shard.
-    changes = spec.options.items() - {("min-replicas-to-write", "0"), ("shards", "1")}
+    changes = spec.options.items() - _SINGLE_SERVER_OPTIONS
     is_unchanged = not changes and not column.has_write_concern
     return f"{spec.config}" if is_unchanged else f'{spec.config} with "{column.name}"'
 
@@ -112,37 +115,75 @@ def _repairs(where: str, originals: Sequence[Column]) -> Iterator[str]:
             return
 
 
-def _remedies(losing: Sequence[str], scenarios: Rows) -> Iterator[str]:
-    """Yield the smallest changes that together lost nothing in the `losing` scenarios."""
-    by_variant: dict[str, dict[str, Column]] = {}
-    for title, (_original, *others) in scenarios.items():
-        for each in (each for each in others if not each.missing_hazard):
-            by_variant.setdefault(each.name, {})[title] = each
-    has_untested = any(each.missing_hazard for title in losing for each in scenarios[title])
-    lossless = [rows for rows in by_variant.values() if all(map(kept_writes, rows.values()))]
-    remaining = list(losing)
+def _smallest_changes(scenarios: Rows) -> Iterator[tuple[Mapping[str, Column], list[str]]]:
+    """Yield the rows of each recommended variant, and the scenarios whose loss it prevents."""
+    variants = _tested_variants(scenarios).values()
+    lossless = [rows for rows in variants if all(map(kept_writes, rows.values()))]
+    remaining = [title for title, rows in scenarios.items() if rows[0].lost_writes]
 
     def covered(rows: Mapping[str, Column]) -> list[str]:
         return [title for title in remaining if title in rows]
 
-    def changes(rows: Mapping[str, Column]) -> list[str]:
+    def cost(rows: Mapping[str, Column]) -> tuple[int, int]:
         title = covered(rows)[0]
-        column = rows[title]
-        return _changes(_record(scenarios[title][0]), _record(column))
+        changes = _changes(_record(scenarios[title][0]), _record(rows[title]))
+        return -len(covered(rows)), len(changes)
 
     while candidates := [rows for rows in lossless if covered(rows)]:
-        best = min(candidates, key=lambda rows: (-len(covered(rows)), len(changes(rows))))
-        name, titles = next(iter(best.values())).name, covered(best)
+        best = min(candidates, key=cost)
+        yield best, covered(best)
+        remaining = [title for title in remaining if title not in best]
+
+
+def _tested_variants(scenarios: Rows) -> dict[str, dict[str, Column]]:
+    """Return the rows of each variant other than the original, by variant and scenario."""
+    by_variant: dict[str, dict[str, Column]] = {}
+    for title, (_original, *others) in scenarios.items():
+        for each in (each for each in others if not each.missing_hazard):
+            by_variant.setdefault(each.name, {})[title] = each
+    return by_variant
+
+
+def _remedies(losing: Sequence[str], scenarios: Rows) -> Iterator[str]:
+    """Yield the smallest changes that together lost nothing in the `losing` scenarios."""
+    has_untested = any(each.missing_hazard for title in losing for each in scenarios[title])
+    remaining = list(losing)
+    for rows, titles in _smallest_changes(scenarios):
+        column = rows[titles[0]]
+        changes = _changes(_record(scenarios[titles[0]][0]), _record(column))
         scope = "" if titles == losing else f" in {_quoted(titles)}"
-        details = "" if changes(best) in ([], [name]) else f" ({'; '.join(changes(best))})"
-        yield f'The smallest change that lost none{scope} is "{name}"{details}.'
-        yield from _availability_cost(best, scenarios)
+        details = "" if changes in ([], [column.name]) else f" ({'; '.join(changes)})"
+        yield f'The smallest change that lost none{scope} is "{column.name}"{details}.'
+        yield from _availability_cost(rows, scenarios)
         remaining = [title for title in remaining if title not in titles]
-    if remaining and (by_variant or has_untested):
+    if remaining and (_tested_variants(scenarios) or has_untested):
         scope = "" if remaining == losing else f" in {_quoted(remaining)}"
         path = _record(scenarios[remaining[0]][0]).spec.config
         which = "tested variant" if has_untested else "variant"
         yield f"No other {which} of {path} avoided every loss{scope}."
+
+
+def _steps_to_apply(tables: Iterable[Rows], columns: Sequence[Column]) -> Iterator[str]:
+    """Yield how to apply each recommended variant to servers that hold data.
+
+    A reader may prefer another row, so the steps for switching the AOF appear in any case.
+    """
+    settings = (each for column in columns for each in _record(column).target.settings)
+    of_file = {(each.name, each.value) for each in settings if each.origin != SET_BY_OPTION}
+
+    def changes(column: Column) -> dict[str, str]:
+        options = ((name.lower(), value) for name, value in _record(column).spec.options.items())
+        return dict(each for each in options if each not in of_file | _SINGLE_SERVER_OPTIONS)
+
+    best = (rows[titles[0]] for each in tables for rows, titles in _smallest_changes(each))
+    chosen = {each.name: changes(each) for each in best}
+    for column in sorted(columns, key=lambda each: not kept_writes(each)):
+        switch = changes(column).get("appendonly")
+        if switch and all(each.get("appendonly") != switch for each in chosen.values()):
+            chosen[column.name] = changes(column)
+    for name, options in chosen.items():
+        if steps := safe_steps(options):
+            yield f'To apply "{name}": {steps}.'
 
 
 def _changes(original: RunRecord, changed: RunRecord) -> list[str]:

@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from harness.history.elections import Obstacle
+from harness.inputs.safe_steps import safe_steps
 
 
 class Condition(NamedTuple):
@@ -25,6 +26,7 @@ class Condition(NamedTuple):
         option: The name of the setting that removes the condition.
         value: That setting's new value.
         is_timeout: Every failover waits for this, so it blocks none.
+        command: The command that the remedy names, if any.
     """
 
     id: str
@@ -34,6 +36,12 @@ class Condition(NamedTuple):
     option: str = ""
     value: str = ""
     is_timeout: bool = False
+    command: str = ""
+
+    @property
+    def safe_steps(self) -> str:
+        """How to apply the remedy to servers that hold data."""
+        return safe_steps({self.option: self.value, self.command: ""})
 
     def obstacle(self, *, offers_option: bool = True, **values: object) -> Obstacle:
         """Return the condition as observed. Without `offers_option`, its option would not help."""
@@ -44,6 +52,7 @@ class Condition(NamedTuple):
             remedy=self.remedy.format(**values),
             options={self.option: self.value.format(**values)} if has_option else {},
             is_timeout=self.is_timeout,
+            safe_steps=self.safe_steps,
         )
 
     def timeout(self, timeout_ms: int) -> Obstacle:
@@ -83,6 +92,7 @@ SENTINEL_MAJORITY: Final = Condition(
     "run more Sentinels on separate hosts, or remove former ones with SENTINEL RESET",
     "sentinels",
     "{enough}",
+    command="SENTINEL RESET",
 )
 RETRY: Final = Condition(
     "retry",
@@ -107,7 +117,7 @@ NO_REPLICA: Final = Condition(
     "No replica replies: to the Sentinels according to `SENTINEL REPLICAS`, or to the harness in a "
     "cluster.",
     "no replica was reachable",
-    "add a replica on another host",
+    "add a new server on another host as a replica",
 )
 PRIORITY: Final = Condition(
     "priority",
@@ -139,6 +149,7 @@ CLUSTER_MAJORITY: Final = Condition(
     "At most half of the primaries with slots reply.",
     "only {running} of {known} primaries could vote, and an election needs {majority}",
     "run more shards with their primaries on separate hosts, or send CLUSTER FAILOVER TAKEOVER",
+    command="CLUSTER FAILOVER TAKEOVER",
 )
 CUT_OFF: Final = Condition(
     "cut-off",

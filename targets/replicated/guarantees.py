@@ -12,6 +12,7 @@ from typing import Final
 from harness.db import Disturbance
 from harness.errors import EnvironmentFailed
 from harness.history.record import Promise
+from harness.inputs.safe_steps import with_safe_steps
 from targets.control import ControlPath
 from targets.replicated import search_space
 from targets.replicated.expected_failures import DURABLE_OPTIONS as DURABLE_OPTIONS
@@ -172,7 +173,8 @@ def data_loss_reason_of_nodes(found: Mapping[str, Mapping[str, str]]) -> str | N
     reason = next(iter(reasons.values()))
     affected = [node for node, value in reasons.items() if value == reason]
     nodes, verb = ", ".join(affected), "run" if affected[1:] else "runs"
-    return (
+    return with_safe_steps(
         f"{nodes} {verb} {reason}; "
-        "set appendonly yes and appendfsync always to prevent this data loss"
+        "set appendonly yes and appendfsync always to prevent this data loss",
+        DURABLE_OPTIONS,
     )

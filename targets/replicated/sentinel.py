@@ -225,8 +225,7 @@ class Sentinel(Vanilla):
             return ""
         return Suggestion(
             f"Sentinels start a failover only after the primary has been unresponsive for {after} "
-            "ms. For faster failovers, halve this timeout, at the risk of replacing a primary "
-            f"that is only slow: {{options}}",
+            "ms. For faster failovers, halve this timeout: {options}",
             {"down-after-milliseconds": after // 2},
         )
 

@@ -95,7 +95,7 @@ def test_a_timeout_alone_only_delays(periods, verb):
 def test_the_remedy_names_its_options_and_warns_of_a_stale_replica(is_stale):
     found = explain(5, period(0, 2, PRIORITY), period(2, 5, PRIORITY, is_stale=is_stale))
     warning = f"; the failover {LOSS_WARNING}" if is_stale else ""
-    remedy = f"{PRIORITY.remedy} (--option replica-priority=100){warning}"
+    remedy = f"{PRIORITY.remedy} (--option replica-priority=100){warning}; {PRIORITY.safe_steps}"
     assert str(found) == f"{found.explanation}. Remedy: {remedy}"
 
 
@@ -122,4 +122,20 @@ def test_a_blocked_primary_outweighs_one_that_only_timed_out():
 
 def test_the_remedy_skips_an_obstacle_that_has_none():
     found = explain(5, period(0, 5, replace(QUORUM, remedy="", options={}), PRIORITY))
-    assert found.remedy == PRIORITY.remedy
+    assert found.remedy == f"{PRIORITY.remedy}; {PRIORITY.safe_steps}"
+
+
+@pytest.mark.parametrize(
+    ("condition", "warning"),
+    [
+        (conditions.VALIDITY, "even an empty replica"),
+        (conditions.CLUSTER_MAJORITY, "only with a replica that was in sync"),
+        (conditions.SENTINEL_MAJORITY, "one Sentinel at a time"),
+    ],
+)
+def test_a_risky_remedy_has_its_warning_even_without_options(condition, warning):
+    values = dict.fromkeys(("period", "factor", "running", "connected", "known", "majority"), 1)
+    assert (
+        warning
+        in explain(5, period(0, 5, condition.obstacle(offers_option=False, **values))).remedy
+    )

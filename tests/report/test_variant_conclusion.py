@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.history.config_findings import ConfigFinding, Effect, Kind
+from harness.inputs.safe_steps import safe_steps
 from harness.report.comparison import Column, Comparison
 from harness.report.variant_conclusion import conclude_variants
 from tests.support.variant_tables import EVICTED, NO_FAILOVER, row
@@ -23,7 +24,8 @@ def test_the_smallest_change_is_chosen_whatever_its_position() -> None:
     text = conclude(crash={"as it is": 5, "always": 0, "appendonly yes": 0}, stop={"as it is": 0})
     assert text == (
         'On a single server, r.conf lost acknowledged writes in "crash", but none in "stop". '
-        'The smallest change that lost none is "appendonly yes".'
+        'The smallest change that lost none is "appendonly yes".\n'
+        f'To apply "appendonly yes": {safe_steps({"appendonly": "yes"})}.'
     )
 
 
@@ -32,7 +34,7 @@ def test_a_change_must_lose_nothing_in_any_of_its_scenarios() -> None:
         crash={"as it is": 5, "appendonly yes": 0, "always": 0},
         power={"as it is": 0, "appendonly yes": 1, "always": 0},
     )
-    assert text.endswith('lost none is "always" (appendonly yes; appendfsync always).')
+    assert 'lost none is "always" (appendonly yes; appendfsync always).\nTo apply "always"' in text
 
 
 def test_an_unknown_row_is_neither_safe_nor_a_remedy() -> None:
@@ -43,7 +45,7 @@ def test_an_unknown_row_is_neither_safe_nor_a_remedy() -> None:
 
 def test_another_database_is_no_change_of_the_file() -> None:
     text = conclude(nodes=3, split={"as it is": 5, "always": 5, "MemoryDB": 0})
-    assert text.endswith("No other variant of r.conf avoided every loss.")
+    assert text.splitlines()[0].endswith("No other variant of r.conf avoided every loss.")
 
 
 def test_eviction_has_its_own_remedy() -> None:

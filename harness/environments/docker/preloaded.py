@@ -39,7 +39,7 @@ def controller_for_container(container: Any) -> DiskClockController:
             f"faults; add these settings to the service {service_of(container)} and restart it: "
             f"`volumes: {json.dumps(volumes)}` and `environment: "
             f"{{LD_PRELOAD: {PATH_IN_CONTAINER}, {DATA}: {data}}}`, where {data} is its "
-            "data directory"
+            "data directory; back up its data first, because Compose replaces the container"
         )
     host_path = PurePosixPath(mounts[volume]["Source"], data.relative_to(volume))
     return DiskClockController(

@@ -200,8 +200,7 @@ class Cluster(Vanilla):
             return ""
         return Suggestion(
             "A failover starts only after the primary has been unresponsive for "
-            f"{self._node_timeout_ms} ms. For faster failovers, halve this timeout, at the risk of "
-            f"replacing a primary that is only slow: {{options}}",
+            f"{self._node_timeout_ms} ms. For faster failovers, halve this timeout: {{options}}",
             {NODE_TIMEOUT_OPTION: self._node_timeout_ms // 2},
         )
 

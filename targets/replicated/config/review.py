@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from harness.errors import UsageError
 from harness.history.config_findings import ConfigFinding, Effect, Kind
 from harness.history.record import SET_BY_OPTION, Setting
+from harness.inputs.safe_steps import with_safe_steps
 from harness.redis.binaries import find_server, version_of
 from targets.replicated.config import review_replaced
 from targets.replicated.config.base import Config
@@ -130,8 +131,11 @@ def review_eviction(settings: Sequence[Setting]) -> Iterator[ConfigFinding]:
         yield ConfigFinding(
             kind=Kind.EVICTS_EXPIRING_KEYS if is_volatile else Kind.EVICTS_ANY_KEY,
             origin=each.origin,
-            text=f"maxmemory-policy {policy} evicts {keys} when memory is full, without any "
-            "fault; unless those keys are a cache, set noeviction, which refuses writes instead",
+            text=with_safe_steps(
+                f"maxmemory-policy {policy} evicts {keys} when memory is full, without any fault; "
+                "unless those keys are a cache, set noeviction, which refuses writes instead",
+                {"maxmemory-policy": "noeviction"},
+            ),
         )
 
 

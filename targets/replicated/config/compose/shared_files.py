@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from harness.history.config_findings import ConfigFinding, Effect, Kind
+from harness.inputs.safe_steps import safe_steps
 from targets.replicated.config.compose.project import (
     Mount,
     Project,
@@ -78,7 +79,7 @@ def shared_files(
                 origin=file.volume.origin,
                 text=f"{subject} {verb} a data directory, where each overwrites the other's "
                 f"{file.description}, but the run's servers have separate directories; give each "
-                "server its own volume",
+                f"server its own volume; {safe_steps({'dir': ''})}",
                 effect=Effect.UNDECIDED if is_certain else Effect.REPAIR,
             )
             return
