@@ -622,6 +622,18 @@ class Persistence(NamedTuple):
     problem: str | None = None
 
 
+class MemoryLimit(NamedTuple):
+    """The state of a node whose memory is limited.
+
+    Attributes:
+        free_bytes: How much more the node can store; None if that is unknown.
+        evicts: Whether the node deletes data at the limit, instead of rejecting writes.
+    """
+
+    free_bytes: int | None
+    evicts: bool = True
+
+
 class Probes:
     """Queries that inspect a database outside the workload, listed in the order of their use.
 
@@ -644,6 +656,30 @@ class Probes:
         if "watch_clocks" in missing and isinstance(self.run.env, CanStart):
             missing.remove("watch_clocks")
         return missing
+
+    async def memory_limit(self, node: str) -> MemoryLimit | None:
+        """Return the memory that an existing server has left; None if it reports no limit. Polled
+        during the run if there is a limit. Raises `EnvironmentFailed`."""
+        return None
+
+    async def count_foreign_keys(self) -> int | None:
+        """Return about how many keys existing servers hold, without changing them. Return 0 only if
+        every node is known to hold no data, and None if in doubt. Raises `EnvironmentFailed`."""
+        return await self.count_existing_keys(self.run.target.topology().primaries)
+
+    async def persistence(self, node: str) -> Persistence:
+        """Predict the result of `persist` without changing the server, so that a refused run saves
+        nothing. By default, no problem is known. Raises `EnvironmentFailed`."""
+        return Persistence()
+
+    async def why_unreplicated(self, shard: Shard) -> str | None:
+        """Return why a failover could lose the data that an existing shard holds now, or None."""
+        return "the harness cannot tell whether the replicas of this database have the data"
+
+    async def persist(self, node: str) -> Persistence:
+        """Make an existing server's data survive a kill. By default that is impossible, so faults
+        that stop a server need the user's consent. Raises `EnvironmentFailed`."""
+        return Persistence(problem="the harness cannot save the data of this database")
 
     async def ask_primary(
         self, shard: Shard, ask: Callable[[Any], Awaitable[None]], timeout_s: float = 5.0
@@ -668,11 +704,6 @@ class Probes:
         """Return how many keys from before the run exist, or None if that is unknown. Called after
         `process_states`. Raises `EnvironmentFailed`."""
         return None
-
-    async def persist(self, node: str) -> Persistence:
-        """Make an existing server's data survive a kill. By default, it is assumed to be on disk
-        already. Raises `EnvironmentFailed`."""
-        return Persistence()
 
     async def watch_clocks(self) -> None:
         """Start measuring the clocks of servers that the harness did not start."""

@@ -2,6 +2,7 @@
 
     HarnessError            any error that is reported to the user in one line
     ├── UsageError          invalid options or input: exit code USAGE of `harness.verdicts`
+    │   └── DataAtRisk      the run could destroy existing data, and the user has not consented
     ├── HistoryError        a history cannot be written or read
     └── EnvironmentFailed   a server or the proxy failed to do its part: exit code CRASH
         ├── Unreachable     the system could not be reached or started: exit code UNREACHABLE
@@ -51,6 +52,10 @@ class ChoiceRefused(UsageError):
     def __init__(self, message: str, choice: str = "") -> None:
         super().__init__(message)
         self.choice = choice
+
+
+class DataAtRisk(UsageError):
+    """A run or a fault was refused, because it could destroy the data of running servers."""
 
 
 class WrongTarget(UsageError):

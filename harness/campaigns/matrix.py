@@ -41,6 +41,7 @@ from harness.verdicts import CRASH, WITHOUT_VERDICT
 
 FORMAT: Final = 1
 IN_MATRIX_VARIABLE: Final = "_HARNESS_IN_MATRIX"  # tells `harness run` that it is one of many runs
+DISPOSABLE: Final = "--disposable"
 # The options that can hold a login password, with the environment variables that replace them.
 PASSWORD_VARIABLES: Final = {
     "--password": PASSWORD_VARIABLE,
@@ -96,6 +97,11 @@ class Matrix(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
                 options += [f"--user={found.username}"] if found.username else []
                 options += ["--tls"] if found.tls else []
         return msgspec.structs.replace(self, options=tuple(options))
+
+    def with_consent(self, *, disposable: bool) -> Matrix:
+        """Return a copy with or without --disposable."""
+        others = tuple(option for option in self.options if option != DISPOSABLE)
+        return msgspec.structs.replace(self, options=others + (DISPOSABLE,) * disposable)
 
     def _options_for(self, nemesis: str) -> tuple[str, ...]:
         """Return the options without the custom faults that only other cells select.
@@ -289,15 +295,16 @@ class MatrixState(msgspec.Struct, kw_only=True):
         return [cell for matrix in self.matrices for cell in matrix.cells()]
 
     def write(self, folder: Path) -> None:
-        """Write `matrix.json`, without secrets."""
+        """Write `matrix.json`, without secrets, and without the consent of --disposable."""
         replace, hider = msgspec.structs.replace, SecretHider()
+        matrices = [matrix.with_consent(disposable=False) for matrix in self.matrices]
         options = (each for m in self.matrices for each in _with_joined_logins(m.options))
         variables = filter(None, map(_password_variable, options))
         stored = replace(
             self,
             matrices=[
                 replace(matrix, options=tuple(hider.arguments(matrix.without_passwords().options)))
-                for matrix in self.matrices
+                for matrix in matrices
             ],
             password_variables=sorted({*self.password_variables, *variables}),
         )

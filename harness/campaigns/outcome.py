@@ -278,7 +278,7 @@ def run_one(
             outcome = RunSummary(spec=spec, verdict=UNKNOWN, error=str(e))
     return msgspec.structs.replace(
         outcome,
-        spec=spec,
+        spec=msgspec.structs.replace(spec, disposable=False),
         reached=sorted(reached),
         folder=str(folder),
         cpu_s=round(cpu_time() - began_cpu, 2),

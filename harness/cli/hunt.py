@@ -36,11 +36,15 @@ from harness.errors import HarnessError, UsageError
 from harness.hunting import hunt_config_of
 from harness.inputs.stored_secrets import SecretHider, exporting, require_variables
 from harness.judging.baseline import read_baseline
+from harness.nemesis import catalogue
+from harness.nemesis.protocol import Fault
 from harness.printing import echo
 from harness.registry import load, names
 from harness.results import plan_run
 from harness.running.building.assembly import attaches
+from harness.running.building.plan import read_whole_plan
 from harness.running.execution.survey import confirm_risk_to_data, find_unsupported
+from harness.running.resolution.resolving import named_faults
 from harness.spec import ALL, APPLICATION, Spec, parse_concurrency
 
 DEFAULT_BUDGET_S = 600.0
@@ -51,7 +55,7 @@ EXCLUDED_RUN_OPTIONS = frozenset(
      "summary", "baseline", "allow_unknown", "until_invalid", "gate", "hold_s", "variant"}
 )  # fmt: skip
 ALLOWED_WITH_RESUME = frozenset(
-    {"resume", "runs", "for_s", "at_once", "scheduler", "results_dir", "verbose"}
+    {"resume", "runs", "for_s", "at_once", "scheduler", "results_dir", "verbose", "disposable"}
 )
 # Defaults to show in --help for the `harness run` options that `harness hunt` does not randomize.
 HELP_DEFAULTS = {
@@ -132,6 +136,7 @@ def command(
     scheduler: str | None,
     resume: str | None,
     results_dir: Path,
+    disposable: bool,
     **params: Any,
 ) -> int:
     """Fuzz a target with random workloads, faults and settings.
@@ -173,7 +178,7 @@ def command(
     if state.asked.simulated and (code := hunt_config_of(state.asked.spec.target).unsimulated):
         state.asked = msgspec.structs.replace(state.asked, unsimulated=code.name)
     state.asked = _with_exported_secrets(state.asked)
-    state = _run_hunt(state, folder, at_once, scheduler)
+    state = _run_hunt(state, folder, at_once, scheduler, disposable)
     print_hunt(state, folder)
     return state.exit_code
 
@@ -187,22 +192,40 @@ def _with_exported_secrets(asked: HuntOptions) -> HuntOptions:
 
 
 def _run_hunt(
-    state: HuntState, folder: Path, at_once: int | None, scheduler: str | None
+    state: HuntState, folder: Path, at_once: int | None, scheduler: str | None, disposable: bool
 ) -> HuntState:
     """Confirm any risk to existing data, start the workers, and hunt."""
     spec = state.asked.spec
     environment = load(ENVIRONMENTS, spec.environment)
     # Remote workers start their servers at their own destinations.
     if attaches(environment) or (scheduler is None and hasattr(environment, "destination")):
-        any_fault = "nemesis" not in state.asked.fixed
-        confirm_risk_to_data(spec, os.environ.get(PASSWORD_ENV_VAR), any_fault=any_fault)
+        disposable = confirm_risk_to_data(
+            msgspec.structs.replace(spec, disposable=disposable),
+            os.environ.get(PASSWORD_ENV_VAR),
+            _possible_faults(state.asked) if attaches(environment) else (),
+        )
     if at_once is None and (spec.addresses is not None or spec.place.given() or spec.first_port):
         at_once = 1  # all runs use the same servers or ports
     with workers(at_once, scheduler, adaptive=not state.asked.simulated) as executor:
-        return _hunt_with_workers(state, folder, executor)
+        return _hunt_with_workers(state, folder, executor, disposable)
 
 
-def _hunt_with_workers(state: HuntState, folder: Path, executor: Executor) -> HuntState:
+def _possible_faults(asked: HuntOptions) -> list[Fault]:
+    """Return the faults that the runs of a hunt may inject."""
+    spec = asked.spec.with_secrets()
+    if spec.plan is not None:
+        kinds = [each.fault for each in read_whole_plan(Path(spec.plan)).faults]
+    elif "nemesis" in asked.fixed and spec.nemesis != ALL:
+        return named_faults(spec)
+    else:
+        choices = SpecGenerator(spec.target, spec.seed, asked.fixed_values).choices()
+        kinds = [each.removeprefix("fault=") for each in choices if each.startswith("fault=")]
+    return [catalogue.fault(kind, spec.fault_commands) for kind in dict.fromkeys(kinds)]
+
+
+def _hunt_with_workers(
+    state: HuntState, folder: Path, executor: Executor, disposable: bool
+) -> HuntState:
     spec = state.asked.spec
     if not state.runs:  # a resumed hunt must generate the same runs as before
         unsupported = _survey(state.asked)
@@ -215,7 +238,8 @@ def _hunt_with_workers(state: HuntState, folder: Path, executor: Executor) -> Hu
         echo(f"harness: not tested: {reason}", err=True)
     try:
         with writing_to(folder), LiveLine() as line:
-            state = Hunt(state, folder, generator, HuntProgress(line, folder)).run(executor)
+            hunt = Hunt(state, folder, generator, HuntProgress(line, folder), disposable=disposable)
+            state = hunt.run(executor)
             line("writing the report")
             write_page(state, folder)
         return state
@@ -306,7 +330,7 @@ def _fixed_fields(spec: Spec) -> list[str]:
     return [
         name
         for name in Spec.__struct_fields__
-        if name not in ("target", "seed")
+        if name not in ("target", "seed", "disposable")
         and (
             name == "environment"
             or getattr(spec, name) != getattr(defaults, name)

@@ -13,6 +13,7 @@ from click.core import ParameterSource
 
 from harness.campaigns.engine import Executor
 from harness.campaigns.matrix import (
+    DISPOSABLE,
     STATE,
     Matrix,
     MatrixState,
@@ -156,8 +157,10 @@ def command(
         combinations = click.get_current_context().meta[COMBINATIONS]
         words = [word for each in combinations for word in each.params["options"]]
         stored = [word for matrix in STATE.read(folder).matrices for word in matrix.options]
-        export_secrets(split_arguments(words, options_of("run")), stored)
+        others = (word for word in words if word != DISPOSABLE)
+        export_secrets(split_arguments(others, options_of("run")), stored)
         state, folder = read_state(folder), folder.resolve()
+        state.matrices = [m.with_consent(disposable=DISPOSABLE in words) for m in state.matrices]
     else:
         state = _new_state(click.get_current_context().meta[COMBINATIONS], scheduler)
         folder = plan_run(results_dir, "matrix").path

@@ -54,10 +54,11 @@ def named_tests(matrices: Sequence[Matrix]) -> list[Matrix]:
 
 
 def _settings(test: Matrix) -> dict[str, str]:
-    """Return the run options of a test by key, without the login passwords."""
+    """Return the run options of a test by key, without the login passwords and --disposable."""
     # Different faults can share a name, which abbreviates their parameters.
     settings = {"nemesis": next(test.cells()).faults}
-    for each in split_arguments(test.without_passwords().options, options_of("run")):
+    options = test.with_consent(disposable=False).without_passwords().options
+    for each in split_arguments(options, options_of("run")):
         earlier = [settings[each.key]] if each.accumulates and each.key in settings else []
         settings[each.key] = ",".join([*earlier, each.value])
     return settings

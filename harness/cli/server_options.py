@@ -16,7 +16,7 @@ from harness.inputs.env_options import Option
 
 SERVER_GROUPS = {
     "Servers": "--config --sentinel-config --option --binary --command --database --without "
-    "--answers-as --port --bug",
+    "--answers-as --port --bug --disposable",
     "Authentication and TLS": "--user --password --password-command --acl-file --sentinel-user "
     "--sentinel-password --tls --tls-ca --tls-cert --tls-key --key-prefix",
     "Environments": " ".join(
@@ -42,6 +42,12 @@ FAULT_COMMAND_OPTION = click.option(
     help="Define a custom fault by shell commands: `begin` injects it, `heal` removes it, and "
     "`probe` must succeed while it is in effect. 'request=…' instead requests one failover from a "
     "provider, and waits for the new primary. Can be repeated.",
+)
+DISPOSABLE_OPTION = click.option(
+    "--disposable",
+    is_flag=True,
+    help="Declare that the data of the running servers may be lost. Without this, a run that could "
+    "erase or evict existing data asks at a terminal, and otherwise is refused.",
 )
 SERVER_CONFIG_OPTION = click.option(
     "--option",

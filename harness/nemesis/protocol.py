@@ -232,6 +232,18 @@ class Fault(Protocol):
 
 
 @runtime_checkable
+class MayDestroyData(Fault, Protocol):
+    """A fault that can destroy saved and replicated data, although its traits do not show that."""
+
+    def destroys_data(self, arguments: Arguments, /) -> str | None:
+        """Return a phrase such as "can evict keys"; None if these arguments are harmless.
+
+        Arguments that have yet to be chosen at random are missing.
+        """
+        ...
+
+
+@runtime_checkable
 class SlowToInject(Fault, Protocol):
     """A fault whose injection takes a while."""
 

@@ -265,6 +265,7 @@ class FaultController:
         ):
             why = describe_need(missing, self._run.spec.without, servers.denied_commands)
             raise UsageError(f"the fault {fault.name} {why}")
+        self._run.permit_fault(fault, arguments)
         self._register_fault_kind(fault)
         if fault.traits.requested and self._run.redundancy is None:
             await watch_redundancy(self._run)  # or the final recovery would await the replacement

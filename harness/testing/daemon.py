@@ -39,7 +39,8 @@ from harness.results import Run, plan_run
 from harness.running.building.assembly import assemble, redacting_run
 from harness.running.context import RunContext
 from harness.running.events import print_messages
-from harness.running.execution.preservation import possible_faults, preserve_deployment
+from harness.running.execution.consent import possible_faults, protect_from_requests
+from harness.running.execution.preservation import preserve_deployment
 from harness.running.healing import await_recovery
 from harness.running.phases import RecordingWorkload, recording_phases
 from harness.spec import APPLICATION
@@ -314,6 +315,7 @@ async def _start_and_serve(
         await run.env.open()
         await run.target.start()
         run.show_destination()
+        await protect_from_requests(run)
         await preserve_deployment(run, possible_faults(run))
         server = _FixtureServer(controller)
     except Exception as e:

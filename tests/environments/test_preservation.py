@@ -17,6 +17,7 @@ from harness.environments.dependencies import server_files
 from harness.environments.docker import clean, image
 from harness.environments.docker.addresses import AddressKeeper, count_free_below
 from harness.environments.docker.containers import addresses_of, networks_of, why_ephemeral
+from harness.errors import DataAtRisk
 from harness.history.deployment import DeploymentState, ProcessState
 from harness.results import Run
 from harness.running.context import RunContext
@@ -37,7 +38,7 @@ def servers(tmp_path: Path, redis_server: Path) -> Iterator[Servers]:
     started.close()
 
 
-def run_around(action, ports: list[int], folder: Path, target: str = "redis"):
+def run_around(action, ports: list[int], folder: Path, target: str = "redis", **fields):
     """Return the comparison of a run in which `action` takes the place of clients and faults."""
 
     async def act(run: RunContext) -> None:
@@ -49,6 +50,7 @@ def run_around(action, ports: list[int], folder: Path, target: str = "redis"):
         addresses=addresses(ports),
         nemesis="own",
         fault_commands={"own": COMMAND},
+        **fields,
     )
     return pipeline.run(spec, Run(folder / "run"), phases=(start, prepare, act)).deployment
 
@@ -64,7 +66,7 @@ def run_around(action, ports: list[int], folder: Path, target: str = "redis"):
         (("--save", "3600 1", "--rename-command", "CONFIG", ""), "n1: CONFIG GET does not show"),
     ],
 )
-def test_existing_keys_survive_a_kill_or_the_run_warns(servers, tmp_path, options, risk) -> None:
+def test_existing_keys_survive_a_kill_or_need_consent(servers, tmp_path, options, risk) -> None:
     port = servers.ports.take()
     servers.start(port, *options)
     send_command(port, "MSET", "a", 1, b"\xff", 2)
@@ -74,7 +76,10 @@ def test_existing_keys_survive_a_kill_or_the_run_warns(servers, tmp_path, option
         servers.start(port, *options)
         servers.wait(lambda at: send_command(at, "MSET", "new", 1, "keys", 2), port, "loading")
 
-    found = run_around(restart, [port], tmp_path)
+    if risk is not None:
+        with pytest.raises(DataAtRisk, match=risk):
+            run_around(restart, [port], tmp_path / "refused")
+    found = run_around(restart, [port], tmp_path, disposable=risk is not None)
     if risk is None:
         assert (found.after.keys, found.warnings) == (2, [])
     else:

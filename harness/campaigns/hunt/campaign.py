@@ -37,7 +37,7 @@ from harness.campaigns.replay import replay
 from harness.campaigns.shrinking.real_trials import ReproductionRate, can_repeat
 from harness.campaigns.shrinking.shrink import REAL_BUDGET_S, shrink
 from harness.campaigns.workers import SCHEDULER_LOST, isolated, pack, unpack
-from harness.errors import ChoiceRefused, Unreachable, UsageError
+from harness.errors import ChoiceRefused, DataAtRisk, Unreachable, UsageError
 from harness.history.differential_events import SWEEP_OPTION, SweepCoverage
 from harness.history.sentences import format_count, join_with_and
 from harness.inputs.stored_secrets import exported_secrets, exporting
@@ -358,11 +358,19 @@ class Hunt:
     A job's key is the number of a run, the signature of a failure group to minimize, or the folder
     of a group to replay.
     `generator` must be a new instance, because a resumed hunt generates all its specs again.
+    `disposable` applies to every run, but is not stored, so a resumed hunt needs new consent.
     """
 
     def __init__(
-        self, state: HuntState, folder: Path, generator: SpecGenerator, listener: HuntListener
+        self,
+        state: HuntState,
+        folder: Path,
+        generator: SpecGenerator,
+        listener: HuntListener,
+        *,
+        disposable: bool = False,
     ) -> None:
+        self._disposable = disposable
         self._options, self._folder = state.asked, folder
         self._generator, self._listener = generator, listener
         self._state = HuntState(
@@ -468,6 +476,8 @@ class Hunt:
                     spec = self._specs[number] = self._avoidance.apply(spec)
                     last_started = number
                     options = self._options.fixed, exported_secrets(), self._options.baseline
+                    if self._disposable:
+                        spec = msgspec.structs.replace(spec, disposable=True)
                     yield Job(number, partial(isolated, run_job, spec, *options))
                 number += 1
             else:
@@ -583,6 +593,8 @@ class Hunt:
             outcome, files = future.result()
         except CancelledError as e:
             raise Unreachable(SCHEDULER_LOST) from e
+        except DataAtRisk:
+            raise
         except UsageError as e:
             if isinstance(e, ChoiceRefused) and self._is_generated(e.choice, spec):
                 self._state.refused[e.choice] = str(e).partition("; ")[0]

@@ -17,7 +17,8 @@ from harness.generators import Context, Generator, Step, invocation
 from harness.history.keyed_values import key_of
 from harness.history.operations import Op
 from harness.redis.client import RedisConnection, WrongReply, replies, with_roles
-from harness.workloads.base import WorkloadOptions
+from harness.workloads.base import BulkLoad, WorkloadOptions
+from harness.workloads.values import PERIOD
 
 DEFAULT_KEYS = 1000
 # The approximate limit on the total size of the write-once (cold) keys, unless --keys is set.
@@ -32,6 +33,8 @@ READ_CHANCE_BITS = 10
 READS_PER_1024_OPS = 10
 # The value that the history records for a batch of cold keys if all of them exist.
 COMPLETE = 1
+# A server needs this much for a key's name and entry, and rounds its value up by at most a quarter.
+KEY_OVERHEAD_BYTES, ALLOCATION_FACTOR = 200, 1.25
 
 
 class WithBatchOps(msgspec.Struct, frozen=True):
@@ -92,6 +95,12 @@ class ColdKeys:
     def mix_into(self, inner: Generator) -> Generator:
         """Return a generator that adds writes and reads of the cold keys to those of `inner`."""
         return WithBatchOps(inner, self._batches, (0,) * self._writers) if self._batches else inner
+
+    def bulk_load(self) -> BulkLoad:
+        """Return an upper estimate of the memory that the keys take on a server."""
+        mean = sum(map(self._values.padding, range(PERIOD))) / PERIOD
+        batch_bytes = round(self._batch_size * (KEY_OVERHEAD_BYTES + ALLOCATION_FACTOR * mean))
+        return BulkLoad(self._batches * batch_bytes, batch_bytes if self._batches else 0)
 
     def names(self, batch: int) -> list[str]:
         """Return the keys of a batch, which share a hash slot."""

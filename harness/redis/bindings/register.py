@@ -23,7 +23,7 @@ from harness.redis.bindings.read_variants import VARIANT_COMMANDS, describe_read
 from harness.redis.checkers.log_audit import auditable_from_columns
 from harness.redis.client import Form, RedisConnection, replies, transaction, with_role
 from harness.redis.requirements import WATCHING, UsesCommands
-from harness.workloads.base import WorkloadOptions
+from harness.workloads.base import BulkLoad, WorkloadOptions
 from harness.workloads.register import Register
 
 _CAS = """
@@ -58,6 +58,9 @@ class RedisRegister(Register, UsesCommands):
             self.optional_commands = dict(self.optional_commands) | {
                 f"reads by {how}": commands for how, commands in VARIANT_COMMANDS.items()
             }
+
+    def bulk_load(self) -> BulkLoad:
+        return self._cold_keys.bulk_load()
 
     def generator(self) -> Generator:
         return self._cold_keys.mix_into(self.supported(super().generator()))

@@ -1,9 +1,10 @@
-"""Counts and saves the data of servers that the harness did not start."""
+"""Counts and saves the data of running servers, and verifies that their replicas have it."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Final
 
@@ -14,13 +15,18 @@ from harness.errors import EnvironmentFailed
 from harness.history.deployment import ProcessState
 from harness.redis.client import ConnectFailed, RedisConnection, WrongReply, replies
 from harness.redis.client.support import missing_on
-from harness.redis.info import key_counts, parse_info_fields
+from harness.redis.info import key_counts, number_in, parse_info_fields
 from harness.redis.probes.existing_keys import ExistingKeys, collect_existing_keys, scan_keys
+from harness.topology import Shard
 
 QUERY_TIMEOUT_S, SCAN_TIMEOUT_S, SAVE_TIMEOUT_S = 3.0, 20.0, 120.0
+CATCH_UP_S: Final = 3.0  # how long a replica may need to receive the existing data
 POLL_S: Final = 0.05
+SAMPLE_COUNT: Final = 100  # a longer reply to SCAN could make a full server evict keys
 MAX_TRACKED_KEYS: Final = 100_000  # beyond this, only the totals are compared
 AOF_PENDING: Final = ("aof_rewrite_in_progress", "aof_rewrite_scheduled", "aof_buffer_length")
+# The keys of a run that was killed, or that runs in parallel, contain the name of its folder.
+_KEY_OF_ANY_RUN: Final = re.compile(r"harness:\d{8}T\d{6}\.\d{6}Z:")
 
 
 class ExistingData:
@@ -91,19 +97,101 @@ class ExistingData:
             (db, key) for db in found for key in found[db] if not key.startswith(self._own_prefix)
         }
 
+    async def count_foreign_keys(self, shards: Sequence[Sequence[str]]) -> int | None:
+        """Count the keys on the fullest node of each shard. Return 0 if all nodes are known to hold
+        only the keys of runs, and None if no key was found but some node may hold data."""
+        counts = [await asyncio.gather(*map(self._foreign_keys, nodes)) for nodes in shards]
+        total = sum(max(filter(None, shard), default=0) for shard in counts)
+        return total or (None if any(None in shard for shard in counts) else 0)
+
+    async def _foreign_keys(self, node: str) -> int | None:
+        with contextlib.suppress(EnvironmentFailed):
+            async with self._opened(node, QUERY_TIMEOUT_S) as connection:
+                keyspace, memory = await connection.calls(("INFO", "keyspace"), ("INFO", "memory"))
+                if not isinstance(keyspace, str) or "# keyspace" not in keyspace.lower():
+                    # DBSIZE and SCAN cover only one of the logical databases.
+                    return replies.integer("DBSIZE", await connection.call("DBSIZE")) or None
+                counts = key_counts(parse_info_fields(keyspace))
+                total = sum(counts.values())
+                if total > counts.get(0, 0):  # runs write only to database 0
+                    return total
+                try:  # some servers count their keys only now and then, so 0 proves nothing
+                    has_keys = await self._has_foreign_key(connection)
+                except rx.ResponseError:
+                    has_keys = total > 0
+                if has_keys or number_in(parse_info_fields(memory), "number_of_libraries"):
+                    return total or None
+                return 0
+        return None
+
+    async def _has_foreign_key(self, connection: RedisConnection) -> bool:
+        cursor = None
+        while cursor != "0":
+            reply = await connection.call("SCAN", cursor or "0", "COUNT", SAMPLE_COUNT)
+            cursor, names = replies.array("SCAN", reply, length=2)
+            if not all(n.startswith(self._own_prefix) or _KEY_OF_ANY_RUN.search(n) for n in names):
+                return True
+        return False
+
+    async def why_unreplicated(self, shard: Shard) -> str | None:
+        """Return why some node of a shard may lack data that the primary has now, or None."""
+        if shard.primary is None:
+            return f"{shard.name} has no primary"
+        if (wanted := await self._position(shard.primary)) is None:
+            return f"{shard.primary} does not report its replication offset"
+        lacking = shard.replicas
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(CATCH_UP_S):
+                while lacking:
+                    lacking = [n for n in lacking if not await self._has_reached(n, wanted)]
+                    await asyncio.sleep(POLL_S if lacking else 0)
+        names = ", ".join(lacking)
+        return f"{names}: not synchronized with {shard.primary}" if lacking else None
+
+    async def _has_reached(self, node: str, wanted: tuple[str, int]) -> bool:
+        position = await self._position(node)
+        return position is not None and position[0] == wanted[0] and position[1] >= wanted[1]
+
+    async def _position(self, node: str) -> tuple[str, int] | None:
+        """Return a node's replication id and offset; None if it has no complete data set."""
+        info = {}
+        with contextlib.suppress(EnvironmentFailed):
+            async with self._opened(node, QUERY_TIMEOUT_S) as connection:
+                info = await _info(connection, "replication")
+        offset = number_in(info, "master_repl_offset")
+        # Without a link, equal offsets prove nothing: a primary without a backlog stops counting.
+        if offset is None or info.get("master_link_status", "up") != "up":
+            return None
+        return info.get("master_replid", ""), offset
+
+    async def persistence(self, node: str) -> Persistence:
+        """Return where a node saves its data, or why it does not."""
+        async with self._opened(node, QUERY_TIMEOUT_S) as connection:
+            return await _persistence(connection)
+
     async def persist(self, node: str) -> Persistence:
         """Write a node's data to the file that it loads at a restart."""
         async with self._opened(node, SAVE_TIMEOUT_S) as connection:
-            if (await _info(connection, "persistence")).get("aof_enabled") == "1":
+            if (found := await _persistence(connection)).problem is not None:
+                return found
+            if await _has_aof(connection):
                 status = (await _await_zero(connection, *AOF_PENDING)).get("aof_last_write_status")
-            elif save_points := await _setting(connection, "save"):
+            else:
                 status = await _save_snapshot(connection)
-            else:  # a snapshot that nothing updates would revive old data at every later restart
-                unknown = "CONFIG GET does not show whether snapshots are configured"
-                return Persistence(problem=unknown if save_points is None else "persistence is off")
-            if status == "err":
-                return Persistence(problem="saving failed; see the server's log")
-            return Persistence(directory=await _setting(connection, "dir"))
+            failed = Persistence(problem="saving failed; see the server's log")
+            return failed if status == "err" else found
+
+
+async def _has_aof(connection: RedisConnection) -> bool:
+    return (await _info(connection, "persistence")).get("aof_enabled") == "1"
+
+
+async def _persistence(connection: RedisConnection) -> Persistence:
+    # A snapshot that nothing updates would revive old data at every later restart.
+    if not await _has_aof(connection) and not (save_points := await setting(connection, "save")):
+        unknown = "CONFIG GET does not show whether snapshots are configured"
+        return Persistence(problem=unknown if save_points is None else "persistence is off")
+    return Persistence(directory=await setting(connection, "dir"))
 
 
 async def _save_snapshot(connection: RedisConnection) -> str | None:
@@ -132,7 +220,8 @@ async def _info(connection: RedisConnection, section: str) -> dict[str, str]:
     return parse_info_fields(await connection.call("INFO", section))
 
 
-async def _setting(connection: RedisConnection, name: str) -> str | None:
+async def setting(connection: RedisConnection, name: str) -> str | None:
+    """Return a value of CONFIG GET; None if the server does not show it."""
     try:
         _, value = await connection.call("CONFIG", "GET", name)
     except (rx.ResponseError, TypeError, ValueError):

@@ -1,12 +1,9 @@
-"""Protects the data of an existing deployment from faults, and records what the run changed."""
+"""Fits a run's advice to an existing deployment, and records what the run changed there."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
-import sys
-from collections import defaultdict
 from collections.abc import Sequence
 
 from msgspec.structs import replace
@@ -21,21 +18,10 @@ from harness.history.sentences import format_count
 from harness.inputs.addresses import format_server_address
 from harness.nemesis.attached import ProtectsDeployment
 from harness.nemesis.protocol import Fault
-from harness.printing import echo
 from harness.running.building.follow_ups import follow_ups
 from harness.running.context import RunContext
-from harness.running.resolution.resolving import known_faults
 
 RECONNECT_POLLS, RECONNECT_POLL_S = 8, 0.25
-_accepted: set[str] = set()  # the deployments whose risk the user accepted, for a series of runs
-
-
-def possible_faults(run: RunContext) -> list[Fault]:
-    """Return the faults that may be chosen later on existing servers, in a run without a plan."""
-    if isinstance(run.env, CanStart):
-        return []
-    faults = known_faults(run.spec)
-    return [fault for fault in faults if fault.available(run.target, run.env) is None]
 
 
 async def restrict_advice(run: RunContext) -> None:
@@ -71,11 +57,9 @@ async def _verify_members(run: RunContext, target: ProtectsDeployment) -> None:
 
 
 async def preserve_deployment(run: RunContext, faults: Sequence[Fault]) -> None:
-    """Prepare existing servers for `faults`.
+    """Note the state of existing servers before `faults`, and compare it at the end of the run.
 
-    Raises `UsageError` if discovery missed a member, or if the user declines a risk.
-
-    Call this before the clients start: saving their writes would hide the data loss under test.
+    Raises `UsageError` if discovery missed a member.
     """
     if isinstance(run.env, CanStart) or not faults:
         return
@@ -84,61 +68,8 @@ async def preserve_deployment(run: RunContext, faults: Sequence[Fault]) -> None:
         await _verify_members(run, run.target)
         if failovers := {fault.name for fault in run.faults if fault.traits.moves_primary}:
             refused = failovers & await run.target.refused_faults()
-    before, at_risk = await _with_keys(run, await _process_states(run)), None
-    if before.keys != 0 and any(fault.traits.ends_processes for fault in faults):
-        run.begin("prepare", "saving the existing data")
-        if reasons := await _persist(run):
-            data = format_count(before.keys, "existing key") if before.keys else "existing data"
-            at_risk = f"the faults may permanently erase {data} ({reasons})"
-            await _warn_or_ask(run, at_risk)
-    run.before_detaching.push_async_callback(
-        lambda: shielded(_compare(run, before, at_risk, refused))
-    )
-
-
-async def _persist(run: RunContext) -> str:
-    """Make each node's data durable. Return why that is impossible for some nodes, or ""."""
-    nodes_by_problem = defaultdict(list)
-    for node in run.env.nodes:  # one at a time, because each snapshot needs memory on the host
-        try:
-            directory, problem = await run.probes.persist(node)
-        except EnvironmentFailed as e:
-            directory, problem = None, f"saving failed: {e}"
-        if problem is None and isinstance(run.env, HasEphemeralStorage):
-            problem = run.env.why_ephemeral(node, directory, replaced=bool(run.spec.fault_commands))
-        if problem is not None:
-            nodes_by_problem[problem].append(node)
-    return "; ".join(f"{', '.join(nodes)}: {why}" for why, nodes in nodes_by_problem.items())
-
-
-async def _warn_or_ask(run: RunContext, risk: str) -> None:
-    run.begin("prepare")  # clears the progress line, which would overwrite the question
-    run.tell(f"warning: {risk}")
-    deployment = repr((run.spec.place, run.spec.addresses))
-    if deployment in _accepted or not _is_interactive():
-        return
-    echo("Continue? [y/N]", err=True)
-    # A blocking read would ignore Ctrl-C, which only cancels the run's task.
-    loop, typed = asyncio.get_running_loop(), asyncio.Event()
-    loop.add_reader(sys.stdin, typed.set)
-    try:
-        await typed.wait()
-    finally:
-        loop.remove_reader(sys.stdin)
-    if sys.stdin.readline().strip().lower() not in ("y", "yes"):
-        raise UsageError(
-            "stopped before the first fault; configure persistence on a volume, test a copy of "
-            "the data, or choose faults that stop no server, such as partition"
-        )
-    _accepted.add(deployment)
-
-
-def _is_interactive() -> bool:
-    """Return whether the user can answer. Reading the terminal would suspend a background job."""
-    try:
-        return sys.stderr.isatty() and os.tcgetpgrp(sys.stdin.fileno()) == os.getpgrp()
-    except (AttributeError, OSError, ValueError):
-        return False
+    before = await _with_keys(run, await _process_states(run))
+    run.before_detaching.push_async_callback(lambda: shielded(_compare(run, before, refused)))
 
 
 async def _process_states(run: RunContext) -> dict[str, ProcessState]:
@@ -157,9 +88,7 @@ async def _with_keys(run: RunContext, states: dict[str, ProcessState]) -> Deploy
     return DeploymentState(processes=states, keys=keys)
 
 
-async def _compare(
-    run: RunContext, before: DeploymentState, at_risk: str | None, refused: set[str]
-) -> None:
+async def _compare(run: RunContext, before: DeploymentState, refused: set[str]) -> None:
     """Store the comparison in test.json, once the cleanup has restored what it can."""
 
     def links(states: dict[str, ProcessState]) -> int:
@@ -176,7 +105,7 @@ async def _compare(
         before=before,
         after=after,
         changes=describe_changes(before, after),
-        at_risk=at_risk,
+        at_risk=run.accepted_risk,
         repair=run.target.pending_repair if isinstance(run.target, ProtectsDeployment) else None,
         refused_faults=sorted(refused),
     )

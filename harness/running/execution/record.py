@@ -40,7 +40,7 @@ def build_run_record(run: RunContext, *, started: bool = False) -> RunRecord:
     for warning in filter(None, (_short_faults_warning(run), _short_timeout_warning(run))):
         info = msgspec.structs.replace(info, warnings=[*info.warnings, warning])
     return RunRecord(
-        spec=spec,
+        spec=msgspec.structs.replace(spec, disposable=False),  # a repetition needs new consent
         command=spec.command(),
         faults=plan.kinds,
         plan=list(plan.faults),

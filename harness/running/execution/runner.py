@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 
 from harness.db import ViolationAtStart
-from harness.errors import EnvironmentFailed, UsageError
+from harness.errors import DataAtRisk, EnvironmentFailed, UsageError
 from harness.history.events import Doubt
 from harness.history.record import RunRecord
 from harness.results import Run
@@ -66,8 +67,9 @@ class Runner:
         crash is a finding, and the run needs a verdict. So is a violation during start-up.
         """
         try:
-            for phase in self._phases:
-                await phase(self._context)
+            return await self._run_until_aborted()
+        except DataAtRisk:
+            raise
         except ViolationAtStart as e:
             begin_recording(self._context)
             self._context.note(e.evidence)
@@ -78,4 +80,30 @@ class Runner:
             if not opened or not await has_crashed(self._context):
                 raise
             return str(e)[:300]
-        return None
+
+    async def _run_until_aborted(self) -> str | None:
+        """Run the phases. If `RunContext.abort` cancels them, return its reason."""
+        reasons: list[str] = []
+        scope, ignore = asyncio.timeout(None), self._context.abort
+
+        def abort(reason: str) -> None:
+            if not reasons:
+                scope.reschedule(0)
+            reasons.append(reason)
+
+        try:
+            async with scope:
+                self._context.abort = abort
+                for phase in self._phases:
+                    await phase(self._context)
+        except TimeoutError:
+            if not scope.expired():
+                raise
+        finally:
+            self._context.abort = ignore
+        if not scope.expired():
+            return None
+        begin_recording(self._context)
+        self._context.recorder.interrupt(self._context.now())
+        await self._context.probes.record_doubts()  # an eviction must not pass for a lost write
+        return reasons[0]

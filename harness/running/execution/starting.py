@@ -28,6 +28,7 @@ from harness.running.building.follow_ups import failover_hint
 from harness.running.context import RunContext
 from harness.running.events import Hint
 from harness.running.execution.compatibility import check_compatibility_options, fit_to_servers
+from harness.running.execution.consent import protect_existing_data, protect_from_requests
 from harness.running.execution.failover_watch import FailoverWatch
 from harness.running.execution.preservation import preserve_deployment, restrict_advice
 from harness.running.execution.record import build_run_record, data_loss_warning, watches_failovers
@@ -43,9 +44,13 @@ _ERROR_LINE = re.compile(
 
 
 async def start(run: RunContext) -> None:
-    """Start the servers, or connect to them, and begin to record."""
+    """Start the servers, or connect to them and protect their data; then begin to record."""
     await start_servers(run)
     run.show_destination()
+    if run.spec.is_background:
+        await protect_from_requests(run)
+    else:
+        await protect_existing_data(run, run.faults)
     await fit_to_servers(run)
     await restrict_advice(run)
     run.folder.write_record(build_run_record(run, started=True))
@@ -131,7 +136,7 @@ def _history_closer(run: RunContext) -> Callable[..., None]:
 
 
 async def prepare(run: RunContext) -> None:
-    """Check that the server supports the workload and --write-concern, and protect its data."""
+    """Check that the server supports the workload and --write-concern, and note its state."""
     run.undo.push_async_callback(_close_clients_and_clean_up, run)
     run.began_with_several_leaders = any(each.rival for each in run.target.topology().shards)
     # A new address is normal for a pod, so it does not excuse a failed recovery.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import tempfile
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -14,15 +14,16 @@ from harness.db import ViolationAtStart
 from harness.environments.protocol import CanStart, runs_models
 from harness.errors import UsageError
 from harness.host import run_real
+from harness.nemesis.protocol import Fault
 from harness.results import Run
 from harness.running.building.assembly import RunParts, assemble
 from harness.running.context import RunContext
 from harness.running.events import print_messages
 from harness.running.execution.compatibility import compatibility_of, describe_need
-from harness.running.execution.preservation import possible_faults, preserve_deployment
+from harness.running.execution.consent import has_consent, protect_existing_data
 from harness.running.execution.starting import start_servers
-from harness.running.resolution.resolving import make_workload, named_faults, registered_faults
-from harness.spec import ALL, APPLICATION, NONE, Spec
+from harness.running.resolution.resolving import make_workload, registered_faults
+from harness.spec import APPLICATION, NONE, Spec
 from harness.workloads.base import PreparesOnServer, RestrictsTargets
 
 FAILING_DISKS = ("failing-sync", "full-disk", "unreadable-disk")
@@ -65,27 +66,27 @@ def find_unsupported(
     return found
 
 
-def confirm_risk_to_data(spec: Spec, password: str | None, *, any_fault: bool) -> None:
-    """Print a hunt's destination, and warn or ask if the hunt may erase existing data there.
+def confirm_risk_to_data(spec: Spec, password: str | None, faults: Sequence[Fault]) -> bool:
+    """Print a hunt's destination, and decide whether its runs may inject `faults` there.
 
-    The hunt's workers cannot do that, because they have no terminal.
+    The hunt's workers decide again for each run, but have no terminal at which to ask. Returns
+    whether the user has declared the servers disposable. Raises `DataAtRisk`.
     """
 
     async def confirm(run: RunContext) -> None:
         run.show_destination()
-        if isinstance(run.env, CanStart):
-            return
-        is_open = any_fault or spec.plan or spec.nemesis == ALL
-        faults = possible_faults(run) if is_open else named_faults(spec)
-        if any(fault.traits.ends_processes for fault in faults):
+        if not isinstance(run.env, CanStart):
             async with run.undo:
                 await start_servers(run)
-                await preserve_deployment(run, faults)
+                await protect_existing_data(run, faults)
 
     with tempfile.TemporaryDirectory(prefix="harness-") as temporary:
         folder = Path(temporary, Path(temporary).name)
         parts = assemble(replace(spec, nemesis=NONE, plan=None), folder, password=password)
-        run_real(confirm(RunContext(parts, Run(folder), [print_messages])))
+        run = RunContext(parts, Run(folder), [print_messages])
+        run.spec = replace(run.spec, nemesis=spec.nemesis, fault_parameters=spec.fault_parameters)
+        run_real(confirm(run))
+        return has_consent(run)
 
 
 def _without_administrative(
