@@ -39,7 +39,9 @@ class HarnessError(Exception):
     """Base of every error that reaches the user as one line, without a traceback."""
 
     def __str__(self) -> str:
-        return hide_url_passwords(super().__str__())  # messages quote the user's input
+        from harness.inputs.known_secrets import conceal
+
+        return conceal(hide_url_passwords(super().__str__()))  # messages quote the user's input
 
 
 class UsageError(HarnessError):

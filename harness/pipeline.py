@@ -25,11 +25,12 @@ from harness.history.files import read_history
 from harness.history.record import Hashes, Plan, Results, RunRecord
 from harness.history.recorded import Recorded
 from harness.history.requirements import AppliedRule
+from harness.inputs.known_secrets import can_reveal_in, reveal_json
 from harness.inputs.user_errors import locate_user_error
 from harness.judging.checked_run import CheckedRun as CheckedRun
 from harness.judging.judge import judge as judge_recorded
 from harness.judging.principal import under_gate
-from harness.judging.stored_results import with_stored_results
+from harness.judging.stored_results import with_exact_verdicts, with_stored_results
 from harness.recordings import confirm_by_replay, redacted_afterwards
 from harness.report.page import write_report
 from harness.report.transcript import with_transcripts
@@ -132,7 +133,7 @@ def execute(
     runner = Runner(parts, folder, say=say, listeners=listeners, phases=phases)
     env = parts.env
     try:
-        with redacting_run(parts, folder.path):
+        with redacting_run(folder.path):
             env.run(runner.execute())
     except EnvironmentFailed:
         if isinstance(env, CanReplay) and folder.history.exists():
@@ -190,9 +191,16 @@ def _has_complete_results(folder: Run) -> bool:
 
 def _check_stored_run(folder: Run, notify: Notify) -> CheckedRun:
     notify("checking the history")
+    checked = _check_history(folder, notify)
+    if isinstance(checked.workload, RecordingWorkload) and can_reveal_in(folder.history):
+        return with_exact_verdicts(checked, _check_history(folder, notify, revealed=True))
+    return checked
+
+
+def _check_history(folder: Run, notify: Notify, *, revealed: bool = False) -> CheckedRun:
     record = complete_record(folder.read_record())
     workload = workload_of(record)
-    recorded, warnings = _load_history(folder, record, workload)
+    recorded, warnings = _load_history(folder, record, workload, revealed=revealed)
     errors: list[Exception] = []
     results = judge_recorded(
         recorded, applicable_record(record, recorded), workload, warnings, notify, errors
@@ -201,12 +209,20 @@ def _check_stored_run(folder: Run, notify: Notify) -> CheckedRun:
     return CheckedRun(folder, record, recorded, results, workload, next(iter(errors), None))
 
 
-def _load_history(folder: Run, record: RunRecord, workload: Workload) -> tuple[Recorded, list[str]]:
-    """Read a run's history, and return it with the reader's warnings. Raises `HistoryError`."""
+def _load_history(
+    folder: Run, record: RunRecord, workload: Workload, *, revealed: bool = False
+) -> tuple[Recorded, list[str]]:
+    """Read a run's history, and return it with the reader's warnings. Raises `HistoryError`.
+
+    With `revealed`, a recording has the secrets that this process replaced with digests.
+    """
     fenced = "fenced" in recorded_guarantees(record)
     if not isinstance(workload, RecordingWorkload):
         return read_run_history(folder.history, record, fenced=fenced)
-    history, warnings = read_history(folder.history, workload.decoder())
+    decode = workload.decoder()
+    history, warnings = read_history(
+        folder.history, (lambda line: decode(reveal_json(line))) if revealed else decode
+    )
     return Recorded(history, record, fenced=fenced), warnings
 
 

@@ -2,7 +2,7 @@
 
 Keys, values, file names and server replies may contain line breaks, terminal escape sequences,
 bidirectional controls, or CI commands such as `::error::`. These are escaped as in Python and
-shells. Letters, CJK and emoji are unchanged, so that they can be copied.
+shells. Letters, CJK and emoji are unchanged, so that they can be copied. Known secrets are removed.
 
 Escaping at each of the hundreds of call sites would be easy to forget, and a filter on the stream
 could not distinguish our own colours and line breaks from those in a value. `echo` therefore takes
@@ -21,6 +21,7 @@ import click
 import msgspec
 
 from harness.errors import hide_url_passwords
+from harness.inputs.known_secrets import conceal, map_strings
 
 COLOUR: Final = {"valid": "green", "invalid": "red", "unknown": "yellow"}  # by verdict
 
@@ -57,12 +58,16 @@ def _escape_character(character: str) -> str:
     return character.encode("unicode_escape").decode()
 
 
+def _safe(text: str) -> str:
+    return escape_unprintable(conceal(text))
+
+
 def format_safe_line(*parts: str | Styled) -> str:
     """Join parts into one styled line, escaping control characters and CI log commands."""
     line = "".join(
-        escape_unprintable(part)
+        _safe(part)
         if isinstance(part, str)
-        else click.style(escape_unprintable(part.text), fg=part.colour, bold=part.bold or None)
+        else click.style(_safe(part.text), fg=part.colour, bold=part.bold or None)
         for part in parts
     )
     if "::" not in line and "##" not in line:
@@ -98,19 +103,26 @@ def echo(*parts: str | Styled, err: bool = False) -> None:
     click.echo(hide_url_passwords(line) if err else line, err=err)
 
 
-def echo_data(line: str) -> None:
+def echo_data(line: str, *, with_login: bool = False) -> None:
     """Print a line of JSON or EDN, with unsafe characters as Unicode escapes.
 
     Such characters occur only inside strings, so the parsed value is unchanged.
+
+    Args:
+        with_login: The user has asked for the database's login, so secrets stay.
     """
+    line = line if with_login else conceal(line)
     line = re.sub(_UNPRINTABLE, lambda found: f"\\u{ord(found[0]):04x}", line)
     click.echo(re.sub(r"#(?=#(?:vso|teamcity)?\[)", r"\\u0023", line))
 
 
-def echo_json(document: Any) -> None:
-    """Print a document as one line of JSON."""
+def echo_json(document: Any, *, with_login: bool = False) -> None:
+    """Print a document as one line of JSON. For `with_login`, see `echo_data`."""
     import json
 
     plain = msgspec.to_builtins(document)
     # Use `json`, because `msgspec.json` rejects file names that are not valid UTF-8.
-    echo_data(json.dumps(plain, ensure_ascii=False, separators=(",", ":")))
+    line = json.dumps(plain, ensure_ascii=False, separators=(",", ":"))
+    if not with_login and conceal(line) != line:  # only strings may change
+        line = json.dumps(map_strings(plain, conceal), ensure_ascii=False, separators=(",", ":"))
+    echo_data(line, with_login=with_login)

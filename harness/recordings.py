@@ -16,6 +16,7 @@ from harness.errors import HistoryError
 from harness.history import events
 from harness.history.files import encode
 from harness.history.recorded import Recorded
+from harness.inputs.known_secrets import can_reveal_in, conceal_json
 from harness.judging.checked_run import CheckedRun
 from harness.judging.judge import judge as judge_recorded
 from harness.results import Run
@@ -58,6 +59,8 @@ def confirm_by_replay(
     _append_event(folder, recorded, replayed)
     if workload.refuted(recorded) != refuted:
         return confirm_by_replay(recheck(), recheck, notify, replays - 1)
+    if can_reveal_in(folder.history):  # the verdict needs a check with the secrets, too
+        return recheck()
     # The replay refuted no further counterexample, so the search result that the workload has
     # cached is still correct.
     errors: list[Exception] = []
@@ -75,7 +78,7 @@ def _append_event(folder: Run, recorded: Recorded, event: events.RunEventPayload
     invoke, done = events.operations(event, None, last.index + 1, last.time)
     try:
         with folder.history.open("ab") as file:
-            file.write(encode(invoke) + b"\n" + encode(done) + b"\n")
+            file.write(conceal_json(encode(invoke) + b"\n" + encode(done) + b"\n"))
     except OSError as e:
         raise HistoryError(f"cannot write {folder.history}: {e.strerror or e}") from e
     recorded.add_event(invoke, done)

@@ -27,7 +27,7 @@ from harness.inputs.fault_parameters import (
     parse_nemesis,
 )
 from harness.inputs.quantities import parse_byte_size, parse_duration_s, parse_gate, split_list
-from harness.inputs.stored_secrets import SecretHider, with_secrets
+from harness.inputs.stored_secrets import PLACEHOLDER, SecretHider, with_secrets
 from harness.registry import plugins
 
 DEFAULT_NODE_COUNT = 3
@@ -412,6 +412,7 @@ class Spec(msgspec.Struct, metaclass=_TakesOptionNames, kw_only=True, frozen=Tru
     def _validate(self) -> None:
         """Raise `UsageError` for values that are out of range or conflict."""
         self._validate_node_count()
+        prefix = self.key_prefix or ""
         checks = [
             (1 <= self.node_count <= 20, "--nodes must be between 1 and 20"),
             (1 <= self.concurrency <= 2000, "--concurrency must be between 1 and 2000"),
@@ -462,7 +463,7 @@ class Spec(msgspec.Struct, metaclass=_TakesOptionNames, kw_only=True, frozen=Tru
             *self._application_checks(),
             ((self.variant or "").isprintable(), "--variant must be one line of printable text"),
             (
-                re.fullmatch(KEY_PREFIX_PATTERN, self.key_prefix or "") is not None,
+                bool(re.fullmatch(KEY_PREFIX_PATTERN, re.sub(PLACEHOLDER, "", prefix))),
                 "--key-prefix takes up to 100 ASCII letters, digits and characters of "
                 "_:./@#=+|{}-, and no wildcards: for the ACL rule ~app:*, pass --key-prefix app:",
             ),
@@ -631,6 +632,7 @@ class Spec(msgspec.Struct, metaclass=_TakesOptionNames, kw_only=True, frozen=Tru
 
     @property
     def directory_name(self) -> str:
+        self.without_secrets()  # learns the secrets that the name must omit
         faults = format_nemesis(self.faults, self.fault_parameters)
         workload = workload_label(self.workload, self.driver)
         return directory_name(self.system, workload, faults, self.variant)
@@ -673,24 +675,11 @@ class Spec(msgspec.Struct, metaclass=_TakesOptionNames, kw_only=True, frozen=Tru
 
     def without_secrets(self, hider: SecretHider | None = None) -> Spec:
         """Return the spec to store or print, in which placeholders replace the secrets."""
-        hider = hider or SecretHider()
-        fields = hider.fields(msgspec.structs.asdict(self))
-        if self.database is not None:
-            variables = hider.settings(self.database.variables)
-            fields["database"] = msgspec.structs.replace(self.database, variables=variables)
-        return self._with_fields(fields)
+        return (hider or SecretHider()).hide(self)
 
     def with_secrets(self) -> Spec:
         """Return the spec to execute. Raises `UsageError` if the environment lacks a secret."""
-        fields = with_secrets(msgspec.structs.asdict(self))
-        if self.database is not None:
-            variables = with_secrets(self.database.variables)
-            fields["database"] = msgspec.structs.replace(self.database, variables=variables)
-        return self._with_fields(fields)
-
-    def _with_fields(self, fields: dict[str, Any]) -> Spec:
-        changes = {name: value for name, value in fields.items() if value != getattr(self, name)}
-        return msgspec.structs.replace(self, **changes) if changes else self
+        return with_secrets(self)
 
     def command(self) -> str:
         """Return the command line that repeats this test. It never includes a secret."""
@@ -800,6 +789,10 @@ def workload_label(workload: str, driver: str | None) -> str:
 
 def directory_name(target: str, workload: str, faults: str, variant: str | None = None) -> str:
     """Return the directory name for a test's results. It does not depend on the seed."""
+    target, workload, faults, variant = (
+        re.sub(PLACEHOLDER, "hidden", SecretHider().hide(each or ""))
+        for each in (target, workload, faults, variant)
+    )
     if "=" in faults:  # the values of parameters can be any text, of any length
         faults = re.sub(r"[^\w.,=-]", ".", faults)[:MAX_FAULTS_IN_NAME_CHARS]
     name = f"{target}-{workload}-{faults}".replace(":", ".").replace("/", "_")

@@ -18,6 +18,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from harness.errors import UsageError
+from harness.inputs import known_secrets
 from harness.redis.binaries import VARIABLE, find_server, installed_servers, version_of
 from tests.support.exploration import EXPLORING, SEED, amount
 from tests.support.tiers import forbid_in_unit_tests
@@ -95,6 +96,12 @@ def list_source_tree_files(root: Path) -> set[str]:
         ]
         found |= {str((Path(folder) / file).relative_to(root)) for file in files}
     return found
+
+
+@pytest.fixture(autouse=True)
+def no_secret_is_known() -> None:
+    """A process keeps the secrets that it learns, and would hide them from later tests."""
+    known_secrets.forget()
 
 
 @pytest.fixture(scope="session", autouse=True)

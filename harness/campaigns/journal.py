@@ -18,6 +18,7 @@ import msgspec
 
 from harness.errors import Interrupted, UsageError
 from harness.inputs.files import to_utf8
+from harness.inputs.known_secrets import conceal_json
 from harness.printing import display_path
 from harness.results import write_json, write_whole
 
@@ -91,7 +92,7 @@ class StateFile(Generic[S]):
 
 def append_entry(log: Path, entry: msgspec.Struct) -> None:
     with log.open("ab") as file:
-        file.write(msgspec.json.encode(entry) + b"\n")
+        file.write(conceal_json(msgspec.json.encode(entry)) + b"\n")
 
 
 def read_entries(log: Path, entry_type: type[T]) -> list[T]:

@@ -303,7 +303,10 @@ class MatrixState(msgspec.Struct, kw_only=True):
         stored = replace(
             self,
             matrices=[
-                replace(matrix, options=tuple(hider.arguments(matrix.without_passwords().options)))
+                replace(
+                    hider.hide(replace(matrix, options=())),
+                    options=tuple(hider.arguments(matrix.without_passwords().options)),
+                )
                 for matrix in matrices
             ],
             password_variables=sorted({*self.password_variables, *variables}),
@@ -351,10 +354,7 @@ def read_state(folder: Path) -> MatrixState:
         )
     try:
         require_variables(state.password_variables)
-        state.matrices = [
-            msgspec.structs.replace(matrix, options=with_secrets(matrix.options))
-            for matrix in state.matrices
-        ]
+        state.matrices = with_secrets(state.matrices)
     except UsageError as e:
         raise UsageError(f"--resume {folder}: {e}, or pass its option again") from e
     return state

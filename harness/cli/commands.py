@@ -15,6 +15,8 @@ from harness.cli.help import GroupedHelp, Row
 from harness.cli.output.screen import PipeSafeStdout, echo_prose
 from harness.errors import HarnessError, Interrupted, hide_url_passwords
 from harness.inputs import user_errors as users_code
+from harness.inputs.known_secrets import learn_environment
+from harness.inputs.stored_secrets import SecretHider
 from harness.inputs.unknown_names import nearest_names
 from harness.manual import with_installed_pages
 from harness.printing import echo
@@ -151,6 +153,7 @@ def run_command(args: list[str], *, after_imports: Callable[[], None] | None = N
     original_stdout = sys.stdout
     sys.stdout = PipeSafeStdout(original_stdout)
     try:
+        _learn_secrets(args)
         _refuse_misplaced_urls(args)
         code = cli.main(args=args, prog_name="harness", standalone_mode=False, obj=after_imports)
         return code if isinstance(code, int) else 0
@@ -180,6 +183,14 @@ def run_command(args: list[str], *, after_imports: Callable[[], None] | None = N
         )
     finally:
         sys.stdout = original_stdout
+
+
+def _learn_secrets(args: list[str]) -> None:
+    """An error may quote an argument before it has reached a spec, which would know its secrets."""
+    learn_environment()
+    hider = SecretHider()
+    hider.hide(args)
+    hider.arguments(args)
 
 
 def _report_error(code: int, message: str) -> int:

@@ -31,6 +31,7 @@ from harness.formats.text import read_head
 from harness.history import NEMESIS, History, Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
+from harness.inputs.known_secrets import conceal
 
 
 @click.command(
@@ -169,7 +170,7 @@ def _write_file_per_key(
         folder.mkdir(parents=True, exist_ok=True)
         for key, key_events in events.items():
             lines = _format_lines(iter(key_events), name, keyed=False, marks=marks)
-            path = folder / f"{quote(key, safe='')[:200]}.{name}"
-            path.write_text("".join(f"{line}\n" for line in lines), encoding="utf-8")
+            path = folder / f"{quote(conceal(key), safe='')[:200]}.{name}"
+            path.write_text(conceal("".join(f"{line}\n" for line in lines)), encoding="utf-8")
     except OSError as e:
         raise UsageError(f"--keys: cannot write to {folder}: {e.strerror}") from e

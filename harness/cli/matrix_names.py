@@ -10,8 +10,7 @@ from msgspec.structs import replace
 
 from harness.campaigns.matrix import Matrix
 from harness.cli.arguments import join_arguments, options_of, split_arguments
-from harness.inputs.secret_rule import secrets_in_command, secrets_in_setting
-from harness.inputs.stored_secrets import is_template
+from harness.inputs.stored_secrets import SecretHider, is_template
 from harness.printing import escape_unprintable
 
 PATH_KEYS = (
@@ -98,6 +97,6 @@ def _has_secret(key: str, value: str) -> bool:
     flag, _, name = key.partition(".")
     if flag == "application-variable" and not is_template(value):
         return True  # a label appears in the job's summary, in JUnit and in the report
-    if name and flag != "fault-command":
-        return bool(secrets_in_setting(name, value))
-    return bool(secrets_in_command(value, f"--{flag}"))
+    option = [f"--{flag}", *(["name"] if flag == "fault-command" else [])]
+    option.append(f"{name}={value}" if name and flag != "fault-command" else value)
+    return SecretHider().arguments(option) != option

@@ -207,10 +207,10 @@ def command(
             echo_data("false")
         raise
     if form == "json":
-        echo_json({"name": state_file.name, **status})
+        echo_json({"name": state_file.name, **status}, with_login=True)
     elif form == "export":
         for variable, value in status["variables"].items():
-            echo_data(f"export {variable}={shlex.quote(value)}")
+            echo_data(f"export {variable}={shlex.quote(value)}", with_login=True)
     else:
         _print_status(state_file.name, status)
     return 0

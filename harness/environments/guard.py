@@ -203,11 +203,11 @@ def run_cleanup_commands(commands: Sequence[Sequence[str]], tries: int = TRIES) 
 
 def _redact(text: str, argv: Sequence[str]) -> str:
     """Remove the secrets of a failed command, and of its environment, from a text."""
-    from harness.inputs.redaction import Redactor, redact  # only after a failure, to start quickly
-    from harness.inputs.secret_rule import secrets_in_command, secrets_in_environment
+    from harness.inputs.known_secrets import learn, redact  # only after a failure, to start quickly
+    from harness.inputs.secret_rule import secrets_in_command
 
-    secrets = [word[start:end] for word in argv for start, end in secrets_in_command(word)]
-    return Redactor(*secrets, *secrets_in_environment(os.environ)).redact_text(redact(text))
+    learn(word[start:end] for word in argv for start, end in secrets_in_command(word))
+    return redact(text)
 
 
 def _pending_commands(lines: Iterable[str]) -> dict[str, list[str]]:

@@ -31,7 +31,8 @@ from harness.environments.process_tree import (
     status,
 )
 from harness.environments.protocol import Exit, ProcessSpec, damaged_bit, newest_segment
-from harness.inputs.redaction import redact_evidence
+from harness.inputs.known_secrets import redact_evidence, redactors
+from harness.inputs.redacted_log import RedactedLog
 
 POLL_S = 0.02
 DAEMON_START_TIMEOUT_S = 10.0  # the longest wait for a daemon to listen after its launcher exits
@@ -54,8 +55,9 @@ class _ServerInstance:
         terminated: Whether the harness requested a shutdown of the server.
     """
 
-    def __init__(self, spec: ProcessSpec, process: _Process, marker: int) -> None:
+    def __init__(self, spec: ProcessSpec, process: _Process, marker: int, log: RedactedLog) -> None:
         self.spec = spec
+        self.log = log
         self.process = process
         self.tree = ProcessTree(process.pid, marker)
         self.server_pid: int | None = process.pid
@@ -142,12 +144,13 @@ class ProcessManager:
         folder = self.data_dir(spec.name)
         write_files(Path(folder), spec)
         try:
-            with (logs / f"{spec.name}.log").open("ab") as log:
-                process = await self._spawn(spec, prefix, folder, log.fileno(), marker)
+            log = RedactedLog(logs / f"{spec.name}.log", lambda: redactors().live_logs)
+            with log as output:
+                process = await self._spawn(spec, prefix, folder, output, marker)
         except OSError as e:
             raise start_error(spec, e.strerror) from e
         self._track_log(spec.name, logs / f"{spec.name}.log")
-        running = self._running[spec.name] = _ServerInstance(spec, process, marker)
+        running = self._running[spec.name] = _ServerInstance(spec, process, marker, log)
         running.watcher = asyncio.create_task(self._watch(running))
 
     async def _spawn(
@@ -210,6 +213,7 @@ class ProcessManager:
         if not running.killed and running.tree.members():
             await asyncio.sleep(LOG_FLUSH_S)
         await kill_and_wait(running.tree)
+        running.log.drain()
         running.gone = True
 
     async def _await_exit_recorded(self, process: str) -> None:
@@ -238,6 +242,7 @@ class ProcessManager:
     def log(self, process: str) -> str | None:
         """Return the log of a process; None if the file was removed, replaced or truncated."""
         running = self._running[process]
+        running.log.drain()
         path = self._run_dir / "logs" / running.spec.node / f"{process}.log"
         try:
             found = path.stat()

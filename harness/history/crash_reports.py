@@ -14,7 +14,7 @@ from itertools import takewhile
 from typing import Final, NamedTuple
 
 from harness.history.events import Crashed, CrashKind
-from harness.inputs.redaction import redact_evidence
+from harness.inputs.known_secrets import redact_evidence
 
 MAX_QUOTE_CHARS: Final = 200
 MAX_LINE_CHARS: Final = 2000  # a crash report may dump whole values

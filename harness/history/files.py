@@ -19,6 +19,7 @@ import msgspec
 from harness.errors import HistoryError
 from harness.history.compressed import CORRUPTION_ERRORS, open_decompressed
 from harness.history.operations import History, Op
+from harness.inputs.known_secrets import conceal_json
 
 LINE_BYTES_MAX = 4096
 
@@ -34,12 +35,15 @@ def encode(op: Op) -> bytes:
 class HistoryWriter:
     """Appends operations to a file; nothing recorded before an error is lost.
 
+    A digest replaces each known secret.
+
     Raises `HistoryError` when the file can't be opened or written (full disk, no permission).
     """
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self._pending = bytearray()
+        self._pending = bytearray()  # whole lines, which may still contain secrets
+        self._unwritten = bytearray()
         try:
             self._fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_APPEND, 0o644)
         except OSError as e:
@@ -64,12 +68,14 @@ class HistoryWriter:
 
     def flush(self) -> None:
         """Write pending lines; if that fails, keep the unwritten rest and raise `HistoryError`."""
-        while self._pending:
+        self._unwritten += conceal_json(bytes(self._pending))
+        self._pending.clear()
+        while self._unwritten:
             try:
-                written = os.write(self._fd, self._pending)
+                written = os.write(self._fd, self._unwritten)
             except OSError as e:
                 raise HistoryError(f"cannot write {self.path}: {e.strerror}") from e
-            del self._pending[:written]
+            del self._unwritten[:written]
 
     def close(self) -> None:
         """Flush and close; safe to call twice."""

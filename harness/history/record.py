@@ -23,6 +23,7 @@ from harness.history.results import Scope as Scope
 from harness.history.results import Verdict as Verdict
 from harness.history.results import ViolationRecord as ViolationRecord
 from harness.history.results import describe_result as describe_result
+from harness.inputs.known_secrets import with_fields
 from harness.inputs.stored_secrets import SecretHider
 from harness.spec import Spec
 from harness.topology import Shard
@@ -365,23 +366,11 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
 
     def without_secrets(self) -> RunRecord:
         """Return the record to store or show, in which placeholders replace the secrets."""
-        replace, hider = msgspec.structs.replace, SecretHider()
+        hider = SecretHider()
         spec = self.spec.without_secrets(hider)
-        settings = [replace(e, value=hider.setting(e.name, e.value)) for e in self.target.settings]
-        found = self.found
-        if found is not None:
-            by_node = {node: hider.settings(values) for node, values in found.settings.items()}
-            found = replace(found, settings=by_node)
-        return replace(
-            self,
-            spec=spec,
-            command=self.command if spec is self.spec else spec.command(),
-            target=replace(
-                self.target, options=hider.settings(self.target.options), settings=settings
-            ),
-            found=found,
-            follow_ups={purpose: hider.fields(each) for purpose, each in self.follow_ups.items()},
-        )
+        record: RunRecord = _with_hidden_settings(self, hider)
+        command = self.command if spec is self.spec else spec.command()
+        return msgspec.structs.replace(record, spec=spec, command=command)
 
     def for_publication(self) -> RunRecord:
         """Return the record for the job's summary, JUnit and the report, which others read.
@@ -417,6 +406,28 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
                 result = f". Not checked as a result: {unchecked}" if unchecked else ""
                 warnings.append(f"{why} {', '.join(names)}{result}")
         return warnings
+
+
+def _with_hidden_settings(value: Any, hider: SecretHider) -> Any:
+    """Hide the secrets in all named values of a record, such as the parameters of its faults.
+
+    Its other texts are the harness's own, and lose any secret that they quote when they are stored.
+    """
+    if isinstance(value, Spec | PlannedOperation | ResolvedSpec):  # hidden already, or generated
+        return value
+    if isinstance(value, Setting):
+        return with_fields(value, {"value": hider.setting(value.name, value.value)})
+    if isinstance(value, msgspec.Struct):
+        fields = msgspec.structs.asdict(value)
+        return with_fields(value, {k: _with_hidden_settings(v, hider) for k, v in fields.items()})
+    if isinstance(value, dict):
+        return {
+            k: hider.setting(k, v) if isinstance(v, str) else _with_hidden_settings(v, hider)
+            for k, v in value.items()
+        }
+    if isinstance(value, list):
+        return [_with_hidden_settings(each, hider) for each in value]
+    return value
 
 
 class Hashes(msgspec.Struct, frozen=True, kw_only=True):

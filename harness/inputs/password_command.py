@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from harness.errors import UsageError
-from harness.inputs.redaction import redact
+from harness.inputs.known_secrets import learn, redact
 from harness.lifeline import group_killed_at_exit
 
 TIMEOUT_S: Final = 30.0
@@ -43,6 +43,7 @@ class PasswordCommand:
         """Run the command for the first time. Raises `UsageError`."""
         self.command, self._now = command, now
         self.passwords = [_run(command, ())]
+        learn(self.passwords)
         self.error = ""
         self._renewed_at, self._pause_s = now(), 0.0
         self._lock = threading.Lock()
@@ -81,6 +82,7 @@ class PasswordCommand:
 
     def complete(self, password: str, error: str) -> None:
         """Store the outcome of a renewal."""
+        learn([password])
         with self._lock:
             if password != self.passwords[-1]:
                 self.passwords.append(password)

@@ -1,37 +1,43 @@
-"""Redacts a run's secrets from the output of programs, so that results never contain them.
+"""Finds given secrets in a text, and replaces them.
 
-Programs print a secret verbatim, URL-encoded, or with JSON or hexadecimal escapes. Encoders differ
-in which characters they escape, so each character is matched in all of its encodings.
+Programs print a secret verbatim, in Base64, URL-encoded, or with JSON, HTML or hexadecimal escapes.
+Encoders differ in which characters they escape, so each character is matched in all of its
+encodings. The start of a secret is also matched if an ellipsis follows it, as in a shortened value.
 
-Output is quoted in dozens of places, down to plug-ins that know nothing of the run. The secrets of
-the runs in progress are therefore a property of the process: `redacting` declares them, and
-`redact` applies them. Redact a text before you shorten it, because a part of a secret is not
-recognized.
+`harness.inputs.known_secrets` applies this to everything that the harness stores or prints.
 """
 
 from __future__ import annotations
 
-import contextlib
-import json
+import binascii
 import os
 import re
-import threading
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from functools import lru_cache
-from pathlib import Path
 from typing import Final
 
-from harness.errors import HarnessError
-
-CHUNK_BYTES: Final = 1 << 16
 MAX_CHAR_BYTES: Final = 16  # the longest encoding of one character
-# limits the wait for the pipe to close, since a surviving process may keep it open
-DRAIN_TIMEOUT_S: Final = 1.0
 # Checks read server logs and drivers' replies. A shorter secret, such as `error` or `1`, can occur
 # there by accident, and replacing it could change a verdict.
 MIN_CHARS_IN_EVIDENCE: Final = 6
-_REDACTED: Final = b"(redacted)"
-_MARK: Final = re.escape(_REDACTED)
+MIN_PREFIX_CHARS: Final = 4  # a shorter start of a secret is left before an ellipsis
+REDACTED: Final = "(redacted)"
+_MARK: Final = rb"\(redacted(?: [0-9a-f]+)?\)"
+_ELLIPSES: Final = ("…".encode(), b"...", b"\\u2026")
+_BASE64_LINE_CHARS: Final = 76
+_OTHER_ESCAPES: Final = {
+    "\b": [rb"\b"],
+    "\f": [rb"\f"],
+    "\n": [rb"\n"],
+    "\r": [rb"\r"],
+    "\t": [rb"\t"],
+    " ": [b"+"],
+    "&": [b"&amp;"],
+    "<": [b"&lt;"],
+    ">": [b"&gt;"],
+    '"': [b"&quot;"],
+    "'": [b"&#x27;", b"'\"'\"'"],  # the latter within a shell's single quotes
+}
 _SHORT_WORD: Final = r"[a-z]{1,8}|\d{1,8}"
 _WORD_START: Final = rb"(?:(?<![A-Za-z0-9])|(?<=%..)|(?<=\\x..)|(?<=\\[nrt]))"  # or after an escape
 # Addresses, in which a short secret such as `1` or `redis` occurs only by accident. A login ends
@@ -45,123 +51,72 @@ _ADDRESS: Final = (
     rb"|(?<![\w.-])[a-z][\w.-]{0,252}+(?=:\d{2,5}(?![\w@]))"  # the host of redis:6379
 )
 
-_active: list[Redactor] = []
-
 
 class Redactor:
-    """Replaces secrets with `(redacted)`. Ignores a secret that is None or empty.
+    """Replaces secrets in texts. Ignores a secret that is None or empty.
+
+    Args:
+        replacement: Returns the text that replaces an occurrence of a secret.
 
     Attributes:
-        renewed: Further passwords, in a list that may grow while the output is read.
+        longest: The length of the longest encoding of any secret in bytes; 0 without secrets.
     """
 
-    def __init__(self, password: str | None = None, *others: str | None) -> None:
-        self._fixed = [each for each in (password, *others) if each]
-        self.renewed: Sequence[str] = ()
-
-    @property
-    def secrets(self) -> list[str]:
-        return [*self._fixed, *self.renewed]
-
-    @property
-    def longest(self) -> int:
-        """The length of the longest encoding of any secret, in bytes."""
-        return MAX_CHAR_BYTES * max(map(len, self.secrets), default=0)
+    def __init__(
+        self,
+        *secrets: str | None,
+        replacement: Callable[[bytes], bytes] = lambda found: REDACTED.encode(),
+    ) -> None:
+        self._forms = set[str]().union(*map(_forms_of, filter(None, secrets)))
+        self._replacement = replacement
+        self.longest = MAX_CHAR_BYTES * max(map(len, self._forms), default=0)
 
     def __call__(self, text: bytes) -> bytes:
+        if not self._forms:
+            return text
         # Compiling the pattern of a long token is slow, and most output contains no secret.
-        likely = frozenset(each for each in self.secrets if _may_contain(text, each))
+        likely = _likely_secrets(text, self._forms)
         short = frozenset(filter(_is_short, likely))
         if likely - short:
-            text = _pattern(likely - short).sub(_REDACTED, text)
+            text = self._replace(_pattern(likely - short), _MARK, text)
         if short:
-            pattern = re.compile(b"(%b|%b)|%b" % (_ADDRESS, _MARK, _pattern(short).pattern))
-            text = pattern.sub(lambda found: found[1] or _REDACTED, text)
+            text = self._replace(_pattern(short), _ADDRESS + b"|" + _MARK, text)
         return text
 
-    def for_evidence(self) -> Redactor:
-        """Return the redactor for text that a check reads; see `MIN_CHARS_IN_EVIDENCE`."""
-        return Redactor(*(each for each in self.secrets if len(each) >= MIN_CHARS_IN_EVIDENCE))
+    def _replace(self, secrets: bytes, exempt: bytes, text: bytes) -> bytes:
+        pattern = b"(%b)|%b" % (exempt, secrets)
+        return re.sub(pattern, lambda found: found[1] or self._replacement(found[0]), text)
 
     def redact_text(self, text: str) -> str:
         """Redact a string."""
-        encoded = text.encode(errors="replace")
+        if not self._forms:
+            return text
+        encoded = text.encode(errors="surrogatepass")
         redacted = self(encoded)
-        return text if redacted == encoded else redacted.decode(errors="replace")
-
-    @contextlib.asynccontextmanager
-    async def written(self, file: Path) -> AsyncIterator[int]:
-        """Yield a file descriptor whose output is redacted and then appended to `file`.
-
-        The file never contains the password, not even temporarily.
-        """
-        import asyncio  # not at module level, where it would slow down `harness check`
-
-        if not self.longest:
-            with file.open("ab") as log:
-                yield log.fileno()
-            return
-        source, sink = os.pipe()
-        copying = threading.Thread(target=self._copy_redacted, args=(source, file), daemon=True)
-        copying.start()
-        try:
-            yield sink
-        finally:
-            os.close(sink)
-            await asyncio.to_thread(copying.join, DRAIN_TIMEOUT_S)
-
-    def _copy_redacted(self, source: int, file: Path) -> None:
-        """Copy from the pipe `source` to `file`, redacting the password, until the pipe closes.
-
-        The end of an unfinished line is held back, because it may be the start of the password.
-        """
-        held = b""
-        with open(source, "rb", buffering=0) as printed, file.open("ab") as log:
-            while chunk := printed.read(CHUNK_BYTES):
-                text = self(held + chunk)
-                end = max(len(text) - self.longest, text.rfind(b"\n") + 1)
-                log.write(text[:end])
-                log.flush()
-                held = text[end:]
-            log.write(held)
+        return text if redacted == encoded else redacted.decode(errors="surrogatepass")
 
 
-@contextlib.contextmanager
-def redacting(redactor: Redactor) -> Iterator[None]:
-    """Let `redact` remove a redactor's secrets during the block, and from the block's error."""
-    _active.append(redactor)
-    try:
-        yield
-    except HarnessError as e:
-        e.args = tuple(redact(each) if isinstance(each, str) else each for each in e.args)
-        raise
-    finally:
-        _active.remove(redactor)
+@lru_cache(maxsize=1024)
+def _forms_of(secret: str) -> frozenset[str]:
+    return frozenset([secret, *_base64_forms(secret)])
 
 
-def active_redactor() -> Redactor:
-    """Return a redactor for the secrets of the runs in progress."""
-    return Redactor(*(secret for each in _active for secret in each.secrets))
+def _base64_forms(secret: str) -> Iterator[str]:
+    """Yield the Base64 characters that depend only on a secret, wherever it is in the input.
 
-
-def redact(text: str) -> str:
-    """Remove the secrets of the runs in progress from a text that is only shown."""
-    return active_redactor().redact_text(text)
-
-
-def redact_evidence(text: str) -> str:
-    """Like `redact`, for a text that a check reads."""
-    return active_redactor().for_evidence().redact_text(text)
-
-
-def redact_logs(folder: Path) -> None:
-    """Redact the files in a folder, which servers have written directly."""
-    redactor = active_redactor().for_evidence()
-    for path in folder.rglob("*") if redactor.secrets else ():
-        with contextlib.suppress(OSError):  # a folder, or a file that a server has removed
-            text = path.read_bytes()
-            if (redacted := redactor(text)) != text:
-                path.write_bytes(redacted)
+    Base64 encodes three bytes at a time, so there are three alignments. Each exists in the standard
+    and the URL-safe alphabet, and the `base64` program breaks its output into lines.
+    """
+    data = os.fsencode(secret)
+    for offset in range(3) if len(data) >= MIN_CHARS_IN_EVIDENCE else ():
+        encoded = binascii.b2a_base64(bytes(offset) + data).decode()
+        start, end = (4 * offset + 2) // 3, 4 * (offset + len(data)) // 3
+        yield encoded[start:end]
+        yield encoded[start:end].replace("+", "-").replace("/", "_")
+        if offset == 0:
+            yield encoded.rstrip()  # with the last bits of the secret, and the padding
+            lines = re.findall(f".{{1,{_BASE64_LINE_CHARS}}}", encoded[:end])
+            yield from (line for line in lines if len(line) > MIN_CHARS_IN_EVIDENCE)
 
 
 def _is_short(secret: str) -> bool:
@@ -169,40 +124,56 @@ def _is_short(secret: str) -> bool:
     return is_brief or re.fullmatch(_SHORT_WORD, secret) is not None
 
 
-def _may_contain(text: bytes, secret: str) -> bool:
-    return b"\\x" in text or all(word in text for word in _plain_words(secret))
+def _likely_secrets(text: bytes, secrets: set[str]) -> frozenset[str]:
+    """Return the secrets that a text may contain, by a search that is much faster than a regex."""
+    has_hex, has_ellipsis = b"\\x" in text, any(map(text.__contains__, _ELLIPSES))
+    return frozenset(
+        secret
+        for secret in secrets
+        for searched in [secret[:MIN_PREFIX_CHARS] if has_ellipsis else secret]
+        if all(map(text.__contains__, _plain_words(searched)))
+        or (has_hex and any(map(text.__contains__, _hex_escapes(secret[:MIN_PREFIX_CHARS]))))
+    )
 
 
 @lru_cache(maxsize=1024)
+def _hex_escapes(text: str) -> list[bytes]:
+    escapes = "".join(f"\\x{byte:02x}" for byte in os.fsencode(text))
+    return [escapes.encode(), escapes.upper().replace("X", "x").encode()]
+
+
+@lru_cache(maxsize=16384)
 def _plain_words(secret: str) -> list[bytes]:
     """Return the runs of letters and digits, which only hexadecimal escapes change."""
     return re.findall(rb"[A-Za-z0-9]+", os.fsencode(secret))
 
 
 @lru_cache(maxsize=16)
-def _pattern(secrets: frozenset[str]) -> re.Pattern[bytes]:
+def _pattern(secrets: frozenset[str]) -> bytes:
     variants = (
         _secret_pattern(secret, backslash)
         # The longest comes first, because one password may begin with another.
         for secret in sorted(secrets, key=len, reverse=True)
-        for backslash in (b"\\", b"\\\\")
+        for backslash in (b"\\" * count for count in (1, 2, 4, 8))
     )
-    return re.compile(b"|".join(dict.fromkeys(variants)))
+    return b"|".join(dict.fromkeys(variants))
 
 
 def _secret_pattern(secret: str, backslash: bytes) -> bytes:
     """Return a regex for a secret. A short word, such as `test`, is not matched within others."""
-    pattern = b"".join(_character_pattern(each, backslash) for each in secret)
-    if not re.fullmatch(_SHORT_WORD, secret):
-        return pattern
-    return _WORD_START + pattern + rb"(?![A-Za-z0-9])"
+    characters = [_character_pattern(each, backslash) for each in secret]
+    if re.fullmatch(_SHORT_WORD, secret):
+        return _WORD_START + b"".join(characters) + rb"(?![A-Za-z0-9])"
+    at_ellipsis = b"(?=%b)" % b"|".join(map(re.escape, _ELLIPSES))
+    optional = (b"(?:%b|%b)" % (each, at_ellipsis) for each in characters[MIN_PREFIX_CHARS:])
+    return b"".join([*characters[:MIN_PREFIX_CHARS], *optional])
 
 
 def _character_pattern(character: str, backslash: bytes) -> bytes:
     """Return a regex for a character in all of its encodings.
 
     Args:
-        backslash: How a backslash is printed throughout the text: single or doubled.
+        backslash: How a backslash is printed throughout the text: each encoding doubles it.
     """
     plain = os.fsencode(character)
     units = character.encode("utf-16-be", "surrogatepass")
@@ -210,13 +181,14 @@ def _character_pattern(character: str, backslash: bytes) -> bytes:
         b"".join(b"%%%02x" % byte for byte in plain),
         b"".join(b"\\u" + units[at : at + 2].hex().encode() for at in range(0, len(units), 2)),
         b"".join(b"\\x%02x" % byte for byte in plain),  # as in the redis.conf that we write
-        json.dumps(character)[1:-1].encode(),
+        plain.decode("latin-1").encode(),  # as a history stores a binary value
     ]
+    prefix = b""
     if character == "\\":
         encoded, plain = encoded[:3], backslash
-    elif character == " ":
-        encoded.append(b"+")
-    else:
-        encoded.append(b"\\" + plain)  # some encoders escape / and quotes
+    elif not (character.isascii() and character.isalnum()):
+        encoded += [b"&#%d;" % ord(character), *_OTHER_ESCAPES.get(character, ())]
+        prefix = rb"\\{0,7}"  # an encoder may escape it, and a text may be encoded several times
     # A repeated form would double the backtracking for each character of a partial match.
-    return b"(?i:%b)" % b"|".join(map(re.escape, dict.fromkeys([plain, *encoded])))
+    escapes = [each for each in dict.fromkeys(encoded) if each != plain]
+    return b"%b(?:(?i:%b)|%b)" % (prefix, b"|".join(map(re.escape, escapes)), re.escape(plain))

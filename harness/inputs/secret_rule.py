@@ -7,17 +7,18 @@ prefers false positives, which only cost a question when the run is repeated. Ra
 makes no secret, because options also hold UUIDs and commit hashes.
 
 `harness.inputs.stored_secrets` keeps these parts out of stored options, and
-`harness.inputs.redaction` keeps them out of the output of programs.
+`harness.inputs.known_secrets` keeps them out of all other text.
 """
 
 from __future__ import annotations
 
 import contextlib
-import json
 import re
-import shlex
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
 from typing import Final, NamedTuple
+
+import msgspec
 
 # An inherited variable with a shorter value is more likely a switch than a secret.
 MIN_INHERITED_CHARS: Final = 8
@@ -55,6 +56,7 @@ _TOKEN_FORMATS: Final = (
     r"eyJ[\w-]{8,}\.[\w-]{4,}\.[\w-]+",  # a JSON Web Token: eyJ….….…
     r"-----BEGIN [A-Z ]*PRIVATE KEY-----[^-]+-----END [A-Z ]*PRIVATE KEY-----",  # a PEM file
 )
+_MIN_TOKEN_CHARS: Final = 15
 # The name describes a secret instead of holding one, as in `password-file` or `TOKEN_TTL`.
 _DESCRIPTIVE_NAME: Final = (
     r"^no-|-(file|path|dir|command|sock|stdin|id|name|user|username|url|uri|host|port|ttl|timeout"
@@ -121,6 +123,11 @@ _JSON_PUBLIC_MEMBERS: Final = ("user", "username", "login", "mode", "method", "t
 # JSON may escape the slashes.
 _URL_LOGIN: Final = r"(?::\\?/\\?/[^\s:/@]*:|\b(?:redis|valkey)s?:\\?/\\?/(?![^@]*:))(?P<word>{}+)@"
 _URL_TOKEN: Final = r"""\bhttps?://(?P<word>[^\s:/@'"?#]+)@"""  # https://SECRET@host
+# A setting in a file, without the quotes around its value.
+_FILE_LINE: Final = (
+    r"(?m)^[ \t]*(?P<name>[\w.-]+)(?P<separator>[ \t]*=[ \t]*|:?[ \t]+)"
+    r"""(['"]?)(?P<value>\S.{0,9999}?)\3[ \t\r]*$"""
+)
 _PASSWORD_NAME: Final = r"(?i)(password|requirepass|(?<!must)-pass|(master|primary)auth)$"
 _PASSWORD_IN_TEXT: Final = (
     r"://[^/@\s]*:[^@\s{$][^@\s/]*@|[?&]password=[^{$]|^--(sentinel-)?password\b(?!-command)"
@@ -167,11 +174,14 @@ def is_password(name: str, value: str) -> bool:
     return bool(has_password_name or re.search(_PASSWORD_IN_TEXT, value))
 
 
-def secrets_in_setting(name: str, value: str) -> list[Span]:
+@lru_cache(maxsize=4096)
+def secrets_in_setting(name: str, value: str) -> Sequence[Span]:
     """Return the secrets in the value of a setting, such as `--option NAME=VALUE`."""
     if _is_secret_value(name, value):
         return _without_references(value, [Span(0, len(value))])
-    spans = [*_matched_words(_URL_LOGIN.format(r"\S"), value), *_command_spans(value, ";&")]
+    spans = [*_command_spans(value, ";&"), *_file_spans(value)]
+    if "@" in value:
+        spans += _matched_words(_URL_LOGIN.format(r"\S"), value)
     if name.lower() == "user":
         rules = _matched_words(r"""(?P<word>'[^']*'(?!\S)|"[^"]*"(?!\S)|\S+)""", value)
         spans += (Span(start + 1, end) for start, end in rules if is_acl_password(value[start:end]))
@@ -180,7 +190,33 @@ def secrets_in_setting(name: str, value: str) -> list[Span]:
     return _without_references(value, spans)
 
 
-def secrets_in_command(command: str, option: str = "") -> list[Span]:
+def _file_spans(text: str) -> Iterator[Span]:
+    """Yield the secrets in the lines of a configuration file, such as `password: SECRET`."""
+    for line in re.finditer(_FILE_LINE, text) if " " in text or "\n" in text else ():
+        if line["separator"].strip() or "\n" in text:
+            offset = line.start("value")
+            for start, end in secrets_in_setting(line["name"], line["value"]):
+                yield Span(offset + start, offset + end)
+
+
+def secrets_in_arguments(words: Sequence[str]) -> list[list[Span]]:
+    """Return the secrets in each argument of a program, which may depend on the earlier ones."""
+    # In this line, each argument is one word of its original length.
+    line = " ".join(re.sub(r"""[\s'"\\]""", "x", word) for word in words)
+    in_line, found, offset = secrets_in_command(line, _OPTIONS_WITHOUT_SHELL[0]), [], 0
+    for word in words:
+        spans = list(secrets_in_command(word))
+        is_script = " " in word and not word.startswith("-")  # as after `sh -c`
+        for start, end in in_line:
+            if offset <= start < offset + len(word) and (start == offset or not is_script):
+                spans.append(Span(start - offset, min(end - offset, len(word))))
+        found.append(_without_references(word, spans))
+        offset += len(word) + 1
+    return found
+
+
+@lru_cache(maxsize=4096)
+def secrets_in_command(command: str, option: str = "") -> Sequence[Span]:
     """Return the secrets in a command line, given the option that has supplied it."""
     operators = "" if option in _OPTIONS_WITHOUT_SHELL else _SHELL_OPERATORS
     spans = list(_command_spans(command, operators))
@@ -191,6 +227,8 @@ def secrets_in_command(command: str, option: str = "") -> list[Span]:
 
 def received_forms(secret: str) -> list[str]:
     """Return the texts that a program may receive for a secret in an option."""
+    import shlex
+
     # An option without a shell may still start one, and a variable's braces are escaped.
     forms = [secret, secret.rstrip(_SHELL_OPERATORS), secret.replace("{{", "{").replace("}}", "}")]
     with contextlib.suppress(ValueError):  # an unbalanced quote
@@ -202,7 +240,7 @@ def _unescaped(secret: str) -> Iterator[str]:
     """Yield what a JSON parser makes of a secret with escapes, for each level of nesting."""
     with contextlib.suppress(ValueError):
         while "\\" in secret:
-            secret = json.loads(f'"{secret}"')
+            secret = msgspec.json.decode(f'"{secret}"')
             yield secret
 
 
@@ -226,15 +264,22 @@ def secrets_in_environment(variables: Mapping[str, str]) -> list[str]:
 
 
 def _command_spans(command: str, operators: str) -> Iterator[Span]:
-    yield from _matched_words(_URL_LOGIN.format(r"""[^\s'";]"""), command)
-    yield from _matched_words(_URL_TOKEN, command)
-    yield from _matched_words(rf"(?<![A-Za-z0-9])(?P<word>{'|'.join(_TOKEN_FORMATS)})", command)
-    yield from _matched_words(_USER_AND_PASSWORD.format(operators), command)
-    yield from _matched_words(_QUOTED_FLAG, command)
-    yield from _json_spans(command)
-    yield from _literal_words(_PROGRAM_OPTION_BEFORE, command, operators)
-    yield from _literal_words(_KEYWORD_BEFORE, command, operators)
-    yield from _literal_words(_NAME_BEFORE, command, operators)
+    """Every command searches its environment, so a pattern is compiled only if it could match."""
+    if "@" in command:
+        yield from _matched_words(_URL_LOGIN.format(r"""[^\s'";]"""), command)
+        yield from _matched_words(_URL_TOKEN, command)
+    if len(command) >= _MIN_TOKEN_CHARS:
+        tokens = "|".join(_TOKEN_FORMATS)
+        yield from _matched_words(rf"(?<![A-Za-z0-9])(?P<word>{tokens})", command)
+    if "'" in command or '"' in command:
+        yield from _matched_words(_QUOTED_FLAG, command)
+        yield from _json_spans(command)
+    if re.search(r"\s", command):
+        yield from _matched_words(_USER_AND_PASSWORD.format(operators), command)
+        yield from _literal_words(_PROGRAM_OPTION_BEFORE, command, operators)
+        yield from _literal_words(_KEYWORD_BEFORE, command, operators)
+    if "=" in command or "--" in command:
+        yield from _literal_words(_NAME_BEFORE, command, operators)
 
 
 def _json_spans(text: str) -> Iterator[Span]:

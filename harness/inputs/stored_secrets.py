@@ -4,6 +4,9 @@
 `user=alice on >${HARNESS_SECRET_USER}`. The placeholder names the environment variable that
 supplies the secret again, so a stored command line, a hunt and a regression test all stay
 runnable. Checks and reports read the options with their placeholders.
+
+Every text of a spec is searched, so a new option needs no code here. A secret that is found in one
+option, or in the environment, is replaced in all options.
 """
 
 from __future__ import annotations
@@ -13,30 +16,35 @@ import itertools
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any, Final
+from typing import Any, Final, TypeVar
+
+import msgspec
 
 from harness.errors import UsageError
+from harness.inputs.known_secrets import (
+    DIGEST,
+    conceal,
+    learn,
+    learn_environment,
+    map_strings,
+    reveal,
+    with_fields,
+)
 from harness.inputs.secret_rule import (
     MIN_INHERITED_CHARS,
     VARIABLE_PREFIX,
     Span,
+    received_forms,
+    secrets_in_arguments,
     secrets_in_command,
     secrets_in_setting,
 )
 
-# The options that can contain a secret, with their fields of `Spec`. Besides these there is
-# --fault-command, which takes a name and a command.
-SETTING_FIELDS: Final = {
-    "--option": "options",
-    "--env-option": "env_options",
-    "--application-variable": "application_variables",
-}
-COMMAND_FIELDS: Final = {
-    "--application": "application",
-    "--driver": "driver",
-    "--command": "program",
-    "--password-command": "password_command",
-}
+T = TypeVar("T")
+# The fields whose variables are named after an option with another name.
+_OPTION_BY_FIELD: Final = {"program": "command", "client_program": "driver"}
+# The keys of these tables name commands. Those of other tables name settings, such as `password`.
+_TABLES_OF_COMMANDS: Final = ("fault_commands", "processes", "actions")
 FAULT_COMMAND: Final = "--fault-command"
 PLACEHOLDER: Final = rf"\$\{{({VARIABLE_PREFIX}\w+)\}}"
 # The parts of a template besides its placeholders: a URL's scheme, the name of a parameter,
@@ -48,7 +56,7 @@ _TEMPLATE_PART: Final = (
 
 
 class SecretHider:
-    """Replaces secrets with placeholders. Different secrets get different variables.
+    """Replaces secrets with placeholders, and learns them. Each secret gets its own variable.
 
     Attributes:
         secrets: The secrets that were replaced so far, by the name of their variable.
@@ -58,13 +66,42 @@ class SecretHider:
         self.secrets: dict[str, str] = {}
         self._exported = sorted(exported_secrets().items(), key=lambda each: -len(each[1]))
 
+    def hide(self, options: T) -> T:
+        """Return a spec, or any other struct or table of the user's options, without secrets."""
+        SecretHider()._hide(options, "")  # learns the secrets, which may recur in an earlier field
+        hidden: T = self._hide(options, "")
+        return hidden
+
+    def _hide(self, value: Any, name: str) -> Any:
+        """`name` is the field or the key that holds the value."""
+        if not value:
+            return value
+        if isinstance(value, msgspec.Struct):
+            fields = msgspec.structs.asdict(value)
+            return with_fields(value, {k: self._hide(v, k) for k, v in fields.items()})
+        if isinstance(value, dict):
+            hide = self._hide if name in _TABLES_OF_COMMANDS else self._hide_setting
+            return {key: hide(each, key) for key, each in value.items()}
+        if isinstance(value, list | tuple):
+            if not all(isinstance(each, str) for each in value):
+                return type(value)(self._hide(each, name) for each in value)
+            found = zip(value, secrets_in_arguments(value), strict=True)
+            return type(value)(self._replace(name, word, spans) for word, spans in found)
+        if not isinstance(value, str):
+            return value
+        option = "--" + _OPTION_BY_FIELD.get(name, name).replace("_", "-")
+        # A name such as the target `postgres` must stay, even if it is also somebody's password.
+        return value if _is_name(value) else self.command(option, value)
+
+    def _hide_setting(self, value: Any, name: str) -> Any:
+        if isinstance(value, list | tuple):
+            return type(value)(self._hide_setting(each, name) for each in value)
+        return self.setting(name, value) if isinstance(value, str) else self._hide(value, name)
+
     def setting(self, name: str, value: str) -> str:
         """Return the value of a NAME=VALUE option without its secrets."""
         value = self._hide_exported(value)
         return self._replace(name, value, secrets_in_setting(name, value))
-
-    def settings(self, values: Mapping[str, str]) -> dict[str, str]:
-        return {name: self.setting(name, value) for name, value in values.items()}
 
     def variables(self, values: Mapping[str, str]) -> dict[str, str]:
         """Return an application's variables, with a placeholder for each value but a template."""
@@ -78,37 +115,23 @@ class SecretHider:
         text = self._hide_exported(text)
         return self._replace(name, text, secrets_in_command(text, name))
 
-    def fields(self, fields: Mapping[str, Any]) -> dict[str, Any]:
-        """Return some fields of a `Spec` without their secrets."""
-        hidden = dict(fields)
-        for field in SETTING_FIELDS.values():
-            if fields.get(field):
-                hidden[field] = self.settings(fields[field])
-        for flag, field in (*COMMAND_FIELDS.items(), ("--driver", "client_program")):
-            if fields.get(field):
-                hidden[field] = self.command(flag, fields[field])
-        if faults := fields.get("fault_commands"):
-            hidden["fault_commands"] = {n: self.command(n, text) for n, text in faults.items()}
-        return hidden
-
     def arguments(self, words: Sequence[str]) -> list[str]:
         """Return the options of `harness run` without their secrets, apart from the login."""
         hidden: list[str] = []
-        remaining = iter(words)
-        for word in remaining:
-            flag, equals, value = word.partition("=")
-            if flag not in (*SETTING_FIELDS, *COMMAND_FIELDS, FAULT_COMMAND):
-                hidden.append(word)
-                continue
-            value = value if equals else next(remaining, "")
-            if flag == FAULT_COMMAND:
-                values = [value, self.command(value, next(remaining, ""))]
-            elif flag in COMMAND_FIELDS:
-                values = [self.command(flag, value)]
+        flag = ""
+        for word in words:
+            start = ""
+            if word.startswith("--") and hidden[-2:-1] != [FAULT_COMMAND]:
+                flag, equals, word = word.partition("=")
+                start = flag + equals
+            name, equals, value = word.partition("=")
+            if flag.endswith(("-option", "-variable")) and equals:
+                word = name + equals + self.setting(name, value)
+            elif flag == FAULT_COMMAND and not start:
+                word = self.command(hidden[-1].removeprefix(f"{flag}="), word)
             else:
-                name, separator, text = value.partition("=")
-                values = [name + separator + self.setting(name, text)]
-            hidden += [f"{flag}={values[0]}", *values[1:]] if equals else [flag, *values]
+                word = self.command(flag, word)
+            hidden.append(start + word)
         return hidden
 
     def _hide_exported(self, text: str) -> str:
@@ -121,17 +144,34 @@ class SecretHider:
         return text
 
     def _replace(self, name: str, text: str, spans: Iterable[Span]) -> str:
+        """Replace the given parts of a text, and then any other known secret in it."""
         parts, position = [], 0
         for start, end in spans:
-            variable = self._variable_for(name, restore(text[start:end], self.secrets))
-            parts += [text[position:start], f"${{{variable}}}"]
+            secret = restore(text[start:end], self.secrets)
+            learn(received_forms(secret))
+            parts += [text[position:start], f"${{{self._variable_for(name, secret)}}}"]
             position = end
-        return "".join([*parts, text[position:]])
+
+        def placeholder(found: re.Match[str]) -> str:
+            secret = reveal(found[0])
+            if secret == found[0] or (secret := self._hide_exported(secret)).startswith("${"):
+                return secret
+            return f"${{{self._variable_for(name, secret)}}}"
+
+        text = "".join([*parts, text[position:]])
+        concealed = conceal(text)
+        return text if concealed == text else re.sub(DIGEST, placeholder, concealed)
 
     def _variable_for(self, name: str, secret: str) -> str:
         first = VARIABLE_PREFIX + re.sub(r"[^A-Z0-9]+", "_", name.upper()).strip("_")
         candidates = itertools.chain([first], (f"{first}_{n}" for n in itertools.count(2)))
         return next(each for each in candidates if self.secrets.setdefault(each, secret) == secret)
+
+
+def _is_name(text: str) -> bool:
+    """Return whether a text is a name, such as `set` or `module:Class`, without a known secret."""
+    is_plain = re.fullmatch(r"[\w.:,-]+", text) is not None
+    return is_plain and not secrets_in_command(text) and conceal(text) == text
 
 
 def is_template(value: str) -> bool:
@@ -150,23 +190,14 @@ def restore(text: str, secrets: Mapping[str, str]) -> str:
     return re.sub(PLACEHOLDER, lambda found: secrets.get(found[1], found[0]), text)
 
 
-def with_secrets(value: Any) -> Any:
-    """Replace the placeholders in a text, or in the texts of a list or a dict.
+def with_secrets(value: T) -> T:
+    """Replace the placeholders in a text, or in the texts of a list, a dict or a struct.
 
     Raises `UsageError` if the environment lacks one of their variables.
     """
-    require_variables(re.findall(PLACEHOLDER, repr(value)))
-    return _restored(value)
-
-
-def _restored(value: Any) -> Any:
-    if isinstance(value, str):
-        return restore(value, os.environ)
-    if isinstance(value, dict):
-        return {name: _restored(each) for name, each in value.items()}
-    if isinstance(value, list | tuple):
-        return type(value)(map(_restored, value))
-    return value
+    variables = re.findall(PLACEHOLDER, repr(value))
+    require_variables(variables)
+    return map_strings(value, lambda text: restore(text, os.environ)) if variables else value
 
 
 def secrets_by_template(template: str, text: str) -> dict[str, str]:
@@ -190,6 +221,7 @@ def exporting(variables: Mapping[str, str]) -> Iterator[None]:
     """Set environment variables during the block, for this process and those that it starts."""
     before = {name: os.environ.get(name) for name in variables}
     os.environ.update(variables)
+    learn_environment()
     try:
         yield
     finally:

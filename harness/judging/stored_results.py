@@ -1,6 +1,7 @@
 """Keeps the stored results of an application's checks that a recheck cannot decide.
 
-An earlier release may have recorded less than a check needs, and redaction removes long values.
+An earlier release may have recorded less than a check needs, and redaction removes long values and
+secrets.
 """
 
 from __future__ import annotations
@@ -36,6 +37,29 @@ WITHOUT_VALUES = (
     "because the history lacks the long values that show which lost writes were superseded; repeat "
     "the run with --keep-values to store them"
 )
+WITHOUT_SECRETS = (
+    "because the history has digests in place of secrets whose bytes the commands depended on"
+)
+_NEEDS_SECRETS = "needs_secrets"  # in the evidence of a check
+
+
+def with_exact_verdicts(concealed: CheckedRun, revealed: CheckedRun) -> CheckedRun:
+    """Choose between the results for a history with digests, and for that with its secrets.
+
+    Most commands only store, return or compare a value, so a digest serves as well. Others, such as
+    STRLEN or a script, may have to be checked with the secret. Such checks are marked, because a
+    later process no longer knows the secret.
+    """
+    claims = revealed.results.claims
+    with_digests = {name: check.valid for name, check in concealed.results.claims.items()}
+    differing = {
+        name: structs.replace(check, evidence={**check.evidence, _NEEDS_SECRETS: True})
+        for name, check in claims.items()
+        if check.valid != with_digests.get(name)
+    }
+    if not differing and claims.keys() == with_digests.keys():
+        return concealed
+    return replace(revealed, results=structs.replace(revealed.results, claims=claims | differing))
 
 
 def with_stored_results(checked: CheckedRun) -> CheckedRun:
@@ -81,6 +105,9 @@ def _with_stored_database_results(checked: CheckedRun) -> Results:
         stored = checked.run.read_results()
     except HarnessError:  # the run was never checked
         return results
+    if any(_NEEDS_SECRETS in check.evidence for check in stored.claims.values()):
+        warning = f"kept the stored results, {WITHOUT_SECRETS}"
+        return structs.replace(stored, warnings=[*dict.fromkeys([*stored.warnings, warning])])
     if any(event.what.epochs is None for event in recorded.events.of(TrafficSeen)):
         kept, reason = _no_longer_decided(stored, checked), WITHOUT_POSITIONS
     else:

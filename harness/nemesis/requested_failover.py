@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from harness.errors import EnvironmentFailed, UsageError
+from harness.inputs.known_secrets import redact
 from harness.inputs.quantities import parse_duration_s
-from harness.inputs.redaction import redact
 from harness.nemesis.definition import Definition, Parameter, integer
 from harness.nemesis.protocol import Arguments, Effect, Layer, NoPrimary, Skipped, Traits
 from harness.nemesis.system import System

@@ -20,7 +20,7 @@ from harness.host import Address
 from harness.inputs.addresses import is_socket
 from harness.inputs.fault_parameters import is_failover_request
 from harness.inputs.files import read_toml
-from harness.inputs.redaction import redact
+from harness.inputs.known_secrets import redact
 from harness.nemesis import victims
 from harness.nemesis.availability import Requirement
 from harness.nemesis.definition import Definition, Parameter, victim_fields

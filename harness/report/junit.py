@@ -69,7 +69,7 @@ def write_junit(path: Path, suites: Sequence[Suite]) -> None:
         name = escape_unprintable(suite.name if count == 1 else f"{suite.name} ({count})")
         root.append(_suite_element(suite, name, str(id)))
     try:
-        write_whole(path, ET.tostring(root, encoding="utf-8", xml_declaration=True))
+        write_whole(path, ET.tostring(root, encoding="utf-8", xml_declaration=True).decode())
     except HistoryError as e:
         raise UsageError(f"--junit: {e}") from e
 

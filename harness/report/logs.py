@@ -19,6 +19,7 @@ import msgspec
 
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
+from harness.inputs.known_secrets import conceal
 from harness.registry import plugins
 from harness.report.explanations import ViolationGroup
 from harness.report.operation_columns import packed
@@ -99,7 +100,7 @@ def logs(
     for line in lines:
         files[line.file].told += 1
     text = "\n".join(f"{line.time}\t{line.file}\t{line.text}" for line in lines)
-    return Logs(files=files, packed=packed(text.encode(errors="replace")))
+    return Logs(files=files, packed=packed(conceal(text).encode(errors="replace")))
 
 
 def process_logs(

@@ -26,6 +26,7 @@ from harness.formats.run_history import ScannedRows
 from harness.history.columns import OPEN
 from harness.history.operations import Op, Pair
 from harness.history.table import Aspect, OperationTable, aspect_of
+from harness.inputs.known_secrets import conceal_json
 from harness.native import _core
 from harness.report.drawings.bars import label
 
@@ -208,7 +209,7 @@ class _ValueColumn:
         if self._keyed and isinstance(batch.source, ScannedRows):
             plain = batch.source.text.plain_values(batch.rows, self._max_line_bytes)
             if plain is not None:
-                self.compressor.add(plain)
+                self.compressor.add(conceal_json(plain))
                 return
         values = [pair.value for pair in batch]
         if self._keyed:
@@ -217,6 +218,7 @@ class _ValueColumn:
             text = self._encode(values)
         except UnicodeEncodeError:  # lone surrogates
             text = b"".join(_encode_lenient(value) + b"\n" for value in values)
+        text = conceal_json(text)  # compression would hide a secret from the page's writer
         lines = text.split(b"\n")
         changed = False
         # Fast path: no NaN or infinity was encoded as null, and no value needs to be truncated.

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from harness.errors import UsageError
 from harness.history.record import ApplicationResult
+from harness.inputs.known_secrets import conceal
 from harness.printing import escape_unprintable
 from harness.verdicts import PASSED
 
@@ -106,7 +107,7 @@ def append_tables(
 def _append_lines(path: Path, lines: Iterable[str]) -> None:
     try:
         with path.open("a", encoding="utf-8", errors="replace") as file:
-            file.write("".join(f"{line}\n" for line in lines))
+            file.write(conceal("".join(f"{line}\n" for line in lines)))
     except OSError as e:
         raise UsageError(f"--summary: cannot write {path}: {e.strerror}") from e
 

@@ -17,6 +17,7 @@ import jinja2
 import msgspec
 from markupsafe import Markup
 
+from harness.inputs.known_secrets import conceal_json
 from harness.printing import escape_unprintable
 from harness.report.run_labels import label_of, needs_reason, overrides_verdict, tone_of
 from harness.report.template_cache import TemplateCache
@@ -100,6 +101,7 @@ def _style_sheet() -> Markup:
 
 def _embeddable_json(json: bytes) -> Markup:
     """Escape JSON so that it can be embedded in HTML without being parsed as markup."""
+    json = conceal_json(json)
     return Markup(json.replace(b"<", b"\\u003c").replace(b"&", b"\\u0026").decode())
 
 

@@ -31,7 +31,8 @@ from harness.history.migrations import upgrade_results, upgrade_run_record
 from harness.history.operations import History
 from harness.history.record import Hashes, Results, RunRecord
 from harness.inputs.files import to_utf8
-from harness.inputs.stored_secrets import require_variables
+from harness.inputs.known_secrets import conceal, conceal_json
+from harness.inputs.stored_secrets import require_variables, with_secrets
 from harness.printing import display_path
 from harness.spec import Spec
 
@@ -96,7 +97,8 @@ class Run:
         record = self._read_stored_record()
         if not record.environment.simulated:  # a simulation has its own password
             require_variables(record.password_variables)
-        return msgspec.structs.replace(record, spec=self._located(record).with_secrets())
+        spec, plan = with_secrets((self._located(record), record.plan))
+        return msgspec.structs.replace(record, spec=spec, plan=plan)
 
     def command_to_repeat(self, record: RunRecord) -> str:
         """Return the command that repeats the run from the current directory."""
@@ -149,7 +151,7 @@ class Run:
 
 def write_json(path: Path, data: Any) -> None:
     """Write indented JSON atomically."""
-    text = msgspec.json.format(msgspec.json.encode(data), indent=2)
+    text = msgspec.json.format(conceal_json(msgspec.json.encode(data)), indent=2)
     write_whole(path, text.decode())
 
 
@@ -166,9 +168,11 @@ def is_replaceable(path: Path) -> bool:
 def write_whole(path: Path, text: str | bytes) -> None:
     """Replace a file atomically, or write directly to a special file such as /dev/null.
 
+    Known secrets are removed from a text. Pass bytes only for binary data.
+
     Raises `HistoryError` on failure, for example on a full disk.
     """
-    data = text.encode() if isinstance(text, str) else text
+    data = conceal(text).encode() if isinstance(text, str) else text
     try:
         if is_replaceable(path):
             destination = path.resolve()  # replace the target of a symlink, not the symlink itself

@@ -10,7 +10,7 @@ import re
 from typing import Final
 
 from harness.inputs.credentials import SIMULATED_PASSWORD
-from harness.inputs.redaction import redact
+from harness.inputs.known_secrets import redact
 
 MAX_CHARS: Final = 60
 _TOKEN: Final = re.compile(

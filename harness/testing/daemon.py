@@ -289,7 +289,7 @@ def _run_fixture(launch: LaunchRequest, parent: ParentPipe) -> None:
     parent.send(ready=True)
     if sys.stdin.readline():  # the parent sends a line when the fixture's `with` block begins
         run = RunContext(parts, Run(Path(launch.folder)), [print_messages])
-        with redacting_run(parts, run.folder.path):
+        with redacting_run(run.folder.path):
             asyncio.run(_run_until_eof(run, parent))
 
 

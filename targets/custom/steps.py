@@ -21,7 +21,7 @@ from harness import (
 from harness.db import AdminDriver
 from harness.environments.protocol import MAX_OUTPUT_BYTES
 from harness.inputs.description import Step
-from harness.inputs.redaction import redact
+from harness.inputs.known_secrets import redact
 from targets.custom.templates import Scope, Templates
 
 MAX_QUOTE_CHARS: Final = 300

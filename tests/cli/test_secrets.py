@@ -140,7 +140,8 @@ def folders(tmp_path):
 @pytest.mark.parametrize("command", soak_except(COMMANDS, "run"))
 def test_servers_that_the_harness_starts(folders, command):
     inputs, outputs = folders
-    (inputs / "known").write_text(f"{CANARY}Login {CANARY}Rule {CANARY}Name {CANARY}Key")
+    known = "Login", "Rule", "Name", "Key", "File", "Bob"
+    (inputs / "known").write_text(" ".join(CANARY + each for each in known))
     (inputs / "redis.conf").write_text(f"requirepass {CANARY}File\nuser bob on >{CANARY}Bob\n")
     options = [
         "--target",

@@ -10,7 +10,8 @@ import pytest
 from harness import Spec
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.crash_reports import MAX_QUOTE_CHARS, find_crashes
-from harness.inputs.redaction import Redactor, redact, redact_evidence, redacting
+from harness.inputs.known_secrets import forget, learn, redact, redact_evidence, redacting_errors
+from harness.inputs.redaction import Redactor
 from harness.inputs.secret_rule import is_secret_name, received_forms, secrets_in_environment
 from harness.inputs.stored_secrets import SecretHider, exporting, is_template, restore, with_secrets
 from harness.nemesis.user_command import parse_command
@@ -135,6 +136,7 @@ def test_a_reference_to_a_secret_stays(command):
 def test_any_secret_is_hidden_once_and_restored():
     rng = random_for("secrets")
     for _ in range(amount(30, 3000)):
+        forget()
         hider, secrets = SecretHider(), []
 
         def new_secret(secrets=secrets):
@@ -247,26 +249,24 @@ def test_inherited_variables():
     assert secrets_in_environment(variables) == ["pw", "0123456789", "abcdefgh"]
 
 
-def test_secrets_are_redacted_only_during_their_run_and_in_its_error():
-    with redacting(Redactor("hunter22")):
-        assert redact("a hunter22") == "a (redacted)"
-    with pytest.raises(EnvironmentFailed) as raised, redacting(Redactor("hunter22")):
-        raise EnvironmentFailed("refused hunter22")
+def test_even_an_ordinary_word_is_redacted_in_the_error_of_a_run():
+    learn(["hunter"])
+    with pytest.raises(EnvironmentFailed) as raised, redacting_errors():
+        raise EnvironmentFailed("refused hunter")
     assert str(raised.value) == "refused (redacted)"
-    assert redact("a hunter22") == "a hunter22"
 
 
 def test_a_short_secret_changes_no_evidence():
-    with redacting(Redactor("error")):
-        assert redact("disk error") == "disk (redacted)"
-        assert redact_evidence("disk error") == "disk error"
+    learn(["error"])
+    assert redact("disk error") == "disk (redacted)"
+    assert redact_evidence("disk error") == "disk error"
 
 
 @pytest.mark.parametrize("padding", range(MAX_QUOTE_CHARS - 30, MAX_QUOTE_CHARS, 5))
 def test_a_crash_is_found_in_the_original_log_and_redacted_before_it_is_shortened(padding):
     log = [f"panicked {'x' * padding} ZqZqZqZqZqZq"]
-    with redacting(Redactor("panicked", "ZqZqZqZqZqZq")):
-        (crash,) = find_crashes("n1", log, code=None, exited=False, patterns=["panicked"])
+    learn(["panicked", "ZqZqZqZqZqZq"])
+    (crash,) = find_crashes("n1", log, code=None, exited=False, patterns=["panicked"])
     assert "Zq" not in crash.quote + crash.cause
 
 

@@ -116,7 +116,7 @@ def test_driver_output_hides_the_password_and_driver_exits_on_eof(tmp_path: Path
             shlex.join([sys.executable, "-c", PASSWORD_LEAKING_DRIVER]), log, variables, guard
         )
         async with program.started(talks=True) as process:
-            driver = Driver(process, program.log, program.hide)
+            driver = Driver(process, program.log)
             listening = asyncio.create_task(driver.listen())
             reply = await driver.call(1, ["GET", "k"])
             listening.cancel()

@@ -15,6 +15,7 @@ from typing import Any, Final, TextIO
 import click
 
 from harness.errors import HarnessError
+from harness.inputs.known_secrets import conceal
 from harness.printing import COLOUR, Styled, echo, escape_unprintable
 
 Line = Sequence[str | Styled]  # one output line, as the arguments of `echo`
@@ -203,6 +204,7 @@ def show(*blocks: Iterable[Line]) -> None:
 
 def echo_prose(text: str, *, err: bool = False) -> None:
     """Print a message: wrapped at words on a terminal, and as one line elsewhere."""
+    text = conceal(text)  # before wrapping can split a secret
     stream = sys.stderr if err else sys.stdout
     if not is_terminal(stream):
         echo(text, err=err)

@@ -44,6 +44,7 @@ from harness.environments.shell import LocalShell, root_prefix
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
+from harness.inputs.known_secrets import redact_evidence
 
 
 class AttachedContainers(ContainerEnvironment):
@@ -241,7 +242,7 @@ class AttachedContainers(ContainerEnvironment):
             except EnvironmentFailed:  # the container was removed
                 found[node] = None
                 continue
-            (self._run_dir / "logs" / f"{node}.log").write_text(text)
+            (self._run_dir / "logs" / f"{node}.log").write_text(redact_evidence(text))
         # Count the lines that each container had logged when it exited.
         while self._exited_at:
             i, until = self._exited_at.popitem()

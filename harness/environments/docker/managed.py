@@ -41,6 +41,7 @@ from harness.environments.shell import LocalShell, root_prefix
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
+from harness.inputs.known_secrets import redact_evidence
 
 NETWORK_ATTEMPTS = 5  # a concurrent run may take the subnet first
 IMAGE_ADVICE = "pass --image with an image that contains this program"
@@ -304,7 +305,7 @@ class DockerEnvironment(ContainerEnvironment):
                 logs[process] = None
                 continue
             logs[process] = text
-            (self._run_dir / "logs" / f"{process}.log").write_text(text)
+            (self._run_dir / "logs" / f"{process}.log").write_text(redact_evidence(text))
         for id, i in self._exit_index.items():  # a container logs nothing after its exit
             self.exits[i] = replace(self.exits[i], log_lines=self._log_lines.get(id))
         return logs

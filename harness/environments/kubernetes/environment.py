@@ -43,8 +43,8 @@ from harness.history.record import EnvironmentInfo
 from harness.host import Address
 from harness.inputs.addresses import format_server_address
 from harness.inputs.deployment_options import Place
+from harness.inputs.known_secrets import learn, redact_evidence
 from harness.inputs.quantities import parse_duration_s
-from harness.inputs.redaction import Redactor
 from harness.printing import echo
 
 BUDGET_ATTEMPTS: Final = 10  # one a second; a disruption budget lags behind the pods' readiness
@@ -321,8 +321,8 @@ class KubernetesEnvironment(RealTimeEnvironment):
     def _redacted(self, lines: Sequence[str]) -> str:
         """Join log lines. Start-up scripts of charts often print passwords."""
         login = self._credentials
-        passwords = (each and each.strip() for each in (login.password, login.sentinel_password))
-        return Redactor(*passwords).redact_text("".join(f"{line}\n" for line in lines))
+        learn(each and each.strip() for each in (login.password, login.sentinel_password))
+        return redact_evidence("".join(f"{line}\n" for line in lines))
 
     def _log_of(self, process: str) -> str:
         runs = self._runs_of(process)

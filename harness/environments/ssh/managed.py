@@ -29,6 +29,7 @@ from harness.environments.ssh.hosts import Hosts, run_concurrently
 from harness.errors import USE_LINUX, EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
+from harness.inputs.known_secrets import redact_evidence
 
 # Each process gets a block of ports. It listens on the first ports of the block, and uses the rest
 # as source ports.
@@ -316,7 +317,7 @@ class SshEnvironment(OnRealNetwork, Preloading):
             except EnvironmentFailed:
                 found[process] = None
                 continue
-            (self._run_dir / "logs" / f"{process}.log").write_text(text)
+            (self._run_dir / "logs" / f"{process}.log").write_text(redact_evidence(text))
         return found
 
     async def stop(self) -> None:

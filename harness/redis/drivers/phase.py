@@ -135,7 +135,7 @@ async def _run_driver(run: RunContext) -> None:
     run.begin("call", "running the workload through the driver")
     async with recorded(run, env):
         async with program.started(talks=True) as process:
-            driver = Driver(process, program.log, program.hide)
+            driver = Driver(process, program.log)
             callers = _Callers(run, driver)
             await _run_with_faults(run, driver, callers)
             until = run.now()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -33,11 +32,11 @@ from harness.history.record import Plan
 from harness.host import Address
 from harness.inputs.addresses import format_server_addresses
 from harness.inputs.credentials import Credentials
+from harness.inputs.known_secrets import learn, learn_environment, redacting_errors
 from harness.inputs.password_command import PasswordCommand
-from harness.inputs.redaction import Redactor, redact_logs, redacting
+from harness.inputs.redacted_log import redact_logs
 from harness.inputs.refused_logins import RefusedLogins
-from harness.inputs.secret_rule import received_forms, secrets_in_environment
-from harness.inputs.stored_secrets import SecretHider
+from harness.inputs.stored_secrets import with_secrets
 from harness.inputs.unknown_names import UnknownName
 from harness.nemesis.protocol import Fault
 from harness.nemesis.system import System
@@ -117,32 +116,24 @@ def assemble(
         plan: The fault plan to use instead of the spec's own.
         trace: The file for the trace of a simulated run.
     """
-    spec = spec.with_secrets()
-    with redacting(_redactor_of(spec, password)):  # errors quote the options
+    spec, plan = with_secrets((spec, plan))
+    learn([password])
+    learn_environment()
+    spec.without_secrets()  # learns the secrets of the options
+    with redacting_errors():
         parts = _assemble(spec, folder, password, plan, trace)
+    learn([parts.credentials.password, parts.credentials.sentinel_password])
     return replace(parts, has_given_password=bool(password) and spec.password_command is None)
 
 
 @contextlib.contextmanager
-def redacting_run(parts: RunParts, folder: Path) -> Iterator[None]:
-    """Keep a run's secrets out of the output that the block stores, and out of its error."""
-    login = parts.credentials
-    passwords = Redactor(login.password, login.sentinel_password)
-    if login.command is not None:
-        passwords.renewed = login.command.passwords
-    with redacting(_redactor_of(parts.spec, None)), redacting(passwords):
+def redacting_run(folder: Path) -> Iterator[None]:
+    """Redact the error of a run, and the logs that its programs have written by themselves."""
+    with redacting_errors():
         try:
             yield
         finally:
             redact_logs(folder / "logs")
-
-
-def _redactor_of(spec: Spec, password: str | None) -> Redactor:
-    """Return a redactor for the secrets in a run's options and in the environment."""
-    hider = SecretHider()
-    spec.without_secrets(hider)
-    in_options = (form for secret in hider.secrets.values() for form in received_forms(secret))
-    return Redactor(password, *in_options, *secrets_in_environment(os.environ))
 
 
 def _assemble(
@@ -150,7 +141,7 @@ def _assemble(
 ) -> RunParts:
     where = "the plan"
     if plan is None and spec.plan is not None:
-        plan, where = read_whole_plan(Path(spec.plan)), f"--plan {spec.plan}"
+        plan, where = with_secrets(read_whole_plan(Path(spec.plan))), f"--plan {spec.plan}"
     try:
         resolved = resolve(spec, password, None if plan is None else plan.faults)
     except UnknownName as e:

@@ -12,7 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.environments.embedded import is_log_record
-from harness.inputs.redaction import Redactor
+from harness.inputs.known_secrets import redact, redact_evidence
 
 DRIVER_EXITED: Final = "the driver program exited"
 MAX_SHOWN_CHARS: Final = 80  # how much of an invalid line an error message quotes
@@ -82,13 +82,11 @@ class DriverPipes:
         other_output: The last line since the latest request that was not a reply, or "".
     """
 
-    def __init__(
-        self, process: asyncio.subprocess.Process, log: Callable[[bytes], object], hide: Redactor
-    ) -> None:
+    def __init__(self, process: asyncio.subprocess.Process, log: Callable[[bytes], object]) -> None:
         assert process.stdin is not None
         assert process.stdout is not None
         self._input, self._output = process.stdin, process.stdout
-        self._log, self._redactor = log, hide
+        self._log = log
         self._pending_calls: dict[int, asyncio.Future[DriverReply]] = {}
         self.error: str | None = None
         self.client: str | None = None
@@ -117,25 +115,25 @@ class DriverPipes:
             future.cancel()
 
     def _quote(self, line: bytes) -> str:
-        return self._redactor(line).decode(errors="replace").strip()[:MAX_SHOWN_CHARS]
+        return redact(line.decode(errors="replace")).strip()[:MAX_SHOWN_CHARS]
 
     def _receive(self, reply: DriverReply | ClientReport | bytes) -> None:
         if isinstance(reply, bytes):
             self._log(reply)
             self.other_output = self._quote(reply)
         elif isinstance(reply, ClientReport):
-            text = " ".join(self._redactor.redact_text(reply.client).split())
+            text = " ".join(redact(reply.client).split())
             self.client = text[:MAX_CLIENT_CHARS] or None
         else:
             self._pending_calls.pop(reply.id).set_result(self._without_password(reply))
 
     def _without_password(self, reply: DriverReply) -> DriverReply:
         if reply.error is not None:
-            return replace(reply, error=self._redactor.redact_text(reply.error))
+            return replace(reply, error=redact(reply.error))
         text = json.dumps(reply.value)
         if SAFE_VALUE.fullmatch(text):
             return reply
-        hidden = self._redactor.for_evidence().redact_text(text)
+        hidden = redact_evidence(text)
         return reply if hidden == text else replace(reply, value=hidden)
 
     def send(self, number: int, request: object) -> asyncio.Future[DriverReply]:

@@ -91,7 +91,7 @@ class DriverProcess:
         # Entered first, so that the output is read until the program has exited.
         listening = self._stack.enter_context(contextlib.ExitStack())
         process = await self._stack.enter_async_context(self._program.started(talks=True))
-        pipes = DriverPipes(process, self._program.log, self._program.hide)
+        pipes = DriverPipes(process, self._program.log)
         listening.callback(asyncio.create_task(_read_output(process, pipes)).cancel)
         self._running = process, pipes
         return True

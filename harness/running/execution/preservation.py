@@ -16,6 +16,7 @@ from harness.history.deployment import DeploymentComparison, DeploymentState, Pr
 from harness.history.observations import UNREACHABLE_REPLICAS
 from harness.history.sentences import format_count
 from harness.inputs.addresses import format_server_address
+from harness.inputs.safe_steps import safe_steps
 from harness.nemesis.attached import ProtectsDeployment
 from harness.nemesis.protocol import Fault
 from harness.running.building.follow_ups import follow_ups
@@ -126,7 +127,7 @@ def describe_changes(before: DeploymentState, after: DeploymentState) -> list[st
     ]:
         changes.append(
             f"{', '.join(crowded)}: replaced Sentinels still count towards the majority that a "
-            "failover needs, so run SENTINEL RESET on each of these in turn"
+            f"failover needs, so run SENTINEL RESET on these; {safe_steps({'sentinel reset': ''})}"
         )
     for name, old in before.processes.items():
         new = after.processes.get(name, ProcessState())

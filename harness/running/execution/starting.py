@@ -22,7 +22,7 @@ from harness.errors import ChoiceRefused, EnvironmentFailed, HistoryError, Unrea
 from harness.history.events import encode_invocation as invocation_of
 from harness.history.operations import NEMESIS, Op
 from harness.history.sentences import format_count
-from harness.inputs.redaction import redact_evidence
+from harness.inputs.known_secrets import redact_evidence
 from harness.running.building.assembly import key_prefix
 from harness.running.building.follow_ups import failover_hint
 from harness.running.context import RunContext

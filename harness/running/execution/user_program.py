@@ -20,7 +20,8 @@ from pathlib import Path
 from typing import Final
 
 from harness.errors import UsageError
-from harness.inputs.redaction import Redactor, active_redactor
+from harness.inputs.known_secrets import learn, redactors
+from harness.inputs.redacted_log import RedactedLog
 from harness.inputs.secret_rule import secrets_in_environment
 
 FLAG: Final = "--application"
@@ -95,9 +96,7 @@ class UserProgram:
         self._argv = [find_executable(command, flag), *split_command_line(command, flag)[1:]]
         self._log_path, self._guard, self._flag = log, guard, flag
         self._env = {**_TERMINAL_WIDTH_VARIABLES, **environment}
-        self.hide = Redactor(
-            password, *active_redactor().secrets, *secrets_in_environment(environment)
-        )
+        learn([password, *secrets_in_environment(environment)])
 
     async def run(self) -> int:
         """Run the program and return its exit code. Cancellation terminates the program."""
@@ -112,29 +111,31 @@ class UserProgram:
         """
         self._log_path.parent.mkdir(parents=True, exist_ok=True)
         pipe, none = subprocess.PIPE, subprocess.DEVNULL
-        async with self.hide.written(self._log_path) as log:
-            try:
+        log = RedactedLog(self._log_path, lambda: redactors().output)
+        try:
+            with log as output:
                 process = await asyncio.create_subprocess_exec(
                     *self._argv,
                     stdin=pipe if talks else none,
-                    stdout=pipe if talks else log,
-                    stderr=log,
+                    stdout=pipe if talks else output,
+                    stderr=output,
                     env=self._env,
                     start_new_session=True,
                 )
-            except OSError as e:
-                raise UsageError(f"{self._flag}: cannot run {self._argv[0]!r}: {e.strerror}") from e
-            try:
-                await self._guard(process.pid, True)
-                yield process
-            finally:
-                await _terminate(process)
-                await self._guard(process.pid, False)
+        except OSError as e:
+            raise UsageError(f"{self._flag}: cannot run {self._argv[0]!r}: {e.strerror}") from e
+        try:
+            await self._guard(process.pid, True)
+            yield process
+        finally:
+            await _terminate(process)
+            log.drain()
+            await self._guard(process.pid, False)
 
     def log(self, line: bytes) -> None:
         """Append a line to the program's log, with the secrets redacted."""
         with self._log_path.open("ab") as log:
-            log.write(self.hide(line))
+            log.write(redactors().output(line))
 
     def output_tail(self) -> list[str]:
         """Return the last lines of the program's log, without colour codes."""

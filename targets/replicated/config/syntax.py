@@ -15,6 +15,8 @@ from typing import TYPE_CHECKING
 
 from harness.errors import UsageError
 from harness.history.config_findings import ConfigFinding, Effect, Kind
+from harness.inputs.known_secrets import learn
+from harness.inputs.secret_rule import is_acl_password, is_secret_name, secrets_in_setting
 
 if TYPE_CHECKING:
     from targets.replicated.config.compose.project import Text
@@ -51,6 +53,15 @@ class Directive:
     follows_include: bool = False
     source: str = ""
     is_name_private: bool = False
+
+    def __post_init__(self) -> None:
+        """Learn the passwords. No server of the run gets them, but an application may read them."""
+        if self.name == "user":
+            learn(rule[1:] for rule in self.arguments[1:] if is_acl_password(rule))
+        elif self.arguments:
+            name = self.arguments[0] if self.name == "sentinel" else self.name
+            if is_secret_name(name) and secrets_in_setting(name, self.arguments[-1]):
+                learn(self.arguments[-1:])
 
     @property
     def line(self) -> str:

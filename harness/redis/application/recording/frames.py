@@ -18,6 +18,7 @@ from typing import IO, Final
 import msgspec
 
 from harness.errors import HistoryError
+from harness.inputs.known_secrets import redactors
 
 # The kinds of frames. Each comment describes the frame's data.
 OPENED: Final = 1  # the name of the node that the connection leads to
@@ -104,6 +105,24 @@ def write_batch(file: IO[bytes], batch: Batch) -> None:
     """Append the frames of a batch to a file."""
     kind, connection, time, pack = batch.kind, batch.connection, batch.time, _HEADER.pack
     file.write(b"".join([pack(kind, connection, time, len(data)) + data for data in batch.data]))
+
+
+def mask_secrets(path: Path) -> None:
+    """Overwrite the known secrets in a recording file with asterisks. Raises `HistoryError`."""
+    mask = redactors().masking
+    if not mask.longest or not path.exists():
+        return
+    try:
+        with path.open("r+b") as file:
+            offset = 0
+            for batch in read_batches(path):
+                for data in batch.data:
+                    offset += HEAD_BYTES + len(data)
+                    if (masked := mask(data)) != data:
+                        file.seek(offset - len(data))
+                        file.write(masked)
+    except OSError as e:
+        raise HistoryError(f"cannot write {path}: {e.strerror or e}") from e
 
 
 def data_at(file: IO[bytes], at: int) -> bytes:

@@ -31,9 +31,8 @@ class Program(UserProgram):
     def use_password_command(
         self, command: PasswordCommand, variables: Callable[[], Mapping[str, str]]
     ) -> None:
-        """Pass the current password to each run of the program, and redact every password."""
+        """Pass the current password to each run of the program."""
         self._command, self._current_variables = command, variables
-        self.hide.renewed = command.passwords
 
     async def run(self) -> int:
         if self._command and await self._command.settled() != self._env.get("REDIS_PASSWORD"):

@@ -25,8 +25,10 @@ from harness.history import events
 from harness.history.observations import LOGIN, OPERATIONS, BlindSpot
 from harness.history.operations import Op
 from harness.history.recorded_commands import command_of, group_of
+from harness.inputs.known_secrets import map_strings, redactors
 from harness.redis.application.checking.loss_policy import matching_patterns
 from harness.redis.application.checking.streaming import StreamingVerifier
+from harness.redis.application.recording import frames
 from harness.redis.application.recording.operations import (
     FinalRead,
     Recording,
@@ -141,7 +143,9 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
         finally:
             # The raw recording contains the application's values, so it is retained only on
             # request.
-            if not run.spec.keep_values:
+            if run.spec.keep_values:
+                frames.mask_secrets(run.folder.path / TRAFFIC)
+            else:
                 (run.folder.path / TRAFFIC).unlink(missing_ok=True)
 
 
@@ -269,7 +273,15 @@ def _write_history(run: RunContext, recording: Recording, moved_ms: int) -> None
     with _abortable(run):
         summary_ops = [op for each in summaries for op in events.operations(each, None, 0, now)]
         widened = widen_by_clock_jump(recording.operations, moved_ms)
-        run.recorder.release(chain(_register_keys(run, widened), summary_ops))
+        run.recorder.release(chain(_concealed(_register_keys(run, widened)), summary_ops))
+
+
+def _concealed(ops: Iterable[Op]) -> Iterable[Op]:
+    """Replace the secrets that are ordinary words, which the history's writer has to leave."""
+    redactor = redactors().words
+    if not redactor.longest:
+        return ops
+    return (structs.replace(op, value=map_strings(op.value, redactor.redact_text)) for op in ops)
 
 
 def _note_blind_spots(run: RunContext, recording: Recording, lost: str | None) -> None:

@@ -1,0 +1,194 @@
+"""The secrets that this process knows, which nothing that it stores or prints may contain.
+
+Text is quoted in hundreds of places, down to plug-ins that know nothing of the run, and a run's
+results are printed after it has ended. The secrets are therefore a property of the process. They
+come from its environment variables, and from `learn`.
+
+There are two kinds of text:
+
+- The output of other programs may contain any secret. `redact` replaces it with `(redacted)`.
+- The harness's own files and messages pass through `conceal` as they are written. It replaces a
+  secret with a digest, as in `(redacted 5f1c09aa42)`, so that equal values stay equal and different
+  values stay different. It leaves a secret such as `postgres` or `1000`, which such text also
+  contains for other reasons; `harness.inputs.stored_secrets` finds those by their position.
+
+A digest has a random key that is never stored, so that nobody can test guesses against it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+from collections.abc import Callable, Iterable, Iterator
+from functools import cache
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from harness.errors import HarnessError
+from harness.inputs.redaction import MIN_CHARS_IN_EVIDENCE, Redactor
+from harness.inputs.secret_rule import secrets_in_environment
+
+DIGEST: Final = r"\(redacted [0-9a-f]{10}\)"
+# Up to 15 characters that may be a name, such as `redis-server`, or a number or an address.
+_ORDINARY_TEXT: Final = r"(?=.{0,15}$)(?:[A-Z]?[a-z_. -]+|[A-Z_]+|[^A-Za-z]+)"
+_MIN_DIFFERENT_CHARS: Final = 4  # a dummy such as `xxxxxxxx` also occurs as padding
+_DIGEST_KEY: Final = os.urandom(16)
+
+_learned: set[str] = set()
+_text_by_digest: dict[str, str] = {}
+
+
+class Redactors(NamedTuple):
+    """The redactors of the known secrets, by the kind of text.
+
+    Attributes:
+        output: For the output of programs that is only shown.
+        evidence: For the output of programs that a check reads; see `MIN_CHARS_IN_EVIDENCE`.
+        live_logs: For a server's log, in which checks still look for words such as `master`.
+        own: For everything that the harness stores or prints.
+        words: For the commands of an application, with the secrets that `own` leaves.
+        masking: For binary files, in which a replacement must keep the length.
+    """
+
+    output: Redactor
+    evidence: Redactor
+    live_logs: Redactor
+    own: Redactor
+    words: Redactor
+    masking: Redactor
+
+
+def learn(secrets: Iterable[str | None]) -> None:
+    """Keep further secrets out of all later files and output."""
+    if new := {each for each in secrets if each} - _learned:
+        _learned.update(new)
+        redactors.cache_clear()
+
+
+def learn_environment() -> None:
+    """Learn the secrets in the present environment variables, which a program may have changed."""
+    learn(secrets_in_environment(os.environ))
+
+
+def forget() -> None:
+    """Forget what was learned, as if the process had just started."""
+    _learned.clear()
+    _text_by_digest.clear()
+    redactors.cache_clear()
+
+
+@cache
+def redactors() -> Redactors:
+    secrets = frozenset([*_learned.copy(), *secrets_in_environment(os.environ)])
+    in_evidence = {each for each in secrets if len(each) >= MIN_CHARS_IN_EVIDENCE}
+    distinctive = set(filter(_is_distinctive, in_evidence))
+    return Redactors(
+        output=Redactor(*secrets),
+        evidence=Redactor(*in_evidence),
+        live_logs=Redactor(*distinctive),
+        own=Redactor(*distinctive, replacement=_digest),
+        words=Redactor(*in_evidence - distinctive, replacement=_digest),
+        masking=Redactor(*in_evidence, replacement=lambda found: b"*" * len(found)),
+    )
+
+
+def _is_distinctive(secret: str) -> bool:
+    """Return whether a text that contains `secret` has almost certainly got it from the secret."""
+    return (
+        len(set(secret)) >= _MIN_DIFFERENT_CHARS
+        and re.fullmatch(_ORDINARY_TEXT, secret) is None
+        # A variable such as SECRETS_HOME names the place of a secret.
+        and not (os.path.isabs(secret) and os.path.exists(secret))
+    )
+
+
+def _digest(found: bytes) -> bytes:
+    import hashlib
+
+    digest = f"(redacted {hashlib.blake2b(found, key=_DIGEST_KEY, digest_size=5).hexdigest()})"
+    _text_by_digest[digest] = found.decode(errors="replace")
+    return digest.encode()
+
+
+def redact(text: str) -> str:
+    """Remove the secrets from a program's output that is only shown.
+
+    Redact a text before you shorten it, because the end of a secret is not recognized.
+    """
+    return redactors().output.redact_text(text)
+
+
+def redact_evidence(text: str) -> str:
+    """Like `redact`, for output that a check reads."""
+    return redactors().evidence.redact_text(text)
+
+
+@contextlib.contextmanager
+def redacting_errors() -> Iterator[None]:
+    """Apply `redact` to the error of a block, which may quote options or programs."""
+    try:
+        yield
+    except HarnessError as e:
+        e.args = tuple(redact(each) if isinstance(each, str) else each for each in e.args)
+        raise
+
+
+def conceal(text: str) -> str:
+    """Replace the secrets in a text that is about to be stored or printed."""
+    return redactors().own.redact_text(text)
+
+
+def conceal_json(lines: bytes) -> bytes:
+    """Like `conceal`, for JSON Lines. Only strings change, so that each line stays valid."""
+    own = redactors().own
+    if own(lines) == lines:
+        return lines
+    return b"\n".join(
+        line if own(line) == line else _with_strings_changed(line, own.redact_text)
+        for line in lines.split(b"\n")
+    )
+
+
+def can_reveal_in(path: Path) -> bool:
+    """Return whether a file contains a digest that this process has made."""
+    if not _text_by_digest:
+        return False
+    digests = re.compile("|".join(map(re.escape, _text_by_digest.copy())).encode())
+    with path.open("rb") as file:
+        return any(map(digests.search, file))
+
+
+def reveal(text: str) -> str:
+    """Undo the digests that this process has put into a text."""
+    return re.sub(DIGEST, lambda found: _text_by_digest.get(found[0], found[0]), text)
+
+
+def reveal_json(line: bytes) -> bytes:
+    """Like `reveal`, for a line of JSON."""
+    return _with_strings_changed(line, reveal) if b"(redacted " in line else line
+
+
+def _with_strings_changed(line: bytes, change: Callable[[str], str]) -> bytes:
+    return msgspec.json.encode(map_strings(msgspec.json.decode(line), change))
+
+
+def map_strings(value: Any, change: Callable[[str], str]) -> Any:
+    """Apply a function to each string in lists, tuples, dicts and structs."""
+    if type(value) is str:
+        return change(value)
+    if type(value) in (list, tuple):
+        return type(value)([map_strings(each, change) for each in value])
+    if type(value) is dict:
+        return {map_strings(k, change): map_strings(v, change) for k, v in value.items()}
+    if isinstance(value, msgspec.Struct):
+        return with_fields(value, map_strings(msgspec.structs.asdict(value), change))
+    return value
+
+
+def with_fields(struct: Any, fields: dict[str, Any]) -> Any:
+    """Return a struct with the given values of its fields; the same object if none differs."""
+    changes = {name: value for name, value in fields.items() if value != getattr(struct, name)}
+    return msgspec.structs.replace(struct, **changes) if changes else struct

@@ -1,0 +1,85 @@
+"""Keeps known secrets out of log files, even while their programs are running."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import select
+import threading
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from harness.inputs.known_secrets import redactors
+from harness.inputs.redaction import Redactor
+
+CHUNK_BYTES: Final = 1 << 16
+MAX_CHUNKS_PER_DRAIN: Final = 64  # a program may write faster than its output is copied
+
+
+class RedactedLog:
+    """Appends the output of a program to a file, and redacts it on the way.
+
+    The `with` block yields the descriptor for the program, and should end once it has started. A
+    thread copies the output until the program and its descendants have exited. If no secret is
+    known, the program writes directly to the file. Raises OSError.
+
+    Args:
+        redactor: Returns the current redactor, because a run can learn further passwords.
+    """
+
+    def __init__(self, path: Path, redactor: Callable[[], Redactor]) -> None:
+        self._redactor, self._lock = redactor, threading.Lock()
+        self._file = path.open("ab", buffering=0)
+        self._source: int | None = None
+        self._held = b""
+
+    def __enter__(self) -> int:
+        if self._redactor().longest:
+            self._source, self._sink = os.pipe()
+            os.set_blocking(self._source, False)
+            threading.Thread(target=self._copy, args=(self._source,), daemon=True).start()
+        else:
+            with self._file:
+                self._sink = os.dup(self._file.fileno())
+        return self._sink
+
+    def __exit__(self, *exception: object) -> None:
+        os.close(self._sink)
+
+    def drain(self) -> None:
+        """Copy what the program has written so far, apart from the end of an unfinished line."""
+        with self._lock, contextlib.suppress(BlockingIOError):
+            for _ in range(MAX_CHUNKS_PER_DRAIN):
+                if self._source is None or self._file.closed:
+                    return
+                self._append(os.read(self._source, CHUNK_BYTES))
+
+    def _append(self, chunk: bytes) -> None:
+        """Write a chunk, but hold back what may be the start of a secret. b"" ends the output."""
+        redactor = self._redactor()
+        text = redactor(self._held + chunk)
+        end = max(len(text) - redactor.longest, text.rfind(b"\n") + 1) if chunk else len(text)
+        self._held = text[end:]
+        with contextlib.suppress(OSError):  # on a full disk, the program must not block
+            self._file.write(text[:end])
+        if not chunk:
+            self._file.close()
+
+    def _copy(self, source: int) -> None:
+        readable = select.poll()
+        readable.register(source, select.POLLIN)
+        while not self._file.closed:
+            readable.poll()
+            self.drain()
+        os.close(source)
+
+
+def redact_logs(folder: Path) -> None:
+    """Redact the files in a folder, which programs have written directly."""
+    redactor = redactors().evidence
+    for path in folder.rglob("*") if redactor.longest else ():
+        with contextlib.suppress(OSError):  # a folder, or a file that a server has removed
+            text = path.read_bytes()
+            if (redacted := redactor(text)) != text:
+                path.write_bytes(redacted)
