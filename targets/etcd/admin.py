@@ -13,6 +13,7 @@ from typing import Any
 from harness import Difference, Effect, Environment, EnvironmentFailed, Probes, ReplicasCompared
 
 PROBE_KEY = b"harness:probe"  # never written
+RUN_KEYS = (b"harness:20", b"harness:21")  # the range of the prefixes of runs, which have a date
 MAINTENANCE_TIMEOUT_S = 5
 
 
@@ -85,6 +86,13 @@ def _describe(entry: dict[str, str]) -> str:
 
 class EtcdProbes(Probes):
     """Verifies that the cluster recovers, and that all members have the same data."""
+
+    async def count_foreign_keys(self) -> int | None:
+        async def count(first: bytes, end: bytes) -> int:
+            env, body = self.run.env, {"key": first, "range_end": end, "count_only": True}
+            return int((await request(env, env.nodes[0], "kv/range", 5, **body)).get("count", 0))
+
+        return await count(b"\0", RUN_KEYS[0]) + await count(RUN_KEYS[1], b"\0")
 
     async def await_writes(self, deadline: int, sent: Counter[str]) -> None:
         env = self.run.env

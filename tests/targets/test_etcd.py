@@ -4,24 +4,34 @@ from __future__ import annotations
 
 import ast
 import asyncio
+import contextlib
 import itertools
+import json
 import shutil
 import sys
+from base64 import b64encode
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
 import harness as public
+from harness import pipeline
 from harness.cli import run_command
 from harness.cli.doctor import _check_targets
+from harness.environments.ports import PortReservations
+from harness.errors import DataAtRisk
+from harness.results import Run
+from harness.running.execution.starting import start
 from targets.etcd import admin
 from targets.etcd.clients import EtcdClient, RequestFailed, TransactionClient, _elements
 from targets.etcd.target import Etcd
 from tests.conftest import ROOT, skip_unless_available
 from tests.environments.conftest import RunResult, harness
 from tests.environments.plans import PRIMARY, REPLICAS, partition_arguments, plan_options
+from tests.support.daemon import Daemon
 from tests.support.exploration import soak
 
 ISOLATE_LEADER = "partition-primary", partition_arguments("primary", "primary", REPLICAS)
@@ -229,3 +239,32 @@ def test_an_acknowledgement_is_no_effect(action: Any, monkeypatch: pytest.Monkey
 
     monkeypatch.setattr(admin, "request", reply)
     assert not asyncio.run(action(None, "n1")).effective
+
+
+@pytest.mark.real
+@pytest.mark.usefixtures("etcd")
+def test_a_running_member_needs_consent_once_it_has_foreign_keys(tmp_path: Path) -> None:
+    with contextlib.ExitStack() as stack:
+        ports = PortReservations()
+        stack.callback(ports.close)
+        client, peer = (f"http://127.0.0.1:{ports.take()}" for _ in range(2))
+        urls = [f"--{flag}-client-urls={client}" for flag in ("listen", "advertise")]
+        server = Daemon(["etcd", *urls, f"--listen-peer-urls={peer}"], cwd=tmp_path)
+        stack.callback(server.stop)
+        spec = public.Spec(
+            target="etcd",
+            addresses=client.removeprefix("http://"),
+            nemesis="own",
+            fault_commands={"own": "begin=true;heal=true;probe=true"},
+        )
+
+        def put(key: bytes) -> bool:
+            body = json.dumps({"key": b64encode(key).decode()}).encode()
+            with build_opener(ProxyHandler({})).open(f"{client}/v3/kv/put", body, 10):
+                return True
+
+        server.until(lambda: put(b"harness:20270101T000000.000000Z:0"), "etcd did not start")
+        pipeline.execute(spec, Run(tmp_path / "empty"), phases=(start,))
+        put(b"order")
+        with pytest.raises(DataAtRisk, match="1 existing key"):
+            pipeline.execute(spec, Run(tmp_path / "refused"), phases=(start,))
