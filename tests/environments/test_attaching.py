@@ -113,7 +113,8 @@ def options_with_faults(kind: str, folder: Path) -> list[str]:
     workload = ["--workload", "set", "--concurrency", "3"]
     if kind == "cluster":  # every shard needs data before the faults
         workload = ["--workload", "register", "--concurrency", "3"]
-    return [*TARGETS[kind], *workload, *plan_options(folder, plan, 5), *OVERTIME]
+    consent = ["--disposable"] * (kind == "etcd")  # a table [database] cannot count its keys
+    return [*TARGETS[kind], *workload, *consent, *plan_options(folder, plan, 5), *OVERTIME]
 
 
 def assert_valid_under_faults(result: RunResult) -> None:

@@ -68,11 +68,14 @@ def run(
     fault: dict,
     project: str = "shop",
     target: str = "redis",
+    *,
+    disposable: bool = False,
 ) -> RunResult:
     (folder / "plan.json").write_text(json.dumps([{"at_s": 0.5, "until_s": 1.5, **fault}]))
     options = ("--compose-project", project, "--for", str(seconds), "--plan", "plan.json")
     where = {"prefix": engine.prefix, "env": engine.env, "program": NO_STARTUP_WAIT}
-    result = harness(folder, *SERVICE, *options, "--target", target, **where)
+    consent = ["--disposable"] * disposable
+    result = harness(folder, *SERVICE, *options, *consent, "--target", target, **where)
     print(result.out, result.err)
     return result
 
@@ -94,7 +97,8 @@ def test_a_scaled_service_that_restarts_loses_writes_unless_the_server_is_durabl
 ) -> None:
     start_servers(engine, "--appendonly", "yes" if durable else "no", "--save", "")
     containers = [start_service(engine, WRITER, restart=policy) for policy in ("always", "no")]
-    result = run(engine, tmp_path, 5, {"fault": "kill", "arguments": {"victim": "primary"}})
+    kill = {"fault": "kill", "arguments": {"victim": "primary"}}
+    result = run(engine, tmp_path, 5, kill, disposable=not durable)  # the service has written
     assert result.results["claims"]["kept-writes"]["valid"] is durable
     assert result.code == (0 if durable else 1)
     assert result.results["claims"]["application"]["valid"] is False  # the kill crashed it

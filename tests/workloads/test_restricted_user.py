@@ -146,7 +146,7 @@ def test_loss_of_an_existing_key_under_the_prefix_is_reported(
     begin, marker = shlex.join([sys.executable, "-c", code]), shlex.quote(str(tmp_path / "on"))
     erase = f"begin={begin} && touch {marker};heal=rm {marker};probe=test -e {marker}"
     plan = plan_file(tmp_path, PlannedFault(at_s=0, fault="erase", until_s=0.2))
-    run(tmp_path, port, plan=plan, fault_commands={"erase": erase}, overtime_s=60)
+    run(tmp_path, port, plan=plan, fault_commands={"erase": erase}, overtime_s=60, disposable=True)
     deployment = Run(tmp_path / "run").read_record().deployment
     assert deployment.changes == ["the number of existing keys went from 4 to 3"]
     assert denied_names(port) == []

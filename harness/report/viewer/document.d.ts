@@ -219,6 +219,8 @@ declare namespace data {
    *     variant: A label that distinguishes tests with the same target, workload and faults.
    *     hold_s: The minimum time for which the faults of a cycle stay in effect; None for the
    *         target's failover time.
+   *     disposable: The run may destroy the data of running servers. This consent holds for one
+   *         invocation, so neither the stored spec nor `command` includes it.
    */
   interface Spec {
     target: string;
@@ -292,6 +294,7 @@ declare namespace data {
     acl_file: string | null;
     variant: string | null;
     hold_s: number | null;
+    disposable: boolean;
   }
 
   /**
