@@ -419,6 +419,7 @@ def _with_hidden_settings(value: Any, hider: SecretHider) -> Any:
         return with_fields(value, {"value": hider.setting(value.name, value.value)})
     if isinstance(value, msgspec.Struct):
         fields = msgspec.structs.asdict(value)
+        fields.pop("config_files", None)  # their passwords are stand-ins, which a replay needs
         return with_fields(value, {k: _with_hidden_settings(v, hider) for k, v in fields.items()})
     if isinstance(value, dict):
         return {
