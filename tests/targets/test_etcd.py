@@ -243,7 +243,8 @@ def test_an_acknowledgement_is_no_effect(action: Any, monkeypatch: pytest.Monkey
 
 @pytest.mark.real
 @pytest.mark.usefixtures("etcd")
-def test_a_running_member_needs_consent_once_it_has_foreign_keys(tmp_path: Path) -> None:
+def test_a_running_member_needs_consent_once_it_has_foreign_keys(tmp_path, monkeypatch) -> None:
+    monkeypatch.setenv("GRPC_ENABLE_FORK_SUPPORT", "0")  # the target would leave it set
     with contextlib.ExitStack() as stack:
         ports = PortReservations()
         stack.callback(ports.close)
