@@ -628,10 +628,20 @@ class MemoryLimit(NamedTuple):
     Attributes:
         free_bytes: How much more the node can store; None if that is unknown.
         evicts: Whether the node deletes data at the limit, instead of rejecting writes.
+        keys: How many keys the node reports, if any.
     """
 
     free_bytes: int | None
     evicts: bool = True
+    keys: int = 0
+
+    @property
+    def is_nearly_reached(self) -> bool:
+        """Whether even a few connections and queries could fill the node.
+
+        Redis allocates about 25 kB of statistics for each kind of command when it first gets one.
+        """
+        return self.free_bytes is not None and self.free_bytes < 1_000_000
 
 
 class Probes:
@@ -658,8 +668,8 @@ class Probes:
         return missing
 
     async def memory_limit(self, node: str) -> MemoryLimit | None:
-        """Return the memory that an existing server has left; None if it reports no limit. Polled
-        during the run if there is a limit. Raises `EnvironmentFailed`."""
+        """Return the memory that an existing server has left; None if it reports no limit. Called
+        before `Database.start`, and polled if there is a limit. Raises `EnvironmentFailed`."""
         return None
 
     async def count_foreign_keys(self) -> int | None:

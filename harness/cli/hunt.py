@@ -217,6 +217,8 @@ def _possible_faults(asked: HuntOptions) -> list[Fault]:
         kinds = [each.fault for each in read_whole_plan(Path(spec.plan)).faults]
     elif "nemesis" in asked.fixed and spec.nemesis != ALL:
         return named_faults(spec)
+    elif spec.addresses is not None:  # a hunt then chooses only faults on the links of clients
+        return []
     else:
         choices = SpecGenerator(spec.target, spec.seed, asked.fixed_values).choices()
         kinds = [each.removeprefix("fault=") for each in choices if each.startswith("fault=")]

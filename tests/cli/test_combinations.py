@@ -237,7 +237,9 @@ def test_a_hunt_generates_runs_that_suit_the_system(
     """The hunt chooses the faults and workloads. Its runs are planned, but not started."""
     specs: list[Spec] = []
 
-    def plan_only(found: HuntState, folder: Path, generator: SpecGenerator, _: object) -> mock.Mock:
+    def plan_only(
+        found: HuntState, folder: Path, generator: SpecGenerator, _: object, **_options: object
+    ) -> mock.Mock:
         specs.extend(generator.next() for _ in range(24))
         return mock.Mock(go=lambda _: found)
 

@@ -231,9 +231,11 @@ def test_the_reserve_grows_with_the_load() -> None:
 def test_a_workload_is_refused_on_a_nearly_full_server(servers, tmp_path, policy, harm) -> None:
     port = serve(servers)
     send_command(port, "EVAL", FILL, 0)
-    leave_free(port, 200_000, policy)
+    leave_free(port, 150_000, policy)
     with pytest.raises(DataAtRisk, match=f"may make n1 {harm}.*raise maxmemory"):
         begin([port], tmp_path)
+    sent = send_command(port, "INFO", "commandstats").keys()
+    assert not sent & {"cmdstat_role", "cmdstat_scan", "cmdstat_config|get"}  # each takes 25 kB
     assert is_intact(port)
     begin([port], tmp_path, disposable=True)
     begin([port], tmp_path, application="true")

@@ -84,6 +84,7 @@ def test_the_history_has_complete_faults_that_do_not_overlap(system: Any, seed: 
         recorder=recorder,
         now=lambda: len(recorder),
         probes=None,
+        permit_fault=Mock(),
         records=True,
     )
     run.perform = partial(RunContext.perform, run)
@@ -133,6 +134,7 @@ def test_replicas_are_counted_before_a_requested_failover(
         now=lambda: 0,
         probes=None,
         redundancy=None,
+        permit_fault=Mock(),
     )
     asyncio.run(FaultController(run).inject("f", {}, None))
     assert [name for name, *_ in steps.mock_calls] == ["watch", "request"]

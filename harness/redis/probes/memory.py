@@ -23,14 +23,13 @@ RESIZE_BYTES_PER_KEY: Final = 32  # two 8-byte buckets, in the tables of keys an
 class MemoryProbe:
     """Polls nodes. `connect` returns an unopened connection.
 
-    A connection stays open only from the second poll on, because its buffers count towards the
-    limit of a server that may be full.
+    A connection stays open only while its node has memory to spare, because its buffers count
+    towards the limit.
     """
 
     def __init__(self, connect: Callable[[str], RedisConnection]) -> None:
         self._connect = connect
         self._connections: dict[str, RedisConnection] = {}
-        self._polled: set[str] = set()
 
     async def limit(self, node: str) -> MemoryLimit | None:
         """Return a node's state; None if it reports no limit. Raises `EnvironmentFailed`."""
@@ -44,8 +43,7 @@ class MemoryProbe:
         except (ConnectFailed, rx.RedisError, OSError, WrongReply) as e:
             raise EnvironmentFailed(error_reason(e)) from e
         finally:
-            is_done = limit is None or node not in self._polled
-            self._polled.add(node)
+            is_done = limit is None or limit.is_nearly_reached
             if is_done and (connection := self._connections.pop(node, None)):
                 await connection.close()
         return limit
@@ -68,7 +66,8 @@ async def _query_limit(connection: RedisConnection) -> MemoryLimit | None:
         return MemoryLimit(None, evicts)
     used -= number_in(memory, "mem_not_counted_for_evict") or 0
     (keyspace,) = await connection.calls(("INFO", "keyspace"))
-    keys = key_counts(parse_info_fields(keyspace)).get(0, 0)
+    counts = key_counts(parse_info_fields(keyspace))
+    keys = counts.get(0, 0)
     capacity = 1 << max(0, keys - 1).bit_length()
     resize = capacity * RESIZE_BYTES_PER_KEY if capacity - keys < KEYS_BEFORE_RESIZE else 0
-    return MemoryLimit(limit - used - resize, evicts)
+    return MemoryLimit(limit - used - resize, evicts, sum(counts.values()))

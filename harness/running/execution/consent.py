@@ -66,6 +66,24 @@ def has_consent(run: RunContext) -> bool:
     return run.spec.disposable or _deployment(run) in _confirmed
 
 
+async def spare_full_servers(run: RunContext) -> None:
+    """Refuse a workload before the target queries servers so full that queries could evict keys.
+
+    `protect_existing_data` would refuse it too, but too late. Raises `DataAtRisk`.
+    """
+    if isinstance(run.env, CanStart) or run.spec.workload == APPLICATION or has_consent(run):
+        return
+    memory = MemoryWatch(run)
+    if await memory.may_have_limit() and (keys := memory.keys_on_full_nodes()):
+        await _require_consent(run, _memory_risks(memory, format_count(keys, "existing key")))
+        run.accepted_risk = None  # so that the other risks are shown too
+
+
+def _memory_risks(memory: MemoryWatch, label: str) -> list[Risk]:
+    remedy = "raise maxmemory, or lower --concurrency, --rate, --keys or --value-size"
+    return [Risk(shortage, remedy)] if (shortage := memory.shortage_at_start(label)) else []
+
+
 async def protect_existing_data(run: RunContext, faults: Sequence[Fault]) -> None:
     """Decide whether a workload and `faults` may begin, and then save the data and watch memory.
 
@@ -79,9 +97,7 @@ async def protect_existing_data(run: RunContext, faults: Sequence[Fault]) -> Non
     is_harmful = any(_harms(run, f, arguments) for f in faults for arguments in _planned(run, f))
     if not (has_limit or is_harmful) or (data := await _inspect(run, faults)) is None:
         return
-    if has_limit and (shortage := memory.shortage_at_start(data.label)):
-        remedy = "raise maxmemory, or lower --concurrency, --rate, --keys or --value-size"
-        await _require_consent(run, [Risk(shortage, remedy), *_risks(run, data, faults)])
+    await _require_consent(run, [*_memory_risks(memory, data.label), *_risks(run, data, faults)])
     await _save_or_refuse(run, data, faults, faults)
     if has_limit and not has_consent(run):
         memory.start(data.label)

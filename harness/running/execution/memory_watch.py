@@ -55,6 +55,11 @@ class MemoryWatch:
         replied = await asyncio.gather(*map(self._poll, self._run.env.nodes))
         return bool(self._limits) or not all(replied)
 
+    def keys_on_full_nodes(self) -> int:
+        """Return the most keys that a node reported whose limit is nearly reached, or 0."""
+        full = (each.keys for each in self._limits.values() if each.is_nearly_reached)
+        return max(full, default=0)
+
     @cached_property
     def _bulk_load(self) -> BulkLoad:
         return self._run.workload.bulk_load()
@@ -66,7 +71,7 @@ class MemoryWatch:
 
     def _shortage(self, data: str, unwritten_bytes: int = 0) -> str | None:
         needed = unwritten_bytes + reserve_bytes(self._run.spec, self._bulk_load.batch_bytes)
-        for node, (free, evicts) in sorted(self._limits.items()):
+        for node, (free, evicts, _) in sorted(self._limits.items()):
             if free is None or free < needed:
                 harm = f"evict some of {data}" if evicts else "reject the writes of other clients"
                 has = (

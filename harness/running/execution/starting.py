@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import re
 import shutil
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from harness.db import ViolationAtStart
 from harness.environments.protocol import (
@@ -28,7 +28,11 @@ from harness.running.building.follow_ups import failover_hint
 from harness.running.context import RunContext
 from harness.running.events import Hint
 from harness.running.execution.compatibility import check_compatibility_options, fit_to_servers
-from harness.running.execution.consent import protect_existing_data, protect_from_requests
+from harness.running.execution.consent import (
+    protect_existing_data,
+    protect_from_requests,
+    spare_full_servers,
+)
 from harness.running.execution.failover_watch import FailoverWatch
 from harness.running.execution.preservation import preserve_deployment, restrict_advice
 from harness.running.execution.record import build_run_record, data_loss_warning, watches_failovers
@@ -45,7 +49,7 @@ _ERROR_LINE = re.compile(
 
 async def start(run: RunContext) -> None:
     """Start the servers, or connect to them and protect their data; then begin to record."""
-    await start_servers(run)
+    await start_servers(run, spare_full_servers)
     run.show_destination()
     if run.spec.is_background:
         await protect_from_requests(run)
@@ -62,8 +66,14 @@ async def start(run: RunContext) -> None:
     begin_recording(run)
 
 
-async def start_servers(run: RunContext) -> None:
-    """Start the servers, or connect to them. Raises `Unreachable` or `UsageError`."""
+async def start_servers(
+    run: RunContext, first: Callable[[RunContext], Awaitable[None]] | None = None
+) -> None:
+    """Start the servers, or connect to them. Raises `Unreachable` or `UsageError`.
+
+    Args:
+        first: Called once the environment is open, before the target contacts a server.
+    """
     check_compatibility_options(run)
     run.folder.create()
     doing = "starting" if isinstance(run.env, CanStart) else "connecting to"
@@ -76,6 +86,8 @@ async def start_servers(run: RunContext) -> None:
         await run.env.open()
         record = build_run_record(run)
         run.folder.write_record(record)
+        if first is not None:
+            await first(run)
         await _start_database(run, record.target.warnings)
         if isinstance(run.env, Preloads):
             await run.env.check_preloaded()

@@ -20,7 +20,7 @@ from harness.running.building.assembly import RunParts, assemble
 from harness.running.context import RunContext
 from harness.running.events import print_messages
 from harness.running.execution.compatibility import compatibility_of, describe_need
-from harness.running.execution.consent import has_consent, protect_existing_data
+from harness.running.execution.consent import has_consent, protect_existing_data, spare_full_servers
 from harness.running.execution.starting import start_servers
 from harness.running.resolution.resolving import make_workload, registered_faults
 from harness.spec import APPLICATION, NONE, Spec
@@ -77,7 +77,7 @@ def confirm_risk_to_data(spec: Spec, password: str | None, faults: Sequence[Faul
         run.show_destination()
         if not isinstance(run.env, CanStart):
             async with run.undo:
-                await start_servers(run)
+                await start_servers(run, spare_full_servers)
                 await protect_existing_data(run, faults)
 
     with tempfile.TemporaryDirectory(prefix="harness-") as temporary:
