@@ -32,12 +32,14 @@ from harness.inputs.redaction import MIN_CHARS_IN_EVIDENCE, Redactor
 from harness.inputs.secret_rule import secrets_in_environment
 
 DIGEST: Final = r"\(redacted [0-9a-f]{10}\)"
-# Up to 15 characters that may be a name, such as `redis-server`, or a number or an address.
-_ORDINARY_TEXT: Final = r"(?=.{0,15}$)(?:[A-Z]?[a-z_. -]+|[A-Z_]+|[^A-Za-z]+)"
+# Up to 15 characters that may be a name, such as `redis-server` or `sentinel1`, or a number or an
+# address.
+_ORDINARY_TEXT: Final = r"(?=.{0,15}$)(?:[A-Z]?[a-z_. -]+|sentinel\d+|[A-Z_]+|[^A-Za-z]+)"
 _MIN_DIFFERENT_CHARS: Final = 4  # a dummy such as `xxxxxxxx` also occurs as padding
 _DIGEST_KEY: Final = os.urandom(16)
 
 _learned: set[str] = set()
+_folders: set[str] = set()
 _text_by_digest: dict[str, str] = {}
 
 
@@ -73,9 +75,19 @@ def learn_environment() -> None:
     learn(secrets_in_environment(os.environ))
 
 
+def keep_usable(folder: Path) -> None:
+    """Leave the paths below a folder intact, even if a password equals a part of its name.
+
+    That always holds for the current folder. Other commands and processes open the printed paths.
+    """
+    _folders.update([os.path.abspath(folder), os.path.realpath(folder)])
+    redactors.cache_clear()
+
+
 def forget() -> None:
     """Forget what was learned, as if the process had just started."""
     _learned.clear()
+    _folders.clear()
     _text_by_digest.clear()
     redactors.cache_clear()
 
@@ -102,7 +114,15 @@ def _is_distinctive(secret: str) -> bool:
         and re.fullmatch(_ORDINARY_TEXT, secret) is None
         # A variable such as SECRETS_HOME names the place of a secret.
         and not (os.path.isabs(secret) and os.path.exists(secret))
+        and not any(secret in folder for folder in (_current_folder(), *_folders.copy()))
     )
+
+
+def _current_folder() -> str:
+    try:
+        return os.getcwd()
+    except FileNotFoundError:
+        return ""
 
 
 def _digest(found: bytes) -> bytes:
@@ -139,6 +159,12 @@ def redacting_errors() -> Iterator[None]:
 def conceal(text: str) -> str:
     """Replace the secrets in a text that is about to be stored or printed."""
     return redactors().own.redact_text(text)
+
+
+def conceal_words(value: Any) -> Any:
+    """Replace the secrets that `conceal` leaves, in the strings of an application's data."""
+    words = redactors().words
+    return map_strings(value, words.redact_text) if words.longest else value
 
 
 def conceal_json(lines: bytes) -> bytes:

@@ -98,7 +98,9 @@ class Redactor:
 
 @lru_cache(maxsize=1024)
 def _forms_of(secret: str) -> frozenset[str]:
-    return frozenset([secret, *_base64_forms(secret)])
+    # A token that is sent in place of a command is recorded in upper case, like every command name.
+    is_token = len(secret) >= MIN_CHARS_IN_EVIDENCE and any(map(str.isdigit, secret))
+    return frozenset([secret, secret.upper() if is_token else secret, *_base64_forms(secret)])
 
 
 def _base64_forms(secret: str) -> Iterator[str]:

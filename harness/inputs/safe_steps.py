@@ -100,10 +100,14 @@ def safe_steps(changes: Mapping[str, str]) -> str:
 
 
 def with_safe_steps(advice: str, changes: Mapping[str, str]) -> str:
-    """Append `safe_steps` to advice: as a sentence if it ends with a period, or as a clause."""
+    """Append `safe_steps` to advice as a sentence, which ends with a period if the advice does."""
     if not (steps := safe_steps(changes)):
         return advice
-    return f"{advice} {as_sentence(steps)}" if advice.endswith(".") else f"{advice}; {steps}"
+    return (
+        f"{advice} {as_sentence(steps)}"
+        if advice.endswith(".")
+        else f"{advice}. {as_sentence(steps)[:-1]}"
+    )
 
 
 def as_sentence(clause: str) -> str:

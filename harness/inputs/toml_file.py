@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from harness.errors import UsageError
 from harness.inputs.files import decode_utf8, parse_nested, to_utf8
+from harness.inputs.stored_secrets import SecretHider
 
 MAX_FILE_BYTES: Final = 100_000
 # Each candidate line costs one parse of the file, so this bounds the time to report an error.
@@ -38,6 +39,7 @@ class TomlFile:
         except ValueError as e:
             raise UsageError(f"{path}: {e}") from e
         self._lines = text.split("\n")
+        SecretHider().hide(self.content)  # learns the secrets, which an error may quote
 
     def error(self, key: KeyPath, message: str) -> UsageError:
         """Return an error about a key, which begins with the file's name and the key's line."""

@@ -20,6 +20,7 @@ from harness.history.reasons import Reason
 from harness.history.record import Results, Verdict
 from harness.history.recorded import Recorded
 from harness.history.sentences import join_with_and
+from harness.inputs.known_secrets import conceal_words
 from harness.judging.application_result import with_application_result
 from harness.judging.blind_spots import apply_blind_spots
 from harness.judging.checked_run import CheckedRun
@@ -59,7 +60,8 @@ def with_exact_verdicts(concealed: CheckedRun, revealed: CheckedRun) -> CheckedR
     }
     if not differing and claims.keys() == with_digests.keys():
         return concealed
-    return replace(revealed, results=structs.replace(revealed.results, claims=claims | differing))
+    exact = structs.replace(revealed.results, claims=claims | differing)
+    return replace(concealed, results=conceal_words(exact), error=revealed.error)
 
 
 def with_stored_results(checked: CheckedRun) -> CheckedRun:

@@ -34,6 +34,21 @@ PARTS_OF_VALUES = """
 client.set("token", token), client.strlen("token"), client.getrange("token", -3, -1)
 client.eval("return #redis.call('GET', KEYS[1]) + #ARGV[1]", 1, "token", token)
 """
+WORD_AND_VIOLATION = """
+word = os.environ["DB_PASSWORD"]
+client.set("word", word), client.strlen("word")
+try:
+    client.execute_command("NOSUCHCOMMAND", word)
+except redis.ResponseError:
+    pass
+for number in range(60):
+    try:
+        client.incr(word)
+    except redis.RedisError:
+        pass
+    time.sleep(0.05)
+"""
+KILLS = "--nemesis", "kill", "--interval", "0.5", "--seed", "1", "--option", "appendonly=no"
 LOST_WRITES = """
 for number in range(60):
     try:
@@ -76,5 +91,14 @@ def test_commands_that_read_a_secrets_bytes_are_no_violation(tmp_path):
 
 
 def test_lost_writes_of_a_secret_are_found(tmp_path):
-    faults = "--nemesis", "kill", "--interval", "0.5", "--seed", "1", "--option", "appendonly=no"
-    assert run(tmp_path, LOST_WRITES, *faults, "--beyond-tolerance") == (1, 1)
+    assert run(tmp_path, LOST_WRITES, *KILLS, "--beyond-tolerance") == (1, 1)
+
+
+def test_the_check_with_secrets_puts_no_ordinary_word_back(tmp_path):
+    assert run(tmp_path, WORD_AND_VIOLATION, *KILLS, "--beyond-tolerance") == (1, 1)
+    written = [
+        *tmp_path.glob("results/latest/*.*"),
+        *tmp_path.glob("*.xml"),
+        *tmp_path.glob("*.txt"),
+    ]
+    assert [path.name for path in written if WORD.encode() in path.read_bytes()] == []

@@ -16,12 +16,14 @@ import pytest
 from harness.inputs.known_secrets import (
     conceal,
     conceal_json,
+    keep_usable,
     learn,
     redact,
     redactors,
     reveal_json,
 )
 from harness.inputs.redacted_log import RedactedLog
+from harness.inputs.toml_file import TomlFile
 from tests.support.exploration import amount, random_for
 
 ENCODERS = (
@@ -48,6 +50,7 @@ def test_no_encoding_of_a_secret_is_left(seed):
     for encode in ENCODERS:
         concealed = conceal(str(encode(f"a {secret} b")))
         assert ("Zq7" in concealed, "Wv9" in concealed) == (False, False)
+    assert "ZQ7" not in conceal(secret.upper())
     assert "Zq7" not in conceal(f"{secret[: rng.randint(4, len(secret))]}… (300 bytes)")
     for encode in base64.b64encode, base64.urlsafe_b64encode:
         before, after = (rng.randbytes(rng.randint(0, 5)) for _ in range(2))
@@ -68,11 +71,36 @@ def test_json_stays_valid_and_equal_values_stay_equal(seed):
 
 
 @pytest.mark.parametrize(
-    "secret", ["redis", "postgres", "redis-server", "100000", "127.0.0.1", "x" * 20, os.getcwd()]
+    "secret",
+    [
+        "redis",
+        "postgres",
+        "redis-server",
+        "100000",
+        "127.0.0.1",
+        "sentinel1",
+        "x" * 20,
+        os.getcwd(),
+    ],
 )
 def test_an_ordinary_text_stays_in_the_harnesss_own_output(secret):
     learn([secret])
     assert conceal(f"target {secret}") == f"target {secret}"
+
+
+def test_paths_stay_usable_if_a_folder_is_named_like_a_password(tmp_path, monkeypatch):
+    (tmp_path / "shop2024-api").mkdir()
+    monkeypatch.chdir(tmp_path / "shop2024-api")
+    learn(["shop2024", "store2025"])
+    keep_usable(tmp_path / "store2025")
+    for path in f"{os.getcwd()}/results", f"{tmp_path}/store2025/latest":
+        assert conceal(path) == path
+
+
+def test_an_error_in_a_test_file_quotes_no_secret(tmp_path):
+    (tmp_path / "test.toml").write_text('driver = ["client --token Zq7Secret1"]')
+    TomlFile(tmp_path / "test.toml")
+    assert "Zq7" not in conceal("driver must be a string, not ['client --token Zq7Secret1']")
 
 
 def test_a_log_never_contains_a_secret_while_its_program_runs(tmp_path):

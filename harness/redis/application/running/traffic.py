@@ -25,7 +25,7 @@ from harness.history import events
 from harness.history.observations import LOGIN, OPERATIONS, BlindSpot
 from harness.history.operations import Op
 from harness.history.recorded_commands import command_of, group_of
-from harness.inputs.known_secrets import map_strings, redactors
+from harness.inputs.known_secrets import conceal_words, redactors
 from harness.redis.application.checking.loss_policy import matching_patterns
 from harness.redis.application.checking.streaming import StreamingVerifier
 from harness.redis.application.recording import frames
@@ -278,10 +278,12 @@ def _write_history(run: RunContext, recording: Recording, moved_ms: int) -> None
 
 def _concealed(ops: Iterable[Op]) -> Iterable[Op]:
     """Replace the secrets that are ordinary words, which the history's writer has to leave."""
-    redactor = redactors().words
-    if not redactor.longest:
+    if not redactors().words.longest:
         return ops
-    return (structs.replace(op, value=map_strings(op.value, redactor.redact_text)) for op in ops)
+    return (
+        structs.replace(op, value=conceal_words(op.value), error=conceal_words(op.error))
+        for op in ops
+    )
 
 
 def _note_blind_spots(run: RunContext, recording: Recording, lost: str | None) -> None:
