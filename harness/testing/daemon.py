@@ -39,7 +39,11 @@ from harness.results import Run, plan_run
 from harness.running.building.assembly import assemble, redacting_run
 from harness.running.context import RunContext
 from harness.running.events import print_messages
-from harness.running.execution.consent import possible_faults, protect_from_requests
+from harness.running.execution.consent import (
+    possible_faults,
+    protect_from_requests,
+    spare_full_servers,
+)
 from harness.running.execution.preservation import preserve_deployment
 from harness.running.healing import await_recovery
 from harness.running.phases import RecordingWorkload, recording_phases
@@ -313,6 +317,7 @@ async def _start_and_serve(
         run.folder.path.mkdir(parents=True, exist_ok=True)
         await unrecorded.configure_proxy(run)
         await run.env.open()
+        await spare_full_servers(run)
         await run.target.start()
         run.show_destination()
         await protect_from_requests(run)

@@ -129,6 +129,23 @@ def test_a_failover_needs_replicas_that_have_the_data(servers, tmp_path) -> None
 
 
 @pytest.mark.real
+def test_a_requested_failover_needs_a_replica(servers, tmp_path) -> None:
+    port = serve(servers, *SAVES)
+    send_command(port, "SET", "a", 1)
+    with pytest.raises(DataAtRisk, match="no known replica"):
+        begin([port], tmp_path, nemesis="own", fault_commands={"own": "request=true"})
+
+
+@pytest.mark.real
+def test_data_survives_a_restart_that_forgets_an_enabled_aof(servers, tmp_path) -> None:
+    port = serve(servers)
+    send_command(port, "SET", "a", 1)
+    send_command(port, "CONFIG", "SET", "appendonly", "yes")
+    begin([port], tmp_path, **OWN_FAULT)
+    assert send_command(port, "INFO", "persistence")["rdb_saves"] == 1
+
+
+@pytest.mark.real
 def test_saving_does_not_excuse_a_fault_that_evicts(servers, tmp_path) -> None:
     port = serve(servers, *SAVES)
     send_command(port, "SET", "a", 1)
@@ -237,8 +254,12 @@ def test_a_workload_is_refused_on_a_nearly_full_server(servers, tmp_path, policy
     sent = send_command(port, "INFO", "commandstats").keys()
     assert not sent & {"cmdstat_role", "cmdstat_scan", "cmdstat_config|get"}  # each takes 25 kB
     assert is_intact(port)
+    with pytest.raises(DataAtRisk, match="even the harness's queries"):
+        begin([port], tmp_path, application="true")
+    with pytest.raises(DataAtRisk), Database(Spec(addresses=addresses([port])), tmp_path / "own"):
+        pass
+    assert is_intact(port)
     begin([port], tmp_path, disposable=True)
-    begin([port], tmp_path, application="true")
     send_command(port, "FLUSHALL")
     leave_free(port, 200_000, policy)
     begin([port], tmp_path)

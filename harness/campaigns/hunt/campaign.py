@@ -37,7 +37,7 @@ from harness.campaigns.replay import replay
 from harness.campaigns.shrinking.real_trials import ReproductionRate, can_repeat
 from harness.campaigns.shrinking.shrink import REAL_BUDGET_S, shrink
 from harness.campaigns.workers import SCHEDULER_LOST, isolated, pack, unpack
-from harness.errors import ChoiceRefused, DataAtRisk, Unreachable, UsageError
+from harness.errors import ChoiceRefused, Unreachable, UsageError
 from harness.history.differential_events import SWEEP_OPTION, SweepCoverage
 from harness.history.sentences import format_count, join_with_and
 from harness.inputs.stored_secrets import exported_secrets, exporting
@@ -593,8 +593,6 @@ class Hunt:
             outcome, files = future.result()
         except CancelledError as e:
             raise Unreachable(SCHEDULER_LOST) from e
-        except DataAtRisk:
-            raise
         except UsageError as e:
             if isinstance(e, ChoiceRefused) and self._is_generated(e.choice, spec):
                 self._state.refused[e.choice] = str(e).partition("; ")[0]

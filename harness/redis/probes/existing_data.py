@@ -175,7 +175,7 @@ class ExistingData:
             if (found := await _persistence(connection)).problem is not None:
                 return found
             if await _has_aof(connection):
-                status = (await _await_zero(connection, *AOF_PENDING)).get("aof_last_write_status")
+                status = await _save_with_aof(connection)
             else:
                 status = await _save_snapshot(connection)
             failed = Persistence(problem="saving failed; see the server's log")
@@ -192,6 +192,18 @@ async def _persistence(connection: RedisConnection) -> Persistence:
         unknown = "CONFIG GET does not show whether snapshots are configured"
         return Persistence(problem=unknown if save_points is None else "persistence is off")
     return Persistence(directory=await setting(connection, "dir"))
+
+
+async def _save_with_aof(connection: RedisConnection) -> str | None:
+    """Wait until the append-only file is written, and return the status.
+
+    A server whose AOF was enabled with CONFIG SET restarts without it, and loads the snapshot. That
+    is ruled out only if the server has never rewritten the file.
+    """
+    info = await _await_zero(connection, *AOF_PENDING)
+    if info.get("aof_last_rewrite_time_sec") != "-1" and await _save_snapshot(connection) == "err":
+        return "err"
+    return info.get("aof_last_write_status")
 
 
 async def _save_snapshot(connection: RedisConnection) -> str | None:

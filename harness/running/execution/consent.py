@@ -67,15 +67,17 @@ def has_consent(run: RunContext) -> bool:
 
 
 async def spare_full_servers(run: RunContext) -> None:
-    """Refuse a workload before the target queries servers so full that queries could evict keys.
+    """Refuse a run before the target queries servers so full that queries could evict keys.
 
-    `protect_existing_data` would refuse it too, but too late. Raises `DataAtRisk`.
+    That includes a replica above its limit, which evicts keys once it is promoted. Raises
+    `DataAtRisk`.
     """
-    if isinstance(run.env, CanStart) or run.spec.workload == APPLICATION or has_consent(run):
+    if isinstance(run.env, CanStart) or has_consent(run):
         return
     memory = MemoryWatch(run)
     if await memory.may_have_limit() and (keys := memory.keys_on_full_nodes()):
-        await _require_consent(run, _memory_risks(memory, format_count(keys, "existing key")))
+        label = format_count(keys, "existing key")
+        await _require_consent(run, [Risk(memory.lack_of_room(label), "raise maxmemory")])
         run.accepted_risk = None  # so that the other risks are shown too
 
 
@@ -160,6 +162,10 @@ async def _inspect(run: RunContext, faults: Sequence[Fault]) -> _ExistingData | 
     elif any(_may_promote(run, fault) for fault in faults):
         shards = run.target.topology().shards
         problems = await asyncio.gather(*map(run.probes.why_unreplicated, shards))
+        if any(fault.traits.requested for fault in faults):  # the provider may restart the primary
+            problems += [
+                f"{each.name} has no known replica" for each in shards if not each.replicas
+            ]
         unreplicated = "; ".join(dict.fromkeys(filter(None, problems)))
     label = format_count(keys, "existing key") if keys else "existing data"
     return _ExistingData(label=label, unsaved=unsaved, unreplicated=unreplicated)

@@ -60,6 +60,11 @@ class MemoryWatch:
         full = (each.keys for each in self._limits.values() if each.is_nearly_reached)
         return max(full, default=0)
 
+    def lack_of_room(self, data: str) -> str:
+        """Return how the harness's own queries would endanger `data` on nearly full nodes."""
+        node = min(name for name, each in self._limits.items() if each.is_nearly_reached)
+        return _danger("even the harness's queries", node, self._limits[node], data, "")
+
     @cached_property
     def _bulk_load(self) -> BulkLoad:
         return self._run.workload.bulk_load()
@@ -71,16 +76,10 @@ class MemoryWatch:
 
     def _shortage(self, data: str, unwritten_bytes: int = 0) -> str | None:
         needed = unwritten_bytes + reserve_bytes(self._run.spec, self._bulk_load.batch_bytes)
-        for node, (free, evicts, _) in sorted(self._limits.items()):
-            if free is None or free < needed:
-                harm = f"evict some of {data}" if evicts else "reject the writes of other clients"
-                has = (
-                    "it has a memory limit, but does not report its usage"
-                    if free is None
-                    else f"{_megabytes(free)} of its memory limit is free, and the clients need "
-                    f"{_megabytes(needed)}"
-                )
-                return f"the workload may make {node} {harm} ({has})"
+        for node, limit in sorted(self._limits.items()):
+            if limit.free_bytes is None or limit.free_bytes < needed:
+                need = f", and the clients need {_megabytes(needed)}"
+                return _danger("the workload", node, limit, data, need)
         return None
 
     def start(self, data: str) -> None:
@@ -105,6 +104,16 @@ class MemoryWatch:
         else:
             self._limits[node] = limit
         return True
+
+
+def _danger(subject: str, node: str, limit: MemoryLimit, data: str, need: str) -> str:
+    harm = f"evict some of {data}" if limit.evicts else "reject the writes of other clients"
+    state = (
+        "it has a memory limit, but does not report its usage"
+        if limit.free_bytes is None
+        else f"{_megabytes(limit.free_bytes)} of its memory limit is free{need}"
+    )
+    return f"{subject} may make {node} {harm} ({state})"
 
 
 async def _stop(task: asyncio.Task[None]) -> None:
