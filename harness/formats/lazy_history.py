@@ -33,7 +33,6 @@ from harness.history.columns import Columns, freeze
 from harness.history.compressed import WholeLines, read_decompressed, strip_compression_suffix
 from harness.history.operations import Pair
 from harness.history.strict_bool import with_strict_bools
-from harness.inputs.files import BYTE_ORDER_MARKS
 from harness.native import _core
 
 if TYPE_CHECKING:
@@ -344,7 +343,7 @@ def map_or_read(path: Path) -> tuple[Any, bool]:
     if strip_compression_suffix(path) == path and path.is_file():
         try:
             with path.open("rb") as file:
-                if path.stat().st_size and not file.read(4).startswith(BYTE_ORDER_MARKS):
+                if path.stat().st_size and file.read(1).isascii():  # it needs no conversion
                     data = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
                     if isinstance(path, WholeLines):
                         length = data.rfind(b"\n") + 1

@@ -5,16 +5,18 @@ from __future__ import annotations
 import gzip
 import io
 import zlib
+from collections.abc import Iterator
 from pathlib import Path, PosixPath
-from typing import IO, Final, cast
+from typing import IO, Any, Final, cast
 
 import zstandard
 
 from harness.errors import HistoryError
-from harness.inputs.files import BYTE_ORDER_MARKS, to_utf8
+from harness.inputs.files import to_utf8, utf8_chunks
 
 SUFFIXES: Final = (".gz", ".zst")
 _MAGIC_NUMBERS: Final = {b"\x1f\x8b\x08": ".gz", b"\x28\xb5\x2f": ".zst"}
+_CHUNK_BYTES: Final = 1 << 16
 CORRUPTION_ERRORS: Final = (EOFError, zlib.error, zstandard.ZstdError, UnicodeError)
 
 
@@ -30,11 +32,31 @@ def open_decompressed(path: Path) -> IO[bytes]:
 
     Opening and reading may raise OSError or one of `CORRUPTION_ERRORS`.
     """
-    file = _open_stream(path)
-    if not file.peek(3).startswith(BYTE_ORDER_MARKS):
-        return file
-    with file:
-        return io.BytesIO(to_utf8(file.read()))
+    return io.BufferedReader(_Utf8Stream(_open_stream(path)), _CHUNK_BYTES)
+
+
+class _Utf8Stream(io.RawIOBase):
+    """A file's text in UTF-8, converted as it is read."""
+
+    def __init__(self, file: IO[bytes]) -> None:
+        self._file = file
+        self._chunks: Iterator[bytes] | None = None
+        self._chunk = io.BytesIO()
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        self._chunks = self._chunks or utf8_chunks(iter(lambda: self._file.read(_CHUNK_BYTES), b""))
+        return self._chunk.readinto(buffer) or self._next_chunk(self._chunks).readinto(buffer)
+
+    def _next_chunk(self, chunks: Iterator[bytes]) -> io.BytesIO:
+        self._chunk = io.BytesIO(next(chunks, b""))
+        return self._chunk
+
+    def close(self) -> None:
+        self._file.close()
+        super().close()
 
 
 def _open_stream(path: Path) -> io.BufferedReader:
@@ -69,8 +91,8 @@ def _decompress_zstd(path: Path) -> bytes:
 def read_decompressed(path: Path) -> bytes:
     """Return a file's content, decompressed if necessary. Raises `HistoryError`."""
     try:
-        with open_decompressed(path) as file:
-            data = file.read()
+        with _open_stream(path) as file:
+            data = to_utf8(file.read())
         return data[: data.rfind(b"\n") + 1] if isinstance(path, WholeLines) else data
     except OSError as e:
         raise HistoryError(f"cannot read {path}: {e.strerror or e}") from e

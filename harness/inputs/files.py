@@ -5,11 +5,12 @@ A decoding error names its line.
 
 from __future__ import annotations
 
-import codecs
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any, Final
+
+import webencodings
 
 from harness.errors import UsageError
 
@@ -29,15 +30,15 @@ def decode_utf8(data: bytes) -> str:
         ) from None
 
 
-_UTF_16: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
-BYTE_ORDER_MARKS: Final = (codecs.BOM_UTF8, *_UTF_16)
-
-
 def to_utf8(data: bytes) -> bytes:
     """Convert text to UTF-8 without a byte-order mark. Raises UnicodeError for invalid UTF-16."""
-    if data.startswith(_UTF_16):
-        return data.decode("utf-16").encode()
-    return data.removeprefix(codecs.BOM_UTF8)
+    return b"".join(utf8_chunks([data]))
+
+
+def utf8_chunks(chunks: Iterable[bytes]) -> Iterator[bytes]:
+    """Like `to_utf8`, for a stream. Invalid UTF-8 is left for its reader, which names the line."""
+    texts, _ = webencodings.iter_decode(chunks, "utf-8", errors="surrogateescape")
+    return (text.encode(errors="surrogateescape") for text in texts)
 
 
 def parse_nested(parse: Callable[[Any], Any], text: str | bytes) -> Any:

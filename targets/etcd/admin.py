@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import http.client
 import json
+import socket
 from base64 import b64decode, b64encode
 from collections import Counter
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from harness import Difference, Effect, Environment, EnvironmentFailed, Probes, ReplicasCompared
@@ -15,23 +18,33 @@ from harness import Difference, Effect, Environment, EnvironmentFailed, Probes, 
 PROBE_KEY = b"harness:probe"  # never written
 RUN_KEYS = (b"harness:20", b"harness:21")  # the range of the prefixes of runs, which have a date
 MAINTENANCE_TIMEOUT_S = 5
+# Paused members would occupy all of the event loop's few threads, and delay requests to the others.
+_THREADS = ThreadPoolExecutor(max_workers=128)
 
 
 async def request(env: Environment, node: str, path: str, wait_s: float = 2, **body: Any) -> Any:
     """Send a request on a link that faults do not affect. Raises `EnvironmentFailed`."""
     text = json.dumps(body, default=lambda raw: b64encode(raw).decode())
-    message = f"POST /v3/{path} HTTP/1.0\r\nContent-Length: {len(text)}\r\n\r\n{text}"
+    connection = http.client.HTTPConnection(*env.control_address(node), timeout=wait_s)
     try:
-        async with asyncio.timeout(wait_s):
-            reader, writer = await asyncio.open_connection(*env.control_address(node))
-            with contextlib.closing(writer):
-                writer.write(message.encode())
-                reply = json.loads((await reader.read()).partition(b"\r\n\r\n")[2])
-    except (OSError, ValueError) as e:
-        raise EnvironmentFailed(f"{path} failed on {node}: {str(e) or 'timeout'}") from e
+        reply = await asyncio.get_running_loop().run_in_executor(
+            _THREADS, _post, connection, f"/v3/{path}", text
+        )
+    except (OSError, ValueError, http.client.HTTPException) as e:
+        raise EnvironmentFailed(f"{path} failed on {node}: {e}") from e
+    finally:
+        if sock := connection.sock:  # after a cancellation, this ends the thread's wait
+            with contextlib.suppress(OSError):
+                sock.shutdown(socket.SHUT_RDWR)
     if "code" in reply:
         raise EnvironmentFailed(f"{path} failed on {node}: {reply.get('message')}")
     return reply
+
+
+def _post(connection: http.client.HTTPConnection, path: str, body: str) -> Any:
+    with contextlib.closing(connection):
+        connection.request("POST", path, body)
+        return json.load(connection.getresponse())
 
 
 async def request_all(

@@ -13,6 +13,7 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from harness.errors import UsageError
+from harness.inputs.files import to_utf8
 from targets.replicated.config.directives import (
     BASIC_SETTINGS,
     canonical_name,
@@ -93,7 +94,10 @@ def read_output(path: str, content: bytes) -> list[Directive] | None:
 
     Raises `UsageError` for an error reply, and for output that is damaged or incomplete.
     """
-    *texts, unterminated = content.removeprefix(b"\xef\xbb\xbf").split(b"\n")
+    try:
+        *texts, unterminated = to_utf8(content).split(b"\n")
+    except UnicodeError as e:
+        raise UsageError(f"cannot read {path}: {e}; save the file with UTF-8 encoding") from e
     texts += [unterminated] if unterminated else []
     lines = [_Line(f"{path}:{n}", text.rstrip(b"\r")) for n, text in enumerate(texts, 1)]
     start = next((i for i, each in enumerate(lines) if not _is_surrounding(each)), len(lines))

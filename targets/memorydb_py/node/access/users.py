@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import hmac
 import re
-from codecs import BOM_UTF8
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
@@ -160,9 +159,8 @@ class Users(dict[bytes, User]):
         self._table = table
         self.default = self.set_user(DEFAULT_USER, (b"on", b"nopass", *ALL_PERMISSIONS))
         self._in_file: set[bytes] = set()
-        for number, tokens in enumerate(
-            map(bytes.split, file.removeprefix(BOM_UTF8).splitlines()), 1
-        ):
+        text = file.decode("utf-8-sig", "surrogateescape").encode(errors="surrogateescape")
+        for number, tokens in enumerate(map(bytes.split, text.splitlines()), 1):
             try:
                 self._parse_acl_line(tokens, unique=unique)
             except ValueError as e:

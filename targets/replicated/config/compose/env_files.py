@@ -58,7 +58,7 @@ def parse_env_file(
     values = dict(earlier or {})
     visible = ChainMap(dict(outer), values)
     size = 0
-    for entry in (_raw_entries if is_raw else _entries)(path, content.removeprefix("\ufeff")):
+    for entry in (_raw_entries if is_raw else _entries)(path, content):
         origin = f"{path}:{entry.line}"
         value = outer.get(entry.name) if entry.value is None else entry.value
         if value is None:

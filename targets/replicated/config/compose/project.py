@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple
 import yaml  # type: ignore[import-untyped]
 
 from harness.errors import UsageError
+from harness.inputs.files import to_utf8
 from targets.replicated.config.compose.env_files import FileValue, parse_env_file
 from targets.replicated.config.compose.variables import interpolate, without_unset
 
@@ -312,7 +313,10 @@ def read_text(path: str) -> str:
         raise UsageError(f"cannot read {path}: {reason}; name a readable copy of the file") from e
     if len(content) > MAX_BYTES:
         raise UsageError(f"{path} exceeds {MAX_BYTES >> 10} KiB, the limit for a Compose file")
-    return content.decode(errors="surrogateescape")
+    try:
+        return to_utf8(content).decode(errors="surrogateescape")
+    except UnicodeError as e:
+        raise UsageError(f"cannot read {path}: {e}; save the file with UTF-8 encoding") from e
 
 
 def mapping(value: Any) -> dict[Any, Any]:
