@@ -16,6 +16,7 @@ from harness.history.recorded import Recorded
 
 # The harness polls the primaries and roles, so it may see a change this much later than a client.
 POLL_DELAY_NS: Final = 500_000_000
+MAX_POLL_DELAY_NS: Final = 2 * POLL_DELAY_NS  # if one poll gets no reply
 RECONNECT_NS: Final = 10**9  # Redis replicas reconnect and acknowledge once a second
 
 

@@ -17,6 +17,7 @@ from harness.account.faults import Faults
 from harness.account.intervals import long_gaps
 from harness.account.outages import MIN_OUTAGE_NS
 from harness.account.primaries import Primaries
+from harness.account.service import POLL_DELAY_NS
 from harness.checkers.health.outage_figures import format_bounds
 from harness.history import sentences
 from harness.history.events import LagSeen
@@ -32,9 +33,6 @@ LOSS_GAP_FRACTION: Final = 0.03
 # A node is not drawn as the primary across a longer gap between its replies, because it may have
 # been demoted in the meantime.
 MAX_REPLY_GAP_NS: Final = 500_000_000
-# The roles that nodes report are polled, so they lag behind the primary that clients are routed to.
-# If the two disagree for less than this time, the report does not show it.
-ROLE_POLL_DELAY_NS: Final = 300_000_000
 
 
 class Period(msgspec.Struct, kw_only=True):
@@ -222,7 +220,7 @@ def _reported_primaries(
         sentence = f"{node} reports the primary role, but clients are not routed to it"
         for since, until in primaries.reported(node, "primary"):
             for begin, end in subtract_intervals(routed, since, min(until, recorded.ended_at)):
-                if end - begin > ROLE_POLL_DELAY_NS:
+                if end - begin > POLL_DELAY_NS:  # a shorter claim may be only a late poll
                     period = _period_from_nanos(begin, end, "claims", sentence, "reports primary")
                     yield node, period
     for each in primaries.new_histories():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from harness.account.primaries import Primaries
+from harness.account.service import MAX_POLL_DELAY_NS
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Op, Pair
@@ -11,7 +12,6 @@ from harness.history.sentences import format_count
 from harness.violations import TYPES
 
 STATE_RECREATED = TYPES["state-recreated"]
-NOTICE_DELAY_NS = 2_000_000_000  # a client may use a new primary before the harness notices it
 
 
 class CreatedOnce:
@@ -75,7 +75,8 @@ class CreatedOnce:
 def _is_on_former_primary(recorded: Recorded, first: Pair, repair: Op) -> bool:
     """Return whether a repair ran on a node that was replaced before the state was created."""
     routes = Primaries.of(recorded).routes_to(repair.node)
-    promotions = [each.since for each in routes if each.since <= repair.time + NOTICE_DELAY_NS]
+    noticed = repair.time + 2 * MAX_POLL_DELAY_NS  # the client may have found a new primary first
+    promotions = [each.since for each in routes if each.since <= noticed]
     is_earlier = bool(promotions) and max(promotions) < first.invoke.time
     return is_earlier and repair.node != first.outcome.node
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final
 
+from harness.account.service import MAX_POLL_DELAY_NS
 from harness.redis.symptoms.logs import (
     READY,
     STARTING,
@@ -20,8 +21,6 @@ if TYPE_CHECKING:
     from harness.campaigns.clues import FailureFacts
     from harness.history.events import SlotsRepaired
 
-# The harness polls the nodes, so it observes a change of role up to this much later.
-MAX_POLL_DELAY_NS: Final = 10**9
 _DEMOTED: Final = "Reconfiguring myself as a replica"
 _TOPOLOGY_CHECKS: Final = ("recovers", "routes", "slots")
 _UNRELATED_TO_TOPOLOGY: Final = re.compile(r" exited$|MISCONF|OOM|has not caught up")
