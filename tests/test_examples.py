@@ -11,7 +11,7 @@ import pytest
 
 from harness.history.record import PlannedFault
 from tests.conftest import ROOT, skip_unless_available
-from tests.stored.command_lines import resolve_command_line
+from tests.support.command_lines import resolve_command_line
 from tests.support.fault_plans import plan_file
 
 DEBIAN_PATH = f"/usr/bin:{os.environ['PATH']}"  # client libraries are installed for that Python

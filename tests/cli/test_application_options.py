@@ -10,7 +10,7 @@ from harness.cli.init import STARTER
 from harness.errors import HarnessError, UsageError
 from harness.spec import Spec
 from harness.testing.options import spec_from_options
-from tests.stored.command_lines import resolve_command_line
+from tests.support.command_lines import resolve_command_line
 
 FLAGS = (
     "--application-must-pass --may-lose 'cache:*' --may-lose '-a b' --must-keep 'o:*' --max-loss 0"

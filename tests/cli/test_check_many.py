@@ -126,7 +126,8 @@ def test_a_folder_expands_to_the_histories_in_it(
 
 MEMORY_LIMITED_SCRIPT = """
 import resource, sys
-from harness.checkers import fitting, linearizability
+from harness.checkers import linearizability
+from harness.checkers.history_files import model_matching
 from harness.cli import run_command
 run_command(["check", "good.jsonl", "--model", "register"])  # so that all is loaded
 pages = int(open("/proc/self/statm").read().split()[0])

@@ -435,14 +435,14 @@ def test_a_signal_stops_all_processes_and_the_partial_history_is_reported(
 
 ENDLESS_CHECKS = """
 import pathlib, time
-from harness import __main__, campaign
+from harness import __main__, pipeline
 
 def judge(*args, **options):
     time.sleep(0.2)  # longer than SAME_PRESS_S, so that the next signal counts
     pathlib.Path("checking").touch()
     time.sleep(600)
 
-campaign.judge = judge
+pipeline.judge = judge
 __main__.main()
 """
 

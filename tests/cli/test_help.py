@@ -16,7 +16,7 @@ from harness.registry import names
 from harness.running.resolution.resolving import resolve
 from harness.spec import Spec
 from tests.repository.pages import harness_arguments
-from tests.stored.command_lines import resolve_command_line, write_files
+from tests.support.command_lines import resolve_command_line, write_files
 
 COLUMNS, ROWS = 80, 24
 COMMANDS_AND_ROOT = ["", *COMMANDS]  # "" is `harness` itself

@@ -14,7 +14,7 @@ from harness.workloads.set import ELEMENTS_PER_KEY, READS_PERCENT
 from harness.workloads.values import Values
 from tests.conftest import require_server_binary
 from tests.repository.pages import ROOT
-from tests.stored.command_lines import resolve_command_line
+from tests.support.command_lines import resolve_command_line
 from tests.support.exploration import soak
 from tests.support.runs.real import DURABLE
 

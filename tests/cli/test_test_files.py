@@ -15,7 +15,7 @@ from harness.cli.init import STARTER, WORKFLOW_PATH
 from harness.cli.run import command as run
 from harness.results import Run
 from tests.extensions.low_memory import LowMemory
-from tests.stored.command_lines import resolve_command_line
+from tests.support.command_lines import resolve_command_line
 from tests.support.exploration import random_for, seeds
 
 

@@ -14,7 +14,7 @@ from harness.cli import matrix, run_command
 from harness.cli.matrix_names import named_tests
 from harness.judging.baseline import KnownFailure
 from harness.running.building.assembly import assemble
-from tests.stored.command_lines import resolve_command_line
+from tests.support.command_lines import resolve_command_line
 from tests.support.exploration import random_for, seeds
 
 VARIANTS = """

@@ -17,8 +17,9 @@ def plain_text(document: dict[str, Any]) -> str:
     for fault in document["faults"]:
         span = f"{fault['start_s']:8.3f} to {fault['end_s']:8.3f} s"
         lines.append(f"  {span}  {fault['fault']}: {fault['did']}; effect: {fault['effect']}")
-    for witness in document["witnesses"]:
-        lines += ["", witness["sentence"], *(f"  {line}" for line in witness["words"])]
+    for violation in (each for group in document["explained"] for each in group["explained"]):
+        steps = (f"  {step['who']}: {step['what']}" for step in violation["steps"])
+        lines += ["", violation["sentence"], *steps]
     lines += ["", "events"]
     lines += [f"  {event['time_s']:8.3f} s  {event['what']}" for event in document["events"]]
     slowest = {f: max(b[1] for b in by.values()) for f, by in document["series"]["latency"].items()}

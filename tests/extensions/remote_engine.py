@@ -152,17 +152,15 @@ class RemoteEngineDB(MemoryDB):
     module = "tests.extensions.remote_engine"
 
 
-class GetAndSet:
+class GetAndSet(harness.Workload):
     """A workload of GET and SET on three registers."""
 
     name = "get-and-set"
-    depends_on: frozenset = frozenset()
     reads = frozenset({"read"})
-    forms: Mapping = {}
-    minimum: Mapping = {"read": 50, "write": 50}
+    minimum = {"read": 50, "write": 50}
 
     def __init__(self, options) -> None:
-        self._prefix = options.prefix
+        super().__init__(options)
         self._last = 0
 
     def generator(self):
@@ -172,11 +170,8 @@ class GetAndSet:
 
         return mix(Repeat(lambda rng: ("read", [rng.randrange(3), None])), Repeat(write))
 
-    def final(self):
-        return None
-
     def keys_of(self, op):
-        return [f"{self._prefix}{op.value[0]}"]
+        return [f"{self.options.prefix}{op.value[0]}"]
 
     async def apply(self, connection, op):
         key, value = op.value

@@ -13,7 +13,7 @@ from harness.judging.baseline import KnownFailure
 from harness.nemesis import catalogue
 from harness.nemesis.argument_errors import check_argument
 from harness.running.building.fault_arguments import parameter_types, parse_arguments
-from tests.stored.command_lines import resolve_command_line
+from tests.support.command_lines import resolve_command_line
 from tests.support.exploration import random_for, seeds
 
 

@@ -231,7 +231,10 @@ def test_the_first_step_fills_the_largest_gap(
     options: str, results: Results, expected: str
 ) -> None:
     record = record_of(options)
-    with mock.patch("harness.registry.compat", side_effect=AssertionError("a class was loaded")):
+    with mock.patch(
+        "harness.inputs.entry_points.EntryPoint.load",
+        side_effect=AssertionError("a class was loaded"),
+    ):
         step = next_step(record, results)
         assert step == advice(record, results)[0]
     assert expected in step.command
