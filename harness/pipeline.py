@@ -22,6 +22,7 @@ from harness.environments.protocol import CanReplay
 from harness.errors import EnvironmentFailed, HarnessError, HistoryError, UsageError
 from harness.formats.run_history import read_run_history
 from harness.history.files import read_history
+from harness.history.migrations.records import is_of_another_release
 from harness.history.record import Hashes, Plan, Results, RunRecord
 from harness.history.recorded import Recorded
 from harness.history.requirements import AppliedRule
@@ -30,7 +31,11 @@ from harness.inputs.user_errors import locate_user_error
 from harness.judging.checked_run import CheckedRun as CheckedRun
 from harness.judging.judge import judge as judge_recorded
 from harness.judging.principal import under_gate
-from harness.judging.stored_results import with_exact_verdicts, with_stored_results
+from harness.judging.stored_results import (
+    changes_since_original,
+    with_exact_verdicts,
+    with_stored_results,
+)
 from harness.recordings import confirm_by_replay, redacted_afterwards
 from harness.report.page import write_report
 from harness.report.transcript import with_transcripts
@@ -173,6 +178,8 @@ def _store_results(checked: CheckedRun, fingerprint: Fingerprint) -> None:
     """Write results.json, and the fingerprint unless the results depend on a user's code."""
     if checked.error is not None and _has_complete_results(checked.run):
         return
+    if is_of_another_release(checked.record):
+        checked.run.keep_original_results()
     checked.run.write_results(checked.results)
     spec = checked.record.spec
     if spec.is_recorded or ":" in spec.workload or checked.error is not None:
@@ -227,7 +234,16 @@ def _load_history(
 
 
 def load_checked_run(folder: Run) -> CheckedRun:
-    """Load a run with its stored verdict, without checking it again. Raises `HarnessError`."""
+    """Load a run with its verdict, and change no file. Raises `HarnessError`.
+
+    Only the run of another release is checked again, because reports need current results.
+    """
+    if is_of_another_release(folder.read_record()):
+        return _recheck_in_memory(folder, lambda text: None)
+    return _load_with_stored_results(folder)
+
+
+def _load_with_stored_results(folder: Run) -> CheckedRun:
     record = complete_record(folder.read_record())
     results, workload = folder.read_results(), workload_of(record)
     return CheckedRun(folder, record, _load_history(folder, record, workload)[0], results, workload)
@@ -236,7 +252,7 @@ def load_checked_run(folder: Run) -> CheckedRun:
 def load_or_recheck_run(folder: Run, say: Notify = lambda text: None) -> CheckedRun:
     """Like a partial `recheck_run`, but reuse the results of a long run if they are current."""
     if Fingerprint(folder).matches():
-        return load_checked_run(folder)
+        return _load_with_stored_results(folder)
     return recheck_run(folder, say, partial=True)
 
 
@@ -245,13 +261,24 @@ def recheck_run(
 ) -> CheckedRun:
     """Check a stored run again, even if its folder is read-only.
 
-    A run that was recorded without positions or a ledger keeps the stored results that need them.
+    The results that another release stored move to results.original.json.
     With `partial`, a checker's exception is returned in `CheckedRun.error` instead of raised.
 
     Raises:
         UsageError: The history is unreadable or does not match the workload.
     """
     fingerprint = Fingerprint(folder)
+    checked = _recheck_in_memory(folder, say)
+    if checked.error is not None and not partial:
+        raise checked.error
+    try:
+        _store_results(checked, fingerprint)
+    except HistoryError as e:
+        checked.results.warnings.append(f"the verdict could not be saved: {e}")
+    return checked
+
+
+def _recheck_in_memory(folder: Run, say: Notify) -> CheckedRun:
     try:
         checked = _check_stored_run(folder, say)
     except HistoryError as e:
@@ -261,13 +288,9 @@ def recheck_run(
     if isinstance(checked.error, WORKLOAD_MISMATCH_ERRORS):
         checked.results.error_code = USAGE
         checked = replace(checked, error=_mismatch(folder, checked.error))
-    if checked.error is not None and not partial:
-        raise checked.error
     checked = with_stored_results(checked)
-    try:
-        _store_results(checked, fingerprint)
-    except HistoryError as e:
-        checked.results.warnings.append(f"the verdict could not be saved: {e}")
+    if is_of_another_release(checked.record):
+        checked.results.warnings += changes_since_original(checked)
     return checked
 
 

@@ -156,13 +156,13 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
         application: The application's result, such as `application failed`; empty if there is none.
             If the application must pass, its failed checks follow the database's in `violations`.
         application_undecided: The application must pass, and its result is unknown.
-        failures: The violations that suggest separate bugs. Earlier releases stored none.
+        failures: The violations that suggest separate bugs.
         wall_s: The wall-clock time of the run and its checks.
         faults: The kinds of fault that were injected; None if that was not recorded.
         unused_commands: The commands that no server executed; None if that was not measured.
         known_bugs: The server's known bugs that checks excused or avoided.
         occurred_bugs: The known bugs that occurred; None if the release did not record that.
-        unknown_cause: None for a conclusive run, after an `error`, and in earlier releases.
+        unknown_cause: None for a conclusive run, and after an `error`.
         server: The name and version of the server, if known.
         sweep: The part of the sweep that a `differential` run covered.
         primary_changes: The number of promotions that were judged by the target's design.

@@ -181,7 +181,7 @@ def _execute_again(run: Run, into: Run, binary: str | None = None) -> None:
 
 
 async def _run_without_reload(run: RunContext) -> None:
-    """Execute the phases of the releases that did not reload the servers' files."""
+    """Execute the phases of a run that did not reload the servers' files."""
     for phase in phases_of(run.parts):
         if phase is not reload_files:
             await phase(run)

@@ -52,11 +52,9 @@ MAX_CANDIDATES = 1_000  # violations held in memory before the less clear ones a
 class Finding(msgspec.Struct, kw_only=True):
     """One violation that a checker found, with its explanation.
 
-    Runs of earlier releases have only `kind`, `sentence` and `rows`.
-
     Attributes:
         id: The type of the violation; see `harness.violations`.
-        kind: The text that identifies that type in the results of earlier releases.
+        kind: That type in words. Several types can share a text.
         cause: Distinguishes violations of one type that have different causes, such as crashes.
         keys: The affected keys.
         nodes: The affected nodes or processes.

@@ -4,8 +4,7 @@ A valid verdict covers only the operations, nodes and faults that the run exerci
 includes that scope, and a requested item that is missing from it makes the verdict unknown.
 
 The scope is derived from the history alone, rather than counted during the run. It therefore cannot
-disagree with the history, and runs stored by earlier releases have one too. A figure that their
-history lacks is absent, not zero.
+disagree with the history. A figure that the history lacks is absent, not zero.
 """
 
 from __future__ import annotations

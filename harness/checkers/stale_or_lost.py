@@ -26,8 +26,7 @@ _LOSS_TYPE_BY_STALE_TYPE: Final = {
     "non-monotonic-read": "lost-write",
     "stale-removal": "lost-removal",
 }
-# This text is stored as `ViolationRecord.kind`, and earlier releases used it, so it must not
-# change.
+# This text is stored as `ViolationRecord.kind`, so it must not change.
 _AFTER_FAILOVER_KIND: Final = "a new or restarted primary lacks what was there before"
 
 

@@ -11,7 +11,7 @@ family of checkers adds its own details:
 Checkers without a model report a `Finding` instead (`findings.py`). A lost write, for example,
 violates a guarantee regardless of order, and the active faults explain it.
 
-`as_json` and `as_evidence` write witnesses to results.json in the layout that all releases use, and
+`as_json` and `as_evidence` write witnesses to results.json in one layout, and
 `witnesses` reads them back. Reports therefore need not know which checker found a violation.
 """
 
@@ -25,8 +25,6 @@ import msgspec
 
 class Edge(msgspec.Struct, frozen=True, kw_only=True):
     """A dependency that orders one operation before another.
-
-    Runs of earlier releases have only `before`, `after` and `why`.
 
     Attributes:
         before: A description of the earlier operation.
@@ -65,7 +63,7 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
         leaves: The model's state after the last operation.
         next: One entry per operation that could come next, with its `index` and `why` it cannot.
         words: A text that describes the order and the rejected operations.
-        states: The state after each operation; empty in runs of earlier releases.
+        states: The state after each operation.
     """
 
     order: Sequence[int]
@@ -112,7 +110,7 @@ class Witness(msgspec.Struct, frozen=True, kw_only=True):
         key: The key of the operations.
         minimal: Whether no operation can be removed.
         later: Whether earlier operations are omitted, because the initial state does not matter.
-        diagnosis: The type of violation; None in runs of earlier releases.
+        diagnosis: The type of violation, if the checker identifies it.
     """
 
     operations: Sequence[int]

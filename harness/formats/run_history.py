@@ -15,7 +15,7 @@ from harness.errors import HistoryError
 from harness.formats.lazy_history import decode_columns, map_or_read
 from harness.history.columns import Columns
 from harness.history.files import encode, gc_disabled, read_history
-from harness.history.migrations import upgrade_events
+from harness.history.migrations.history_lines import upgrade_events
 from harness.history.operations import History, Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.table import Aspect, Number, OperationTable

@@ -70,8 +70,7 @@ class Verified(msgspec.Struct, frozen=True, kw_only=True):
         omitted: The number of operations that the history lacks, by kind of operation.
         stride: About one in `stride` operations is in the sample.
         omitted_final_reads: How many of the omitted reads the harness sent after the run.
-        omitted_polls: How many of the omitted writes returned nil. None in the runs of earlier
-            releases, whose samples may also lack the retry of a refused write.
+        omitted_polls: How many of the omitted writes returned nil.
     """
 
     commands: int = 0
@@ -108,7 +107,7 @@ class TrafficSeen(msgspec.Struct, frozen=True, kw_only=True):
             operations in `verified`.
         unmodelled_reads: The commands that the server flags as read-only and the model lacks. The
             history omits them, except in the traces of scripts.
-        epochs: The epochs to which the positions of writes refer; None in earlier releases.
+        epochs: The epochs to which the positions of writes refer.
         unmeasured: Why the positions of writes could not be measured, if they could not.
     """
 
@@ -161,7 +160,7 @@ class ApplicationEnded(msgspec.Struct, frozen=True, kw_only=True):
         stopped: The harness terminated it at the time limit.
         seconds: The time since it started.
         output: The last lines that it printed before its first failure, or else before the end.
-        longest_s: The duration of its longest finished run; 0 in earlier releases.
+        longest_s: The duration of its longest finished run.
         unfinished_s: How long the run that the harness terminated had lasted.
     """
 
@@ -200,7 +199,7 @@ class DriverCalled(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         client: How the driver program constructed the library's client, if it reported that.
-        until: When the harness stopped waiting for results, in ns; None in earlier releases.
+        until: When the harness stopped waiting for results, in ns; set in the last batch.
         recovered: When the database accepted writes again after the last fault, in ns. It is
             probed only if some callers are slow to recover; None otherwise, or if it did not.
     """

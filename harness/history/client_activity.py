@@ -17,7 +17,6 @@ from harness.history.observations import CONNECTION_ATTEMPTS, BlindSpot
 REFUSED: Final = "refused"
 NO_REPLY: Final = "no reply"
 CONNECTING: Final = "connecting"  # an unanswered connection attempt, counted at every poll
-NO_LEDGER: Final = "an earlier release recorded the run without a ledger of items; repeat the run"
 Span = tuple[int, int]
 MIN_GRACE_NS: Final = 3_000_000_000  # a shorter symptom never proves that a client failed
 # Follows the node in `BlindSpot.where` if the missing attempts are those on half-open connections.
@@ -55,9 +54,9 @@ class CallerOutage(msgspec.Struct, frozen=True, kw_only=True):
         until: When the last failed attempt ended. The callers may have been idle afterwards.
         recovered: When the next command succeeded; None if none did.
         idle: The longest pause between two failed attempts.
-        around_idle: When those two attempts began; None without a pause, and in earlier releases.
+        around_idle: When those two attempts began; None without a pause.
         cause: The most frequent failure: an error code, `REFUSED`, `CONNECTING` or `NO_REPLY`.
-        last_attempt: When the last failed attempt began; None in earlier releases.
+        last_attempt: When the last failed attempt began.
     """
 
     shard: str
@@ -86,7 +85,7 @@ class ErrorStreak(msgspec.Struct, frozen=True, kw_only=True):
         opened: When the connection was opened, if the streak is that of one connection. The command
             may then have succeeded on other connections.
         ended: When the command next succeeded; None if it never did.
-        last_opened: When the newest failing connection was opened; 0 in earlier releases.
+        last_opened: When the newest failing connection was opened.
         longest_wait: For `CONNECTING`, the longest time that one attempt was seen waiting.
     """
 
@@ -127,7 +126,7 @@ class QueueActivity(msgspec.Struct, frozen=True, kw_only=True):
         first_added: When the first of those items was added.
         last_added: When the last of those items was added.
         arrivals: For a sample of those items, when each was added and when it became due.
-        answered: When the server answered each of those additions; empty in earlier releases.
+        answered: When the server answered each of those additions.
         deleted: When the application ended the interval by removing the items, if it did.
         resumed: When a consumer ended the interval, if one did.
         left: Whether the final read found waiting items; None if that is unknown.
@@ -200,7 +199,7 @@ class ItemIncident(msgspec.Struct, frozen=True, kw_only=True):
             undid the pop or because an unanswered command added another copy.
         command: The command that took the item, if any, on `connection` to `node`.
         answered: When the server answered the first and the last acknowledged addition of the
-            payload; None if there was none, and in earlier releases.
+            payload; None if there was none.
         crc32: The checksum of that payload, or of a stream entry's id.
     """
 
@@ -284,7 +283,7 @@ class ItemSummary(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         received: The number of deliveries to clients.
         untraced: When the last script ran whose commands are unknown.
-        incidents: The duplicates. Releases without `balances` also list the losses here.
+        incidents: The duplicates. A summary without `balances` also lists the losses here.
         never_traced: The SHA-1 or name of each script whose commands were never observed.
     """
 
@@ -353,10 +352,10 @@ class ClientActivity(msgspec.Struct, frozen=True, kw_only=True):
         half_open: The number of connections that became half-open. What the application then sent
             on them was not recorded.
         unobserved: By node in use, when it last began to refuse connections without the attempts
-            being recorded. Only releases without `BlindSpot` events set this field.
+            being recorded. Only the migrations read this field.
         writes: By node, the intervals in which it was sent writes that it did not refuse.
         unavailable: By node, the intervals in which it replied with errors such as LOADING.
-        items: The result of the ledger of items; None if the recording release had no ledger.
+        items: The result of the ledger of items.
     """
 
     NAME: ClassVar[str] = "clients"

@@ -181,6 +181,4 @@ def _headline(results: Results, cause: str, check: str) -> str:
         return of_run if results.valid is True else application.headline
     if results.valid == result.valid == UNKNOWN and not results.gate and not results.error_code:
         return of_run
-    if results.valid is result.valid is False and not results.violations and not results.gate:
-        return of_run  # an earlier release stored no violations
     return result.headline or f"{subject}: {result.why}"

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 from harness.history.events import Crashed, CrashKind
 from harness.inputs.known_secrets import redact_evidence
 
+UNKNOWN_CAUSE: Final = "an unrecorded cause"
 MAX_QUOTE_CHARS: Final = 200
 MAX_LINE_CHARS: Final = 2000  # a crash report may dump whole values
 # Maximum number of distinct crash causes reported for one start of a process.

@@ -43,7 +43,7 @@ class Mismatch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         type: The type of the key; empty if the mismatch concerns no single key.
         expected: The state of the primary, or the reply of `reference`.
         reference: The model or the second server that a reply was compared with.
-        command: The command whose reply differs from the model's; empty before release 0.7.
+        command: The command whose reply differs from the model's.
         logged: The latest error that the replica logged, if it failed to apply a command.
     """
 
@@ -133,7 +133,7 @@ class RoundsCompared(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         compared: The number of conclusive comparisons of each kind.
         replicas: The number of conclusive comparisons of each replica among the run's nodes.
-        known: How often each known bug occurred or was avoided. Older runs have only this sum.
+        known: How often each known bug occurred or was avoided.
         occurred: How often each known bug occurred, by comparison.
         avoided_bugs: How often the trigger of each known bug was not sent.
         not_compared: The commands with calls that the model lacks or that the server refused.

@@ -128,7 +128,7 @@ class ProcessEnded(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         what: A description of the exit.
         code: The exit code, if known.
-        at: The time of the exit, in ns; None in runs of earlier releases.
+        at: The time of the exit, in ns; None if it is not known.
     """
 
     NAME: ClassVar[str] = "exit"

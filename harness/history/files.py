@@ -105,10 +105,10 @@ def read_history(
 ) -> tuple[History, list[str]]:
     """Read a history and return it with any warnings. `decode` parses one line.
 
-    Events of earlier releases are upgraded to the current format. Raises `HistoryError`, with the
+    Events are upgraded to the current format. Raises `HistoryError`, with the
     file and line number, for a malformed line.
     """
-    from harness.history.migrations import upgrade_events
+    from harness.history.migrations.history_lines import upgrade_events
 
     history, warnings = History(), []
     try:

@@ -28,8 +28,10 @@ from harness.inputs.stored_secrets import SecretHider
 from harness.spec import Spec
 from harness.topology import Shard
 
-# The format version of a run's folder. `harness.history.migrations` upgrades earlier versions.
+# The format of a run's folder. Increment it when stored data changes its meaning, and add a step to
+# `harness.history.migrations.records`.
 FORMAT: Final = 2
+RELEASE: Final = "0.10.0.dev0"  # as in pyproject.toml; reading package metadata is slow
 SET_BY_HARNESS: Final = "harness"
 SET_BY_OPTION: Final = "--option"
 
@@ -249,8 +251,8 @@ class Promise(msgspec.Struct, frozen=True):
 class ResolvedSpec(msgspec.Struct, frozen=True, kw_only=True):
     """The properties of a run's target, workload and faults at the time of the run.
 
-    They are stored so that later code changes cannot alter the run's verdict. In runs of earlier
-    releases, None or a missing entry in `harms` means the current definition.
+    They are stored so that later code changes cannot alter the run's verdict. None, or a missing
+    entry in `harms`, means the current definition.
 
     Attributes:
         classes: The target, environment and workload, as `module:Class`.
@@ -277,7 +279,7 @@ class ResolvedSpec(msgspec.Struct, frozen=True, kw_only=True):
     claims: list[str] = []
     invariants: bool = False
     under: dict[str, Promise] = {}
-    protocol: str = "redis"  # earlier releases supported only the Redis protocol
+    protocol: str = "redis"
     # The optional inspections, such as comparing replicas, that the database's class does not
     # implement; see `Probes.unchecked`.
     unchecked: list[str] = []
@@ -320,16 +322,15 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
         sooner: Advice on options that would speed up failover.
         extended_to_s: The end of the overtime, if the run needed any.
         overtime_faults: The faults that were added to `plan` in overtime.
-        suggested_options: The `--option` values for each piece of advice and for `volatile`; None
-            in earlier releases.
+        suggested_options: The `--option` values for each piece of advice and for `volatile`.
         follow_ups: The changes to `spec` that advice may suggest, by purpose; see
             `running.building.follow_ups`.
         deployment: Existing servers before and after a run with faults; otherwise None.
-        requirements: What the run must satisfy; None in earlier releases, where `spec` implies it.
+        requirements: What the run must satisfy; if None, `spec` implies it.
         minimized: Whether `harness shrink` wrote the run. The paths of its plan and configuration
             are then relative to its folder.
         password_variables: The environment variables that must supply the run's login to repeat it.
-        written_victims: See `Plan`. None in earlier releases.
+        written_victims: See `Plan`.
         applied: The options besides `spec` that decided the exit code.
     """
 

@@ -110,9 +110,11 @@ class Recorded:
     @cached_property
     def events(self) -> Events:
         from harness.history.events import read as read_events
+        from harness.history.migrations.derived_events import upgrade_decoded_events
 
         events = read_events(self.outline.nemesis_pairs())
-        return refute_pauses(events, facts_in(self.record), lambda: self.table)
+        events = refute_pauses(events, facts_in(self.record), lambda: self.table)
+        return upgrade_decoded_events(events, self.record)
 
     @cached_property
     def faults(self) -> Sequence[FaultSpan]:

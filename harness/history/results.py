@@ -69,7 +69,7 @@ class Verdict(msgspec.Struct, kw_only=True):
         why: The reason, in one sentence.
         evidence: Supporting data, as JSON.
         judged: False for a check that only measures, and never makes a run invalid.
-        headline: A short summary if the check did not pass; None in earlier releases.
+        headline: A short summary if the check did not pass.
         of_application: The check belongs to the application's result instead of the database's
             verdict. Such a check has `judged=False`.
         reasons: Stable codes for what `why` states, for use by programs.
@@ -77,7 +77,7 @@ class Verdict(msgspec.Struct, kw_only=True):
         strict: The result that counts if the user names the check, where that is worse. For
             example, an application's replies may be linearizable only apart from its lost writes.
         exemptions: The evidence that the check set aside, each with its `reason`, `outcome`,
-            `count` and `unit`; empty in earlier releases.
+            `count` and `unit`.
         occasion: The kind of event that the check is about, such as `automatic failover`; empty if
             it is about none.
         occasions: How many of those events the run saw; None if they were not counted.
@@ -206,7 +206,7 @@ class Scope(msgspec.Struct, kw_only=True, omit_defaults=True):
         leaderless: No node was seen as a primary, so an empty `failovers` is not a finding.
         unverified_failovers: The number of requested failovers that only a probe confirmed.
         writes_at_risk: The number of writes that any failover put at risk. One write may be at
-            risk in several failovers. 0 in earlier releases.
+            risk in several failovers.
         unsuccessful: The number of operations that failed or whose outcome is unknown.
     """
 
@@ -228,7 +228,7 @@ class ViolationRecord(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         claim: The check that found it.
         id: Its type, which is stable.
-        kind: The text by which earlier releases named that type.
+        kind: That type in words. Several types can share a text.
         cause: Distinguishes violations of one type that have different causes, such as crashes.
         keys: The affected keys.
         nodes: The affected nodes.
@@ -349,23 +349,21 @@ class Results(msgspec.Struct, kw_only=True):
         bug_hits: A lower bound on how often the bug enabled by --bug was triggered; None if there
             is no such bug or the count is unknown.
         by_settings: The target's persistence settings may explain the most severe violation.
-        cause: What lost the writes of an invalid run; None if it lost or missed no write, and in
-            earlier releases.
-        tested: The run's coverage; None if no run was checked, and in earlier releases.
+        cause: What lost the writes of an invalid run; None if it lost or missed no write.
+        tested: The run's coverage; None if no run was checked.
         headline: The verdict in a short sentence, followed by the application's result if there is
-            one; None in earlier releases.
-        database_headline: `headline` without the application's result; None in earlier releases.
+            one.
+        database_headline: `headline` without the application's result.
         untested: What the run did not test, the most important first, such as `no failover
-            occurred`. A valid run's headline names the first. Empty in earlier releases.
+            occurred`. A valid run's headline names the first.
         violations: The violations, most severe first. A check may list only a sample.
         gate_violations: The further violations that fail the gate or a hunt, but not the verdict.
-        application: The application's result; None for a built-in workload without a driver, and
-            in earlier releases.
-        principal: The results that the workload exists for; empty in earlier releases.
+        application: The application's result; None for a built-in workload without a driver.
+        principal: The results that the workload exists for.
         measurements: The other figures by which targets are compared, such as latency.
         guarantees: What the target guarantees under the faults that relate to a failure.
         deployment: Existing servers before and after a run with faults; otherwise None.
-        requirements: What the run had to satisfy; None in earlier releases.
+        requirements: What the run had to satisfy.
         error_code: The exit code for an exception in a checker; None if there was none.
         simulation: The real servers that ran in the simulator, and the times that it modelled;
             None for any other run.

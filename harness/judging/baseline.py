@@ -20,7 +20,7 @@ import msgspec
 
 from harness.errors import UsageError
 from harness.history.conclusion import deciding_check
-from harness.history.migrations import reject_newer_format
+from harness.history.migrations.records import reject_newer_format
 from harness.history.record import Results, RunRecord
 from harness.history.requirements import AppliedRule
 from harness.inputs.fault_parameters import parse_nemesis

@@ -14,7 +14,6 @@ from typing import Final
 
 from msgspec import structs, to_builtins
 
-from harness.checkers.health.hidden_outages import blind_spots_of_earlier_releases
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.scope import blind_spots_of_faults
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
@@ -32,7 +31,6 @@ def blind_spots_of(recorded: Recorded) -> list[BlindSpot]:
     """Return the run's blind spots, including those that faults and stalls imply."""
     return [
         *(event.what for event in recorded.events.of(BlindSpot)),
-        *blind_spots_of_earlier_releases(recorded),
         *blind_spots_of_faults(recorded),
         *Stalls(recorded).blind_spots(),
     ]

@@ -36,6 +36,7 @@ from harness.judging.failures import measured_failure_warnings
 from harness.judging.headline import with_headlines
 from harness.judging.long_computations import describe_long_computations, excuse_long_computations
 from harness.judging.missing_writes import cause_of
+from harness.judging.not_recorded import mark_undeduced
 from harness.judging.occasions import with_occasions
 from harness.judging.principal import mark_modelled_figures, with_principal_results
 from harness.judging.repairs import discount_repairs
@@ -105,7 +106,8 @@ def judge(
 
     # Decide. Blind spots come first, because they limit what a check has shown at all, whereas
     # the later steps decide whether a result counts.
-    checked = with_occasions(_run_checkers(checkers, recorded, say, errors), checkers.all, recorded)
+    checked = mark_undeduced(_run_checkers(checkers, recorded, say, errors), recorded)
+    checked = with_occasions(checked, checkers.all, recorded)
     observed, unobserved = apply_blind_spots(with_clock_exemptions(checked), checkers.all, recorded)
     observed = excuse_long_computations(observed, checkers.all, recorded)
     observed = discount_repairs(observed, record.target.findings, own, recorded)

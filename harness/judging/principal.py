@@ -181,8 +181,7 @@ def _claimed_model(check: Verdict) -> str:
 
 
 def _staleness(check: Verdict) -> str:
-    # Earlier releases counted neither the reads that missed only lost writes, nor backward reads.
-    nodes = [{"missed": n["stale"], "lag_ms": n["ms"], **n} for n in check.evidence.values()]
+    nodes = check.evidence.values()
     stale, reads = (sum(node[count] for node in nodes) for count in ("missed", "reads"))
     share = format_whole_percent(stale / reads)
     lag = lag_clause(max(node["lag_ms"]["max"] for node in nodes))

@@ -43,6 +43,7 @@ from harness.history.record import ResolvedSpec, RunRecord, Scope
 from harness.history.recorded import Recorded
 from harness.history.reloads import FileReloaded
 from harness.inputs.description import REPLICA_PROMISES
+from harness.judging.not_recorded import replace_unsupported
 from harness.judging.requirements import under_write_concern
 from harness.spec import ALL
 from harness.violations.checks import CHECKS
@@ -184,7 +185,7 @@ def features_of_run(workload: Workload, recorded: Recorded, record: RunRecord) -
 
 
 def _can_check(checker: Checker, recorded: Recorded) -> bool:
-    """Return whether a history has a checker's input, which an earlier release may not record."""
+    """Return whether a history has a checker's input, which depends on how the run went."""
     return not hasattr(checker, "applies_to") or checker.applies_to(recorded)
 
 
@@ -194,7 +195,7 @@ def checkers_of_workload(
     """Return the workload's checkers that apply to a history."""
     checkers = {
         name: checker
-        for name, checker in workload.claims().items()
+        for name, checker in replace_unsupported(workload.claims(), recorded).items()
         if _can_check(checker, recorded)
     }
     return under_write_concern(checkers, workload, record.spec, fenced=recorded.fenced)

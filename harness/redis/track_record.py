@@ -287,7 +287,7 @@ SYMPTOMS: Final[Mapping[KnownBug, Callable[[FailureFacts], bool]]] = {
         reference="docs/findings/wrong-replies.md",
         versions={"redis": "8.6..8.9"},
     ): commands.keepttl_on_expired_field,
-    # Older releases
+    # Older servers
     RELATIVE_TTL: commands.relative_ttl,
     KnownBug(
         id="sharded-message-as-ordinary",

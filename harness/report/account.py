@@ -25,7 +25,7 @@ class Account(msgspec.Struct, kw_only=True):
 
 
 def accounts(results: Results) -> list[Account]:
-    """Return the accounts that have entries. Earlier releases stored none."""
+    """Return the accounts that have entries."""
     found = []
     for check, field, total, heading in _ACCOUNTS:
         counts = results.claims[check].evidence.get(field) if check in results.claims else None

@@ -129,7 +129,7 @@ def _read_tail(path: Path) -> str:
 
 def _align_lines(texts: Sequence[str], file: int, record: RunRecord, end_s: float) -> list[_Line]:
     """Return the lines of a file that were logged during the run."""
-    if not record.clients_began:  # earlier releases did not record the start time
+    if not record.clients_began:  # the lines cannot be aligned without the start time
         return []
     began = datetime.fromisoformat(record.clients_began)
     stamped = [(_parse_timestamp(text), text) for text in texts]

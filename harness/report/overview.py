@@ -267,7 +267,7 @@ def differences(old: Test, new: Test) -> tuple[list[str], bool]:
 
 
 def _no_longer_tested(old: Test, new: Test) -> list[str]:
-    """Return the checks whose occasion arose in an old run, and is known to be missing now."""
+    """Return the checks whose occasion arose in a run of `old`, and is known to be missing now."""
     before, now = ({name for run in t.runs for name in run.tested_checks} for t in (old, new))
     untested = {name for run in new.runs for name in run.untested_checks}
     return sorted((before & untested) - now)

@@ -1,9 +1,8 @@
 """Finds the tests that correspond to each other in two folders of runs.
 
-Names alone are not enough. Up to release 0.5, the tests of a matrix that differed only in their
-options shared one name, whereas later releases label each. Some releases have also renamed
-workloads, or added parameters to names. A test without a namesake is therefore matched by the
-options that its runs stored.
+Names alone are not enough. Tests that differ only in their options may share a name in one folder
+and have labels in the other, and a name may spell a workload or a fault differently. A test without
+a namesake is therefore matched by the options that its runs stored.
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ from harness.inputs.description import Description
 from harness.inputs.fault_parameters import format_nemesis
 from harness.inputs.files import to_utf8
 from harness.results import Run
-from harness.spec import APPLICATION, system_name
+from harness.spec import system_name
 from harness.verdicts import FAILED, PASSED, UNKNOWN, VERDICT_NAMES, Valid
 
 MAX_DEPTH = 4  # folder levels that are searched for runs
@@ -60,7 +60,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
         exit_code: The result under the pass rule; see `Results.exit_code`. None without results.
         failed_by_rule: The checks that fail the run under the pass rule.
         untested_checks: The checks whose occasion never arose.
-        tested_checks: The checks whose occasion did. Earlier releases counted none.
+        tested_checks: The checks whose occasion did.
         label, tone, outcome, has_failed_gate: See `Conclusion`. They are empty without results.
         simulated_versions: The real servers that ran in the simulator, if any.
         findings: What the harness noticed, supplied or repaired in the configuration.
@@ -188,7 +188,6 @@ class _EvidenceFields(msgspec.Struct):
     fault_share: float | None = None
     losses: list[_LossFields] = []
     terms: list[_TermFields] = []
-    code: int | None = None
 
 
 class _CheckFields(msgspec.Struct):
@@ -295,11 +294,12 @@ def entry(path: Path, root: Path) -> Entry | None:
     )
     if results is None:
         return summary
-    summary = _with_results(summary, results)
+    summary = _with_application(_with_results(summary, results), results.application)
     try:
         complete = run.read_results()
     except (HarnessError, RecursionError):  # the verdict is readable, but some details are not
         return None if spec.gate else summary
+    summary = _with_application(summary, complete.application)
     summary = _with_pass_rule(summary, complete, record.applied)
     return _with_gate(summary, complete) if spec.gate else summary
 
@@ -309,6 +309,18 @@ def _simulated_versions(record: _RecordFields) -> list[str]:
         return simulated_versions(msgspec.json.decode(record.environment, type=EnvironmentInfo))
     except msgspec.MsgspecError:  # the first release stored its environment in another form
         return []
+
+
+def _with_application(summary: Entry, found: ApplicationResult | None) -> Entry:
+    if found is None:
+        return summary
+    return msgspec.structs.replace(
+        summary,
+        application=found.result,
+        subject=found.subject,
+        application_checks=found.checks,
+        application_required=found.required,
+    )
 
 
 def _with_pass_rule(summary: Entry, results: Results, applied: AppliedRule) -> Entry:
@@ -356,19 +368,6 @@ def _with_results(summary: Entry, results: _ResultFields) -> Entry:
         for name in ("performance", "availability", "loss")
     )
     faults = label_faults(summary.nemesis, results.tested)
-    if (found := results.application) is not None:
-        summary = msgspec.structs.replace(
-            summary,
-            application=found.result,
-            subject=found.subject,
-            application_checks=found.checks,
-            application_required=found.required,
-        )
-    elif APPLICATION in claims and claims[APPLICATION].decoded_evidence().code:
-        # Earlier releases stored only the exit code.
-        summary = msgspec.structs.replace(
-            summary, application="failed", application_checks=[APPLICATION]
-        )
     return msgspec.structs.replace(
         summary,
         faults=faults if faults != summary.nemesis else "",

@@ -4,6 +4,7 @@
     test.json       spec, seed, plan of faults, versions, environment
     history.jsonl   every operation, appended during the run
     results.json    the verdict and every check
+    results.original.json  of another release's run that was checked again: its first results
     report.html     the report, a self-contained page
     logs/<node>/    the output of each process; logs/proxy.log
     results.crc     of a long run: the checksums that show whether results.json is current
@@ -27,7 +28,8 @@ import msgspec
 
 from harness.errors import HistoryError, UsageError
 from harness.history.files import read_history
-from harness.history.migrations import upgrade_results, upgrade_run_record
+from harness.history.migrations.records import upgrade_run_record
+from harness.history.migrations.summaries import upgrade_results
 from harness.history.operations import History
 from harness.history.record import Hashes, Results, RunRecord
 from harness.inputs.files import to_utf8
@@ -54,6 +56,7 @@ class Run:
         self.history = path / "history.jsonl"
         self.test = path / "test.json"
         self.results = path / "results.json"
+        self.original_results = path / "results.original.json"
         self.fingerprint = path / "results.crc"
         self.report = path / "report.html"
         self.hashes = path / "hashes.json"
@@ -88,7 +91,7 @@ class Run:
     def read_record(self) -> RunRecord:
         """Read test.json, upgrading older formats. Raises `UsageError` on failure.
 
-        Earlier releases stored secrets, which the result omits.
+        The result omits any secrets that the file holds.
         """
         return self._read_stored_record().without_secrets()
 
@@ -128,7 +131,25 @@ class Run:
         write_json(self.results, results)
 
     def read_results(self) -> Results:
-        results = self._read_json(self.results, Results, "does not contain a verdict")
+        return self._read_results(self.results)
+
+    def keep_original_results(self) -> None:
+        """Copy results.json, unless an earlier call did. Raises `HistoryError`."""
+        if self.original_results.exists() or not self.results.exists():
+            return
+        try:
+            original = self.results.read_bytes()
+        except OSError as e:
+            raise HistoryError(f"cannot read {self.results}: {e.strerror}") from e
+        write_whole(self.original_results, original)
+
+    def read_original_results(self) -> Results:
+        """Read the results that the run's own release stored. Raises `UsageError`."""
+        is_copied = self.original_results.exists()
+        return self._read_results(self.original_results if is_copied else self.results)
+
+    def _read_results(self, path: Path) -> Results:
+        results = self._read_json(path, Results, "does not contain a verdict")
         upgrade_results(results)
         return results
 

@@ -1,6 +1,6 @@
 """The options of a stored run, in a form that can be compared across releases.
 
-Earlier releases stored secrets among the options, so the values must never be printed.
+The stored options may hold secrets, so the values must never be printed.
 """
 
 from __future__ import annotations
@@ -13,7 +13,11 @@ from typing import Any
 import msgspec
 
 from harness.errors import HarnessError
-from harness.history.migrations import upgrade_run_record
+from harness.history.migrations.records import (
+    STORED_DEFAULT_TIMEOUT,
+    release_of,
+    upgrade_run_record,
+)
 from harness.history.operations import History
 from harness.history.record import RunRecord
 from harness.inputs.files import to_utf8
@@ -35,9 +39,6 @@ PATH_OPTIONS = (
     "tls_cert",
     "tls_key",
 )
-# Releases 0.1 to 0.3 stored this version. The first of them also stored its default timeout.
-EARLY_VERSION = "0.1.0"
-EARLY_DEFAULT_TIMEOUT = "1.0"
 
 
 @dataclass(frozen=True)
@@ -75,7 +76,7 @@ def read_options(run: Run) -> StoredOptions | None:
     chosen_by_seed = spec.world.drawn if spec.world else ()
     for name in (*IGNORED_FIELDS, *chosen_by_seed):
         fields.pop(name, None)
-    return StoredOptions(dict(_flatten(fields)), record.versions.get("consistency-harness", ""))
+    return StoredOptions(dict(_flatten(fields)), release_of(record))
 
 
 def portable(options: StoredOptions, others: Sequence[StoredOptions]) -> StoredOptions:
@@ -85,7 +86,7 @@ def portable(options: StoredOptions, others: Sequence[StoredOptions]) -> StoredO
     """
     values = dict(options.values)
     values.pop("hold_s", None)  # a matrix sets it, to give its tests the same schedule
-    if options.version == EARLY_VERSION and values.get("timeout_s") == EARLY_DEFAULT_TIMEOUT:
+    if (options.version, values.get("timeout_s")) == STORED_DEFAULT_TIMEOUT:
         del values["timeout_s"]
     for name in values.keys() & PATH_OPTIONS:
         paths = [each.values[name] for each in (options, *others) if name in each.values]

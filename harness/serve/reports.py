@@ -1,7 +1,7 @@
 """Generates the page of a run whose report.html is missing or comes from another release.
 
 Browsers may run only this release's JavaScript, so a report with another script is regenerated from
-the run's files. The stored verdict is used, and the file on disk is not changed.
+the run's files, which are not changed. The run of another release is checked again in memory.
 """
 
 from __future__ import annotations

@@ -83,15 +83,14 @@ _TABLE: Final = tomllib.loads(Path(__file__).with_name("table.toml").read_text(e
 TYPES: Final[Mapping[str, ViolationType]] = {
     id: ViolationType(id, **entry) for id, entry in _TABLE["types"].items()
 }
-# Earlier releases stored only a violation's `kind` text. If several types share that text, it
-# stands for the first of them.
+# If several types share a `kind` text, it stands for the first of them.
 _BY_KIND: Final = {each.kind: each for each in reversed([*TYPES.values()])} | {
     kind: TYPES[id] for kind, id in _TABLE["other-kinds"].items()
 }
 
 
 def type_of(kind: str, id: str = "") -> ViolationType:
-    """Return the type of a stored violation. Earlier releases stored no `id`, only the `kind`.
+    """Return the type of a violation by its `id` or, without one, by its `kind`.
 
     A user's check can report kinds that the table lacks. Their id is derived from the kind.
     """

@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from harness.checkers import convergence
 from harness.checkers.budget import MAX_DETAILED_FINDINGS
@@ -23,7 +22,6 @@ from harness.history.fault_timeline import FaultSpan
 from harness.history.names import Naming, client_name, use_naming
 from harness.history.record import Results, Verdict
 from harness.history.recorded import Recorded
-from harness.judging.headline import with_headlines
 from harness.judging.violations import violations
 from harness.models.list_append import ListAppend
 from harness.models.register import Register
@@ -205,15 +203,6 @@ def test_the_faults_of_a_history_file_count(seed: int, tmp_path: Path) -> None:
     path.write_text("".join(f"{json.dumps(event)}\n" for event in events))
     checked = check_file(path, HistoryFileOptions(model="register", independent=True))
     assert witnesses(checked.verdict.evidence)[0].key == expected
-
-
-def test_a_stored_run_keeps_the_counterexample_that_its_headline_cites() -> None:
-    recorded = overlapping([*missed_write("register", 0, 100), *missed_write("register", 1, 900)])
-    verdict = Linearizable(Register()).check(recorded)
-    results = with_headlines(results_of("linearizable", verdict), recorded)
-    earlier_release = replace(results, violations=results.violations[::-1])
-    assert [each.key for each in violations(results, recorded)] == [0, 1]
-    assert [each.key for each in violations(earlier_release, recorded)] == [1, 0]
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Tests that each field of storage format 1 is upgraded.
+"""Tests that each field of format 1 is upgraded, and that missing evidence is reported.
 
 Complete stored runs are tested in tests/stored.
 """
@@ -7,10 +7,19 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from harness.history import History, Op
-from harness.history.events import FaultBegan, FaultEnded, LogRead, read
-from harness.history.migrations import upgrade_events, upgrade_run_record
+from harness.history.application_events import DriverCalled, TrafficSeen, Verified
+from harness.history.client_activity import ClientActivity, ItemSummary
+from harness.history.differential_events import Mismatch, MismatchFound
+from harness.history.events import Ended, FaultBegan, FaultEnded, LogRead, operations, read
+from harness.history.migrations.evidence import missing_evidence
+from harness.history.migrations.history_lines import upgrade_events
+from harness.history.migrations.records import upgrade_run_record
 from harness.history.record import Plan
+from harness.history.recorded import Recorded
+from harness.history.session_continuity import SessionContinuity
 from harness.results import Run, write_json
 from harness.running.building.assembly import assemble
 
@@ -40,6 +49,7 @@ FORMAT_1_FAULTS = {
         {"kind": "one-way", "grudge": {"n1": ["n2"]}},
     ),
 }
+CURRENT_RECORDING = TrafficSeen(epochs=[]), ClientActivity(items=ItemSummary()), SessionContinuity()
 SPEC = {
     "target": "targets.memorydb_py:MemoryDB",
     "workload": "transactions",
@@ -149,3 +159,43 @@ def test_upgrade_converts_ports_to_addresses(tmp_path: Path) -> None:
         "addresses": {"n1": "127.0.0.1:35953"},
     }
     assert upgraded_data["command"].startswith("harness run --target redis --workload set")
+
+
+def test_a_wrong_reply_gains_the_command_that_its_aspect_names() -> None:
+    mismatch = Mismatch(comparison="replies", aspect="result of HSETEX")
+    recorded = Recorded(History(operations(MismatchFound(mismatch=mismatch, at=0), None, 0, 0)))
+    assert recorded.events.of(MismatchFound)[0].what.mismatch.command == "HSETEX"
+
+
+@pytest.mark.parametrize(
+    ("events", "checks"),
+    [
+        ([TrafficSeen(), DriverCalled()], set()),  # the run did not end
+        ([DriverCalled(), Ended()], {"callers"}),
+        ([DriverCalled(), DriverCalled(until=1), Ended()], set()),
+        ([*CURRENT_RECORDING, Ended()], set()),
+        ([*CURRENT_RECORDING[:2], Ended()], {"session-state", "connection-leak"}),
+        (
+            [TrafficSeen(), *CURRENT_RECORDING[1:], Ended()],
+            {"kept-writes", "linearizable", "judged-keys"},
+        ),
+        (
+            [
+                TrafficSeen(epochs=[], verified=Verified(omitted={"write": 1})),
+                *CURRENT_RECORDING[1:],
+                Ended(),
+            ],
+            {"error-replies"},
+        ),
+        (
+            [*CURRENT_RECORDING[::2], ClientActivity(), Ended()],
+            {"lost-items", "duplicate-deliveries"},
+        ),
+    ],
+)
+def test_missing_evidence_names_the_checks_that_need_it(events: list, checks: set[str]) -> None:
+    history = History(
+        op for i, each in enumerate(events) for op in operations(each, None, 2 * i, 0)
+    )
+    found = missing_evidence(Recorded(history).events)
+    assert {name for each in found for name in each.checks} == checks

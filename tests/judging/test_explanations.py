@@ -13,7 +13,6 @@ from harness.checkers.isolation.checker import Isolation
 from harness.checkers.linearizability.checker import OPEN, Entry, Linearizable
 from harness.checkers.linearizability.operation_text import action_text
 from harness.history.events import FaultBegan, FaultEnded, Primaries
-from harness.judging.violations import violations
 from harness.models.lease import Lease
 from harness.redis.checkers.ttl import ExpiryTimes
 from harness.registry import load
@@ -157,18 +156,6 @@ def test_headline_names_a_failed_append_that_took_effect() -> None:
         key_0_operation("get", "ab", 5, 6),
     ]
     assert "the write of b had failed" in check_linearizable("text", primary_history(rows)).headline
-
-
-def test_a_counterexample_stored_without_a_diagnosis_is_still_classified() -> None:
-    recorded = sequential_history(("add", "ok", [0, 1], [0, 1]), final=[(0, [])])
-    results = check_linearizable("set", recorded)
-    for witness in results.claims["linearizable"].evidence["witnesses"]:
-        del witness["violation"]
-    (found,) = violations(results, recorded)
-    assert (found.kind, found.rank) == (
-        "acknowledged writes are missing from the last reads",
-        "lost",
-    )
 
 
 def test_an_ambiguous_repeated_string_is_not_diagnosed_as_a_duplicate() -> None:

@@ -60,7 +60,7 @@ def test_outcomes_are_distinct_whatever_the_evidence(evidence) -> None:
 
 
 def test_rounding_hides_no_stale_read_and_no_outage() -> None:
-    nodes = {"n2": {"stale": 1, "reads": 5000, "ms": {"max": 1800}}}
+    nodes = {"n2": {"missed": 1, "reads": 5000, "lag_ms": {"max": 1800}}}
     lag = "worst lag behind retained writes at least 1.8 s"
     assert describe("staleness", True, nodes) == f"under 1% stale; {lag}"
     assert describe("availability", True, {"available": 0.9999}) == "99.9% of the time"

@@ -10,7 +10,7 @@ from harness.history.results import Results, Verdict
 from harness.judging.checked_run import CheckedRun
 from harness.judging.stored_results import with_stored_results
 from harness.results import Run
-from harness.verdicts import UNKNOWN, worst
+from harness.verdicts import worst
 from tests.support.application.histories import MS, application, command_history
 from tests.support.history_builders import make_run_record
 
@@ -45,10 +45,3 @@ def test_redaction_does_not_turn_a_superseded_write_into_a_loss(tmp_path, f, kee
     stored = {"kept-writes": Verdict(valid=True, why="", evidence={"superseded_writes": 1})}
     now = {"kept-writes": Verdict(valid=False, why="")}
     assert recheck(tmp_path, stored, now, epochs=[], f=f, keep_values=keep_values).valid is valid
-
-
-def test_a_stored_loss_without_a_guarantee_stays_unknown(tmp_path):
-    unknown = Verdict(valid=UNKNOWN, why="")
-    stored = {"kept-writes": Verdict(valid=False, why="", judged=False), "promised": unknown}
-    results = recheck(tmp_path, stored, {"kept-writes": unknown}, epochs=None)
-    assert (results.valid, results.claims["kept-writes"].valid) == (UNKNOWN, False)

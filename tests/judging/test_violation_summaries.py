@@ -280,9 +280,9 @@ def impact_summary_for(**claims: dict[str, Any]) -> list[str]:
 
 
 def test_the_impact_summary_begins_with_data_loss() -> None:
-    pubsub_evidence = {"violations": {messages.MISSED: 13, messages.REDELIVERED: 2}}
+    pubsub_evidence = {"violations_by_id": {messages.MISSED.id: 13, messages.REDELIVERED.id: 2}}
     summary = impact_summary_for(
-        messages=pubsub_evidence, audit={"violations": {log_audit.UNLOGGED: 1}}
+        messages=pubsub_evidence, audit={"violations_by_id": {log_audit.UNLOGGED.id: 1}}
     )
     assert summary[0] == "1 acknowledged write is missing from the transaction log"
 

@@ -7,6 +7,7 @@ from harness.checkers.verdict import Verdict
 from harness.history import NEMESIS, History, Op
 from harness.history.record import Results
 from harness.history.recorded import Recorded
+from harness.judging.headline import with_headlines
 from harness.models.register import Register
 from harness.report.data import document
 from tests.support.runs.samples import RECORD
@@ -48,7 +49,8 @@ def test_a_loss_is_explained_by_events_after_the_value_was_last_read() -> None:
         "coverage": Verdict(valid=True, why=""),
     }
     results = Results(valid=False, why="lost", expect="valid", claims=claims)
-    shown = document(RECORD, results, Recorded(history))
+    recorded = Recorded(history)
+    shown = document(RECORD, with_headlines(results, recorded), recorded)
     assert "after n3 was promoted" in shown.headline
     (group,) = shown.explained
     assert [mark.label for mark in group.explained[0].marks] == ["n3 was promoted"]

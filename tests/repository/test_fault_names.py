@@ -14,7 +14,11 @@ from harness import registry
 HARNESS = Path(__file__).resolve().parents[2] / "harness"
 PACKAGES = ("account", "checkers", "history", "judging")
 # These interpret the histories and runs that only name their faults.
-READERS_OF_OLD_DATA = ("history/fault_table.py", "history/migrations.py")
+READERS_OF_OLD_DATA = (
+    "history/fault_table.py",
+    "history/migrations/records.py",
+    "history/migrations/history_lines.py",
+)
 NAMES = frozenset(registry.names("harness.faults"))
 PREFIXES = frozenset(name[: i + 1] for name in NAMES for i, c in enumerate(name) if c == "-")
 # Each use of a string that only happens to be a fault's name, with its meaning.

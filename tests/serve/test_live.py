@@ -154,8 +154,11 @@ def test_reports_of_all_releases_are_shown_with_their_verdicts(
         before = Run(root / name).results.read_bytes()
         page = client.get(f"/runs/{name}/report.html").text
         verdict = VERDICT_NAMES[msgspec.json.decode(before)["valid"]]
+        if name.startswith("d120ed1/redis-model-ttl-partition"):  # see CORRECTED_VERDICTS
+            assert f"stored the verdict {verdict} for this run" in page
+            verdict = "invalid"
         assert f"<title>{verdict}: " in page, name
-        assert Run(root / name).results.read_bytes() == before, "the run is not checked again"
+        assert Run(root / name).results.read_bytes() == before, "the run is checked in memory"
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""Tests that applications that were recorded without positions keep their stored verdicts.
+"""Tests that applications that were recorded without positions pass only with evidence.
 
 The release f63831ef recorded the samples on Redis 7.0. Each folder is named after the program (a
 cache, counters in scripts, or a queue) and the fault: a failover, or a restart without persistence.
@@ -12,10 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness import pipeline
-from harness.history import events
-from harness.history.files import encode, read_history
-from harness.history.observations import OPERATIONS, BlindSpot
-from harness.history.results import Results
+from harness.cli import run_command
 from harness.redis.application.checking.kept_writes import AcknowledgedWritesChecker
 from harness.results import Run
 from harness.verdicts import UNKNOWN
@@ -23,14 +20,14 @@ from tests.support.runs.archives import unpack_archive
 
 pytestmark = pytest.mark.slow
 ARCHIVE = Path(__file__).with_name("applications-f63831ef.tar.xz")
+WITHOUT_LEDGER = ["stalled", "resubscribed"]
+ADDED_LATER = ("lost-items", "duplicate-deliveries", "session-state", "connection-leak")
+# The release also counted the writes that the restart lost against `linearizable`.
+CORRECTED = {"counter-kill": {"linearizable"}}
 
 
 def sample(name: str, folder: Path) -> Run:
     return Run(next(unpack_archive(ARCHIVE, folder).glob(f"{name}/*/*Z")))
-
-
-def has_warning(results: Results) -> bool:
-    return sum("kept the stored result" in each for each in results.warnings) == 1
 
 
 @pytest.fixture
@@ -43,14 +40,22 @@ def undecided(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("name", ["cache-fo", "cache-kill", "counter-kill", "queue-fo"])
-def test_every_check_keeps_its_verdict(name: str, tmp_path: Path) -> None:
+def test_a_check_keeps_its_verdict_or_lacks_its_evidence(name: str, tmp_path: Path) -> None:
     run = sample(name, tmp_path)
     stored, checked = run.read_results(), pipeline.recheck_run(run)
-    assert checked.results.valid == stored.valid
-    assert checked.results.application.valid == stored.application.valid
-    assert checked.results.headline.lower().count("the application passed") <= 1
-    for check, verdict in stored.claims.items():
-        assert checked.results.claims[check].valid == verdict.valid, check
+    results = checked.results
+    assert results.valid == stored.valid
+    lacking = {name for name, check in results.claims.items() if "not-recorded" in check.reasons}
+    assert lacking == {
+        *WITHOUT_LEDGER,
+        *ADDED_LATER,
+        *([] if stored.valid is True else ["judged-keys"]),
+    }
+    assert {results.claims[name].valid for name in lacking} == {UNKNOWN}
+    assert (results.application.valid, results.application.checks) == (UNKNOWN, WITHOUT_LEDGER)
+    assert any("stored the result application passed" in each for each in results.warnings)
+    for check in stored.claims.keys() - lacking - CORRECTED.get(name, set()):
+        assert results.claims[check].valid == stored.claims[check].valid, check
     pipeline.report(checked)
 
 
@@ -63,35 +68,23 @@ def test_the_model_finds_the_writes_that_a_restart_lost(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("undecided")
-@pytest.mark.parametrize(("name", "valid"), [("cache-fo", False), ("queue-fo", True)])
-def test_an_undecided_check_keeps_its_result(name: str, valid: bool, tmp_path: Path) -> None:
+@pytest.mark.parametrize(("name", "verdict"), [("cache-fo", "invalid"), ("queue-fo", "valid")])
+def test_an_undecided_check_is_not_recorded(name: str, verdict: str, tmp_path: Path) -> None:
     run = sample(name, tmp_path)
     stored, checked = run.read_results(), pipeline.recheck_run(run)
     first = run.read_results()
-    assert (first.valid, first.headline) == (valid, stored.headline)
-    assert first.claims["kept-writes"] == stored.claims["kept-writes"]
-    assert has_warning(first)
+    assert first.valid == UNKNOWN
+    for check in ("kept-writes", "judged-keys"):
+        assert first.claims[check].valid == UNKNOWN
+        assert "not-recorded" in first.claims[check].reasons
+        assert "did not record the positions" in first.claims[check].why
+    assert any(f"stored the verdict {verdict}" in each for each in first.warnings)
     pipeline.report(checked)
     pipeline.recheck_run(run)
-    assert run.read_results() == first
+    assert (run.read_results(), run.read_original_results()) == (first, stored)
 
 
-@pytest.mark.usefixtures("undecided")
-@pytest.mark.parametrize("damage", ["truncated", "missing lines", "blind spot", "no results"])
-def test_other_reasons_for_unknown_remain(damage: str, tmp_path: Path) -> None:
-    run = sample("queue-fo", tmp_path)
-    ops = read_history(run.history)[0]
-    if damage == "truncated":
-        del ops[next(op.index for op in ops if op.f == events.Ended.NAME) :]
-    elif damage == "missing lines":
-        pair = ops.pairs()[-1]
-        ops[:] = [op for op in ops if op is not pair.invoke and op is not pair.done]
-    elif damage == "blind spot":
-        spot = BlindSpot(observation=OPERATIONS, what="a connection was not recorded")
-        ops += events.operations(spot, None, len(ops), ops[-1].time)
-    else:
-        run.results.unlink()
-    run.history.write_bytes(b"".join(encode(op) + b"\n" for op in ops))
-    results = pipeline.recheck_run(run).results
-    assert results.valid == results.claims["kept-writes"].valid == UNKNOWN
-    assert not has_warning(results)
+def test_a_check_without_evidence_fails_a_gate_that_names_it(tmp_path: Path) -> None:
+    run = str(sample("queue-fo", tmp_path).path)
+    assert run_command(["check", run]) == 0
+    assert run_command(["check", run, "--gate", "lost-items"]) == 2

@@ -61,6 +61,14 @@ def find_sample(samples: Path, prefix: str) -> Path:
     return samples / next(name for name in SAMPLES if name.startswith(prefix))
 
 
+def copy_sample(samples: Path, prefix: str, into: Path) -> Run:
+    """Return a sample run as its release stored it, even if another test has checked it."""
+    run = Run(shutil.copytree(find_sample(samples, prefix), into / "run"))
+    if run.original_results.exists():
+        run.original_results.replace(run.results)
+    return run
+
+
 def property_verdicts(results: Results) -> dict[str, object]:
     """Return the verdict of each checked property, keyed by its current name."""
     current_names = {"absent-for-ever": "ttl"}
@@ -89,6 +97,7 @@ def recheck_and_compare_verdicts(
     # see [gone] in surface.txt.
     if json.loads(run.test.read_text()).get("format"):
         assert fields - set(json_key_paths("", claims)) == set(), "released fields of the evidence"
+    assert json.loads(run.original_results.read_text()) == stored
     verdicts = {name: claim.valid for name, claim in rechecked.results.claims.items()}
     assert verdicts.items() >= (property_verdicts(before) | changed).items()
     assert rechecked.results.valid == worst([before.valid, *changed.values()]), (
@@ -106,8 +115,12 @@ def is_nightly_only_sample(name: str) -> bool:
     release, test, _ = name.split("/")
     if release == "0c0fb45c":  # 0.8 has each of these runs, except that of `differential`
         return "differential" not in test
-    if release == "9d3ae770":  # these workloads record the same events as in 0.6
-        return test.startswith("redis-model") and not re.search("model-(register|set)-", test)
+    if release == "9d3ae770":  # 0.9 has each of these runs, but no failover in the background
+        return "sentinel" not in test
+    if release == "e2cb4307d":  # these workloads record the same events as in 0.6
+        return test.startswith("redis-model") and not re.search(
+            "model-(register|set|transactions)-", test
+        )
     fault_free = test.endswith("-none") and not re.search("commands|set", test)
     return release in FIRST_OF_A_FORMAT and fault_free
 
@@ -159,6 +172,46 @@ def test_a_leaderless_run_lists_failovers_only_in_json(samples: Path) -> None:
     assert msgspec.to_builtins(results)["tested"]["failovers"] == []
     shown = [results.headline, *lines(results.tested, results), next_step(checked.record, results)]
     assert "failover" not in str(shown).lower()
+
+
+@pytest.mark.parametrize("command", ["check", "report"])
+def test_checking_again_keeps_the_stored_results(
+    command: str, samples: Path, tmp_path: Path
+) -> None:
+    run = copy_sample(samples, "d120ed1/memorydb-set", tmp_path)
+    stored = run.results.read_bytes()
+    for _ in range(2):
+        assert run_command([command, str(run.path)]) == 0
+        assert run.results.read_bytes() != stored == run.original_results.read_bytes()
+
+
+def test_results_are_not_replaced_unless_they_were_copied(samples: Path, tmp_path: Path) -> None:
+    """The copy fails as in a read-only folder, which would not stop root."""
+    run = copy_sample(samples, "d120ed1/memorydb-set", tmp_path)
+    stored = run.results.read_bytes()
+    (run.path / "results.original.json.partial").mkdir()
+    results = pipeline.recheck_run(run).results
+    assert results.valid is True
+    assert "the verdict could not be saved" in results.warnings[-1]
+    assert run.results.read_bytes() == stored
+
+
+def test_loading_an_old_run_checks_it_in_memory(samples: Path, tmp_path: Path) -> None:
+    run = copy_sample(samples, "d120ed1/redis-model-ttl-partition", tmp_path)
+    before = {file: file.read_bytes() for file in run.path.iterdir()}
+    results = pipeline.load_checked_run(run).results
+    assert results.valid is False
+    assert "release 0.1.0 stored the verdict valid for this run" in results.warnings
+    assert {file: file.read_bytes() for file in run.path.iterdir()} == before
+
+
+def test_a_crash_is_derived_from_an_exit_without_a_time(tmp_path: Path) -> None:
+    """Release 0.3 recorded the sample on Redis 7.0, while `kill -SEGV` crashed the replica n2."""
+    unpack_archive(Path(__file__).with_name("crash-c9740fa9.tar.xz"), tmp_path)
+    run = Run(next(tmp_path.glob("*/*Z")))
+    assert b'"f":"crash"' not in run.history.read_bytes()
+    (violation,) = pipeline.recheck_run(run).results.violations
+    assert (violation.claim, violation.id, violation.nodes) == ("crashes", "fatal-signal", ["n2"])
 
 
 def test_there_are_samples_of_each_release_with_each_verdict(samples: Path) -> None:

@@ -117,7 +117,7 @@ def _has_served(node: str, operations: OperationTable) -> bool:
 def _was_down(hang: Silence, exited_at: int | None, recorded: Recorded) -> bool:
     """Return whether a node exited before its silence became a hang, and had not served since.
 
-    Earlier releases did not record the time of an exit.
+    An exit at an unknown time may precede any silence.
     """
     if exited_at is None:
         return True

@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from itertools import pairwise
 
 from harness.account.attempts import PROMPT_NS, Attempts
-from harness.account.faults import Faults
 from harness.account.intervals import Window
 from harness.account.outages import Outage
 from harness.account.shards import Shards
 from harness.account.write_outages import WriteOutages
 from harness.history.application_events import DriverCalled
-from harness.history.client_activity import HALF_OPEN, ClientActivity, unobserved_attempts
+from harness.history.client_activity import HALF_OPEN
 from harness.history.observations import ACCESS, LOGIN, OPERATIONS, TIMING, BlindSpot
 from harness.history.recorded import Recorded
 
@@ -54,20 +53,3 @@ def _longest_possible_ns(
             since, until = min(since, each.since), max(until, ended)
     successes = [ended for _, ended in attempts.succeeded_between(since + 1, until + retry_ns)]
     return max(b - a for a, b in pairwise([since, *successes, until]) if a < until)
-
-
-def blind_spots_of_earlier_releases(recorded: Recorded) -> Iterator[BlindSpot]:
-    """Yield the unobserved refusals of a stored run that recorded only when they began."""
-    shards = Shards.of(recorded)
-    for event in recorded.events.of(ClientActivity):
-        for node, since in event.what.unobserved.items():
-            ends = [
-                start
-                for other, spans in event.what.writes.items()
-                if shards.of_node(other) == shards.of_node(node)
-                for start, _ in spans
-            ]
-            healed = [each.healing or 0 for each in Faults.of(recorded) if each.began <= since]
-            ends.append(max(healed, default=0))
-            until = min((end for end in ends if end > since), default=None)
-            yield unobserved_attempts(node, since, until)

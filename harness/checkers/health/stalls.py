@@ -26,7 +26,7 @@ MIN_OVERLOAD_NS: Final = 2 * 10**9
 
 
 class Stalls:
-    """The scheduling delays of a run. Simulated runs and those of earlier releases have none."""
+    """The scheduling delays of a run. Simulated runs have none."""
 
     def __init__(self, recorded: Recorded) -> None:
         self._stalls = [each for e in recorded.events.of(StallsSeen) for each in e.what.stalls]

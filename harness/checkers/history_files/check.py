@@ -216,7 +216,7 @@ def _unknown_if_nothing_observed(subject: HistoryUnderCheck, verdict: Verdict) -
     if verdict.valid is False and reads < 2:
         return None
     if subject.how.model == "counter" and [*subject.names] == ["add"]:
-        # Jepsen's and elle-cli's counter checkers accept such a history, as do earlier releases.
+        # Jepsen's and elle-cli's counter checkers accept such a history.
         subject.warnings.append(
             f"{subject.file}: the history never reads the counter, so its value cannot be checked"
         )

@@ -114,7 +114,7 @@ def _pause_ms(setting: str | None, recorded: Recorded) -> int:
     if setting is None or (record := recorded.record) is None:
         return DEFAULT_PAUSE_MS
     values = [each.value for each in record.target.settings if each.name == setting]
-    # The runs of earlier releases may have the value only among their options.
+    # A setting that the target did not report may be among the run's options.
     values = values or [record.spec.options.get(setting, "")]
     return min((int(each) for each in values if each.isdecimal()), default=DEFAULT_PAUSE_MS)
 

@@ -39,7 +39,7 @@ def differences_of(check: Verdict) -> list[tuple[FailedComparison, list[str]]]:
     """Return a check's failed comparisons with their scripts, the most harmful first."""
     found = [
         (
-            # Earlier releases and users' checks store only a script.
+            # A user's check may store only a script.
             msgspec.convert(each.get("difference"), FailedComparison | None)
             or FailedComparison(harm="wrong", title=each.get("sentence", "")),
             each.get("reproduction", []),

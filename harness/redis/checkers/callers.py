@@ -16,6 +16,7 @@ from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import DriverCall, DriverCalled
 from harness.history.columns import OPEN
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.results import POSSIBLE_LABEL
 from harness.history.sentences import format_count
@@ -132,11 +133,12 @@ class CallerOutages:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         calls, summary = calls_of(recorded), _summary_of(recorded)
+        if summary.until is None:
+            why = "the run ended before all calls were recorded"
+            return Verdict(valid=UNKNOWN, why=why, judged=False, reasons=(Reason.INCOMPLETE_RUN,))
         found = list(outages(calls))
         writes = WriteOutages.of(recorded, driver_attempts)
         verdict = _measure(calls, found, writes)
-        if summary.until is None:  # earlier releases did not record when the database recovered
-            return verdict
         verdict.of_application = True
         if unrecovered := [each for each in found if each.until is None]:
             named = _judge_unrecovered(

@@ -362,7 +362,7 @@ def _is_keyed(value: Any) -> bool:
 
 
 def _evidence_example(type: ViolationType, op: Op, effect: Sequence[str]) -> dict[str, Any]:
-    """Return one entry of the `examples` in a verdict's evidence; stable since release 0.1."""
+    """Return one entry of the `examples` in a verdict's evidence."""
     return {"what": type.kind, "index": op.index, "effect": list(effect)}
 
 

@@ -51,7 +51,7 @@ SUBJECTS: Final = {
     NODE_FILES: "files of the run's nodes",
 }
 SCRATCH_COMPARISONS: Final = tuple(each for each in SUBJECTS if each not in ("replica", NODE_FILES))
-_OPTIONAL: Final = ("reads", "blocked", CONTINUED, NODE_FILES)  # a short or old run may have none
+_OPTIONAL: Final = ("reads", "blocked", CONTINUED, NODE_FILES)  # a short run may have none
 AFTER_INTERRUPTION: Final = (
     "after an interrupted batch, because the replicas are not known to be read-only"
 )

@@ -21,7 +21,7 @@ from harness.redis.client.tls import enable_tls
 def main() -> None:
     request = json.loads(sys.argv[1])
     setting, value = request.pop("setting"), request.pop("value")
-    run_id = request.pop("run_id", None)  # absent before release 0.6, and without INFO
+    run_id = request.pop("run_id", None)  # absent without INFO
     address = request["host"], request["port"]
     if is_socket(address):
         request["unix_socket_path"] = request["host"]

@@ -1,4 +1,4 @@
-"""The symptoms of bugs in particular commands, and of the bugs of older releases."""
+"""The symptoms of bugs in particular commands, and of the bugs of older servers."""
 
 from __future__ import annotations
 
@@ -48,12 +48,12 @@ def _copy_differs(failure: FailureFacts, type: str, *aspects: str) -> bool:
 
 
 def _differs_from_model(failure: FailureFacts, *commands: str) -> bool:
-    """Return whether a command's reply is wrong. Earlier releases did not record the command."""
+    """Return whether a command's reply is wrong."""
     found = failure.mismatch
     # A difference between two binaries has its class of harm as its type.
     if found is None or found.comparison != REPLIES or found.failure or found.type:
         return False
-    return found.command in (*commands, "")
+    return found.command in commands
 
 
 def _meets_expired_field(failure: FailureFacts, name: str, option: str = "") -> bool:

@@ -409,10 +409,7 @@ class Stream(RedisQueue):
         return [element for _, element in parse_stream_reply(self._values, "XREAD", reply)], role
 
     def had_effect(self, recorded: Recorded) -> Mapping[str, int]:
-        """Count the successful reads with and without NOACK, XACKs and XCLAIMs.
-
-        Histories of earlier releases lack some of these operations.
-        """
+        """Count the successful reads with and without NOACK, XACKs and XCLAIMs."""
         found = results_by_variant(
             recorded, "pop", lambda how: "NOACK" if how in NOACK_CONSUMERS else "pending"
         )

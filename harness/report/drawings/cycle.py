@@ -84,8 +84,7 @@ def ring(
 ) -> Drawing | None:
     """Draw a cycle as a ring: two transactions in one row, or more in two rows, clockwise.
 
-    Return None for a large cycle, or if the edges do not name their operations, as in results of
-    earlier releases.
+    Return None for a large cycle, or if the edges do not name their operations.
     """
     nodes, names = _transactions_and_edge_labels(edges, operations)
     if not 2 <= len(nodes) == len(edges) <= MAX_NODES:

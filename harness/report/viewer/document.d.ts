@@ -103,16 +103,15 @@ declare namespace data {
    *     sooner: Advice on options that would speed up failover.
    *     extended_to_s: The end of the overtime, if the run needed any.
    *     overtime_faults: The faults that were added to `plan` in overtime.
-   *     suggested_options: The `--option` values for each piece of advice and for `volatile`; None
-   *         in earlier releases.
+   *     suggested_options: The `--option` values for each piece of advice and for `volatile`.
    *     follow_ups: The changes to `spec` that advice may suggest, by purpose; see
    *         `running.building.follow_ups`.
    *     deployment: Existing servers before and after a run with faults; otherwise None.
-   *     requirements: What the run must satisfy; None in earlier releases, where `spec` implies it.
+   *     requirements: What the run must satisfy; if None, `spec` implies it.
    *     minimized: Whether `harness shrink` wrote the run. The paths of its plan and configuration
    *         are then relative to its folder.
    *     password_variables: The environment variables that must supply the run's login to repeat it.
-   *     written_victims: See `Plan`. None in earlier releases.
+   *     written_victims: See `Plan`.
    *     applied: The options besides `spec` that decided the exit code.
    */
   interface RunRecord {
@@ -575,8 +574,8 @@ declare namespace data {
   /**
    * The properties of a run's target, workload and faults at the time of the run.
    *
-   * They are stored so that later code changes cannot alter the run's verdict. In runs of earlier
-   * releases, None or a missing entry in `harms` means the current definition.
+   * They are stored so that later code changes cannot alter the run's verdict. None, or a missing
+   * entry in `harms`, means the current definition.
    *
    * Attributes:
    *     classes: The target, environment and workload, as `module:Class`.
@@ -886,8 +885,7 @@ declare namespace data {
    * Attributes:
    *     id: The violation type.
    *     count: The number of violations; only some of them are `explained`.
-   *     others: One operation for each remaining violation, as delta-encoded history indices. Empty
-   *         for runs of earlier releases.
+   *     others: One operation for each remaining violation, as delta-encoded history indices.
    */
   interface ViolationGroup {
     claim: string;
@@ -987,8 +985,6 @@ declare namespace data {
   /**
    * A dependency that orders one operation before another.
    *
-   * Runs of earlier releases have only `before`, `after` and `why`.
-   *
    * Attributes:
    *     before: A description of the earlier operation.
    *     after: A description of the later operation.
@@ -1040,7 +1036,7 @@ declare namespace data {
    *     leaderless: No node was seen as a primary, so an empty `failovers` is not a finding.
    *     unverified_failovers: The number of requested failovers that only a probe confirmed.
    *     writes_at_risk: The number of writes that any failover put at risk. One write may be at
-   *         risk in several failovers. 0 in earlier releases.
+   *         risk in several failovers.
    *     unsuccessful: The number of operations that failed or whose outcome is unknown.
    */
   interface Scope {

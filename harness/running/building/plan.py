@@ -27,7 +27,7 @@ from harness.db import Disturbance
 from harness.environments.protocol import runs_models
 from harness.errors import HistoryError, UsageError
 from harness.history.files import read_history
-from harness.history.migrations import reject_newer_format, upgrade_run_record
+from harness.history.migrations.records import reject_newer_format, upgrade_run_record
 from harness.history.record import FORMAT, Plan, PlannedFault, PlannedOperation
 from harness.inputs.files import parse_nested, to_utf8
 from harness.nemesis.definition import variant_of

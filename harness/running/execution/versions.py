@@ -12,16 +12,15 @@ import os
 import platform
 from pathlib import Path
 
+from harness.history.record import RELEASE
 from harness.registry import plugins
 
 
 def versions(target: type) -> dict[str, str]:
     """Return versions by name. Queries the machine, so simulated code must not call it."""
     found = {"python": platform.python_version(), "platform": platform.platform()}
-    for package in (
-        "consistency-harness",
-        *(name for each in plugins() for name in each.LIBRARIES),
-    ):
+    found["consistency-harness"] = RELEASE
+    for package in (name for each in plugins() for name in each.LIBRARIES):
         if (version := _installed_version(package)) is not None:
             found[package] = version
     return {**found, "code": code_hash(target)}

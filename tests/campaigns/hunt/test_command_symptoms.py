@@ -183,12 +183,6 @@ def test_a_match_needs_the_arguments(id: str, old: str, new: str) -> None:
     assert not bug_of(replace(found, script=script), SERVERS.get(id, REDIS))
 
 
-def test_a_wrong_reply_of_an_earlier_release_is_recognized_without_its_command() -> None:
-    assert "keepttl" in bug_of(
-        with_script(KEEPTTL, comparison="replies", aspect="result of HSETEX")
-    )
-
-
 @pytest.mark.parametrize(
     ("fields", "id"),
     [

@@ -84,9 +84,9 @@ def test_only_callers_that_fail_long_after_the_database_recovered_are_stuck(
     assert not verdict.judged
 
 
-def test_run_of_an_earlier_release_is_only_measured() -> None:
+def test_calls_without_their_summary_are_unknown() -> None:
     verdict = CallerOutages().check(run_of([call(0, 0, 1), call(0, 1000, None)], until=None))
-    assert (verdict.valid, verdict.of_application) == (True, False)
+    assert (verdict.valid, verdict.reasons) == ("unknown", ("incomplete-run",))
 
 
 def test_result_names_the_construction_of_the_client() -> None:

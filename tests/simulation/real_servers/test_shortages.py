@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness.account.faults import Faults
-from harness.checkers.health.crashes import crashes_of
+from harness.history.events import Crashed
 from harness.nemesis.disk import FullDisk
 from tests.simulation.real_servers.binaries import REDIS_7, VALKEY, binary_named
 from tests.simulation.real_servers.runs import effective_faults, failed_checks, fault, run_on
@@ -31,7 +31,8 @@ def test_only_valkey_aborts_after_a_failed_fork(server: str, aborts: bool, tmp_p
     )
     assert "full-disk" in effective_faults(checked)
     assert failed_checks(checked) == ({"crashes"} if aborts else set())
-    assert any("rdb_pipe_read" in each.cause for each in crashes_of(checked.recorded)) == aborts
+    crashes = checked.recorded.events.of(Crashed)
+    assert any("rdb_pipe_read" in each.what.cause for each in crashes) == aborts
     shortage = next(each for each in Faults.of(checked.recorded) if each.fault == "full-disk")
     assert FullDisk.describe(shortage.details)[0] == "n1 sometimes could not fork"
 
@@ -57,5 +58,5 @@ def test_a_failed_directory_sync_deletes_the_base_file(
     )
     assert "full-disk" in effective_faults(checked)
     assert failed_checks(checked) == ({"crashes"} if loses_base else set())
-    causes = [each.cause for each in crashes_of(checked.recorded)]
+    causes = [each.what.cause for each in checked.recorded.events.of(Crashed)]
     assert any("Unable to obtain the AOF file" in each for each in causes) == loses_base

@@ -74,8 +74,7 @@ class ErrorReplies:
         self.notes: list[str] = []
 
     def applies_to(self, recorded: Recorded) -> bool:
-        """Return False for the runs of earlier releases, which keep their verdicts."""
-        return any(event.what.epochs is not None for event in recorded.events.of(TrafficSeen))
+        return bool(recorded.events.of(TrafficSeen))
 
     def check(self, recorded: Recorded, /) -> Verdict:
         errors = [error for pair in recorded.pairs for error in _errors_of(pair)]
@@ -138,7 +137,6 @@ class _Writes:
         omitted = (item for each in verified if each for item in each.omitted.items())
         self.accepted = sum(count for f, count in omitted if f != "read")
         polls = [each.omitted_polls for each in verified if each]
-        self._may_lack_retries = self.accepted > 0 and None in polls
         self.accepted -= sum(filter(None, polls))
         self.commands: set[str] = set()
         self._last_by_target: dict[Hashable, int] = {}
@@ -188,14 +186,10 @@ class _Writes:
         return not (code in _ROUTINE and self._was_retried(error)) and not self._in_outage(replied)
 
     def _was_retried(self, error: _Error) -> bool:
-        time, node = error.pair.invoke.time, error.reply.node
+        time = error.pair.invoke.time
         if error.code == "NOSCRIPT":  # the keys of a script are known only once it has run
             return self._last_script > time
-        # An earlier release's sample shows only whether the client reaches other nodes.
-        return self._last_by_target.get(_target(error.pair), 0) > time or (
-            self._may_lack_retries
-            and any(last > time and other != node for other, last in self._last_by_node.items())
-        )
+        return self._last_by_target.get(_target(error.pair), 0) > time
 
     def _in_outage(self, time: int) -> bool:
         """Return whether a fault disabled the database at `time`, or shortly before."""

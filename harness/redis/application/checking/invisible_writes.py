@@ -25,7 +25,7 @@ def may_be_invisible(command: Sequence[bytes]) -> bool:
 class InvisibleWrites:
     """The commands whose loss the reads of a history would miss.
 
-    The final read lacks TTLs and consumer groups in earlier releases, and on some servers.
+    The final read lacks TTLs and consumer groups on some servers.
     """
 
     def __init__(self, operations: Iterable[AppOperation]) -> None:

@@ -10,7 +10,6 @@ from typing import NamedTuple
 import pytest
 
 from harness.checkers.health.availability import Availability
-from harness.checkers.health.hidden_outages import blind_spots_of_earlier_releases
 from harness.checkers.verdict import Verdict
 from harness.history import events
 from harness.history.application_events import ApplicationEnded
@@ -20,7 +19,7 @@ from harness.history.client_activity import (
     ClientActivity,
     unobserved_attempts,
 )
-from harness.history.observations import Stall, StallsSeen
+from harness.history.observations import BlindSpot, Stall, StallsSeen
 from harness.history.operations import History, Op
 from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
@@ -213,7 +212,7 @@ def test_a_blind_interval_matters_if_it_could_exceed_the_bound(until, writes, re
 def test_stored_marks_of_unobserved_refusals_end_with_the_next_write():
     activity = ClientActivity(unobserved={"n1": 5, "n2": 20}, writes={"n2": [(9, 19)]})
     recorded = Recorded(History(events.operations(activity, None, 0, 30)))
-    spots = blind_spots_of_earlier_releases(recorded)
+    spots = [event.what for event in recorded.events.of(BlindSpot)]
     assert [(each.since, each.until) for each in spots] == [(5, 9), (20, None)]
 
 

@@ -63,17 +63,17 @@ def test_the_servers_must_accept_enough_writes(command, refused, accepted, expec
 
 
 @table(
-    ("node", "omitted", "expected"),
+    ("key", "polls", "expected"),
     {
-        "a later write on another node": ("n2", 1, VALID),
-        "a later write on the same node": ("n1", 1, UNKNOWN),
-        "a complete history without the retry": ("n2", 0, UNKNOWN),
+        "a sample with the retry": ("k", 0, VALID),
+        "a sample without the retry": ("j", 0, UNKNOWN),
+        "a sample that did not keep retries": ("j", None, UNKNOWN),
     },
 )
-def test_a_sample_may_lack_the_retry_of_a_redirected_write(node, omitted, expected):
+def test_a_sample_must_have_the_retry_of_a_redirected_write(key, polls, expected):
     run = ClientRun(outage=None)
-    run.traffic["verified"] = Verified(omitted={"write": omitted})
+    run.traffic["verified"] = Verified(omitted={"write": 1}, omitted_polls=polls)
     for _ in range(4):
         refuse(run, 5000, "MOVED")
-    run.send(39_000, "SET j 1", node=node)
+    run.send(39_000, f"SET {key} 1", node="n2")
     assert_exit_code(run.judge(), "error-replies", expected)

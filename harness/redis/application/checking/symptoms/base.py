@@ -118,7 +118,7 @@ class ClientCheck(ABC):
         return (spot.since or 0) <= Recovery(recorded, activity).until
 
     def applies_to(self, recorded: Recorded) -> bool:
-        """Return whether the history has the summary, which runs of earlier releases lack."""
+        """Return whether the history has the summary, which a killed run lacks."""
         return activity_of(recorded) is not None
 
     @abstractmethod

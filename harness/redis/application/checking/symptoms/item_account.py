@@ -93,7 +93,7 @@ class ItemAccount:
         return None
 
     def evidence(self) -> dict[str, Any]:
-        """Return the totals, and the lost and undetermined items. Earlier releases have neither."""
+        """Return the totals, and the lost and undetermined items."""
         if self._summary.balances is None:
             return {}
         whole, by_key = Counter[str](), dict[str, Counter[str]]()

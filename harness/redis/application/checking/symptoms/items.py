@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import TrafficSeen
-from harness.history.client_activity import NO_LEDGER, ClientActivity, ItemIncident, ItemSummary
+from harness.history.client_activity import ClientActivity, ItemIncident, ItemSummary
 from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -59,19 +59,7 @@ class EvidenceGap(NamedTuple):
     is_minor: bool = False
 
 
-class LedgerCheck(ClientCheck):
-    """A check that earlier releases decided without a ledger, which their recordings lack."""
-
-    def check(self, recorded: Recorded, /) -> Verdict:
-        verdict, activity = super().check(recorded), activity_of(recorded) or ClientActivity()
-        if activity.items is None and activity.whole and Recovery(recorded, activity).faults:
-            return replace(
-                verdict, valid=UNKNOWN, why=NO_LEDGER, evidence={}, reasons=(Reason.NOT_RECORDED,)
-            )
-        return verdict
-
-
-class AccountCheck(LedgerCheck):
+class AccountCheck(ClientCheck):
     """A check that reads the account of items."""
 
     def __init__(self, analyzer: Analyzer) -> None:
@@ -100,9 +88,6 @@ class AccountCheck(LedgerCheck):
 
 class _ItemCheck(AccountCheck):
     """A check of the incidents in the ledger of items."""
-
-    def applies_to(self, recorded: Recorded) -> bool:
-        return (activity_of(recorded) or ClientActivity()).items is not None
 
     def measurements(self, activity: ClientActivity, recovery: Recovery) -> dict[str, Any]:
         return {"received": (activity.items or ItemSummary()).received}

@@ -11,15 +11,20 @@ from typing import Any, Final
 
 from harness.history.client_activity import ClientActivity, SubscriptionGap
 from harness.history.sentences import format_count
-from harness.redis.application.checking.symptoms.base import Symptom, secs, symptom, with_deadline
-from harness.redis.application.checking.symptoms.items import LedgerCheck
+from harness.redis.application.checking.symptoms.base import (
+    ClientCheck,
+    Symptom,
+    secs,
+    symptom,
+    with_deadline,
+)
 from harness.redis.application.checking.symptoms.recovery import CATCH_UP_NS, MAX_GRACE_NS, Recovery
 
 _NOUNS: Final = {"SUBSCRIBE": "channel", "PSUBSCRIBE": "pattern", "SSUBSCRIBE": "sharded channel"}
 MIN_MISSED: Final = 2
 
 
-class Resubscribed(LedgerCheck):
+class Resubscribed(ClientCheck):
     """Checks that the application renews its subscriptions after a fault."""
 
     section = "subscription-not-renewed"
