@@ -49,6 +49,7 @@ WORKLOADS = {
     "02fa604a": (*SECOND_RELEASE_WORKLOADS, "messages", "dialogues", "log"),
     "0c0fb45c": (*SECOND_RELEASE_WORKLOADS, "messages", "dialogues", "log"),
     "9d3ae770": (*SECOND_RELEASE_WORKLOADS, "messages", "dialogues", "log"),
+    "e2cb4307d": (*SECOND_RELEASE_WORKLOADS, "messages", "dialogues", "log", "transactions"),
 }
 # These releases have a fault-free sample of every workload. Later ones write the same format.
 FIRST_OF_A_FORMAT = ("d120ed1", "8f14c01")
@@ -82,6 +83,11 @@ REAL_RUNS = {
         ("--target", "redis", "--workload", "register", "--time-limit", "2"),
         ("--target", "redis", "--workload", "blocking", "--time-limit", "3"),
     ),
+    "e2cb4307d": (
+        ("--target", "etcd", "--nemesis", "compact,kill", "--time-limit", "6"),
+        ("--target", "redis", "--workload", "register", "--time-limit", "2"),
+        ("--target", "redis", "--workload", "blocking", "--time-limit", "3"),
+    ),
 }
 # Simulated runs that record the events which a release introduced.
 SIMULATED_RUNS = {
@@ -97,6 +103,16 @@ SIMULATED_RUNS = {
             *("--nemesis", "server-failover:background=true"),
             *("--env-option", "replication-delay=300ms", "--env-option", "stagger=100ms"),
             *("--env-option", "backoff=yes"),
+        ),
+    ),
+    "e2cb4307d": (
+        ("--target", "redis", "--workload", "set", "--nemesis", "partition,failover"),
+        ("--target", "memorydb", "--nemesis", "buggify", "--bug", "one-az-is-enough"),
+        ("--target", "sentinel", "--workload", "set", "--nemesis", "server-failover"),
+        (  # names built-in classes by paths that no longer exist
+            *("--target", "targets.redis_model:RedisModel"),
+            *("--workload", "harness.workloads.ttl:Ttl"),
+            *("--nemesis", "harness.nemesis.kill:Kill"),
         ),
     ),
 }
@@ -199,6 +215,7 @@ def make_hunt(commit: str, harness: str) -> None:
         root = Path(folder)
         execute(root, harness, "hunt", *SMALL_RUN_OPTIONS, *HUNT_OPTIONS)
         files = [file for file in root.rglob("*.json*") if not file.name.startswith(".")]
+        files += root.rglob("test_*.py")  # the regression test
         remove_absolute_paths(root, files)
         write_archive(ARCHIVE.with_name(f"hunt-{commit}.tar.xz"), root, files)
 

@@ -42,6 +42,7 @@ RELEASES = (
     "02fa604a",
     "0c0fb45c",
     "9d3ae770",
+    "e2cb4307d",
 )
 AZS = ("az1", "az2", "az3")
 SNAPSHOT_INTERVAL = 40  # entries between snapshots

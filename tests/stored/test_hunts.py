@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import shlex
+import subprocess
+import sys
 import tarfile
 from pathlib import Path
 
@@ -19,7 +21,10 @@ pytestmark = pytest.mark.system
 
 
 @pytest.fixture(
-    params=["c9740fa9", "f63831ef", "eff13469", "02fa604a", soak("0c0fb45c"), "9d3ae770"]
+    params=[
+        *("c9740fa9", "f63831ef", "eff13469", "02fa604a"),
+        *(soak("0c0fb45c"), soak("9d3ae770"), "e2cb4307d"),
+    ]
 )
 def hunt(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     with tarfile.open(Path(__file__).with_name(f"hunt-{request.param}.tar.xz")) as archive:
@@ -39,6 +44,15 @@ def test_a_resumed_hunt_adds_its_failure_to_the_stored_group(hunt: Path) -> None
     assert (before.times, after.times) == (2, 3)
     assert (after.folder, after.command) == (before.folder, before.command)
     assert json.loads((hunt / "runs.jsonl").read_text().removeprefix(runs))["number"] == 2
+
+
+@pytest.mark.parametrize("hunt", ["e2cb4307d"], indirect=True)
+def test_the_stored_regression_test_still_finds_its_violation(hunt: Path) -> None:
+    (test,) = hunt.glob("*/test_*.py")
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", "-q", test], capture_output=True, text=True, check=False
+    )
+    assert "the violation replica-diverged of the check copies still occurs" in done.stdout
 
 
 def test_the_stored_failure_is_invalid_and_its_command_reproduces_it(hunt: Path) -> None:

@@ -15,7 +15,7 @@ from tests.stored.make_matrix import TABLES
 from tests.support.exploration import soak, soak_except
 from tests.support.runs.archives import unpack_archive
 
-RELEASES = ("eff13469", "02fa604a", "0c0fb45c", "9d3ae770")
+RELEASES = ("eff13469", "02fa604a", "0c0fb45c", "9d3ae770", "e2cb4307d")
 RELEASES_IN_CI = ("eff13469", "02fa604a", RELEASES[-1])
 
 

@@ -36,7 +36,8 @@ SAMPLES_IN_CI = {
         "fail-on",
     ),
     "0c0fb45c": (),
-    "9d3ae770": (
+    "9d3ae770": (),
+    "e2cb4307d": (
         "baseline",
         "gate-baseline",
         "allow-unknown",
@@ -78,7 +79,7 @@ def test_a_run_keeps_its_verdicts_and_exit_code(release: str, name: str, release
         assert gate.outcome(checked.record.spec, results).code == expected
 
 
-@pytest.mark.parametrize("release", [soak("0c0fb45c"), "9d3ae770"])
+@pytest.mark.parametrize("release", [soak("0c0fb45c"), soak("9d3ae770"), "e2cb4307d"])
 def test_a_stored_pass_rule_gives_the_summary_its_exit_code(release: str, releases: Path) -> None:
     """From 0.7 on, a run stores the effect of --baseline and --allow-unknown."""
     samples = releases / release
