@@ -268,6 +268,15 @@ class Database:
         features: Facts about the database; may be a property.
         data_files: The default pattern for the files that the fault `damage` corrupts.
         query_timeout_s: The time allowed for one call of `ready` or `leaders`.
+        settings: A description of each setting that --option accepts, by name.
+        elects: Whether the database may replace a failed primary without the harness.
+        hunting: A `harness.Hunting` object, which describes the search space of a hunt.
+        hunting_for: A static method that returns `hunting` for a server's version, or for the table
+            `[database]` of a test file.
+        bug_catalogue: The documented bugs of the servers; see `campaigns.clues.BugCatalogue`.
+        missing_commands: The commands that --without excludes, and those that the server was found
+            to lack or to deny. A run probes the server after `start`.
+        application_login: The login of applications, if it differs from that of the harness.
         leaders_error: Why the latest call of `leaders` failed, as a message suffix, or "".
         removed_members: The nodes that the fault `membership` has removed, and that are not ready
             again yet (see `Reconfigurable`), and damaged nodes that stay down. The harness sets it.
@@ -283,6 +292,13 @@ class Database:
     features: Features = Features()
     data_files: str = "*"
     query_timeout_s: float = QUERY_TIMEOUT_S
+    settings: Mapping[str, str] = {}
+    elects: bool = True
+    hunting: Any = None  # the modules of these three types import this module
+    hunting_for: Any = None
+    bug_catalogue: Any = None
+    missing_commands: frozenset[str] = frozenset()
+    application_login: Credentials | None = None
     leaders_error: str = ""
     removed_members: frozenset[str] = frozenset()
 
@@ -653,6 +669,7 @@ class Probes:
     """
 
     absent: Sequence[str] = ()  # set after healing: the nodes that a provider is still replacing
+    compatibility: Any = None  # a `ServerCompatibility`, if the protocol has optional commands
 
     def __init__(self, run: ProbeContext) -> None:
         self.run = run

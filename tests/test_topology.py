@@ -10,6 +10,7 @@ import pytest
 from harness.history import Op
 from harness.redis.client.worker import RedisWorker
 from harness.topology import SLOTS, Shard, Topology, slot_of
+from tests.support.redis_plugin.fake_connections import RouterDefaults
 from tests.support.workers import redis_worker
 
 HALF = SLOTS // 2
@@ -66,7 +67,7 @@ class FakeConnection:
         self.is_open = False
 
 
-class FakeRouter:
+class FakeRouter(RouterDefaults):
     def __init__(self, topology: Topology) -> None:
         self.current_topology = topology
         self.opened: list[tuple[str, bool]] = []

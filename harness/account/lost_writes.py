@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol, runtime_checkable
 
+from harness.account.attempts import DescribesWrites
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 
@@ -29,12 +30,12 @@ class FindsLostWrites(Protocol):
     def lost_writes(self, recorded: Recorded, /) -> Sequence[Pair] | None: ...
 
 
-def known_lost_writes(recorded: Recorded, workload: object) -> Sequence[Pair] | None:
+def known_lost_writes(recorded: Recorded, workload: DescribesWrites) -> Sequence[Pair] | None:
     """Return the acknowledged writes that are known to be lost, for any workload.
 
     Returns None if the run cannot determine which writes were retained.
     """
-    for checker in getattr(workload, "claims", dict)().values():
+    for checker in workload.claims().values():
         if isinstance(checker, FindsLostWrites):
             return checker.lost_writes(recorded)
     return None

@@ -104,10 +104,7 @@ class FailureFacts(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BugCatalogue(Protocol):
-    """The documented bugs of a target's servers; the class attribute `bug_catalogue`.
-
-    An optional method `fixes(server)` returns a release that lacks each bug, by label.
-    """
+    """The documented bugs of a target's servers; the class attribute `bug_catalogue`."""
 
     def identify(self, failure: FailureFacts) -> str:
         """Return the label of the bug that matches a failure, or an empty string."""
@@ -115,9 +112,13 @@ class BugCatalogue(Protocol):
     def summaries(self) -> dict[str, str]:
         """Return a sentence about each bug, by label."""
 
+    def fixes(self, server: str) -> dict[str, str]:
+        """Return a release of the server that lacks each bug, by label."""
+
 
 def catalogue_of(target: str) -> BugCatalogue | None:
-    return getattr(load(TARGETS, target), "bug_catalogue", None)
+    catalogue: BugCatalogue | None = load(TARGETS, target).bug_catalogue
+    return catalogue
 
 
 class Clues(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

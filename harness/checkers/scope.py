@@ -14,7 +14,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple, Protocol, runtime_checkable
 
-from harness.account.attempts import change_test
+from harness.account.attempts import DescribesWrites, change_test
 from harness.account.faults import Faults
 from harness.account.lost_writes import known_lost_writes
 from harness.account.primaries import Failover, Primaries
@@ -36,7 +36,7 @@ CLIENT_HOST: Final = re.compile(r"c\d+")
 MAX_BYPASS_REASONS = 3
 
 
-class KeyedWorkload(Protocol):
+class KeyedWorkload(DescribesWrites, Protocol):
     """The part of a workload's interface that is needed to determine what a run tested.
 
     Attributes:

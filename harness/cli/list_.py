@@ -315,7 +315,7 @@ def find_deployments(only: str | None = None) -> Deployments:
 def _unstarted_target(name: str, env: Environment) -> Database:
     """Construct a target without starting it, with three shards if the target supports shards."""
     plugin_class = load(TARGETS, name)
-    if "shards" in getattr(plugin_class, "settings", ()) and isinstance(env, CanStart):
+    if "shards" in plugin_class.settings and isinstance(env, CanStart):
         instance: Database = plugin_class(env, TargetOptions(options={"shards": "3"}))
     else:
         instance = plugin_class(env, TargetOptions())

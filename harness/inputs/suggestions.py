@@ -33,7 +33,7 @@ class Suggestion(str):
 
 
 def options_of(sentence: str) -> dict[str, str]:
-    """Return the target options that a piece of advice suggests. Older targets and stored runs
-    provide plain strings, so their options are parsed from the text.
+    """Return the target options that a piece of advice suggests. Plug-ins and stored runs
+    may provide plain strings, so their options are parsed from the text.
     """
     return sentence.options if isinstance(sentence, Suggestion) else dict(_OPTION.findall(sentence))

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from msgspec.structs import replace
 
+from harness.account.attempts import DescribesWrites
 from harness.account.faults import Faults
 from harness.account.loss_causes import Cause, Event
 from harness.account.primary_changes import Change, PrimaryChanges
@@ -58,7 +59,7 @@ def attribute(
     violation: Violation,
     results: Results,
     recorded: Recorded,
-    workload: object = None,
+    workload: DescribesWrites | None = None,
     *,
     spec: Spec | None = None,
 ) -> Attribution:
@@ -94,7 +95,11 @@ def _open_pops(queue: object, recorded: Recorded) -> int:
 
 
 def _attribute_alone(
-    violation: Violation, results: Results, recorded: Recorded, workload: object, spec: Spec | None
+    violation: Violation,
+    results: Results,
+    recorded: Recorded,
+    workload: DescribesWrites | None,
+    spec: Spec | None,
 ) -> Attribution:
     from harness.hunting import RunFacts, hunt_config_of  # too slow to import for `harness check`
 

@@ -8,6 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from harness.account.attempts import DescribesWrites
 from harness.account.primary_changes import Change
 from harness.history.record import Results, RunRecord
 from harness.history.recorded import Recorded
@@ -21,7 +22,7 @@ _STALE_READS: Final = frozenset({"stale-read", "element-stale-read", "counter-st
 
 
 def with_cause(
-    results: Results, record: RunRecord, recorded: Recorded, workload: object
+    results: Results, record: RunRecord, recorded: Recorded, workload: DescribesWrites
 ) -> Results:
     """Return the results with the cause of their lost writes, and a warning if that is a bug."""
     found = violations(results, recorded) if results.valid is False else []

@@ -58,7 +58,7 @@ def with_principal_results(
 
     `own_checks` are the ids of the workload's checks.
     """
-    labels = dict(getattr(workload, "principal", {}))
+    labels = dict(workload.principal)
     # A subclass may have replaced all the checks that it inherits labels for.
     is_complete = labels and labels.keys() <= results.claims.keys()
     if not is_complete and labels.keys().isdisjoint(own_checks):

@@ -81,7 +81,7 @@ def unchecked_model_warnings(spec: Spec, own_checks: Collection[str]) -> Iterato
 
 
 def under_write_concern(
-    checkers: Mapping[str, Checker], workload: Workload, spec: Spec, *, fenced: bool
+    checkers: Mapping[str, Checker], workload: object, spec: Spec, *, fenced: bool
 ) -> dict[str, Checker]:
     """Return a workload's checkers, adapted to the acknowledgements that writes require.
 

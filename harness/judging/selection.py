@@ -100,9 +100,9 @@ def _generic_checkers(
     )
     resolved = record.asked or ResolvedSpec()
     empty_shards = EmptyShardFaults(recorded, workload.reads)
-    has_parts = getattr(workload.primary_part, "__func__", None) is not Workload.primary_part
+    has_parts = type(workload).primary_part is not Workload.primary_part
     has_loss = spec.max_loss_s is not None and bool(known_lost_writes(recorded, workload))
-    wait_of, timed_requests = wait_test(workload), getattr(workload, "timed_requests", None)
+    wait_of, timed_requests = wait_test(workload), workload.timed_requests
     availability = Availability(
         spec.max_unavailable_s,
         workload.reads,

@@ -144,7 +144,7 @@ async def _await_redundancy(run: RunContext, watch: RedundancyWatch) -> None:
         shard = run.target.topology().of_keys(keys)
         return node not in seen.absent and (shard is None or node in shard.nodes)
 
-    if seen.absent and hasattr(run.workload, "restrict_final_reads"):
+    if seen.absent:
         run.workload.restrict_final_reads(can_read)
 
 

@@ -25,7 +25,7 @@ from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
 from harness.history.keyed_values import key_of, listed_transfers, transfer_of
 from harness.history.operations import Op
-from harness.workloads.base import in_worker_groups
+from harness.workloads.base import in_worker_groups, with_protocol_claims
 from harness.workloads.keyed import KeyedWorkload, Results
 
 ACCOUNTS = 3
@@ -115,6 +115,7 @@ class Bank(KeyedWorkload):
             self.options.values.cap_collection_size(OPERATIONS_PER_BANK),
         )
 
+    @with_protocol_claims
     def claims(self) -> dict[str, Checker]:
         initial = dict.fromkeys(range(ACCOUNTS), INITIAL_BALANCE)
         if level := self.options.weaker_model:

@@ -14,23 +14,23 @@ from harness.errors import UsageError
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.inputs.unknown_names import nearest_names
-from harness.workloads.base import LINEARIZABLE_MODELS, WorkloadOptions
+from harness.workloads.base import LINEARIZABLE_MODELS, Workload, WorkloadOptions
 
 REGISTER_MODELS: Final = ("sequential", "causal")
 MODELS: Final = tuple(dict.fromkeys([*LINEARIZABLE_MODELS, *LEVELS, *REGISTER_MODELS]))
 
 
-def can_check(workload: object, model: str) -> bool:
+def can_check(workload: Workload | type[Workload], model: str) -> bool:
     """Return whether a workload, or its class, checks a model; empty means linearizability."""
-    return model in ("", *LINEARIZABLE_MODELS, *getattr(workload, "weaker_models", ()))
+    return model in ("", *LINEARIZABLE_MODELS, *workload.weaker_models)
 
 
-def require_checkable(workload: object, name: str, options: WorkloadOptions) -> None:
+def require_checkable(workload: Workload, name: str, options: WorkloadOptions) -> None:
     """Raise `UsageError` unless the workload `name` checks exactly the claimed model.
 
     Checking a stronger model instead would report anomalies that the database is allowed to have.
     """
-    if promise := getattr(workload, "weaker_promise", ""):
+    if promise := workload.weaker_promise:
         if options.concern is not None or options.max_loss_s is not None:
             raise UsageError(
                 f"--write-concern and --max-loss do not apply to the promise {promise}: remove "

@@ -15,6 +15,7 @@ from harness.history.keyed_values import key_of
 from harness.history.operations import Op
 from harness.history.table import depends_only_on_key
 from harness.models.counter import Counter as CounterModel
+from harness.workloads.base import with_protocol_claims
 from harness.workloads.keyed import Results
 from harness.workloads.promises import RelaxableWorkload
 
@@ -71,6 +72,7 @@ class Counter(RelaxableWorkload):
     def generator(self) -> Generator:
         return AddsAndReads(self.options.reads_or(READS_PERCENT))
 
+    @with_protocol_claims
     def claims(self) -> dict[str, Checker]:
         if self.weaker_promise:
             return {"counter": self.convergence_checker()}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from harness.checkers.durability.loss import LossInSeconds
 from harness.checkers.verdict import Checker
+from harness.workloads.base import with_protocol_claims
 from harness.workloads.transactions import TransactionWorkload
 
 
@@ -17,5 +18,6 @@ class ListAppend(TransactionWorkload):
     name = "list-append"
     writes = "append"
 
+    @with_protocol_claims
     def claims(self) -> dict[str, Checker]:
         return {**super().claims(), "loss": LossInSeconds(self)}

@@ -21,7 +21,7 @@ from harness.db import Disturbance
 from harness.generators import Context, Generator, Step, invocation
 from harness.history.keyed_values import acquisition_of, key_of, removal_of
 from harness.history.operations import Op
-from harness.workloads.base import WorkloadOptions
+from harness.workloads.base import WorkloadOptions, with_protocol_claims
 from harness.workloads.keyed import KeyedWorkload, Results
 from harness.workloads.lock_holders import PausingHolders
 from harness.workloads.tunables import Tunable
@@ -129,6 +129,7 @@ class Lock(KeyedWorkload):
     def generator(self) -> Generator:
         return PausingHolders(self.lease_ms) if self._resource else AcquiresAndReleases()
 
+    @with_protocol_claims
     def claims(self) -> dict[str, Checker]:
         may_end_late = self.options.target.min_lease_ms > 0
         updates = RetainedUpdates(self.lease_ms, checks_tokens=self._resource == "fenced")

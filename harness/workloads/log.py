@@ -13,6 +13,7 @@ from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
 from harness.history.keyed_values import key_of, payload_of
 from harness.history.operations import Op
+from harness.workloads.base import with_protocol_claims
 from harness.workloads.keyed import KeyedWorkload, Results
 
 RECORDS_PER_LOG = 64  # so that a read of a whole log fits into a line of the history
@@ -106,6 +107,7 @@ class Log(KeyedWorkload):
         size = self.options.values.cap_collection_size(RECORDS_PER_LOG)
         return AppendsAndPolls(self.options.reads_or(POLLS_PERCENT), size, self.trims)
 
+    @with_protocol_claims
     def claims(self) -> dict[str, Checker]:
         return {"log": OrderedLog(acknowledged_only=self.options.exposes)}
 

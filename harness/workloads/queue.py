@@ -22,7 +22,7 @@ from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.models.list_queue import ListQueue
 from harness.models.unordered_queue import UnorderedQueue
-from harness.workloads.base import final_reads, retry_until_ok
+from harness.workloads.base import final_reads, retry_until_ok, with_protocol_claims
 from harness.workloads.keyed import Results, element_of
 from harness.workloads.promises import RelaxableWorkload
 
@@ -153,6 +153,7 @@ class Queue(RelaxableWorkload):
             missing.setdefault(key, set()).add(element)
         return On(1, phases(*(Drain(key, frozenset(missing.get(key, ()))) for key in keys)))
 
+    @with_protocol_claims
     def claims(self) -> dict[str, Checker]:
         if self.weaker_promise == "unordered-queue":
             unordered = Linearizable(UnorderedQueue(), operations=model_operations)

@@ -23,6 +23,7 @@ from harness.workloads.base import (
     is_list,
     is_number,
     is_read_only,
+    with_protocol_claims,
 )
 from harness.workloads.consistency import REGISTER_MODELS, register_claims
 
@@ -154,6 +155,7 @@ class Register(Workload):
     def final(self) -> Generator | None:
         return final_reads(sorted(self.used))
 
+    @with_protocol_claims
     def claims(self) -> dict[str, Checker]:
         if model := self.options.weaker_model:
             return register_claims(model)

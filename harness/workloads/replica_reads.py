@@ -31,6 +31,7 @@ from harness.models.list_append import ListAppend
 from harness.workloads.base import (
     final_reads,
     is_read_only,
+    with_protocol_claims,
 )
 from harness.workloads.keyed import ListWorkload
 
@@ -207,6 +208,7 @@ class ReplicaReads(ListWorkload):
         everywhere = UntilConverged(self.options.nodes, tuple(newest), rounds, skipped=skipped)
         return phases(everywhere, at_the_primary)
 
+    @with_protocol_claims
     def claims(self) -> dict[str, Checker]:
         promised = "replica-prefixes" in self.options.promises
         return {

@@ -18,6 +18,7 @@ from harness.history.keyed_values import key_of
 from harness.history.operations import Op
 from harness.history.table import depends_only_on_key
 from harness.models.list_append import ListAppend
+from harness.workloads.base import with_protocol_claims
 from harness.workloads.keyed import ListWorkload
 
 APPENDS_PER_KEY = 200
@@ -110,6 +111,7 @@ class Sessions(ListWorkload):
     def variants(self) -> tuple[Variant, ...]:
         return (Variant(),)
 
+    @with_protocol_claims
     def claims(self) -> dict[str, Checker]:
         return {
             "linearizable": Linearizable(ListAppend(), by_name=True),

@@ -28,6 +28,7 @@ from harness.history.keyed_values import elements_of, key_of
 from harness.history.operations import Op
 from harness.history.table import depends_only_on_key
 from harness.models.set import GrowSet
+from harness.workloads.base import with_protocol_claims
 from harness.workloads.keyed import Results, element_of
 from harness.workloads.promises import RelaxableWorkload
 
@@ -91,6 +92,7 @@ class Set(RelaxableWorkload):
         reads_percent = self.options.reads_or(READS_PERCENT)
         return SetOps(reads_percent, elements=elements, tests_membership=not self.weaker_promise)
 
+    @with_protocol_claims
     def claims(self) -> dict[str, Checker]:
         if self.weaker_promise:
             return {"set": self.convergence_checker()}

@@ -23,7 +23,14 @@ from harness.generators import Context, Generator, Step, invocation
 from harness.history.keyed_values import key_of, micro_operations_of
 from harness.history.operations import Op
 from harness.models.transactions import Transactions
-from harness.workloads.base import Workload, final_reads, in_worker_groups, is_list, is_number
+from harness.workloads.base import (
+    Workload,
+    final_reads,
+    in_worker_groups,
+    is_list,
+    is_number,
+    with_protocol_claims,
+)
 from harness.workloads.tunables import Tunable, between
 
 WORKERS_PER_GROUP = 5
@@ -172,6 +179,7 @@ class TransactionWorkload(Workload):
     def final(self) -> Generator | None:
         return final_reads(sorted(self.used), self._shape().read_all())
 
+    @with_protocol_claims
     def claims(self) -> dict[str, Checker]:
         if level := self.options.weaker_model:
             return {

@@ -141,7 +141,7 @@ class MemoryDB(OperatorCommands):
         else:
             configuration = _attached_configuration(options, env)
             self.parts.secret = os.environ.get(SECRET_ENV_VAR, "").encode(errors="surrogateescape")
-        self.control = ControlPath(env, self.options.credentials, keep=True)
+        self.control: ControlPath = ControlPath(env, self.options.credentials, keep=True)
         self.lease_ms = configuration.settings.lease_ms
         self.takeover_ms = configuration.settings.takeover_ms
         self.sooner = (

@@ -79,7 +79,7 @@ class ReplicatedDatabase(RedisDatabase):
         super().__init__(env, options)
         # None if attached to running servers
         self.starter = env if isinstance(env, CanStart) else None
-        self.control = ControlPath(
+        self.control: ControlPath = ControlPath(
             env,
             options.credentials,
             probe_prefix=options.probe_prefix,

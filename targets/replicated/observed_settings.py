@@ -65,14 +65,6 @@ class ObservedDatabase(OperatorFailover):
         self._observed: dict[str, list[Setting]] = {}
         self._in_force: list[Setting] | None = None  # cached: each use of `features` needs it
 
-    def configured_settings(self) -> Sequence[Setting]:
-        """Return the settings that the harness passes to servers and Sentinels, with origins.
-
-        Names are current and in lower case. The last entry of a name applies. The result is empty
-        if the harness does not configure the servers.
-        """
-        return ()
-
     async def observe_settings(self) -> None:
         """Query the nodes. Call this before any fault can change a setting."""
         nodes = self.env.nodes

@@ -42,6 +42,7 @@ from tests.support.history_builders import MS
 from tests.support.judged_runs import ELEMENTS, FINAL_MS, HandMadeRun, set_run
 from tests.support.polled_nodes import PolledNodes
 from tests.support.replicated_runs import change
+from tests.support.stub_workloads import stub_workload
 
 NODES = ["n1", "n2", "n3"]
 CLUSTER = [NODES, ["n4", "n5"], ["n6", "n7"]]
@@ -831,7 +832,7 @@ def test_an_election_counts_if_the_sentinels_reached_the_better_replica(offset, 
 @pytest.mark.parametrize(("wrote", "is_broken"), [(True, True), (None, False)])
 def test_only_a_certain_write_shows_that_an_isolated_primary_serves(wrote, is_broken):
     """The workload `commands` also records expected errors as successful operations."""
-    workload = SimpleNamespace(reads=("read",), wrote=lambda op: wrote)
+    workload = stub_workload(reads=("read",), wrote=lambda op: wrote)
     promises = FailoverPromises(isolated(6_400).check().recorded, workload)
     assert any(each.violation for each in promises.evaluate()) == is_broken
 

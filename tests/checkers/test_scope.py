@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -43,6 +42,7 @@ from tests.support.histories.scope import (
     write,
 )
 from tests.support.history_builders import MS, Row, make_run_record, overlapping, sequential_history
+from tests.support.stub_workloads import stub_workload
 
 
 class WorkloadWithEffects(SingleKeyWorkload):
@@ -210,14 +210,14 @@ def test_writes_just_before_the_outage_that_led_to_a_failover_are_at_risk() -> N
 
 
 def test_writes_are_at_risk_in_a_workload_that_names_no_keys() -> None:
-    workload = SimpleNamespace(reads={"read"}, keys_of=lambda op: ())
+    workload = stub_workload(reads={"read"}, keys_of=lambda op: ())
     rows = [write("a", 4500, 4501), read("a", 5100)]
     assert writes_at_risk(*rows, changes=FAILOVER_AT_5_S, workload=workload) == [1]
     assert writes_at_risk(rows[0], changes=FAILOVER_AT_5_S, workload=workload) == [0]
 
 
 def test_the_result_of_a_write_counts_as_a_read_in_a_workload_without_reads() -> None:
-    workload = SimpleNamespace(reads=frozenset(), keys_of=lambda op: ["tickets"])
+    workload = stub_workload(reads=frozenset(), keys_of=lambda op: ["tickets"])
 
     def at_risk(result: int | None) -> list[int]:
         before = Row("take", "ok", None, result, 4500, 4501)

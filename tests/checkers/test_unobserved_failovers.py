@@ -1,7 +1,5 @@
 """The unobserved parts of a provider's failover count neither for nor against the database."""
 
-from types import SimpleNamespace
-
 import pytest
 
 from harness.checkers import scope
@@ -12,6 +10,7 @@ from harness.checkers.verdict import UNKNOWN
 from harness.generators import seconds
 from harness.history.events import FaultBegan, FaultEnded, Healed, Primaries, Settled
 from harness.history.observations import ACCESS, LOGIN, BlindSpot
+from tests.support.stub_workloads import stub_workload
 from tests.support.timelines import timeline
 
 
@@ -58,6 +57,6 @@ def test_every_lost_write_counts_as_at_risk(monkeypatch):
     lost = list(recorded.table.between("ended", seconds(2), seconds(10)))
     lost += timeline(requests=[(5, 6, "a node of another shard", None)]).pairs
     monkeypatch.setattr(scope, "known_lost_writes", lambda *_: lost)
-    workload = SimpleNamespace(reads=frozenset(), keys_of=lambda op: ())
+    workload = stub_workload(reads=frozenset(), keys_of=lambda op: ())
     (found,) = scope.scope_of(recorded, workload, ["n1"]).failovers
     assert found.at_risk == 80

@@ -245,7 +245,7 @@ USAGE_ERRORS = {
     "run --rate many": "--rate many: expected a number such as 500 or 20k",
     "run --time-limit 1e99": "--time-limit must be between",
     "run --target os:path": "it is not a class",
-    "run --target harness.history:Op": "is not a target: it has no features",
+    "run --target harness.history:Op": "declare it as `class Op(harness.Database)`",
     "run --workload wait --concurrency 1": "requires --concurrency 2 or more",
     "run --nodes 99": "--nodes must be between 1 and 20",
     "run --nodes CLOSED --port 7000": "--port applies only to servers that the harness starts",

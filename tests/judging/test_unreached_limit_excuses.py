@@ -1,7 +1,5 @@
 """A limit that only the run's schedule kept is not tested. Times are in ms."""
 
-from types import SimpleNamespace
-
 import pytest
 from msgspec.structs import replace
 
@@ -17,6 +15,7 @@ from tests.support.health_runs import HealthRun, primaries, roles, table
 from tests.support.history_builders import MS
 from tests.support.judged_runs import HandMadeRun
 from tests.support.short_runs import ShortRun, call, event
+from tests.support.stub_workloads import stub_workload
 
 REFUSED = "connect: Connection refused"
 N1 = {"node": "n1"}
@@ -383,7 +382,7 @@ def test_an_old_record_names_no_failover_timeout():
 
 def test_unknown_losses_leave_a_short_uptime_untested():
     run = run_with_loss([("kill", 3000, 4000, N1)], (2000, 3000), (3000, 4000))
-    (limit,) = unreached_after(run, workload=SimpleNamespace(reads=("read",)))
+    (limit,) = unreached_after(run, workload=stub_workload(reads=("read",)))
     assert limit.remedy.startswith("pass --rest 10s")
 
 

@@ -26,6 +26,8 @@ pytestmark = pytest.mark.parametrize("fault", [Resync, Rewrite])
 class Server:
     """A primary that serves slot 7, and whose child runs for `polls` replies to INFO."""
 
+    missing_commands: frozenset[str] = frozenset()
+
     def __init__(self, keys: int, added_at_fork: int = 0, polls: int = 10**9) -> None:
         self.keys, self.added_at_fork, self.polls = keys, added_at_fork, polls
         self.forks = self.keys_in_child = 0

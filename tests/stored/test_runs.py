@@ -93,8 +93,7 @@ def recheck_and_compare_verdicts(
     for name in ("windows", "write_outages"):
         if claims.get("availability", {}).get("evidence", {}).get(name) == []:
             fields = {each for each in fields if f"availability.evidence.{name}." not in each}
-    # Runs of d120ed1 have no format number. For the fields that were removed since that release,
-    # see [gone] in surface.txt.
+    # Runs of d120ed1 have no format number, and some of their fields no longer exist.
     if json.loads(run.test.read_text()).get("format"):
         assert fields - set(json_key_paths("", claims)) == set(), "released fields of the evidence"
     assert json.loads(run.original_results.read_text()) == stored

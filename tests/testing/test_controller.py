@@ -132,7 +132,7 @@ def test_replicas_are_counted_before_a_requested_failover(
         target=SimpleNamespace(features=Features()),
         nemesis=Mock(),
         now=lambda: 0,
-        probes=None,
+        probes=SimpleNamespace(compatibility=None),
         redundancy=None,
         permit_fault=Mock(),
     )

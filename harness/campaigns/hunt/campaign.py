@@ -435,7 +435,7 @@ class Hunt:
         if (labels or baseline) and (catalogue := catalogue_of(self._options.spec.target)):
             summaries = catalogue.summaries()
             self._state.bug_summaries = {b: text for b, text in summaries.items() if b in labels}
-            fixes = catalogue.fixes(self._server) if hasattr(catalogue, "fixes") else {}
+            fixes = catalogue.fixes(self._server)
             self._state.bug_fixes = {bug: fix for bug, fix in fixes.items() if bug in labels}
         self._state.unused_entries = unused_entries(baseline, self._groups.used_entries, summaries)
         STATE.write(self._folder, self._state)

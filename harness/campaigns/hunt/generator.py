@@ -421,7 +421,7 @@ def can_simulate(spec: Spec) -> bool:
         return False
     target = load(TARGETS, spec.target)
     # Hunts of real servers find the most with `differential`, which needs real time.
-    if not hasattr(target, "hunting") or features_of(target).runs_binary:
+    if target.hunting is None or features_of(target).runs_binary:
         return False
     probe = Spec(
         target=spec.target,

@@ -41,7 +41,7 @@ def vary_parameters(spec: Spec, parts: RunParts, hunting: Hunting, rng: random.R
 
     if parts.plan.operations is None:
         own = {} if parts.spec.client_program else hunting.workload_domains
-        tunables = getattr(parts.workload, "tunables", {}).items()
+        tunables = parts.workload.tunables.items()
         domains = {name: own.get(name, tunable.alternatives) for name, tunable in tunables}
         spec = replace(spec, workload_options=varied(domains, spec.workload_options))
     if spec.plan is None and SlowDisk.name in spec.nemesis.split(","):

@@ -255,7 +255,7 @@ class _Confirmations:
             if p.type == "ok" and (final is None or p.invoke.index < final)
             if not workload.wrote(p.outcome) and self._depends_on_unconfirmed(p.outcome)
         ]
-        if not exposed or not (isinstance(workload, ReadsWholeKeys) or _has_old_hook(workload)):
+        if not exposed or not isinstance(workload, ReadsWholeKeys):
             return exposed
         required = _RequiredContents(recorded, workload, self._confirmed_at)
         return [p for p in exposed if p.invoke.f not in workload.reads or required.allow(p)]
@@ -282,11 +282,6 @@ class _Confirmations:
         return True
 
 
-def _has_old_hook(workload: ReportsDependencies) -> bool:
-    """Up to 0.5, a workload declared that its reads return lists by defining `without`."""
-    return callable(getattr(workload, "without", None))
-
-
 class _RequiredContents:
     """What a read of whole keys must return, whichever unconfirmed writes are lost."""
 
@@ -296,9 +291,9 @@ class _RequiredContents:
         workload: ReportsDependencies,
         confirmed_at: Mapping[Effect, int],
     ) -> None:
-        self._workload, self._confirmed_at = workload, confirmed_at
-        is_ordered = isinstance(workload, AppendOnlyWorkload)
-        self._are_lists = is_ordered or _has_old_hook(workload)
+        assert isinstance(workload, ReadsWholeKeys)
+        self._by_key, self._confirmed_at = workload.effects_by_key, confirmed_at
+        self._are_lists = is_ordered = isinstance(workload, AppendOnlyWorkload)
         self._invoked: dict[str, dict[Effect, int]] = {}  # by key, the writes that did not fail
         neighbours: set[tuple[Effect, Effect]] = set()
         for p in recorded.at_the_only_primary:
@@ -310,15 +305,6 @@ class _RequiredContents:
                     neighbours.update(pairwise([(), *effects]))
         # A failover only removes the end of a list, so an element has one predecessor in all reads.
         self._predecessors = Counter(effect for _, effect in neighbours)
-
-    def _by_key(self, op: Op) -> Mapping[str, Sequence[Effect]]:
-        workload = self._workload
-        if isinstance(workload, ReadsWholeKeys):
-            return workload.effects_by_key(op)
-        by_key: dict[str, list[Effect]] = {}
-        for effect in workload.shown(op) if op.f in workload.reads else workload.effects(op):
-            by_key.setdefault(effect[1], []).append(effect)
-        return by_key
 
     def allow(self, read: Pair) -> bool:
         """Return whether a read lacks no confirmed write, and invents or reorders nothing."""

@@ -7,6 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from harness.account.attempts import DescribesWrites
 from harness.account.faults import Faults
 from harness.checkers.findings import Findings
 from harness.checkers.replication.election_rules import (
@@ -39,7 +40,7 @@ class GlobalInvariants:
     For real servers the result is a measurement, which only hunts and --gate act upon.
     """
 
-    def __init__(self, workload: object = None) -> None:
+    def __init__(self, workload: DescribesWrites) -> None:
         self._workload = workload
 
     def check(self, recorded: Recorded, /) -> Verdict:

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from functools import cached_property
 from typing import Final, NamedTuple
 
-from harness.account.attempts import change_test, write_test
+from harness.account.attempts import DescribesWrites, change_test, write_test
 from harness.account.faults import Faults
 from harness.account.loss_causes import MissingWrite, Visit, cause_of_loss
 from harness.account.lost_writes import known_lost_writes
@@ -183,7 +183,7 @@ def _settings(recorded: Recorded) -> Mapping[str, str]:
 class FailoverPromises:
     """Checks the promises against the operations of a workload."""
 
-    def __init__(self, recorded: Recorded, workload: object) -> None:
+    def __init__(self, recorded: Recorded, workload: DescribesWrites) -> None:
         self._recorded, self._workload = recorded, workload
         self._faults, self._changes = Faults.of(recorded), PrimaryChanges.of(recorded)
         found = recorded.record and recorded.record.found
@@ -285,7 +285,7 @@ class FailoverPromises:
 
     @cached_property
     def _writes(self) -> list[Pair]:
-        changed, reads = change_test(self._workload), getattr(self._workload, "reads", ())
+        changed, reads = change_test(self._workload), self._workload.reads
         # A write that may have had no effect proves nothing: its reply may be an expected error.
         wrote = write_test(self._workload) or (lambda op: op.f in PLAIN_WRITES)
         return [

@@ -78,8 +78,8 @@ class RedisBank(Bank, UsesCommands):
     def substitute(self, op: Op) -> Op:
         return replace(op, f=next(filter(self.can_send, (op.f, *self.commands_by_kind))))
 
-    def claims(self) -> dict[str, Checker]:
-        return {**super().claims(), **log_claims(self, self.options)}
+    def protocol_claims(self) -> dict[str, Checker]:
+        return log_claims(self, self.options)
 
     def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
         if pair.invoke.f == "read":

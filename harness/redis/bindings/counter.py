@@ -21,8 +21,8 @@ class RedisCounter(Counter, UsesCommands):
 
     required_commands = "INCRBY GET"
 
-    def claims(self) -> dict[str, Checker]:
-        return {**super().claims(), **log_claims(self, self.options)}
+    def protocol_claims(self) -> dict[str, Checker]:
+        return log_claims(self, self.options)
 
     def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
         if pair.invoke.f == "read":

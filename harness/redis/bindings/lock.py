@@ -43,8 +43,8 @@ class RedisLock(Lock, UsesCommands):
     required_commands = "EVAL GET SET INCR DEL"
     has_consecutive_tokens = True
 
-    def claims(self) -> dict[str, Checker]:
-        return {**super().claims(), **log_claims(self, self.options)}
+    def protocol_claims(self) -> dict[str, Checker]:
+        return log_claims(self, self.options)
 
     def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
         if pair.invoke.f == "read":

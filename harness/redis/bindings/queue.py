@@ -191,10 +191,9 @@ class RedisQueue(Queue, UsesCommands):
         nowhere."""
         return MOVED if way == "BLMOVE" else None
 
-    def claims(self) -> dict[str, Checker]:
+    def protocol_claims(self) -> dict[str, Checker]:
         of_queues = linearizable(partial(resolve_indeterminate_pops, holder=self.holder))
         return {
-            **super().claims(),
             "linearizable": LinearizableWithHolders(of_queues, self.holder),
             "kept": HeldElements(self.holder),
             "served": BlockedClientOrder(round(POP_TIMEOUT_S * 1000) if self._blocks() else 0),

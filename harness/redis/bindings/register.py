@@ -73,8 +73,8 @@ class RedisRegister(Register, UsesCommands):
         key, (_, new) = op.value
         return replace(op, f="write", value=[key, new])
 
-    def claims(self) -> dict[str, Checker]:
-        return {**super().claims(), **log_claims(self, self.options)}
+    def protocol_claims(self) -> dict[str, Checker]:
+        return log_claims(self, self.options)
 
     def on_send(self, op: Op) -> None:
         super().on_send(op)

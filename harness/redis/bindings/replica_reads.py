@@ -48,8 +48,8 @@ class RedisReplicaReads(ReplicaReads, UsesCommands):
         has_roles = REPLYING_ROLE not in self.options.target.missing.get("ROLE", ())
         return [name for name in super().unmet_requirements() if name != "ROLE" or not has_roles]
 
-    def claims(self) -> dict[str, Checker]:
-        return {**super().claims(), **log_claims(self, self.options)}
+    def protocol_claims(self) -> dict[str, Checker]:
+        return log_claims(self, self.options)
 
     @depends_only_on_key
     def keys_of(self, op: Op) -> list[str]:

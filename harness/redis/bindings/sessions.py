@@ -62,8 +62,8 @@ class RedisSessions(Sessions, UsesCommands):
         )
         return (*map(Variant, filter(self.can_send, WRITE_VARIANTS)), *blocked_move_variants)
 
-    def claims(self) -> dict[str, Checker]:
-        return {**super().claims(), **log_claims(self, self.options)}
+    def protocol_claims(self) -> dict[str, Checker]:
+        return log_claims(self, self.options)
 
     def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
         if pair.invoke.f == "read":

@@ -37,8 +37,8 @@ class RedisSet(Set, UsesCommands):
     def substitute(self, op: Op) -> Op:
         return op if self.can_send(op.f) else replace(op, f="read", value=[key_of(op), None])
 
-    def claims(self) -> dict[str, Checker]:
-        return {**super().claims(), **log_claims(self, self.options)}
+    def protocol_claims(self) -> dict[str, Checker]:
+        return log_claims(self, self.options)
 
     def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
         if pair.invoke.f == "read":

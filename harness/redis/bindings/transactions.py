@@ -178,9 +178,8 @@ class RedisTransactions(TransactionWorkload, UsesCommands):
             number if self.has(self._writes.commands("", number)[-1][0]) else number % VALUE_RANGE
         )
 
-    def claims(self) -> dict[str, Checker]:
+    def protocol_claims(self) -> dict[str, Checker]:
         return {
-            **super().claims(),
             "aborts": JustifiedAborts(ABORTED),
             "retained": CreatedOnce(
                 "function library", per_shard=True, concern=self.options.concern is not None

@@ -16,7 +16,7 @@ from harness.redis.client.connection import (
     with_role,
     with_roles,
 )
-from harness.redis.client.discovery import SupportsDiscovery, TopologyDiscovery
+from harness.redis.client.discovery import TopologyDiscovery
 from harness.redis.client.errors import DEFINITE_CODES, Form, error_code, outcome_of
 from harness.redis.client.login import log_in_blocking
 from harness.redis.client.parsers import SYNC_PARSER
@@ -39,7 +39,6 @@ __all__ = [
     "Credentials",
     "Form",
     "RedisConnection",
-    "SupportsDiscovery",
     "TopologyDiscovery",
     "WriteConcern",
     "WrongReply",

@@ -368,13 +368,12 @@ class RedisConnection:
             writer.transport.abort()
 
 
-def configured_for(database: object, connection: RedisConnection) -> RedisConnection:
+def configured_for(database: Any, connection: RedisConnection) -> RedisConnection:
     """Apply a `RedisDatabase`'s missing commands and definite errors to one of its connections."""
-    # The routers of earlier releases have none of these attributes.
-    connection.missing = getattr(database, "missing_commands", frozenset())
-    connection.role_query = getattr(database, "role_query", ())
-    connection.is_definite = getattr(database, "is_definite", None)
-    connection.awaits_multi = getattr(database, "_may_refuse_multi", False)
+    connection.missing = database.missing_commands
+    connection.role_query = database.role_query
+    connection.is_definite = database.is_definite
+    connection.awaits_multi = database.may_refuse_multi
     return connection
 
 

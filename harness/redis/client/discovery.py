@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Protocol, TypeGuard, runtime_checkable
+from typing import Protocol, runtime_checkable
 
 import redis.exceptions as rx
 
@@ -35,17 +35,3 @@ class ConnectingDiscovery(TopologyDiscovery, Protocol):
         ...
 
     async def close(self) -> None: ...
-
-
-@runtime_checkable
-class SupportsDiscovery(Protocol):
-    """A target whose clients discover the primaries themselves."""
-
-    def guide(self, client_host: str, /) -> TopologyDiscovery:
-        """Return a new discovery object for a client on the given host."""
-        ...
-
-
-def supports_discovery(database: object) -> TypeGuard[SupportsDiscovery]:
-    """Return `isinstance(database, SupportsDiscovery)`, which is slow before Python 3.12."""
-    return getattr(database, "guide", None) is not None

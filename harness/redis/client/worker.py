@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import re
 import secrets
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any
 
@@ -20,7 +20,7 @@ from harness.db import ChangesMembers
 from harness.environments.protocol import CanStart, Environment, runs_models
 from harness.history.operations import CONNECTION_PREFIX, Op
 from harness.redis.client.connection import RedisConnection, configured_for, state_created_by
-from harness.redis.client.discovery import ConnectingDiscovery, supports_discovery
+from harness.redis.client.discovery import ConnectingDiscovery, TopologyDiscovery
 from harness.redis.client.errors import outcome_of
 from harness.redis.client.framing import Framer
 from harness.redis.client.pool import ConnectionPool
@@ -84,7 +84,8 @@ class RedisWorker(Worker):
 
     def __init__(self, database: Any, workload: Workload, options: WorkerOptions) -> None:
         super().__init__(database, workload, options)
-        self._discovery = database.guide(options.host) if supports_discovery(database) else None
+        guide: Callable[[str], TopologyDiscovery] | None = database.guide
+        self._discovery = guide(options.host) if guide else None
         self._balancer = (
             self._discovery
             if self._discovery is not None and isinstance(self._discovery, ConnectingDiscovery)
@@ -99,19 +100,19 @@ class RedisWorker(Worker):
             )
         self._framer: Framer | None = None
         if options.framing is not None:
-            env = getattr(database, "env", None)  # a target of an earlier release need not store it
+            env = database.env
             self._framer = Framer(
                 options.framing,
                 needs_role=self._needs_role(env),
-                simulated=env is not None and runs_models(env),
+                simulated=runs_models(env),
             )
 
-    def _needs_role(self, env: Environment | None) -> bool:
+    def _needs_role(self, env: Environment) -> bool:
         """Return whether a replica may legally serve stale data to an operation for the primary."""
         database = self._database
         if self._replicas_must_be_current or "fenced" in database.features.promises:
             return False
-        is_alone = env is not None and len(env.nodes) == 1 and isinstance(env, CanStart)
+        is_alone = len(env.nodes) == 1 and isinstance(env, CanStart)
         return not is_alone or isinstance(database, ChangesMembers)
 
     async def connect(self) -> None:

@@ -24,6 +24,7 @@ from harness.history.crash_reports import find_crashes
 from harness.history.record import SET_BY_HARNESS
 from harness.inputs.credentials import Credentials
 from harness.inputs.secret_rule import is_secret_name
+from harness.redis.database import RedisDatabase
 from harness.redis.differential.connection import Interrupted, Pipeline
 from harness.redis.differential.node import Node
 from harness.running.context import RunContext
@@ -154,9 +155,10 @@ class ScratchServers:
 
     def _user_settings(self) -> dict[str, str]:
         """Return the settings from --option and --config, except those of a login."""
+        assert isinstance(self._run.target, RedisDatabase)
         return {
             each.name: each.value
-            for each in getattr(self._run.target, "configured_settings", tuple)()
+            for each in self._run.target.configured_settings()
             if each.origin != SET_BY_HARNESS and not is_secret_name(each.name)
         }
 

@@ -99,8 +99,7 @@ class Differential(UsesCommands):
                 "--workload differential starts further servers, which the simulator does not "
                 "support; use --env local"
             )
-        # Only the targets that run a Redis or Valkey binary have a `kind` of binary.
-        if target.env.simulated or not (options.program or hasattr(target, "kind")):
+        if target.env.simulated or not (options.program or target.features.runs_binary):
             raise UsageError(
                 "--workload differential needs a real Redis-compatible server; use --target redis, "
                 "valkey, sentinel or cluster, or --command"

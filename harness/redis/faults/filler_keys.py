@@ -33,7 +33,7 @@ async def filler_keys(
     shard = system.target.topology().of_node(node)
     primary = shard.primary if shard and shard.primary in system.up else None
     keys = _names(system.filler_prefix, shard) if shard and system.filler_prefix else []
-    missing = missing_among("EVAL SET DEL", getattr(system.target, "missing_commands", ()))
+    missing = missing_among("EVAL SET DEL", system.target.missing_commands)
     if primary is None or not keys or missing:
         yield False
         return

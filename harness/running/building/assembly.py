@@ -97,8 +97,7 @@ class RunParts:
     @property
     def credentials(self) -> Credentials:
         """The login of the servers, which may come from a command or from a Kubernetes Secret."""
-        options = getattr(self.target, "options", None)  # a plug-in need not store its options
-        return getattr(options, "credentials", Credentials())
+        return self.target.options.credentials
 
 
 def assemble(
@@ -318,6 +317,10 @@ def _create_database(resolved: Resolved, env: Environment, folder: Path) -> Data
             probe_prefix=TargetOptions.probe_prefix if isinstance(env, CanStart) else prefix,
         ),
     )
+    if "options" not in vars(target):
+        raise UsageError(
+            f"the constructor of the target {spec.target} must call super().__init__(env, options)"
+        )
     rules.check_target(spec, target)
     return target
 

@@ -74,7 +74,7 @@ def _promotes_only_on_request(parts: RunParts) -> bool:
     """
     if not isinstance(parts.env, CanStart) or parts.spec.program is not None:
         return False
-    return not getattr(parts.target, "elects", True)  # only some targets declare this
+    return not parts.target.elects
 
 
 def _candidates(parts: RunParts) -> Iterator[tuple[str, Changes]]:

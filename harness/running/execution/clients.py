@@ -68,8 +68,8 @@ class WorkerFactory:
         if worker in self._connected:
             return self._connected.pop(worker)
         parts = self._parts
-        # With --client-processes, a workload has only some workers. A user's may lack `options`.
-        concurrency = getattr(parts.workload, "options", parts.spec).concurrency
+        # With --client-processes, a workload has only some workers.
+        concurrency = parts.workload.options.concurrency
         options = WorkerOptions(
             host=self._host(worker),
             timeout_s=self._timeout_s(worker),

@@ -48,7 +48,8 @@ class ServerCompatibility(Protocol):
 
 
 def compatibility_of(run: RunContext) -> ServerCompatibility | None:
-    return getattr(run.probes, "compatibility", None)
+    compatibility: ServerCompatibility | None = run.probes.compatibility
+    return compatibility
 
 
 def check_compatibility_options(run: RunContext) -> None:

@@ -200,7 +200,7 @@ async def run_final_reads(run: RunContext) -> None:
     if not run.recorder.any_succeeded and not runs_models(run.env):
         final = _FirstSuccessDeadline(final)
     await _run_generators(run, TimeLimit(final, limit), "final/")
-    claims = run.workload.claims() if getattr(run.workload, "weaker_models", ()) else {}
+    claims = run.workload.claims() if run.workload.weaker_models else {}
     if isinstance(durable := claims.get("durable"), DurableCommits):
         await _repeat_stale_reads(run, partial(_stale_reads, durable), limit)
     if isinstance(run.workload, RelaxableWorkload) and run.workload.weaker_promise:

@@ -237,7 +237,7 @@ class Worker:
             return known
         node = known if self._options.sticky and known is not None else shard.primary or known
         if node is None:
-            cause = getattr(self._database, "leaders_error", "")  # a plain router has none
+            cause = self._database.leaders_error
             raise ConnectFailed(f"no node claims to be the primary{cause}")
         if known is not None and known != node:
             sometimes("a client went over to a new primary")

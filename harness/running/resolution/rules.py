@@ -104,7 +104,7 @@ def _is_loadable(credentials: Credentials) -> bool:
 
 
 def check_workload(spec: Spec, workload: Workload, target: Database) -> None:
-    parse_tunables(spec.workload, getattr(workload, "tunables", {}), spec.workload_options)
+    parse_tunables(spec.workload, workload.tunables, spec.workload_options)
     for name in spec.gate:
         # With --allow-unknown, a misspelt id would pass every run.
         if name not in (known := {**CHECKS, **workload.claims()}):

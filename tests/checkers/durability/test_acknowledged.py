@@ -352,14 +352,6 @@ def test_reading_a_list_twice_does_not_confirm_its_last_element_early() -> None:
     assert judge(sequential_history(*rows), run_record).claims["acknowledged"].valid is True
 
 
-@pytest.mark.parametrize(("elements", "valid"), [((1, 2, 3), True), ((1, 3), False)])
-def test_a_list_workload_of_release_0_5_still_shows_a_loss(monkeypatch, elements, valid) -> None:
-    workload = "harness.workloads.keyed.ListWorkload"
-    monkeypatch.setattr(f"{workload}.without", pytest.fail, raising=False)
-    monkeypatch.setattr("harness.checkers.durability.acknowledged.ReadsWholeKeys", type(None))
-    test_an_unconfirmed_element_excuses_no_other_defect("sessions", elements, valid)
-
-
 def test_exposed_replies_stay_unchecked_if_an_acknowledged_write_is_lost() -> None:
     register = RedisRegister(WorkloadOptions(nodes=("n1", "n2"), concurrency=5))
     recorded = sequential_history(write(1), write(3), write(2, "info"), read(2), final=[(0, 1)])

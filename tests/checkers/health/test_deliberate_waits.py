@@ -1,7 +1,5 @@
 """The limits apply to a scenario's requests, and to the time beyond a wait. Times are in ms."""
 
-from types import SimpleNamespace
-
 import pytest
 from msgspec.structs import replace
 
@@ -18,6 +16,7 @@ from harness.judging.principal import with_principal_results
 from harness.spec import Spec
 from tests.support.history_builders import MS
 from tests.support.short_runs import ShortRun, call, table
+from tests.support.stub_workloads import stub_workload
 
 
 def writes(*rows):
@@ -89,7 +88,7 @@ def test_a_limit_needs_recognized_writes(results, is_recognized):
 
 
 def test_the_latency_of_a_run_omits_the_waits():
-    workload = SimpleNamespace(
+    workload = stub_workload(
         reads=(), principal={}, intended_wait_s=lambda op: 2 * (op.value[1] == 2)
     )
     results = Results(valid=True, why="", expect="valid", claims={})
@@ -127,7 +126,7 @@ def test_only_a_declared_wait_of_an_executed_operation_is_counted():
 
 def test_reads_and_writes_have_their_own_latency():
     steps = call(0, "add", 1, until=7), call(10, "read", None, [1], until=13)
-    workload = SimpleNamespace(reads=("read",), principal={})
+    workload = stub_workload(reads=("read",), principal={})
     results = Results(valid=True, why="", expect="valid", claims={})
     rows = with_principal_results(results, workload, [], ShortRun("set", steps).recorded())
     assert [each.text.split(",")[0] for each in rows.measurements] == [

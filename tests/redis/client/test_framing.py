@@ -95,6 +95,10 @@ async def client_of(server, seed=0, *, fenced=False, missing=()):
             env=SimpleNamespace(nodes=("n1", "n2"), simulated=False),
             features=Features(promises=frozenset({"fenced"} if fenced else ())),
             missing_commands=frozenset(missing),
+            role_query=(),
+            is_definite=None,
+            may_refuse_multi=False,
+            guide=None,
             topology=lambda: Topology(shards=(Shard(name="s1", nodes=("n1",), primary="n1"),)),
             open_to=lambda *_, readonly: RedisConnection(address, Credentials(), 60, fenced=fenced),
         )

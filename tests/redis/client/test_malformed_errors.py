@@ -26,6 +26,7 @@ from harness.topology import SLOTS
 from targets.replicated.client_discovery import ClusterDiscovery
 from targets.replicated.discovery import make_query_function
 from tests.support.conditions import wait_until_async
+from tests.support.redis_plugin.fake_connections import RouterDefaults
 from tests.support.workers import redis_worker
 
 CODES = [b"MOVED", b"MOVED", b"ASK", b"ASK", b"REDIRECT", b"ERR", b"TRYAGAIN", b"", b"X" * 5000]
@@ -94,7 +95,7 @@ def test_other_replies_of_a_pipeline_are_unaffected(
     asyncio.run(main())
 
 
-class OneNodeCluster:
+class OneNodeCluster(RouterDefaults):
     def __init__(self, address: Address) -> None:
         self._address = address
 

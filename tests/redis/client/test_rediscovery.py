@@ -18,7 +18,6 @@ def test_an_unconfirmed_write_is_reported_to_the_discovery(monkeypatch, replicas
     op = Op(0, 0, "invoke", 0, "add", [0, 1])
     discovery = Mock(spec=["primary_for", "failed"], primary_for=AsyncMock(return_value="n1"))
     connection = AsyncMock(call=AsyncMock(return_value=replicas))
-    monkeypatch.setattr(worker, "supports_discovery", lambda database: True)
     monkeypatch.setattr(worker, "configured_for", lambda *_: connection)
     client = worker.RedisWorker(
         Mock(guide=lambda host: discovery),

@@ -15,6 +15,7 @@ from harness.running.execution.driving import FIRST_SUCCESS_TIMEOUT_S, run_final
 from harness.spec import Spec
 from harness.workloads.base import final_reads
 from tests.simulation.worlds import world
+from tests.support.stub_workloads import stub_workload
 
 KEYS = list(range(10))
 
@@ -40,7 +41,7 @@ def read_keys(
         recorder(Op(0, 0, earlier, 0, "write", [0, 1]))
         client = SimpleNamespace(invoke=invoke, close=lambda: asyncio.sleep(0))
         run: Any = SimpleNamespace(
-            workload=SimpleNamespace(final=lambda: final_reads(KEYS)),
+            workload=stub_workload(final=lambda: final_reads(KEYS)),
             clients=SimpleNamespace(begin_final_reads=lambda: None, of=lambda worker: client),
             env=SimpleNamespace(simulated=simulated),
             spec=Spec(seed=1, concurrency=3),

@@ -14,6 +14,7 @@ from harness.history.operations import Op
 from harness.running.execution.until_recovered import ABANDONED_NS, ABANDONED_OPS, OpenOutages
 from tests.support.exploration import seeds
 from tests.support.scripted_runs import fault, simulate
+from tests.support.stub_workloads import stub_workload
 
 SHORT = {"workload": "set", "time_limit_s": 2.0, "rate": 60, "timeout_s": 0.3}
 
@@ -57,7 +58,7 @@ def test_clients_and_recovers_share_one_deadline(tmp_path):
 
 
 def test_routine_failures_begin_no_outage_and_no_ops_end_none():
-    workload = SimpleNamespace(reads=(), primary_part=lambda p: p, wrote=lambda op: op.value)
+    workload = stub_workload(reads=(), primary_part=lambda p: p, wrote=lambda op: op.value)
     outages = OpenOutages(workload, lambda: None)
 
     def is_open_after(type, **fields):
@@ -74,7 +75,7 @@ def test_routine_failures_begin_no_outage_and_no_ops_end_none():
 
 @pytest.mark.parametrize("wrote", [set(), lambda op: op.value[1]])
 def test_a_success_counts_if_a_users_workload_cannot_tell_whether_it_wrote(wrote):
-    workload = SimpleNamespace(reads=(), primary_part=lambda p: p, wrote=wrote)
+    workload = stub_workload(reads=(), primary_part=lambda p: p, wrote=wrote)
     outages = OpenOutages(workload, lambda: None)
     outages.update(op := Op(0, 0, "invoke", 0, "touch", None))
     outages.update(op.completed("ok"))
@@ -82,9 +83,7 @@ def test_a_success_counts_if_a_users_workload_cannot_tell_whether_it_wrote(wrote
 
 
 def test_only_a_newer_write_to_the_same_shard_ends_an_outage():
-    workload = SimpleNamespace(
-        reads={"read"}, keys_of=lambda op: op.value, primary_part=lambda p: p
-    )
+    workload = stub_workload(reads={"read"}, keys_of=lambda op: op.value, primary_part=lambda p: p)
     topology = SimpleNamespace(shards="ab", of_keys=lambda keys: SimpleNamespace(name=keys[0]))
     outages = OpenOutages(workload, lambda: topology)
 

@@ -42,6 +42,7 @@ def make_worker(
         clients={name: kind},
         options=TargetOptions(),
         features=Features(),
+        leaders_error="",
         env=SimpleNamespace(nodes=NODES, address=lambda node, seen_from: (node, 1)),
         topology=lambda: Topology((Shard(nodes=NODES, primary=primary),)),
     )

@@ -11,12 +11,13 @@ from harness.history.events import EventPayload, operations
 from harness.history.record import Scope
 from harness.history.recorded import Recorded
 from tests.support.history_builders import Row, sequential_history
+from tests.support.stub_workloads import Unchecked
 
 NODES = ("n1", "n2", "n3")
 SET_HISTORY = sequential_history(("add", "ok", [1, 7], [1, [7, True]]), final=[(1, [7])])
 
 
-class SingleKeyWorkload:
+class SingleKeyWorkload(Unchecked):
     """A workload whose operations have one key."""
 
     reads = frozenset({"read"})

@@ -32,7 +32,18 @@ class FakeConnection:
         self.is_open = False
 
 
-class FakeRouter:
+class RouterDefaults:
+    """The members of `RedisDatabase` that a worker reads, for a server without any features."""
+
+    missing_commands: frozenset[str] = frozenset()
+    role_query = ()
+    is_definite = None
+    may_refuse_multi = False
+    leaders_error = ""
+    guide: Any = None
+
+
+class FakeRouter(RouterDefaults):
     def __init__(self) -> None:
         self.log: list[str] = []
         self.down: set[str] = set()

@@ -28,7 +28,6 @@ from harness.redis.application.confirmation.replay_operations import (
 )
 from harness.redis.application.confirmation.server import FreshServer
 from harness.redis.application.running.final_read import open_authenticated_socket
-from harness.redis.application.running.variables import credentials_of
 from harness.results import Run
 from harness.running.building.assembly import assemble
 from harness.running.context import RunContext
@@ -114,7 +113,7 @@ def _replay_counterexamples(
     run: RunContext,
 ) -> Replayed:
     address = run.env.control_address(run.env.nodes[0])
-    connect = partial(open_authenticated_socket, address, credentials_of(run.target))
+    connect = partial(open_authenticated_socket, address, run.target.options.credentials)
     replies: list[ReplayedReply] = []
     skipped = None
     server = FreshServer(connect, model, traffic, time.monotonic() + TIME_BUDGET_S)

@@ -50,7 +50,7 @@ class AncestrySampler:
         target, env = self._run.target, self._run.env
         if target.leaderless or target.features.any_node:
             self.log.unmeasured = "every node of this target accepts writes"
-        elif "INFO" in {*self._run.spec.without, *getattr(target, "missing_commands", ())}:
+        elif "INFO" in {*self._run.spec.without, *target.missing_commands}:
             self.log.unmeasured = "INFO is not available"
         elif not any(await asyncio.gather(*map(self._sample, target.topology().primaries))):
             self.log.unmeasured = self.log.unmeasured or "no primary replied to INFO"

@@ -20,7 +20,6 @@ from harness.redis.application.running.unrecorded_writes import (
     exceeds_background,
     unexamined,
 )
-from harness.redis.application.running.variables import credentials_of
 from harness.redis.client import ConnectFailed, RedisConnection, WrongReply
 from harness.redis.client.connection import configured_for
 from harness.redis.probes.bypass import BypassProbe
@@ -159,7 +158,7 @@ async def track_foreign_activity(
 
 def control_connection(run: RunContext, node: str) -> RedisConnection:
     """Return an unopened connection to a node that no network fault affects."""
-    address, credentials = run.env.control_address(node), credentials_of(run.target)
+    address, credentials = run.env.control_address(node), run.target.options.credentials
     return configured_for(run.target, RedisConnection(address, credentials, REPLY_TIMEOUT_S))
 
 

@@ -19,7 +19,6 @@ from harness.inputs.addresses import is_socket
 from harness.redis.application.recording.final_read import FUNCTIONS, Key, read_all
 from harness.redis.application.recording.frames import Batch
 from harness.redis.application.recording.records import ANY
-from harness.redis.application.running.variables import credentials_of
 from harness.redis.client import Credentials
 from harness.redis.client.login import log_in_blocking
 from harness.redis.client.parsers import parse_error
@@ -67,8 +66,8 @@ def _read_keys_once(
     Keys that a node redirects are added to `moved`. The known topology is outdated for these keys,
     so every primary is asked for them, and only their owner answers.
     """
-    credentials = credentials_of(run.target)
-    missing = getattr(run.target, "missing_commands", ())
+    credentials = run.target.options.credentials
+    missing = run.target.missing_commands
     by_node, unread = _group_keys_by_primary(run, keys_to_read, moved)
     found: set[Key] = set()
     for node, keys in by_node.items():

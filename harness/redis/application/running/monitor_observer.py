@@ -27,7 +27,7 @@ from harness.redis.application.recording.monitor import (
     Restart,
 )
 from harness.redis.application.running.final_read import open_authenticated_socket
-from harness.redis.application.running.variables import credentials_of
+from harness.redis.database import RedisDatabase
 from harness.redis.info import parse_info_fields
 from harness.redis.probes.bypass import run_id_of, was_always_primary
 from harness.redis.resp import pack
@@ -206,8 +206,9 @@ class MonitorObserver:
     def __init__(self, run: RunContext, files: dict[str, IO[bytes]]) -> None:
         self._files = files
         self._clock = WallClock()
-        command = getattr(run.target, "monitor_command", "MONITOR")
-        credentials = credentials_of(run.target)
+        assert isinstance(run.target, RedisDatabase)
+        command = run.target.monitor_command
+        credentials = run.target.options.credentials
 
         def connect(node: str) -> socket.socket:
             return open_authenticated_socket(run.env.control_address(node), credentials)

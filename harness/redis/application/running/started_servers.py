@@ -21,6 +21,7 @@ from harness.redis.application.running.unrecorded_writes import (
     unexamined,
 )
 from harness.redis.command_table import CommandTable
+from harness.redis.database import CountsCommands, RedisDatabase
 from harness.redis.probes.bypass import (
     SCRIPT_COMMANDS,
     BypassProbe,
@@ -56,15 +57,20 @@ class BypassDetector:
             seen = await self._counters.seen(recorded, {}, recording.seen.scripts.values())
             if seen.untold and not self._counters.has_compared:
                 # Other servers need not implement these commands, and could then never be valid.
-                is_administered = hasattr(self._run.target, "control")
+                is_administered = self._control is not None
                 self._run.note(unexamined(seen.untold, is_required=is_administered))
         if exceeds_background(seen, UnrecordedTrafficSeen(), scale=0, unanswered=0):
             self._run.note(seen)
             self._run.note(blind_spot_of(seen))
 
+    @property
+    def _control(self) -> CountsCommands | None:
+        target = self._run.target
+        return target.control if isinstance(target, RedisDatabase) else None
+
     def _control_commands(self) -> Calls:
         """Return the commands that the target has sent to administer its nodes."""
-        return Counter(getattr(getattr(self._run.target, "control", None), "sent", ()))
+        return Counter(self._control.sent if self._control else ())
 
     def _unmonitored(self, recording: Recording) -> Calls:
         """Return the unrecorded writes that restarted primaries counted before MONITOR resumed."""

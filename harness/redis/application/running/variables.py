@@ -9,12 +9,13 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
-from harness.db import Database, MovesSlots, TargetOptions
+from harness.db import Database, MovesSlots
 from harness.environments.fault_proxy import BUNDLE, CA
 from harness.environments.protocol import PRIMARY, ServesApplications
 from harness.errors import UsageError
 from harness.host import Address
 from harness.redis.client import Credentials
+from harness.redis.database import RedisDatabase
 from harness.running.building.endpoint_kind import needs_fixed_address as needs_fixed_address
 from harness.running.execution.endpoint import leads_to
 
@@ -68,7 +69,7 @@ def variables(
         UsageError: A placeholder is invalid.
     """
     # A target with restricted users has separate logins for applications and for the harness.
-    credentials = getattr(target, "application_login", None) or credentials_of(target)
+    credentials = target.application_login or target.options.credentials
     credentials = replace(credentials, password=credentials.current_password)
     topology = target.topology()
     nodes = [node for shard in topology.shards for node in shard.nodes]
@@ -85,7 +86,9 @@ def variables(
         values["REDIS_PASSWORD"] = credentials.password
     if sentinels := target.features.sentinels:
         values["REDIS_SENTINELS"] = _address_list(env, sentinels)
-        values["REDIS_SENTINEL_MASTER"] = getattr(target, "watched_as", "")
+        values["REDIS_SENTINEL_MASTER"] = (
+            target.watched_as if isinstance(target, RedisDatabase) else ""
+        )
     elif isinstance(target, MovesSlots):
         values["REDIS_CLUSTER_NODES"] = _address_list(env, nodes)
     if env.trusted is not None:
@@ -94,12 +97,6 @@ def variables(
     return values | {
         name: _expand_placeholders(name, text, values) for name, text in (asked or {}).items()
     }
-
-
-def credentials_of(target: Database) -> Credentials:
-    """Return the credentials for a target's servers. The target may have generated a password."""
-    options = getattr(target, "options", None)
-    return options.credentials if isinstance(options, TargetOptions) else Credentials()
 
 
 def _redis_url(address: Address, credentials: Credentials, *, tls: bool) -> str:

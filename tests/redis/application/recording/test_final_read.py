@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 from msgspec import structs
 
-from harness.db import Features
+from harness.db import Features, TargetOptions
 from harness.errors import EnvironmentFailed
 from harness.history import History
 from harness.history.events import operations
@@ -59,6 +59,15 @@ def serve(
         while head := requests.peek(1):
             assert head[:1] == b"*"
             sock.sendall(reply_to(unpack(read_reply(requests))))
+
+
+def target_with(shards: list[Shard]) -> SimpleNamespace:
+    return SimpleNamespace(
+        topology=lambda: Topology(shards),
+        leaderless=False,
+        options=TargetOptions(),
+        missing_commands=frozenset(),
+    )
 
 
 def frames_of(batches: Any) -> list[Any]:
@@ -315,7 +324,7 @@ def test_unreadable_keys_are_reported_as_a_reason_for_an_unknown_verdict(
         run = SimpleNamespace(
             now=lambda: 0,
             note=notes.append,
-            target=SimpleNamespace(topology=lambda: Topology(shards), leaderless=False),
+            target=target_with(shards),
             env=SimpleNamespace(control_address=lambda _: server.getsockname()),
         )
         frames = frames_of(
@@ -343,7 +352,7 @@ def test_a_key_whose_slot_has_moved_is_read_from_its_new_owner(monkeypatch, owne
     run = SimpleNamespace(
         now=lambda: 0,
         note=notes.append,
-        target=SimpleNamespace(topology=lambda: Topology(shards), leaderless=False),
+        target=target_with(shards),
         env=SimpleNamespace(control_address=lambda _: None),
     )
     assert [*final_read.read_final_state(run, [(0, b"k")], 5)][:4] == ["n1", "n1", "n2", "n3"]

@@ -19,7 +19,7 @@ from harness import pipeline
 from harness.checkers.health.exit_code import ExitCode
 from harness.cli.commands import cli
 from harness.cli.run import make_spec
-from harness.db import Features
+from harness.db import Features, TargetOptions
 from harness.environments.protocol import PRIMARY
 from harness.errors import UsageError
 from harness.history import History, Op, read_history
@@ -198,6 +198,8 @@ class StubDeployment:
     """
 
     features = Features()
+    options = TargetOptions()
+    application_login = None
     trusted = None
 
     def topology(self) -> Topology:
