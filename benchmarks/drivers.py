@@ -22,7 +22,8 @@ from pathlib import Path
 
 from harness import pipeline
 from harness.errors import HarnessError
-from harness.history.record import Plan, PlannedFault, Results
+from harness.history.record import Plan, PlannedFault
+from harness.history.results import Results
 from harness.redis.application.checking.kept_writes import WRITE_LOST
 from harness.redis.checkers.driver import APPLIED_TWICE
 from harness.redis.drivers import BUILT_IN

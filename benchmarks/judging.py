@@ -16,6 +16,7 @@ import time
 from pathlib import Path
 
 from harness import pipeline
+from harness.judging.checked_run import CheckedRun
 from harness.registry import names
 from harness.results import Run, plan_run
 from harness.running.resolution.resolving import workload_of
@@ -45,7 +46,7 @@ def measure_check_cost(folder: Run) -> str:
     return cell
 
 
-def slowest_check(checked: pipeline.CheckedRun) -> str:
+def slowest_check(checked: CheckedRun) -> str:
     """Return the name of the workload's slowest check and its CPU time per operation."""
     record = checked.record
     workload = workload_of(record)

@@ -23,12 +23,13 @@ from harness.errors import EnvironmentFailed, HarnessError, HistoryError, UsageE
 from harness.formats.run_history import read_run_history
 from harness.history.files import read_history
 from harness.history.migrations.records import is_of_another_release
-from harness.history.record import Hashes, Plan, Results, RunRecord
+from harness.history.record import Hashes, Plan, RunRecord
 from harness.history.recorded import Recorded
 from harness.history.requirements import AppliedRule
+from harness.history.results import Results
 from harness.inputs.known_secrets import can_reveal_in, reveal_json
 from harness.inputs.user_errors import locate_user_error
-from harness.judging.checked_run import CheckedRun as CheckedRun
+from harness.judging.checked_run import CheckedRun
 from harness.judging.judge import judge as judge_recorded
 from harness.judging.principal import under_gate
 from harness.judging.stored_results import (

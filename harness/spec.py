@@ -16,9 +16,13 @@ import msgspec
 from harness.errors import UsageError
 from harness.inputs.addresses import PORT, parse_server_addresses, refuse_misplaced_url
 from harness.inputs.credentials import merge_credentials
-from harness.inputs.deployment_options import DECLARED_OPTIONS, named_node_count, node_naming_option
-from harness.inputs.deployment_options import Place as Place  # re-exported for compatibility
-from harness.inputs.deployment_options import environment_of as environment_of
+from harness.inputs.deployment_options import (
+    DECLARED_OPTIONS,
+    Place,
+    environment_of,
+    named_node_count,
+    node_naming_option,
+)
 from harness.inputs.description import EMBEDDED_DRIVER, Description
 from harness.inputs.fault_parameters import (
     format_nemesis,

@@ -20,8 +20,8 @@ from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.reloads import FileReloaded
 from harness.inputs.user_errors import describe_exception
+from harness.judging.checked_run import CheckedRun
 from harness.judging.violations import Violation
-from harness.pipeline import CheckedRun
 from harness.registry import load
 from harness.report.logs import MARGIN_S, process_logs
 from harness.violations import Rank

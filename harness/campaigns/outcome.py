@@ -34,10 +34,10 @@ from harness.history.reasons import Reason
 from harness.history.results import Results
 from harness.inputs.credentials import PASSWORD_VARIABLE
 from harness.judging.baseline import KnownFailure
+from harness.judging.checked_run import CheckedRun
 from harness.judging.failures import internal_checks
 from harness.judging.headline import violation_headline
 from harness.judging.violations import Violation
-from harness.pipeline import CheckedRun
 from harness.points import collect_marks
 from harness.results import Run
 from harness.spec import Spec

@@ -9,7 +9,7 @@ from typing import TypeVar
 
 from harness.campaigns.engine import IN_PROCESS, Job, execute
 from harness.history.reasons import Reason
-from harness.history.record import Results
+from harness.history.results import Results
 from harness.spec import Spec
 
 T = TypeVar("T")

@@ -26,11 +26,12 @@ from harness.errors import EnvironmentFailed, HarnessError, UsageError
 from harness.history.record import Hashes, RunRecord
 from harness.history.simulation_wording import name_simulation, simulated_versions
 from harness.inputs.search_path import python_command
+from harness.judging.checked_run import CheckedRun
 from harness.judging.failures import failures
 from harness.judging.headline import violation_headline
 from harness.judging.violations import Violation
 from harness.lifeline import Lifeline, interrupt_at_eof
-from harness.pipeline import CheckedRun, execute, judge, load_checked_run
+from harness.pipeline import execute, judge, load_checked_run
 from harness.results import Run, history_hash
 from harness.running.context import RunContext
 from harness.running.execution.auditing import reload_files

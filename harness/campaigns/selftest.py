@@ -19,7 +19,8 @@ import msgspec
 
 from harness import pipeline
 from harness.campaigns.engine import Executor, Job, execute
-from harness.campaigns.hunt.generator import SIMULATED, SpecGenerator
+from harness.campaigns.hunt.generator import SpecGenerator
+from harness.campaigns.hunt.space import SIMULATED
 from harness.campaigns.journal import append_entry, read_entries
 from harness.campaigns.load import cpu_time
 from harness.campaigns.outcome import RunSummary, run_one

@@ -8,9 +8,9 @@ from harness.account.primary_changes import PrimaryChanges
 from harness.history.results import Design, Results
 from harness.hunting import hunt_config_of
 from harness.judging.attribution import attribute
+from harness.judging.checked_run import CheckedRun
 from harness.judging.failures import failures
 from harness.judging.violations import Violation
-from harness.pipeline import CheckedRun
 from harness.spec import FLAGS
 
 

@@ -28,8 +28,9 @@ from harness.history.keyed_values import key_of
 from harness.history.observations import OPERATIONS, BlindSpot
 from harness.history.operations import CRASHED, DRIVER_FAILED, Pair
 from harness.history.reasons import Reason
-from harness.history.record import RunRecord, Scope
+from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
+from harness.history.results import Scope
 from harness.history.sentences import describe_fault_effect, format_count
 from harness.history.table import OperationTable
 from harness.history.wording import label_faults

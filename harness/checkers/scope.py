@@ -26,8 +26,9 @@ from harness.history.events import ReplicasCompared, SlotsSeen
 from harness.history.fault_timeline import BUS_LINK_SUFFIX, FaultSpan
 from harness.history.observations import FAULT_EFFECTS, BlindSpot
 from harness.history.operations import Op, Pair
-from harness.history.record import FailoverRecord, FaultCoverage, NodeCoverage, RunRecord, Scope
+from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
+from harness.history.results import FailoverRecord, FaultCoverage, NodeCoverage, Scope
 from harness.history.sentences import describe_direct_link, format_count, join_with_and
 from harness.history.table import OperationTable, aspect_of
 

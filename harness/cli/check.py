@@ -41,7 +41,7 @@ from harness.verdicts import UNKNOWN, worst_code
 # files.
 if TYPE_CHECKING:
     from harness.checkers.witness import Witness
-    from harness.pipeline import CheckedRun
+    from harness.judging.checked_run import CheckedRun
     from harness.report.history_page import CheckedHistory
 
 MERGE_WARNING = (

@@ -17,8 +17,9 @@ from click.core import ParameterSource
 
 from harness.campaigns.engine import Executor
 from harness.campaigns.hunt.campaign import STATE, Hunt, HuntOptions, HuntState
-from harness.campaigns.hunt.generator import SIMULATED, SpecGenerator, can_simulate
+from harness.campaigns.hunt.generator import SpecGenerator, can_simulate
 from harness.campaigns.hunt.page import write_page
+from harness.campaigns.hunt.space import SIMULATED
 from harness.campaigns.journal import writing_to
 from harness.campaigns.outcome import PASSWORD_ENV_VAR
 from harness.campaigns.workers import workers

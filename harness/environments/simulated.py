@@ -29,9 +29,9 @@ from harness.host import Address
 from harness.points import subscribe_to_marks
 from harness.simulation.disk import FSYNC_NS
 from harness.simulation.failpoints import NameFilter, WatchedPoints
+from harness.simulation.link import OPERATOR
 from harness.simulation.process import Process
 from harness.simulation.queued_work import pause_when_busy
-from harness.simulation.world import OPERATOR
 
 MS = 1_000_000  # in nanoseconds
 

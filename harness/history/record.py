@@ -1,7 +1,7 @@
-"""The schemas of a run's files other than the history: test.json, hashes.json, results.json.
+"""The schemas of a run's files other than the history: test.json and hashes.json.
 
 Only `harness.results.Run` writes and reads these files. The schema of results.json is defined in
-`results` and re-exported here, so that checking a history file need not import `Spec`.
+`results`, so that checking a history file need not import `Spec`.
 """
 
 from __future__ import annotations
@@ -14,15 +14,6 @@ from harness.history.config_findings import ConfigFinding
 from harness.history.deployment import DeploymentComparison
 from harness.history.faults import FaultFacts
 from harness.history.requirements import AppliedRule, Requirements
-from harness.history.results import ApplicationResult as ApplicationResult
-from harness.history.results import FailoverRecord as FailoverRecord
-from harness.history.results import FaultCoverage as FaultCoverage
-from harness.history.results import NodeCoverage as NodeCoverage
-from harness.history.results import Results as Results
-from harness.history.results import Scope as Scope
-from harness.history.results import Verdict as Verdict
-from harness.history.results import ViolationRecord as ViolationRecord
-from harness.history.results import describe_result as describe_result
 from harness.inputs.known_secrets import with_fields
 from harness.inputs.stored_secrets import SecretHider
 from harness.spec import Spec

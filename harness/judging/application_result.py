@@ -12,8 +12,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from harness.history.reasons import Reason
-from harness.history.record import ApplicationResult, Results, Verdict, describe_result
-from harness.history.results import POSSIBLE_LABEL
+from harness.history.results import (
+    POSSIBLE_LABEL,
+    ApplicationResult,
+    Results,
+    Verdict,
+    describe_result,
+)
 from harness.history.sentences import format_count
 from harness.judging.headline import MAX_HEADLINE_CHARS
 from harness.spec import APPLICATION, Spec

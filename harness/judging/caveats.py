@@ -22,8 +22,9 @@ from harness.history.events import ReplicasCompared, Settled
 from harness.history.faults import REPLIED
 from harness.history.observations import ServiceExamined
 from harness.history.operations import CRASHED
-from harness.history.record import Promise, Results, RunRecord, Scope
+from harness.history.record import Promise, RunRecord
 from harness.history.recorded import Recorded
+from harness.history.results import Results, Scope
 from harness.history.sentences import describe_fault_effect, format_count, join_with_and
 from harness.judging.overlaps import missed_overlaps
 from harness.judging.requirements import unchecked_model_warnings

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from harness.history.record import Results, RunRecord
+from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
+from harness.history.results import Results
 from harness.results import Run
 from harness.workloads.base import Workload
 

@@ -10,10 +10,10 @@ from msgspec.structs import replace
 
 from harness.account.attempts import DescribesWrites
 from harness.account.primary_changes import Change
-from harness.history.record import Results, RunRecord
+from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
 from harness.history.remedies import LOSS_LIMIT, Purpose
-from harness.history.results import CauseRecord, Design, ViolationRecord
+from harness.history.results import CauseRecord, Design, Results, ViolationRecord
 from harness.judging.attribution import attribute
 from harness.judging.violations import violations
 from harness.violations import type_of

@@ -21,8 +21,9 @@ from msgspec.structs import replace
 from harness.history.exemptions import ANOMALY, LOST_WRITE, Excuse
 from harness.history.fault_table import facts_of
 from harness.history.names import key_label, use_naming
-from harness.history.record import Results, RunRecord, Verdict
+from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
+from harness.history.results import Results, Verdict
 from harness.history.sentences import format_count, join_with_and
 from harness.history.wording import label_faults
 from harness.judging.impact import lost_of_acknowledged

@@ -20,9 +20,10 @@ from harness.errors import HistoryError
 from harness.history.events import BugHit
 from harness.history.names import use_naming
 from harness.history.reasons import Reason
-from harness.history.record import Promise, Results, RunRecord
+from harness.history.record import Promise, RunRecord
 from harness.history.recorded import Recorded
 from harness.history.requirements import Requirements
+from harness.history.results import Results
 from harness.history.simulation_wording import describe_model
 from harness.inputs.user_errors import describe_exception, exit_code_of, locate_user_error
 from harness.judging.application_result import with_application_result

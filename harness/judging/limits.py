@@ -9,7 +9,8 @@ from enum import Enum
 from typing import Final
 
 from harness.history.fault_table import facts_of
-from harness.history.record import Results, RunRecord, Scope
+from harness.history.record import RunRecord
+from harness.history.results import Results, Scope
 
 # The keys under which the evidence of a passed check counts lost writes.
 _LOSS_COUNTS: Final = ("lost", "tolerated", "lost_unconfirmed")

@@ -17,8 +17,8 @@ from harness.history import events
 from harness.history.application_events import TrafficSeen
 from harness.history.migrations.records import release_of
 from harness.history.reasons import Reason
-from harness.history.record import Results, Verdict
 from harness.history.recorded import Recorded
+from harness.history.results import Results, Verdict
 from harness.history.sentences import join_with_and
 from harness.inputs.known_secrets import conceal_words
 from harness.judging.blind_spots import apply_blind_spots

@@ -19,8 +19,8 @@ from harness.checkers.accesses import accesses
 from harness.history.keyed_values import elements_of, key_of, payload_of
 from harness.history.names import client_name
 from harness.history.operations import Pair
-from harness.history.record import Results
 from harness.history.recorded import Recorded
+from harness.history.results import Results
 from harness.history.table import OperationTable
 from harness.judging.violations import Violation, violations
 from harness.models.transactions import in_group

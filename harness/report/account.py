@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from harness.history.record import Results
+from harness.history.results import Results
 
 # For each account: the check and the evidence field that store it, its total, and its heading.
 _ACCOUNTS: Final = (

@@ -16,8 +16,9 @@ from harness.checkers.coverage import AlwaysFailed
 from harness.checkers.health.longest_outage import blocked_failover_of
 from harness.history.conclusion import conclude
 from harness.history.reasons import Reason
-from harness.history.record import Results, RunRecord, Verdict
+from harness.history.record import RunRecord
 from harness.history.remedies import Purpose
+from harness.history.results import Results, Verdict
 from harness.history.sentences import join_with_and
 from harness.inputs.suggestions import options_of
 from harness.judging.failures import measured_failures

@@ -13,8 +13,8 @@ from harness.checkers.health.longest_outage import LONGEST_OUTAGE
 from harness.errors import HarnessError
 from harness.history.fault_table import facts_of
 from harness.history.reasons import Reason
-from harness.history.record import Results, RunRecord
-from harness.history.results import PrincipalResult, Scope, Verdict
+from harness.history.record import RunRecord
+from harness.history.results import PrincipalResult, Results, Scope, Verdict
 from harness.history.sentences import format_whole_percent, join_with_and
 from harness.history.simulation_wording import describe_assumed_times
 from harness.judging.principal import LOSS_WINDOW, loss_window

@@ -16,7 +16,7 @@ from xml.etree import ElementTree as ET
 from harness.checkers.verdict import Verdict
 from harness.checkers.witness import witnesses
 from harness.errors import HistoryError, UsageError
-from harness.history.record import Results
+from harness.history.results import Results
 from harness.judging.application_result import result_name, with_guide
 from harness.printing import escape_unprintable
 from harness.report.scope import lines

@@ -10,8 +10,9 @@ from harness.checkers.consistency.checker import implied_models
 from harness.checkers.replication.sessions import ALL_MODELS, SourceResult
 from harness.history.files import gc_disabled
 from harness.history.operations import Op
-from harness.history.record import Results, RunRecord
+from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
+from harness.history.results import Results
 from harness.history.simulation_wording import describe_model
 from harness.history.wording import label_faults
 from harness.report.data import Document, document

@@ -7,8 +7,8 @@ from pathlib import Path
 import msgspec
 
 from harness.history.conclusion import Conclusion, conclude
-from harness.history.record import Results, RunRecord
-from harness.history.results import PrincipalResult, Scope
+from harness.history.record import RunRecord
+from harness.history.results import PrincipalResult, Results, Scope
 from harness.history.sentences import format_count
 from harness.judging.limits import lack_of_failovers
 from harness.printing import command_line, display_path

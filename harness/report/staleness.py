@@ -9,8 +9,8 @@ import msgspec
 
 from harness.checkers.replication.sampled_reads import measure_sampled_staleness, sampled_reads
 from harness.checkers.replication.staleness import measure_staleness
-from harness.history.record import Results
 from harness.history.recorded import Recorded
+from harness.history.results import Results
 from harness.history.sentences import format_ms
 
 BUCKETS: Final = 200

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from harness.errors import UsageError
-from harness.history.record import ApplicationResult
+from harness.history.results import ApplicationResult
 from harness.inputs.known_secrets import conceal
 from harness.printing import escape_unprintable
 from harness.verdicts import PASSED

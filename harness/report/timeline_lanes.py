@@ -22,8 +22,8 @@ from harness.checkers.health.outage_figures import format_bounds
 from harness.history import sentences
 from harness.history.events import LagSeen
 from harness.history.observations import LongComputation
-from harness.history.record import Results
 from harness.history.recorded import Recorded
+from harness.history.results import Results
 from harness.history.wording import format_grudge
 from harness.report.downtime import down_intervals, subtract_intervals
 

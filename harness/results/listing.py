@@ -13,8 +13,9 @@ import msgspec
 from harness.errors import HarnessError
 from harness.history.conclusion import conclude
 from harness.history.config_findings import ConfigFinding, Effect
-from harness.history.record import FORMAT, ApplicationResult, EnvironmentInfo, Results, Scope
+from harness.history.record import FORMAT, EnvironmentInfo
 from harness.history.requirements import AppliedRule
+from harness.history.results import ApplicationResult, Results, Scope
 from harness.history.sentences import rounded_share
 from harness.history.simulation_wording import name_simulation, simulated_versions
 from harness.history.wording import label_faults

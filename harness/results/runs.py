@@ -31,7 +31,8 @@ from harness.history.files import read_history
 from harness.history.migrations.records import upgrade_run_record
 from harness.history.migrations.summaries import upgrade_results
 from harness.history.operations import History
-from harness.history.record import Hashes, Results, RunRecord
+from harness.history.record import Hashes, RunRecord
+from harness.history.results import Results
 from harness.inputs.files import to_utf8
 from harness.inputs.known_secrets import conceal, conceal_json
 from harness.inputs.stored_secrets import require_variables, with_secrets

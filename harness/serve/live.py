@@ -19,8 +19,9 @@ import msgspec
 from harness.errors import HistoryError
 from harness.history.files import gc_disabled
 from harness.history.operations import NEMESIS, History, Op
-from harness.history.record import Results, RunRecord, Verdict
+from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
+from harness.history.results import Results, Verdict
 from harness.report.data import Document, document
 from harness.report.operation_columns import Operations
 from harness.report.page import TEMPLATE, render

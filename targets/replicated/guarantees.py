@@ -15,10 +15,9 @@ from harness.history.record import Promise
 from harness.inputs.safe_steps import with_safe_steps
 from targets.control import ControlPath
 from targets.replicated import search_space
-from targets.replicated.expected_failures import DURABLE_OPTIONS as DURABLE_OPTIONS
-from targets.replicated.expected_failures import GUARANTEED_CHECKS as GUARANTEED_CHECKS
-from targets.replicated.expected_failures import TERMINATING_FAULTS as TERMINATING_FAULTS
-from targets.replicated.expected_failures import saves_on_sigterm as saves_on_sigterm
+from targets.replicated.expected_failures import (
+    DURABLE_OPTIONS,
+)
 
 _FSYNC_PROMISE: Final = Promise(
     "with appendfsync always, no acknowledged write is lost; with everysec, about one second of "

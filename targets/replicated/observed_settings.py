@@ -16,13 +16,11 @@ from harness.environments.protocol import Environment
 from harness.history.record import SET_BY_HARNESS, Setting
 from harness.inputs.suggestions import Suggestion
 from targets.replicated.config.server import ServerConfig
-from targets.replicated.expected_failures import SAFETY_SETTINGS
+from targets.replicated.expected_failures import DURABLE_OPTIONS, SAFETY_SETTINGS, saves_on_sigterm
 from targets.replicated.guarantees import (
-    DURABLE_OPTIONS,
     data_loss_reason,
     data_loss_reason_of_nodes,
     query_persistence_settings,
-    saves_on_sigterm,
 )
 from targets.replicated.operator import FSYNC_ALWAYS_ADVICE, OperatorFailover
 

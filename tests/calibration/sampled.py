@@ -15,8 +15,8 @@ from harness.checkers.guarantees import applicable_record
 from harness.history import events
 from harness.history.application_events import Replayed
 from harness.history.operations import NEMESIS, History, Op
-from harness.history.record import Results
 from harness.history.recorded import Recorded
+from harness.history.results import Results
 from harness.judging.judge import judge
 from harness.redis.application.checking.streaming import StreamingVerifier
 from harness.redis.application.recording import frames

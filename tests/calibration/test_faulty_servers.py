@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 from harness import pipeline
-from harness.history.record import Plan, PlannedOperation, Results
+from harness.history.record import Plan, PlannedOperation
+from harness.history.results import Results
 from harness.pipeline import execute
 from harness.results import plan_run
 from harness.spec import Spec

@@ -20,8 +20,8 @@ from harness.checkers.ranking import Ranking
 from harness.checkers.witness import witnesses
 from harness.history.fault_timeline import FaultSpan
 from harness.history.names import Naming, client_name, use_naming
-from harness.history.record import Results, Verdict
 from harness.history.recorded import Recorded
+from harness.history.results import Results, Verdict
 from harness.judging.violations import violations
 from harness.models.list_append import ListAppend
 from harness.models.register import Register

@@ -21,15 +21,9 @@ from harness.history.events import (
     RolesSeen,
 )
 from harness.history.reasons import Reason
-from harness.history.record import (
-    FailoverRecord,
-    FaultCoverage,
-    NodeCoverage,
-    ResolvedSpec,
-    Results,
-    Scope,
-)
+from harness.history.record import ResolvedSpec
 from harness.history.recorded import Recorded
+from harness.history.results import FailoverRecord, FaultCoverage, NodeCoverage, Results, Scope
 from harness.history.wording import label_faults
 from harness.report.scope import lines
 from tests.support.check_history import judge

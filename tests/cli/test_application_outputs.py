@@ -15,8 +15,8 @@ from harness.campaigns.outcome import outcome_of
 from harness.cli import run_command
 from harness.judging.application_result import with_application_result
 from harness.judging.baseline import KnownFailure
+from harness.judging.checked_run import CheckedRun
 from harness.manual import with_installed_pages
-from harness.pipeline import CheckedRun
 from harness.report.overview import differences, table, write_overview
 from harness.report.overview import tests as group_into_tests
 from harness.results import Run

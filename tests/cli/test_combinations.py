@@ -16,7 +16,8 @@ import pytest
 import redis
 
 from harness.campaigns.hunt.campaign import HuntState
-from harness.campaigns.hunt.generator import DRY_RUN_FOLDER, SpecGenerator
+from harness.campaigns.hunt.generator import SpecGenerator
+from harness.campaigns.hunt.space import DRY_RUN_FOLDER
 from harness.cli import hunt, run_command
 from harness.environments.ports import LOOPBACK
 from harness.running.building.assembly import assemble

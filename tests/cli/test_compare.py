@@ -13,8 +13,8 @@ from starlette.testclient import TestClient
 from harness.campaigns.matrix import Cell
 from harness.checkers.verdict import Verdict
 from harness.cli import run_command
-from harness.history.record import EnvironmentInfo, Results, RunRecord, TargetInfo
-from harness.history.results import ApplicationResult
+from harness.history.record import EnvironmentInfo, RunRecord, TargetInfo
+from harness.history.results import ApplicationResult, Results
 from harness.results import Run, write_json
 from harness.results.listing import FAILED_RUNS_FILE
 from harness.serve.app import application

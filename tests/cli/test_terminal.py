@@ -33,7 +33,8 @@ from harness.cli.output import screen, text
 from harness.cli.output.hunts import HuntProgress, print_bug, print_hunt, print_selftest
 from harness.cli.output.verdict import print_verdict
 from harness.errors import UsageError
-from harness.history.record import Verdict
+from harness.history.results import Verdict
+from harness.judging.checked_run import CheckedRun
 from harness.results import Run, find_run
 from harness.results.listing import entries
 from harness.running.events import PhaseBegan
@@ -345,7 +346,7 @@ def while_checking(
     judge = pipeline.judge
 
     def schedule(presses: int) -> None:
-        def interrupted(*args: object, **options) -> pipeline.CheckedRun:
+        def interrupted(*args: object, **options) -> CheckedRun:
             for _ in range(presses):
                 ctrl_c()
             return judge(*args, **options)

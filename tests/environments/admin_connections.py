@@ -14,9 +14,9 @@ from pathlib import Path
 
 from harness.db import TargetOptions
 from harness.environments.protocol import EnvironmentOptions
+from harness.inputs.deployment_options import Place
 from harness.nemesis import grudges
 from harness.registry import load
-from harness.spec import Place
 
 
 async def can_read(connection, timeout_s: float) -> bool:

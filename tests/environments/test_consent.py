@@ -15,7 +15,7 @@ from harness.campaigns.matrix import Matrix, MatrixState, read_state
 from harness.cli.commands import run_command
 from harness.cli.matrix_names import named_tests
 from harness.errors import DataAtRisk, UsageError
-from harness.history.record import Results
+from harness.history.results import Results
 from harness.results import Run
 from harness.running.context import RunContext
 from harness.running.execution.memory_watch import reserve_bytes

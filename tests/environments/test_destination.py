@@ -11,8 +11,9 @@ from pathlib import Path
 import pytest
 
 from harness.environments.ssh import config
+from harness.inputs.deployment_options import Place
 from harness.running.building.assembly import assemble
-from harness.spec import Place, Spec
+from harness.spec import Spec
 from tests.environments.conftest import harness
 from tests.support.environments.replicated_redis import Servers
 from tests.support.environments.replicated_redis import servers as servers

@@ -14,7 +14,7 @@ from harness.environments.ssh import connection
 from harness.environments.ssh.config import HostConfig, Login, host_config, parse_hosts
 from harness.environments.ssh.connection import HostConnection
 from harness.errors import EnvironmentFailed, UsageError
-from harness.spec import Place
+from harness.inputs.deployment_options import Place
 from tests.conftest import skip_unless_available
 from tests.support.hosts import SshHosts
 

@@ -20,8 +20,9 @@ from harness.inputs.safe_steps import PROCEDURES, safe_steps
 from harness.inputs.suggestions import Suggestion
 from harness.report.comparison import Comparison
 from harness.report.variant_conclusion import conclude_variants
+from targets.replicated.expected_failures import DURABLE_OPTIONS
 from targets.replicated.failover_conditions import CONDITIONS
-from targets.replicated.guarantees import DURABLE_OPTIONS, data_loss_reason_of_nodes
+from targets.replicated.guarantees import data_loss_reason_of_nodes
 from targets.replicated.operator import FSYNC_ALWAYS_ADVICE
 from tests.repository.pages import ROOT
 from tests.support.daemon import Daemon

@@ -9,8 +9,8 @@ from harness.cli.output.verdict import headline_sentences
 from harness.errors import UsageError
 from harness.history import History
 from harness.history.conclusion import conclude
-from harness.history.record import Results, Verdict
 from harness.history.recorded import Recorded
+from harness.history.results import Results, Verdict
 from harness.judging.application_result import with_application_result
 from harness.judging.baseline import Gate, KnownFailure
 from harness.judging.headline import MAX_HEADLINE_CHARS, with_headlines

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness import pipeline
-from harness.history.record import Results
+from harness.history.results import Results
 from harness.judging.headline import MAX_HEADLINE_CHARS
 from harness.report.scope import lines
 from harness.results import Run

@@ -11,7 +11,8 @@ import pytest
 from harness import pipeline
 from harness.history import NEMESIS, HistoryWriter, Op
 from harness.history.reasons import Reason
-from harness.history.record import EnvironmentInfo, Results, RunRecord, TargetInfo
+from harness.history.record import EnvironmentInfo, RunRecord, TargetInfo
+from harness.history.results import Results
 from harness.results import Run
 from harness.spec import Spec
 

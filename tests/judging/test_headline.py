@@ -18,9 +18,9 @@ from harness.checkers.replication.replies import WellFormedReplies
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import FaultBegan, FaultEnded, NodeRole, Primaries, RolesSeen
 from harness.history.operations import wrong_reply
-from harness.history.record import DiscoveredServers, FaultCoverage, NodeCoverage, Results, Scope
+from harness.history.record import DiscoveredServers
 from harness.history.recorded import Recorded
-from harness.history.results import StrictResult
+from harness.history.results import FaultCoverage, NodeCoverage, Results, Scope, StrictResult
 from harness.judging.headline import MAX_HEADLINE_CHARS, _abbreviate, with_headlines
 from harness.judging.impact import summarize_impact
 from harness.models.register import CasRegister

@@ -13,8 +13,8 @@ import pytest
 from harness.checkers.linearizability.checker import OPEN, Linearizable
 from harness.history.columns import DIFFERED
 from harness.history.events import FaultBegan, FaultEnded, Primaries
-from harness.history.record import Results
 from harness.history.recorded import Recorded
+from harness.history.results import Results
 from harness.judging.headline import MAX_HEADLINE_CHARS, with_headlines
 from harness.running.resolution.resolving import make_workload, recorded_guarantees
 from tests.checkers.recorded.corruptions import KINDS, KINDS_BY_WORKLOAD, corrupt_history

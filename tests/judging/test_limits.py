@@ -10,8 +10,9 @@ from msgspec.structs import replace
 import harness
 from harness.cli.commands import run_command
 from harness.history.operations import History
-from harness.history.record import (
-    DiscoveredServers,
+from harness.history.record import DiscoveredServers
+from harness.history.recorded import Recorded
+from harness.history.results import (
     FailoverRecord,
     FaultCoverage,
     NodeCoverage,
@@ -19,7 +20,6 @@ from harness.history.record import (
     Scope,
     Verdict,
 )
-from harness.history.recorded import Recorded
 from harness.judging.headline import MAX_HEADLINE_CHARS, with_headlines
 from harness.judging.limits import Limit, limits
 from harness.topology import Shard

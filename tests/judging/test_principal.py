@@ -15,8 +15,9 @@ from harness.cli.commands import run_command
 from harness.cli.output import matrix, screen
 from harness.cli.output.results import Outputs
 from harness.history import History
-from harness.history.record import Plan, PlannedFault, Results, Verdict
+from harness.history.record import Plan, PlannedFault
 from harness.history.recorded import Recorded
+from harness.history.results import Results, Verdict
 from harness.judging import principal
 from harness.registry import load, names
 from harness.report.comparison import _anchor, comparisons, fairness_remarks

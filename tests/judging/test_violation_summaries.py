@@ -15,8 +15,8 @@ from harness.checkers.replication.divergence import ReplicasMatchPrimary
 from harness.checkers.verdict import Verdict
 from harness.checkers.witness import witnesses
 from harness.history.events import Difference, FaultBegan, FinalBegan, Primaries, ReplicasCompared
-from harness.history.record import Results
 from harness.history.recorded import Recorded
+from harness.history.results import Results
 from harness.judging.impact import UNCOUNTED, summarize_impact
 from harness.judging.violation_time import loss_window, value_presence, violation_interval
 from harness.models.register import CasRegister

@@ -5,8 +5,8 @@ from __future__ import annotations
 from harness.checkers.datatypes.set import SetAccounting
 from harness.checkers.linearizability.checker import Linearizable
 from harness.checkers.verdict import Verdict
-from harness.history.record import Results
 from harness.history.recorded import Recorded
+from harness.history.results import Results
 from harness.judging.violations import violations
 from harness.models.register import Register
 from harness.models.set import GrowSet

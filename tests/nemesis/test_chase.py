@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from harness.campaigns.hunt.generator import SpecGenerator
 from harness.campaigns.outcome import run_one
-from harness.pipeline import CheckedRun
+from harness.judging.checked_run import CheckedRun
 from targets.memorydb_py.bugs.hunting import HUNTING, LOG_RECOVERY
 from targets.memorydb_py.target import MemoryDB
 from tests.support.exploration import seeds

@@ -11,8 +11,8 @@ from harness.environments.processes import ProcessManager
 from harness.environments.protocol import TAIL_BYTES, damaged_bit, newest_segment
 from harness.history.reasons import Reason
 from harness.history.record import Plan, PlannedFault
+from harness.judging.checked_run import CheckedRun
 from harness.nemesis.files import BIT_POSITIONS
-from harness.pipeline import CheckedRun
 from harness.results import Run
 from harness.simulation.disk import SimulatedDisk
 from harness.spec import Spec

@@ -19,7 +19,8 @@ import harness
 from harness.cli.commands import cli
 from harness.environments.ports import LOOPBACK
 from harness.errors import UsageError
-from harness.history.record import Plan, PlannedFault, Results
+from harness.history.record import Plan, PlannedFault
+from harness.history.results import Results
 from harness.redis.application.running.program import Program
 from harness.redis.application.running.variables import DATABASE_VARIABLES
 from harness.redis.checkers.driver import APPLIED_TWICE, REPLY_INVENTED

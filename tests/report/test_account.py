@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from harness.history.record import Results, Verdict
+from harness.history.results import Results, Verdict
 from harness.report.account import Account, accounts
 
 

@@ -22,17 +22,19 @@ from harness.errors import UsageError
 from harness.history import events, remedies
 from harness.history.operations import History, Op
 from harness.history.reasons import Reason
-from harness.history.record import (
+from harness.history.record import RunRecord
+from harness.history.recorded import Recorded
+from harness.history.results import (
+    ApplicationResult,
+    CauseRecord,
+    Design,
     FailoverRecord,
     NodeCoverage,
     Results,
-    RunRecord,
     Scope,
     Verdict,
     ViolationRecord,
 )
-from harness.history.recorded import Recorded
-from harness.history.results import ApplicationResult, CauseRecord, Design
 from harness.judging.expected_loss import expected_loss_warnings
 from harness.judging.judge import judge
 from harness.registry import names

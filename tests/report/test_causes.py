@@ -5,8 +5,8 @@ from __future__ import annotations
 from harness.checkers.linearizability.checker import check
 from harness.checkers.verdict import Verdict
 from harness.history import NEMESIS, History, Op
-from harness.history.record import Results
 from harness.history.recorded import Recorded
+from harness.history.results import Results
 from harness.judging.headline import with_headlines
 from harness.models.register import Register
 from harness.report.data import document

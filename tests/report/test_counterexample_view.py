@@ -20,8 +20,8 @@ from harness.checkers.findings import Findings
 from harness.checkers.verdict import Verdict
 from harness.cli import run_command
 from harness.history import History, Op
-from harness.history.record import Results
 from harness.history.recorded import Recorded
+from harness.history.results import Results
 from harness.report.data import document
 from harness.report.drawings import picture
 from harness.report.drawings.bars import Operation

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from harness.checkers.linearizability.checker import check
 from harness.checkers.scope import scope_of
 from harness.history import NEMESIS, History, Op
-from harness.history.record import Results, RunRecord
+from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
 from harness.history.requirements import AppliedRule, Requirements
 from harness.history.results import (
@@ -20,6 +20,7 @@ from harness.history.results import (
     Design,
     FailoverRecord,
     NodeCoverage,
+    Results,
     Scope,
     Verdict,
 )

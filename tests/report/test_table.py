@@ -17,8 +17,9 @@ from selenium.webdriver.support.ui import Select
 
 from harness.checkers.verdict import Verdict
 from harness.history import History, Op
-from harness.history.record import EnvironmentInfo, Results, RunRecord, TargetInfo
+from harness.history.record import EnvironmentInfo, RunRecord, TargetInfo
 from harness.history.recorded import Recorded
+from harness.history.results import Results
 from harness.report.data import document
 from harness.report.drawings.bars import operation_label_lines
 from harness.report.logs import Logs, logs

@@ -15,8 +15,9 @@ from harness.checkers.health.availability import Availability
 from harness.checkers.verdict import Verdict
 from harness.history import NEMESIS, History, Op
 from harness.history.events import NodeRole, Primaries, RolesSeen, operations
-from harness.history.record import EnvironmentInfo, Results, RunRecord, TargetInfo
+from harness.history.record import EnvironmentInfo, RunRecord, TargetInfo
 from harness.history.recorded import Recorded
+from harness.history.results import Results
 from harness.report.data import document
 from harness.report.page import render
 from harness.report.timeline_lanes import Axis, Lag, Lane, Period, axis

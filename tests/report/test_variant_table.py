@@ -6,10 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from harness.cli.output import screen
-from harness.history.record import (
-    PlannedFault,
-    Verdict,
-)
+from harness.history.record import PlannedFault
+from harness.history.results import Verdict
 from harness.report import overview
 from harness.results.listing import entries
 from tests.support.variant_tables import NAMES, printed, store

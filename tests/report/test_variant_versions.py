@@ -11,7 +11,8 @@ from msgspec.structs import replace
 from harness.campaigns.matrix import Cell
 from harness.cli.output.matrix import report_matrix
 from harness.cli.output.results import Outputs
-from harness.history.record import EnvironmentInfo, Results, RunRecord, TargetInfo, Verdict
+from harness.history.record import EnvironmentInfo, RunRecord, TargetInfo
+from harness.history.results import Results, Verdict
 from harness.judging import principal
 from harness.report.comparison import comparisons, subject_names
 from harness.results import Run

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness import pipeline
-from harness.history.record import FaultCoverage, Verdict
+from harness.history.results import FaultCoverage, Verdict
 from harness.results import plan_run
 from harness.results.listing import entries
 from harness.spec import Spec

@@ -21,8 +21,9 @@ from harness.checkers.verdict import worst
 from harness.cli import run_command
 from harness.history.events import FaultBegan
 from harness.history.files import encode, read_history
-from harness.history.record import Plan, Results
+from harness.history.record import Plan
 from harness.history.recorded import Recorded
+from harness.history.results import Results
 from harness.report.advice import next_step
 from harness.report.scope import lines
 from harness.results import Run

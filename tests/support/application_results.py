@@ -8,8 +8,8 @@ from harness.checkers.health.exit_code import ExitCode
 from harness.history import History
 from harness.history.application_events import ApplicationEnded
 from harness.history.events import operations
-from harness.history.record import Results, Verdict
 from harness.history.recorded import Recorded
+from harness.history.results import Results, Verdict
 from harness.judging.application_result import with_application_result
 from harness.spec import Spec
 from harness.verdicts import Valid

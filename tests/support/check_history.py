@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from harness.history.record import Results, RunRecord
+from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
+from harness.history.results import Results
 from harness.judging.judge import judge as judge_recorded
 from harness.running.resolution.resolving import complete_record, workload_of
 

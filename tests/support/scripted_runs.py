@@ -8,6 +8,7 @@ from typing import Any
 
 from harness import pipeline
 from harness.history.record import Plan, PlannedFault, PlannedOperation
+from harness.judging.checked_run import CheckedRun
 from harness.results import plan_run
 from harness.spec import Spec
 
@@ -37,7 +38,7 @@ def simulate(
     operations: Sequence[PlannedOperation] | None = None,
     target: str = "memorydb",
     **options: Any,
-) -> pipeline.CheckedRun:
+) -> CheckedRun:
     """Run scripted faults and operations in the simulator, and check the history.
 
     Without `operations`, the workload generates them. `options` are fields of `Spec`.

@@ -16,7 +16,7 @@ from harness.campaigns.selftest import BugSearch, find_bug
 from harness.cli.commands import run_command
 from harness.cli.selftest import markdown_row
 from harness.errors import UsageError
-from harness.pipeline import CheckedRun
+from harness.judging.checked_run import CheckedRun
 from harness.spec import Spec
 from targets.bugs import ActiveBug, Bug, BugHitLogger, enable_bug
 from targets.memorydb_py.bugs import BUGS as OF_MEMORYDB

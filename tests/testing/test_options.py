@@ -9,8 +9,9 @@ import pytest
 import redis
 
 from harness.errors import LoginRefused, UsageError
+from harness.inputs.deployment_options import Place
 from harness.redis.binaries import find_server
-from harness.spec import Place, Spec
+from harness.spec import Spec
 from harness.testing.database import Database
 from harness.testing.options import spec_from_options
 

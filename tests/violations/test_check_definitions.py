@@ -15,7 +15,7 @@ from harness.checkers.health.hangs import Responsive
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.cli.commands import run_command
 from harness.history.observations import LOGS, OBSERVATIONS, OPERATIONS, BlindSpot
-from harness.history.record import Results
+from harness.history.results import Results
 from harness.judging.basis import with_basis
 from harness.judging.blind_spots import apply_blind_spots
 from harness.judging.selection import features_of_run

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 import harness
-from harness.history.record import Results, Verdict
+from harness.history.results import Results, Verdict
 from harness.inputs.suggestions import Suggestion, options_of
 from harness.report.advice import advice
 from harness.violations import RANKS, TYPES, type_of

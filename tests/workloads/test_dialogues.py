@@ -19,7 +19,7 @@ from harness import pipeline
 from harness.errors import UsageError
 from harness.history.dialogues import AWAIT_REPLY, MOVE, PAUSE, Step
 from harness.history.events import FaultEnded
-from harness.history.record import Results
+from harness.history.results import Results
 from harness.points import subscribe_to_marks
 from harness.redis.checkers.commit_time import VISIBLE_BEFORE_DURABLE
 from harness.redis.checkers.multi_connection_scenarios import CONTRADICTION

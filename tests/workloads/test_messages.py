@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from harness.history.record import PlannedOperation, Results
+from harness.history.record import PlannedOperation
+from harness.history.results import Results
 from harness.redis.checkers import pubsub as claim
 from targets.memorydb_py.node.channels import PubSubChannels
 from targets.memorydb_py.node.execution import Execution

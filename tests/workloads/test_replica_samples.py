@@ -15,6 +15,7 @@ from harness.formats.exports import to_exported_events
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
 from harness.history.replica_samples import ReplicasSampled
+from harness.judging.checked_run import CheckedRun
 from harness.redis.bindings.register import RedisRegister
 from harness.report.staleness import staleness_plot
 from harness.workloads.base import WorkloadOptions
@@ -35,7 +36,7 @@ class OwnRegister(Register):
     """A user's subclass."""
 
 
-def run_job(folder: Path, **fields: Any) -> pipeline.CheckedRun:
+def run_job(folder: Path, **fields: Any) -> CheckedRun:
     defaults = {"workload": "register", "seed": 1, "time_limit_s": 4, "rate": 200}
     return simulate(folder, ISOLATED_PRIMARY, **defaults | fields)
 
@@ -56,7 +57,7 @@ def break_replica_reads(patch: pytest.MonkeyPatch, read: FaultyRead) -> None:
     patch.setattr(Execution, "execute", faulty)
 
 
-def failed_checks(run: pipeline.CheckedRun) -> set[str]:
+def failed_checks(run: CheckedRun) -> set[str]:
     return {name for name, c in run.results.claims.items() if c.judged and c.valid is False}
 
 
@@ -123,7 +124,7 @@ def test_a_lagging_replica_is_measured(tmp_path: Path) -> None:
 def test_the_reader_changes_no_choice_of_the_clients(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def first_operations(run: pipeline.CheckedRun) -> list[tuple[Any, ...]]:
+    def first_operations(run: CheckedRun) -> list[tuple[Any, ...]]:
         return [(p.invoke.process, p.invoke.f, p.invoke.value) for p in run.recorded.pairs[:150]]
 
     sampled = run_job(tmp_path / "with")

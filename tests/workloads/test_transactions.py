@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from harness.generators import Context
-from harness.history.record import Results
+from harness.history.results import Results
 from harness.redis.bindings.transaction_commands import (
     DISCARDED,
     RENAME,

@@ -29,9 +29,14 @@ from msgspec.structs import replace
 
 from harness.campaigns.hunt.guidance import Corpus
 from harness.campaigns.hunt.parameters import vary_parameters
-from harness.campaigns.hunt.space import DRY_RUN_FOLDER as DRY_RUN_FOLDER
-from harness.campaigns.hunt.space import SIMULATED as SIMULATED
-from harness.campaigns.hunt.space import Fields, SearchSpace, pins_thresholds, scenario_setup
+from harness.campaigns.hunt.space import (
+    DRY_RUN_FOLDER,
+    SIMULATED,
+    Fields,
+    SearchSpace,
+    pins_thresholds,
+    scenario_setup,
+)
 from harness.db import TARGETS, features_of
 from harness.environments.protocol import runs_models
 from harness.errors import UsageError

@@ -23,8 +23,8 @@ from harness.campaigns.shrinking.real_trials import ReproductionRate
 from harness.campaigns.workers import unpack
 from harness.history.record import RunRecord
 from harness.judging.baseline import KnownFailure, bug_name, toml_string
+from harness.judging.checked_run import CheckedRun
 from harness.judging.failures import failures
-from harness.pipeline import CheckedRun
 from harness.recordings import redact_long_values
 from harness.results import Run
 from harness.violations import type_of

@@ -20,9 +20,9 @@ from harness.history.operations import Pair
 from harness.history.record import Plan, PlannedFault, PlannedOperation
 from harness.history.results import Design
 from harness.history.sentences import format_count
+from harness.judging.checked_run import CheckedRun
 from harness.judging.failures import failures
 from harness.judging.violations import Violation
-from harness.pipeline import CheckedRun
 from harness.results import Run
 from harness.running.execution.progress import Notify
 from harness.spec import Spec

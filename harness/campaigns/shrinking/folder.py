@@ -12,8 +12,8 @@ from harness.campaigns.regression_test import write_regression_test
 from harness.campaigns.shrinking.candidates import Candidate
 from harness.history.record import FORMAT
 from harness.history.requirements import AppliedRule
+from harness.judging.checked_run import CheckedRun
 from harness.judging.violations import Violation
-from harness.pipeline import CheckedRun
 from harness.report.reproduction import reproduction_page
 from harness.results import Run, write_json, write_whole
 from harness.results.runs import OWN_FILES

@@ -50,12 +50,12 @@ from harness.campaigns.stored_inputs import restore_inputs
 from harness.campaigns.unexpected import design_of, unexpected_violations, unjudged_violations
 from harness.campaigns.workers import pack, unpack
 from harness.errors import UsageError
-from harness.history.record import PlannedFault, Results, RunRecord
-from harness.history.results import Design
+from harness.history.record import PlannedFault, RunRecord
+from harness.history.results import Design, Results
+from harness.judging.checked_run import CheckedRun
 from harness.judging.failures import failures, internal_checks
 from harness.judging.headline import violation_headline
 from harness.judging.violations import Violation
-from harness.pipeline import CheckedRun
 from harness.results import Run
 from harness.running.execution.progress import Notify
 from harness.spec import ALL, FLAGS, NONE, Spec

@@ -21,7 +21,7 @@ from harness.checkers.history_files.loading import HistoryFileOptions, HistoryUn
 from harness.checkers.history_files.named_models import (
     MODEL_ERRORS,
 )
-from harness.checkers.history_files.result import FileCheckResult as FileCheckResult
+from harness.checkers.history_files.result import FileCheckResult
 from harness.checkers.model_names import (
     ALL_MODELS,
     CONVERGENT_MODELS,

@@ -13,8 +13,9 @@ from typing import Any, Final, NamedTuple
 from harness.checkers import consistency, convergence
 from harness.checkers.consistency import operations
 from harness.checkers.history_files import named_models
-from harness.checkers.history_files.check import FileCheckResult, HistoryUnderCheck, is_weak
+from harness.checkers.history_files.check import HistoryUnderCheck, is_weak
 from harness.checkers.history_files.named_models import MODEL_ERRORS
+from harness.checkers.history_files.result import FileCheckResult
 from harness.checkers.isolation import LEVELS
 from harness.checkers.isolation.analysis import Transaction, parse_transaction
 from harness.checkers.isolation.graph import PROCESS, REALTIME

@@ -17,7 +17,6 @@ from harness.checkers.consistency import MODELS
 from harness.checkers.consistency.checker import RepeatedValueSessions, Sessions, implied_models
 from harness.checkers.history_files import named_models
 from harness.checkers.history_files.check import (
-    FileCheckResult,
     HistoryFileOptions,
     HistoryUnderCheck,
     check_model,
@@ -28,10 +27,10 @@ from harness.checkers.history_files.isolation_check import levels_of
 from harness.checkers.history_files.linearizability_check import first_unsupported_operation
 from harness.checkers.history_files.log_check import is_log_history
 from harness.checkers.history_files.named_models import MODEL_ERRORS, has_operations
+from harness.checkers.history_files.result import FileCheckResult
 from harness.checkers.isolation import LEVELS, levels
 from harness.checkers.isolation.checker import Levels, limited_by_time
 from harness.checkers.isolation.outcome import RepeatedValue
-from harness.checkers.model_names import ALL_MODELS as ALL_MODELS
 from harness.checkers.model_names import LOG_MODEL
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.errors import UsageError

@@ -9,7 +9,7 @@ import msgspec
 
 from harness.cli.output import screen
 from harness.cli.output.screen import Line, labelled_rows
-from harness.history.record import Verdict
+from harness.history.results import Verdict
 from harness.violations.harm import FailedComparison, harm_label, harm_order
 
 MAX_DETAILED: Final = 10  # failures with their scripts; the report and --verbose show all

@@ -27,7 +27,8 @@ from harness.cli.output.verdict import (
     print_verdict,
 )
 from harness.errors import HarnessError, Interrupted, UsageError
-from harness.history.record import Results, RunRecord
+from harness.history.record import RunRecord
+from harness.history.results import Results
 from harness.history.sentences import format_count, join_with_and
 from harness.history.simulation_wording import name_simulation, simulated_versions
 from harness.history.wording import label_faults

@@ -14,8 +14,8 @@ from harness.cli.output.conclusion import conclusion_block, explain_outcome, pip
 from harness.cli.output.differences import difference_lines, differences_of
 from harness.cli.output.screen import Line, copyable_line, paragraph
 from harness.history.conclusion import Conclusion
-from harness.history.record import SET_BY_HARNESS, Results, RunRecord, Verdict
-from harness.history.results import NOT_TESTED
+from harness.history.record import SET_BY_HARNESS, RunRecord
+from harness.history.results import NOT_TESTED, Results, Verdict
 from harness.history.sentences import format_count, join_with_and
 from harness.history.simulation_wording import describe_servers
 from harness.history.wording import label_faults

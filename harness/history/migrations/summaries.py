@@ -10,7 +10,7 @@ import re
 from typing import Final
 
 from harness.history.reasons import Reason
-from harness.history.record import ApplicationResult, Results
+from harness.history.results import ApplicationResult, Results
 from harness.spec import APPLICATION
 from harness.verdicts import UNKNOWN
 

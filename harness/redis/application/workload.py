@@ -38,7 +38,6 @@ from harness.redis.application.checking.symptoms.time_to_recover import TimeToRe
 from harness.redis.application.confirmation.step import confirm
 from harness.redis.application.recording.compaction import InterningDecoder, remove_long_values
 from harness.redis.application.running.phase import apply, environment_of, record_user_programs
-from harness.redis.application.running.program import find_executable
 from harness.redis.application.running.variables import variables
 from harness.redis.checkers.callers import CallerOutages, driver_attempts
 from harness.redis.checkers.client_cache import FreshCache
@@ -50,6 +49,7 @@ from harness.redis.drivers.calls import CACHE, COMMANDS, REPEATABLE
 from harness.redis.drivers.phase import run_driver_phase
 from harness.redis.requirements import UsesCommands
 from harness.running.context import RunContext
+from harness.running.execution.user_program import find_executable
 from harness.running.phases import PHASES, Phase, recording_phases
 from harness.running.resolution.resolving import model_of_commands
 from harness.spec import Spec

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from harness.checkers.durability.recreated_state import CreatedOnce
 from harness.checkers.verdict import Checker
+from harness.client import WrongReply
 from harness.generators import Context, Generator, invocation
 from harness.history.exchanges import UNRECORDED, Exchange
 from harness.history.operations import Op, Pair
@@ -306,7 +307,7 @@ class RedisTransactions(TransactionWorkload, UsesCommands):
         )
         self._succeeded_commands.update(["MULTI"], (command[0] for command in commands))
         if slow and role == "replica" and await _is_read_only(connection):
-            raise replies.WrongReply(
+            raise WrongReply(
                 "EXEC", result, "an error, because a read-only replica must not execute writes"
             )
         return result, role

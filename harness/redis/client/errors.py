@@ -14,9 +14,9 @@ from typing import Final, Literal
 
 import redis.exceptions as rx
 
+from harness.client import WrongReply
 from harness.errors import error_reason
 from harness.history.operations import OpType, unclassified, wrong_reply
-from harness.redis.client.replies import WrongReply
 
 # How an operation is sent, which determines the error codes that mean "not executed". A script may
 # fail after it has written. An error of EXEC is definite only if the whole transaction was refused.

@@ -12,7 +12,7 @@ import re
 from collections.abc import Sequence
 from typing import Any, Final
 
-from harness.client import WrongReply as WrongReply
+from harness.client import WrongReply
 
 _DECIMAL: Final = re.compile(r"0|-?[1-9][0-9]{0,18}")
 

@@ -8,7 +8,7 @@ from typing import Final, Literal, NamedTuple
 
 from harness import pipeline
 from harness.errors import EnvironmentFailed, HarnessError
-from harness.history.record import Results
+from harness.history.results import Results
 from harness.redis.demo.scenarios import LostRead, NoLostRead, StaleReplica
 from harness.redis.demo.script import Script
 from harness.redis.demo.transcript import CLOSED, Command, Transcript

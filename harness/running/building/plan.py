@@ -37,8 +37,7 @@ from harness.nemesis.selection import in_order, select_available_faults
 from harness.nemesis.system import System
 from harness.random_streams import stream
 from harness.running.building.background_plan import with_background_faults
-from harness.running.building.fault_arguments import complete_arguments as complete_arguments
-from harness.running.building.fault_arguments import plan_arguments
+from harness.running.building.fault_arguments import complete_arguments, plan_arguments
 from harness.running.building.overlapping_shards import follow_overlapping_shards
 from harness.running.building.partition_plan import stratify_partitions
 from harness.running.building.request_plan import planned_request, with_requests

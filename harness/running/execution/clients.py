@@ -21,7 +21,7 @@ from harness.running.execution.worker import (
     WorkerOptions,
     routing_of,
 )
-from harness.simulation.world import OPERATOR
+from harness.simulation.link import OPERATOR
 from harness.workloads.register import WORKERS_PER_KEY
 
 TIMEOUTS_S = (0.25, 0.4, 0.7, 1.0, 1.5, 2.5, 5.0)

@@ -10,7 +10,8 @@ from typing import Any, NamedTuple
 import pytest
 
 from harness import pipeline
-from harness.history.record import Plan, PlannedFault, Results
+from harness.history.record import Plan, PlannedFault
+from harness.history.results import Results
 from harness.results import plan_run
 from harness.spec import Spec
 from tests.conftest import require_server_binary

@@ -31,8 +31,9 @@ from harness.history.events import (
     operations,
 )
 from harness.history.reasons import Reason
-from harness.history.record import Promise, ResolvedSpec, Results
+from harness.history.record import Promise, ResolvedSpec
 from harness.history.recorded import Recorded
+from harness.history.results import Results
 from harness.host import Host
 from harness.judging.baseline import Gate, KnownFailure
 from harness.results import Run

@@ -13,8 +13,9 @@ from typing import Any
 
 import pytest
 
-from harness.checkers.history_files.check import FileCheckResult, HistoryFileOptions, check_file
+from harness.checkers.history_files.check import HistoryFileOptions, check_file
 from harness.checkers.history_files.example_orders import BEGINS, COMMITS, SnapshotIsolation, orders
+from harness.checkers.history_files.result import FileCheckResult
 from harness.models.base import INCONSISTENT
 from harness.models.transactions import Transactions
 from tests.support.exploration import seeds

@@ -12,7 +12,8 @@ import harness
 from harness import pipeline
 from harness.history import events, read_history
 from harness.history.application_events import TrafficSeen
-from harness.history.record import Plan, PlannedFault, Results
+from harness.history.record import Plan, PlannedFault
+from harness.history.results import Results
 from harness.inputs.addresses import format_server_addresses
 from harness.redis.application.running.phase import environment_of
 from harness.redis.application.running.program import Program

@@ -15,8 +15,8 @@ from harness.history.events import (
     LogRead,
     operations,
 )
-from harness.history.record import Results
 from harness.history.recorded import Recorded
+from harness.history.results import Results
 from harness.judging.headline import with_headlines
 from harness.redis.checkers.commit_time import VISIBLE_BEFORE_DURABLE
 from harness.redis.checkers.log_audit import LogAudit

@@ -16,8 +16,8 @@ from harness import pipeline
 from harness.checkers.replication.topology import CorrectTopology
 from harness.history import History
 from harness.history.events import RoutesSeen, operations
-from harness.history.record import Verdict
 from harness.history.recorded import Recorded
+from harness.history.results import Verdict
 from harness.redis.client import ConnectFailed
 from harness.redis.probes.cluster_topology import check_reported_topology
 from harness.redis.resp import Error

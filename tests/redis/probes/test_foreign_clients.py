@@ -23,8 +23,8 @@ from harness.environments.ports import PortReservations
 from harness.history.application_events import TrafficSeen, UnrecordedTrafficSeen
 from harness.history.files import read_history
 from harness.history.reasons import Reason
-from harness.history.record import Results
 from harness.history.recorded import Recorded
+from harness.history.results import Results
 from harness.redis.probes.bypass import BypassProbe
 from harness.results import plan_run
 from harness.spec import Spec

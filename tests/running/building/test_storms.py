@@ -16,6 +16,7 @@ from harness import pipeline
 from harness.errors import UsageError
 from harness.history.record import PlannedFault
 from harness.history.sentences import describe_fault_action
+from harness.judging.checked_run import CheckedRun
 from harness.nemesis.compound import PartitionTurn
 from harness.points import collect_marks
 from harness.results import plan_run
@@ -31,7 +32,7 @@ SIMULATED = {"target": "memorydb", "environment": "simulated"}
 KINDS = ("kill", "pause", "partition-log")  # without --storm, kill and pause are never combined
 
 
-def run_and_check(folder: Path, **spec_fields) -> pipeline.CheckedRun:
+def run_and_check(folder: Path, **spec_fields) -> CheckedRun:
     spec = Spec(**SIMULATED | {"workload": "counter", "rate": 50} | spec_fields)
     run = plan_run(folder, spec.directory_name)
     pipeline.execute(spec, run)

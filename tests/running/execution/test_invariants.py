@@ -16,6 +16,7 @@ from harness.campaigns.replay import replay
 from harness.environments.simulated import SimulatedEnvironment
 from harness.history.events import Ended, InvariantBroken
 from harness.host import Host
+from harness.judging.checked_run import CheckedRun
 from harness.results import Run
 from harness.running.events import PhaseBegan
 from targets.memorydb_py.invariants import InvariantViolation
@@ -56,7 +57,7 @@ def breaks(monkeypatch: pytest.MonkeyPatch):
     return arrange
 
 
-def run_simulation(folder: Path, **options) -> pipeline.CheckedRun:
+def run_simulation(folder: Path, **options) -> CheckedRun:
     spec = Spec(
         target="memorydb",
         environment="simulated",

@@ -11,7 +11,8 @@ import redis.asyncio
 
 from harness import pipeline
 from harness.history.reasons import Reason
-from harness.history.record import Plan, Results
+from harness.history.record import Plan
+from harness.history.results import Results
 from harness.results import Run
 from harness.running.context import RunContext
 from harness.running.execution.starting import connect

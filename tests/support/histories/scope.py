@@ -8,8 +8,8 @@ from typing import Any
 from harness.checkers.scope import scope_of
 from harness.history import History, Op
 from harness.history.events import EventPayload, operations
-from harness.history.record import Scope
 from harness.history.recorded import Recorded
+from harness.history.results import Scope
 from tests.support.history_builders import Row, sequential_history
 from tests.support.stub_workloads import Unchecked
 

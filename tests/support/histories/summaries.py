@@ -7,8 +7,8 @@ from typing import Any
 from harness.checkers.linearizability.checker import Linearizable
 from harness.checkers.verdict import Verdict
 from harness.history.events import operations
-from harness.history.record import Results
 from harness.history.recorded import Recorded
+from harness.history.results import Results
 from harness.judging.headline import with_headlines
 from harness.models.register import Register
 from tests.support.history_builders import MS, Row, overlapping

@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from harness import pipeline
-from harness.history.record import Plan, Results
+from harness.history.record import Plan
+from harness.history.results import Results
 from harness.pipeline import execute
 from harness.results import Run, plan_run
 from harness.spec import Spec

@@ -24,11 +24,12 @@ from harness.environments.protocol import EnvironmentOptions
 from harness.environments.simulated import SimulatedEnvironment
 from harness.history.events import FaultBegan
 from harness.history.record import Plan, PlannedFault
+from harness.judging.checked_run import CheckedRun
 from harness.nemesis import catalogue, victims
 from harness.nemesis.protocol import DrawContext
 from harness.nemesis.system import System
 from harness.results import plan_run
-from harness.simulation.world import OPERATOR
+from harness.simulation.link import OPERATOR
 from harness.spec import Spec
 from targets.memorydb_py.log.messages import LogBase
 from targets.memorydb_py.log.store import Store
@@ -51,7 +52,7 @@ def fault(at_s: float, kind: str, until_s: float, **arguments: Any) -> PlannedFa
 
 def run_with_faults(
     folder: Path, nodes: int, *faults: PlannedFault, time_limit_s: float = 5.0, **options: str
-) -> pipeline.CheckedRun:
+) -> CheckedRun:
     spec = Spec(
         target="memorydb",
         workload="set",

@@ -16,6 +16,7 @@ import pytest
 from harness import pipeline, registry
 from harness.history.events import FaultEnded, Settled
 from harness.history.record import Plan, PlannedFault
+from harness.judging.checked_run import CheckedRun
 from harness.results import plan_run
 from harness.spec import Spec
 from tests.support.exploration import seeds, soak
@@ -31,7 +32,7 @@ OPTIONS = {"lease-ms": "300", "backoff-ms": "500", "snapshots": "60"}
 MAX_SETTLE_MS = 5000  # the maximum recovery time of the shard, for any seed's network delays
 
 
-def run_and_assert_valid(folder: Path, spec: Spec, plan: Plan | None = None) -> pipeline.CheckedRun:
+def run_and_assert_valid(folder: Path, spec: Spec, plan: Plan | None = None) -> CheckedRun:
     """Execute a run, and assert that it is valid and that the shard recovers in time."""
     run = plan_run(folder, spec.directory_name)
     pipeline.execute(spec, run, plan=plan)

@@ -14,7 +14,8 @@ from harness import pipeline
 from harness.db import TargetOptions
 from harness.environments.local import LocalEnvironment
 from harness.environments.protocol import EnvironmentOptions
-from harness.history.record import Plan, PlannedFault, Results
+from harness.history.record import Plan, PlannedFault
+from harness.history.results import Results
 from harness.pipeline import execute
 from harness.results import plan_run
 from harness.spec import Spec

@@ -15,8 +15,9 @@ from harness.environments.ports import LOOPBACK
 from harness.errors import UsageError
 from harness.history import read_history
 from harness.history.events import FaultBegan, FaultEnded, Primaries
-from harness.history.record import Plan, PlannedFault, Results
+from harness.history.record import Plan, PlannedFault
 from harness.history.recorded import Recorded
+from harness.history.results import Results
 from harness.results import Run
 from harness.spec import Spec
 from harness.topology import SLOTS, slot_of

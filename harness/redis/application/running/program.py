@@ -10,7 +10,6 @@ from harness.environments.private_hosts import launcher
 from harness.inputs.password_command import PasswordCommand
 from harness.redis.application.running.variables import users_environment
 from harness.running.execution.user_program import FLAG, Guard, UserProgram
-from harness.running.execution.user_program import find_executable as find_executable
 
 # Netty, the resolver of Lettuce and Redisson, otherwise reads the hosts file only once, and a
 # correct client would seem to cache the address forever. The interval is in ns.

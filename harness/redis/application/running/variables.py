@@ -16,7 +16,6 @@ from harness.errors import UsageError
 from harness.host import Address
 from harness.redis.client import Credentials
 from harness.redis.database import RedisDatabase
-from harness.running.building.endpoint_kind import needs_fixed_address as needs_fixed_address
 from harness.running.execution.endpoint import leads_to
 
 # Variables that point to a database, or to the fault API of `harness up`.

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from harness.history.record import Results
+from harness.history.results import Results
 from harness.results import Run
 from harness.verdicts import UNKNOWN
 from tests.redis.application.healthy.audited import AUDITED

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.history.record import Results, Verdict
+from harness.history.results import Results, Verdict
 from tests.redis.application.healthy.__main__ import main, summarize
 from tests.redis.application.healthy.audited import AUDITED
 from tests.redis.application.healthy.programs import PROGRAMS

@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import Final
 
 from harness import pipeline
-from harness.history.record import Plan, PlannedFault, Results
+from harness.history.record import Plan, PlannedFault
+from harness.history.results import Results
 from harness.results import Run
 from harness.spec import Spec
 
