@@ -325,6 +325,9 @@ def test_database_declares_definite_errors(port: int, reply: bytes, outcome: str
             open_to=lambda *_, **__: connection_to(proxy),
             is_definite=lambda message: message == "ERR no leader",
             missing_commands=frozenset({"ROLE"}),
+            role_query=(),
+            may_refuse_multi=False,
+            guide=None,
         )
         worker = redis_worker(database, apply, timeout_s=10)
         done = await worker.invoke(Op(0, 0, "invoke", 0, "write", 1))

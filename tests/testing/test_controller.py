@@ -83,7 +83,7 @@ def test_the_history_has_complete_faults_that_do_not_overlap(system: Any, seed: 
         nemesis=nemesis,
         recorder=recorder,
         now=lambda: len(recorder),
-        probes=None,
+        probes=SimpleNamespace(compatibility=None),
         permit_fault=Mock(),
         records=True,
     )
