@@ -28,19 +28,19 @@ from harness.environments.protocol import (
     prepare_ports,
 )
 from harness.errors import EnvironmentFailed, Unreachable, UsageError
-from harness.history.crash_reports import find_crashes
-from harness.history.deployment import ProcessState
-from harness.history.elections import (
+from harness.history.event_types.elections import (
     FailoverPolicy,
     FailoverStatus,
     FailoverTiming,
     Obstacle,
 )
+from harness.history.event_types.global_invariants import InvariantsObserved
+from harness.history.event_types.reloads import FileReloaded
+from harness.history.event_types.replication_polls import ReplicationReply
 from harness.history.events import Digests, EventPayload, LogEntry, NodeRole
-from harness.history.global_invariants import InvariantsObserved
 from harness.history.record import Promise, TargetInfo
-from harness.history.reloads import FileReloaded
-from harness.history.replication_polls import ReplicationReply
+from harness.history.schema.deployment import ProcessState
+from harness.history.server_logs.crash_reports import find_crashes
 from harness.host import Address
 from harness.inputs.credentials import Credentials
 from harness.inputs.description import Description

@@ -25,8 +25,8 @@ from harness.history.files import read_history
 from harness.history.migrations.records import is_of_another_release
 from harness.history.record import Hashes, Plan, RunRecord
 from harness.history.recorded import Recorded
-from harness.history.requirements import AppliedRule
 from harness.history.results import Results
+from harness.history.schema.requirements import AppliedRule
 from harness.inputs.known_secrets import can_reveal_in, reveal_json
 from harness.inputs.user_errors import locate_user_error
 from harness.judging.checked_run import CheckedRun

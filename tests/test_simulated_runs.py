@@ -23,10 +23,10 @@ from harness.environments.simulated import SimulatedEnvironment
 from harness.errors import UsageError
 from harness.history import read_history
 from harness.history.events import FaultBegan, FaultEnded
-from harness.history.reasons import Reason
 from harness.history.record import Plan, PlannedFault
 from harness.history.recorded import Recorded
 from harness.history.results import Results
+from harness.history.schema.reasons import Reason
 from harness.nemesis import catalogue
 from harness.pipeline import execute
 from harness.points import collect_marks

@@ -11,9 +11,9 @@ from typing import Final
 
 import msgspec
 
-from harness.history.elections import FailoverBlocked, Obstacle
+from harness.history.event_types.elections import FailoverBlocked, Obstacle
 from harness.history.recorded import Recorded
-from harness.history.sentences import join_with_and
+from harness.wording.sentences import join_with_and
 
 MIN_STAGE_NS: Final = 1_000_000_000  # the monitors' views differ briefly in every failover
 MIN_TIMEOUT_OUTAGE_NS: Final = 3_000_000_000  # a shorter outage is an ordinary failover

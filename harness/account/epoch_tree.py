@@ -13,7 +13,7 @@ import math
 from collections.abc import Iterator, Sequence
 from typing import Final, Generic, NamedTuple, TypeVar
 
-from harness.history.application_events import Epoch
+from harness.history.event_types.application import Epoch
 
 WHOLE: Final = math.inf  # an offset beyond every write of an epoch
 E = TypeVar("E", bound=Epoch)

@@ -19,8 +19,8 @@ from harness.account.intervals import clipped
 from harness.account.primaries import Primaries
 from harness.account.service import new_primary_at
 from harness.account.stops import stops_of
-from harness.history.client_activity import REFUSED, ClientActivity
 from harness.history.columns import OPEN
+from harness.history.event_types.client_activity import REFUSED, ClientActivity
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.table import OperationTable

@@ -20,13 +20,13 @@ from harness.history.columns import OPEN
 from harness.history.events import Settled
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
-from harness.history.routine_failures import (
+from harness.history.table import OperationTable, aspect_of
+from harness.history.values.routine_failures import (
     CONFLICTS_IN_OUTAGE,
     is_conflict,
     is_declined,
     is_routine_failure,
 )
-from harness.history.table import OperationTable, aspect_of
 
 # Some reads are sent as a write command that changes nothing. These errors spare all other reads.
 _WRITE_REFUSALS = ("MISCONF", "NOREPLICAS", "OOM")

@@ -12,7 +12,7 @@ from harness.account.intervals import merged
 from harness.account.primaries import Primaries
 from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS
 from harness.account.stops import stops_of
-from harness.history.elections import FailoverAwaited
+from harness.history.event_types.elections import FailoverAwaited
 from harness.history.recorded import Recorded
 
 MAX_GAP_NS: Final = 300_000_000  # polls may date the same outage this far apart

@@ -9,8 +9,8 @@ from harness.account.faults import Faults
 from harness.account.intervals import Window, clipped, complement, merged
 from harness.account.primaries import Primaries
 from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS
-from harness.history.client_activity import ClientActivity
 from harness.history.columns import OPEN
+from harness.history.event_types.client_activity import ClientActivity
 from harness.history.fault_timeline import FaultSpan
 from harness.history.recorded import Recorded
 

@@ -13,12 +13,12 @@ import msgspec
 from harness.account.faults import Faults
 from harness.checkers.durability.reloaded_files import RELOAD_CHECK
 from harness.db import TARGETS
-from harness.history.differential_events import Mismatch, MismatchFound, command_family
+from harness.history.event_types.differential import Mismatch, MismatchFound, command_family
+from harness.history.event_types.reloads import FileReloaded
 from harness.history.events import Crashed, Events, ReplicasCompared, RoutesSeen, SlotsRepaired
-from harness.history.logged_errors import in_transaction, load_errors, logged_errors
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.reloads import FileReloaded
+from harness.history.server_logs.logged_errors import in_transaction, load_errors, logged_errors
 from harness.inputs.user_errors import describe_exception
 from harness.judging.checked_run import CheckedRun
 from harness.judging.violations import Violation

@@ -25,7 +25,6 @@ from harness.campaigns.engine import Executor, Job, execute
 from harness.campaigns.journal import StateFile
 from harness.campaigns.workers import collect_files, run_process, unpack
 from harness.errors import UsageError
-from harness.history.sentences import format_count
 from harness.inputs.addresses import parse_server_addresses
 from harness.inputs.credentials import PASSWORD_VARIABLE, SENTINEL_PASSWORD_VARIABLE
 from harness.inputs.description_file import read_description
@@ -38,6 +37,7 @@ from harness.results import Run, write_json
 from harness.results.listing import FAILED_RUNS_FILE, Entry
 from harness.spec import DEFAULT_WORKLOAD, Spec, default_server_port, directory_name
 from harness.verdicts import CRASH, WITHOUT_VERDICT
+from harness.wording.sentences import format_count
 
 FORMAT: Final = 1
 IN_MATRIX_VARIABLE: Final = "_HARNESS_IN_MATRIX"  # tells `harness run` that it is one of many runs

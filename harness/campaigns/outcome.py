@@ -28,10 +28,10 @@ from harness.campaigns.unexpected import (
 from harness.campaigns.unused_commands import CommandWatch
 from harness.checkers.health.global_invariants import OBSERVER_CHECK
 from harness.errors import HarnessError, UsageError
-from harness.history.differential_events import RoundsCompared, SweepCoverage
+from harness.history.event_types.differential import RoundsCompared, SweepCoverage
 from harness.history.events import ProcessEnded
-from harness.history.reasons import Reason
 from harness.history.results import Results
+from harness.history.schema.reasons import Reason
 from harness.inputs.credentials import PASSWORD_VARIABLE
 from harness.judging.baseline import KnownFailure
 from harness.judging.checked_run import CheckedRun

@@ -8,8 +8,8 @@ from functools import partial
 from typing import TypeVar
 
 from harness.campaigns.engine import IN_PROCESS, Job, execute
-from harness.history.reasons import Reason
 from harness.history.results import Results
+from harness.history.schema.reasons import Reason
 from harness.spec import Spec
 
 T = TypeVar("T")

@@ -24,7 +24,6 @@ from harness.campaigns.outcome import Signature
 from harness.campaigns.stored_inputs import name_binaries, restore_inputs
 from harness.errors import EnvironmentFailed, HarnessError, UsageError
 from harness.history.record import Hashes, RunRecord
-from harness.history.simulation_wording import name_simulation, simulated_versions
 from harness.inputs.search_path import python_command
 from harness.judging.checked_run import CheckedRun
 from harness.judging.failures import failures
@@ -37,6 +36,7 @@ from harness.running.context import RunContext
 from harness.running.execution.auditing import reload_files
 from harness.running.phases import phases_of
 from harness.spec import Spec
+from harness.wording.simulation import name_simulation, simulated_versions
 
 CONTEXT_LINES = 10
 

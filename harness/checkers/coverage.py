@@ -21,19 +21,19 @@ from harness.checkers.health.driver_errors import count_driver_errors
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.scope import blind_spots_of_faults, count_own_reads, omitted_operations
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history import remedies
-from harness.history.application_events import ApplicationEnded
+from harness.history.event_types.application import ApplicationEnded
+from harness.history.event_types.observations import OPERATIONS, BlindSpot
 from harness.history.events import Alarm, Doubt, Ended, ProcessEnded, Settled
-from harness.history.keyed_values import key_of
-from harness.history.observations import OPERATIONS, BlindSpot
 from harness.history.operations import CRASHED, DRIVER_FAILED, Pair
-from harness.history.reasons import Reason
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
 from harness.history.results import Scope
-from harness.history.sentences import describe_fault_effect, format_count
+from harness.history.schema.reasons import Reason
 from harness.history.table import OperationTable
-from harness.history.wording import label_faults
+from harness.history.values.keyed_values import key_of
+from harness.wording import remedies
+from harness.wording.details import label_faults
+from harness.wording.sentences import describe_fault_effect, format_count
 
 _NUMBER: Final = re.compile(r"\d+")
 

@@ -13,8 +13,8 @@ from msgspec.structs import replace
 
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.events import FinalBegan
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
+from harness.history.schema.reasons import Reason
 
 DEFAULT_RECOVERY_S: Final = 60.0
 DEFAULT_CONVERGENCE_S: Final = 10.0  # for all keys together

@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Container, Iterator, Set
 
 from harness.account.faults import Faults
-from harness.history import remedies
 from harness.history.fault_timeline import FaultSpan, process_at
 from harness.history.recorded import Recorded
-from harness.history.sentences import join_with_and
+from harness.wording import remedies
+from harness.wording.sentences import join_with_and
 
 
 class EmptyShardFaults:

@@ -14,7 +14,6 @@ from harness.checkers.finding_table import Row, TableBuilder
 from harness.checkers.ranking import Priority, Ranking
 from harness.checkers.verdict import Verdict
 from harness.history.columns import freeze
-from harness.history.names import key_label
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.verdicts import Basis
@@ -30,6 +29,7 @@ from harness.violations.wording import (
     seconds,
     subject,
 )
+from harness.wording.names import key_label
 
 __all__ = [
     "Finding",

@@ -6,8 +6,8 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
-from harness.history.crash_reports import normalize_log_line
 from harness.history.recorded import Recorded
+from harness.history.server_logs.crash_reports import normalize_log_line
 
 _ADDRESS: Final = re.compile(r"(?:[\w.-]+|\[[\w:]+\]):\d{2,5}\b")
 _SEVERAL_NODES: Final = re.compile(r"a node(?:, a node)* and a node")

@@ -22,12 +22,12 @@ from harness.checkers.replication.divergence import REPLICA_DIVERGED
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
 from harness.checkers.witness import witnesses
 from harness.history.events import ProcessEnded
-from harness.history.exemptions import ANOMALY, Excuse, exempt
 from harness.history.fault_timeline import FaultSpan
 from harness.history.operations import History
-from harness.history.reasons import Reason
 from harness.history.record import Promise, RunRecord
 from harness.history.recorded import Recorded
+from harness.history.schema.exemptions import ANOMALY, Excuse, exempt
+from harness.history.schema.reasons import Reason
 from harness.violations.checks import CHECKS
 from harness.violations.wording import node_of
 

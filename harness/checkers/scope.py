@@ -20,17 +20,17 @@ from harness.account.lost_writes import known_lost_writes
 from harness.account.primaries import Failover, Primaries
 from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS
 from harness.checkers.durability.write_risk import RiskWindow, WriteTimes, failover_risks
-from harness.history import remedies
-from harness.history.application_events import TrafficSeen
+from harness.history.event_types.application import TrafficSeen
+from harness.history.event_types.observations import FAULT_EFFECTS, BlindSpot
 from harness.history.events import ReplicasCompared, SlotsSeen
 from harness.history.fault_timeline import BUS_LINK_SUFFIX, FaultSpan
-from harness.history.observations import FAULT_EFFECTS, BlindSpot
 from harness.history.operations import Op, Pair
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
 from harness.history.results import FailoverRecord, FaultCoverage, NodeCoverage, Scope
-from harness.history.sentences import describe_direct_link, format_count, join_with_and
 from harness.history.table import OperationTable, aspect_of
+from harness.wording import remedies
+from harness.wording.sentences import describe_direct_link, format_count, join_with_and
 
 CLIENTS: Final = "clients"
 CLIENT_HOST: Final = re.compile(r"c\d+")

@@ -10,10 +10,10 @@ import click
 from harness.cli.completion import name_completer
 from harness.cli.parameters import Command
 from harness.errors import UsageError
-from harness.history.sentences import describe_fault_action, describe_fault_effect
 from harness.printing import echo, echo_json
 from harness.testing.launcher import send_control_request
 from harness.testing.state_file import find_database
+from harness.wording.sentences import describe_fault_action, describe_fault_effect
 
 NAME_OPTION = click.option(
     "--name",

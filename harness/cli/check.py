@@ -28,14 +28,14 @@ from harness.cli.parameters import SYSTEM_OPTIONS, Command, RenamedOption, Time
 from harness.errors import HistoryError, Interrupted, UsageError
 from harness.formats import FORMATS
 from harness.formats.folders import find_history_files, is_run_folder
-from harness.history.conclusion import conclude
 from harness.history.operations import History
 from harness.history.recorded import Recorded
 from harness.history.results import Results, Verdict
-from harness.history.sentences import format_count
 from harness.inputs.files import create_folder_of
 from harness.printing import echo
+from harness.results.conclusion import conclude
 from harness.verdicts import UNKNOWN, worst_code
+from harness.wording.sentences import format_count
 
 # The run and report modules are imported lazily: loading them takes longer than checking most
 # files.

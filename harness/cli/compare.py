@@ -10,10 +10,10 @@ from harness.cli.output import screen
 from harness.cli.output.text import LiveLine
 from harness.cli.parameters import Command
 from harness.errors import UsageError
-from harness.history.sentences import format_count, join_with_and
 from harness.report.overview import differences, new_test_problems, simulation_note
 from harness.report.pairing import pair_tests
 from harness.results.listing import Entry, entries
+from harness.wording.sentences import format_count, join_with_and
 
 
 @click.command(

@@ -13,7 +13,7 @@ import jinja2
 from harness.campaigns.hunt.space import DRY_RUN_FOLDER
 from harness.db import TARGETS, TargetOptions
 from harness.errors import HarnessError, UsageError
-from harness.history.config_findings import EVICTIONS
+from harness.history.schema.config_findings import EVICTIONS
 from harness.inputs.safe_steps import safe_steps
 from harness.registry import load
 from harness.running.building.assembly import assemble

@@ -30,8 +30,8 @@ from harness.formats.native_jsonl import is_in_run
 from harness.formats.text import read_head
 from harness.history import NEMESIS, History, Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
 from harness.inputs.known_secrets import conceal
+from harness.wording.sentences import format_count
 
 
 @click.command(

@@ -37,12 +37,12 @@ from harness.cli.parameters import OUTPUT_GROUPS, SCHEDULER_OPTION, RenamedOptio
 from harness.cli.resumed_secrets import export_secrets, exported_logins
 from harness.cli.run import command as run_options
 from harness.errors import UsageError
-from harness.history.sentences import format_count
 from harness.inputs.secret_rule import is_password
 from harness.results import Run, plan_run
 from harness.results.listing import entries
 from harness.running.events import DESTINATION_PREFIX
 from harness.verdicts import USAGE, worst_code
+from harness.wording.sentences import format_count
 
 # Options of `harness run` that `harness matrix` sets itself. They are rejected after `--`.
 MATRIX_OPTIONS = WHOLE_MATRIX_OPTIONS.union(MATRIX_AXES)

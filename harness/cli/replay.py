@@ -12,9 +12,9 @@ from harness.cli.output import screen
 from harness.cli.output.text import LiveLine
 from harness.cli.parameters import Command
 from harness.history.record import Hashes
-from harness.history.sentences import join_with_and
 from harness.printing import Styled, echo
 from harness.results import find_run
+from harness.wording.sentences import join_with_and
 
 
 @click.command(

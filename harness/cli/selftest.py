@@ -15,8 +15,8 @@ from harness.cli.output.hunts import print_bug, print_selftest
 from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.parameters import SCHEDULER_OPTION, Command, RenamedOption, Time
 from harness.errors import Interrupted
-from harness.history.sentences import join_with_and
 from harness.printing import echo
+from harness.wording.sentences import join_with_and
 
 MARKDOWN_TABLE_HEADER = (
     "| bug | found | failed checks, or the last error | runs | unknown | CPU s | hits |",

@@ -15,12 +15,12 @@ from harness.cli.output.verdict import print_story, print_verdict
 from harness.cli.parameters import SYSTEM_OPTIONS, Command, Time
 from harness.errors import Interrupted
 from harness.history.results import Design
-from harness.history.sentences import format_count
 from harness.printing import display_path, echo
 from harness.results import Run, find_run, plan_run
 from harness.spec import Spec
 from harness.violations import type_of
 from harness.violations.checks import CHECKS
+from harness.wording.sentences import format_count
 
 DESIGN_SENTENCES: Final = {
     Design.ALLOWED: "The target's design allows this failure: it is expected, and no bug.",

@@ -47,13 +47,13 @@ from harness.cli.server_options import (
     deployment_options,
 )
 from harness.errors import HarnessError, UsageError
-from harness.history.sentences import describe_fault_action
 from harness.nemesis import catalogue
 from harness.printing import Styled, echo, echo_data, echo_json
 from harness.spec import APPLICATION
 from harness.testing.launcher import describe, start
 from harness.testing.options import spec_from_options
 from harness.testing.state_file import StateFile, default_database_name
+from harness.wording.sentences import describe_fault_action
 
 # These variables may contain secrets, so they are hidden from the terminal and CI logs.
 SECRET_VARIABLES = (

@@ -7,7 +7,7 @@ from typing import Protocol, runtime_checkable
 
 from harness.environments.protocol import Environment, EnvironmentOptions
 from harness.errors import EnvironmentFailed
-from harness.history.observations import BlindSpot
+from harness.history.event_types.observations import BlindSpot
 
 
 class RemovalRefused(EnvironmentFailed):

@@ -19,7 +19,7 @@ from typing import Any, Final, Literal, NamedTuple, Protocol, runtime_checkable
 
 from harness.environments.nodes import CLIENT
 from harness.errors import UsageError
-from harness.history.observations import LongComputation
+from harness.history.event_types.observations import LongComputation
 from harness.history.record import EnvironmentInfo
 from harness.host import Address, Host
 from harness.inputs.credentials import Credentials

@@ -24,7 +24,7 @@ from harness.environments.simulated_disks import SimulatedDisks
 from harness.environments.simulated_machines import SimulatedMachines
 from harness.environments.simulated_server_links import TIMING_OPTIONS, ServerLinks, parse_timings
 from harness.errors import EnvironmentFailed, UsageError
-from harness.history.observations import LongComputation
+from harness.history.event_types.observations import LongComputation
 from harness.history.record import EnvironmentInfo, SimulatedBinaries
 from harness.host import Address
 from harness.random_streams import stream

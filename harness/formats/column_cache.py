@@ -23,7 +23,7 @@ import msgspec
 from harness.errors import HistoryError
 from harness.formats.layout import Layout
 from harness.history.columns import DIFFERED, Columns, freeze
-from harness.history.strict_bool import with_strict_bools
+from harness.history.values.strict_bool import with_strict_bools
 from harness.native import _core
 from harness.results import write_whole
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Any, Final, NamedTuple
 
-from harness.history.sentences import format_count, format_value
 from harness.models.signatures import CONVENTIONAL
+from harness.wording.sentences import format_count, format_value
 
 READ_STEPS: Final = frozenset(("r", "read"))
 _STEP_NAMES: Final = frozenset(("r", "w", "append", "read", "write"))

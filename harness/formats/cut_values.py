@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from harness.formats.tables import NIL
 from harness.history.columns import freeze
-from harness.history.strict_bool import Truth
+from harness.history.values.strict_bool import Truth
 
 ANY: Final = "\U0010fffd"  # the marker, a private-use character; alone, it agrees with every value
 _UNORDERED: Final = ANY * 2  # an extra element of a cut set, whose parser sorts the elements

@@ -19,7 +19,7 @@ from typing import Any, Final
 import msgspec
 
 from harness.formats import scalars
-from harness.history.strict_bool import Truth
+from harness.history.values.strict_bool import Truth
 
 DEPTH_MAX: Final = 200  # maximum nesting depth
 

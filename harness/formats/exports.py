@@ -19,8 +19,8 @@ from harness.formats import edn, export_marks, tables
 from harness.formats.completions import is_transaction
 from harness.formats.log_records import has_steps
 from harness.history import NEMESIS, History, Op, Pair
+from harness.history.event_types.replica_samples import ReplicasSampled
 from harness.history.operations import OpType
-from harness.history.replica_samples import ReplicasSampled
 
 # The value of `ExportedEvent.returned` for an operation without an additional result. None cannot
 # be used, because it stands for a result of nil.

@@ -16,9 +16,9 @@ from harness.formats.layout import Layout, ParsedHistory
 from harness.formats.scalars import SECOND_EXPONENT, Time, round_time
 from harness.history import NEMESIS, History, Op
 from harness.history.operations import OpType
-from harness.history.sentences import format_count
-from harness.history.strict_bool import with_strict_bools
+from harness.history.values.strict_bool import with_strict_bools
 from harness.models.signatures import CONVENTIONAL, Signatures, signature_of
+from harness.wording.sentences import format_count
 
 SORTED_BY_TIME_NOTE: Final = (
     "the timestamps contradict the line order, so events are sorted by time"

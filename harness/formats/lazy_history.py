@@ -32,7 +32,7 @@ from harness.history import NEMESIS, Op
 from harness.history.columns import Columns, freeze
 from harness.history.compressed import WholeLines, read_decompressed, strip_compression_suffix
 from harness.history.operations import Pair
-from harness.history.strict_bool import with_strict_bools
+from harness.history.values.strict_bool import with_strict_bools
 from harness.native import _core
 
 if TYPE_CHECKING:

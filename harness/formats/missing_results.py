@@ -21,7 +21,7 @@ from harness.history.compressed import (
     open_decompressed,
     strip_compression_suffix,
 )
-from harness.history.sentences import format_count
+from harness.wording.sentences import format_count
 
 _BLOCK_BYTES: Final = 1 << 20
 _EDN_OK: Final = re.compile(rb":type[\s,]+:ok\b")

@@ -25,8 +25,8 @@ from harness.history import NEMESIS, History
 from harness.history.compressed import CORRUPTION_ERRORS, open_decompressed, read_decompressed
 from harness.history.fault_table import facts_of
 from harness.history.fault_timeline import FaultSpan
-from harness.history.sentences import format_value
-from harness.history.wording import format_grudge
+from harness.wording.details import format_grudge
+from harness.wording.sentences import format_value
 
 MAX_DETAIL_CHARS: Final = 60
 _BLOCK_BYTES: Final = 1 << 20

@@ -18,7 +18,7 @@ from harness.formats.history_builder import (
 from harness.formats.layout import AlternativeMapping, FieldOptions, Record
 from harness.formats.scalars import Time
 from harness.history.operations import OpType
-from harness.history.strict_bool import Truth
+from harness.history.values.strict_bool import Truth
 from harness.models.signatures import Signature, signature_of
 
 _SQL_OPERATIONS: Final = {"select": "read", "update": "write"}

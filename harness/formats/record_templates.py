@@ -35,7 +35,7 @@ from harness.formats.record_shapes import MEMBER_NAMES, Shape, ShapedFile
 from harness.formats.records import new_builder
 from harness.history import History, Op
 from harness.history.operations import OpType
-from harness.history.strict_bool import with_strict_bools
+from harness.history.values.strict_bool import with_strict_bools
 from harness.native import _core
 
 _LINE: Final = -1  # the field number that stands for a row's line

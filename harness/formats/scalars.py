@@ -19,7 +19,7 @@ from datetime import UTC, datetime
 from decimal import ROUND_HALF_UP, Context, Decimal, InvalidOperation
 from typing import Any, Final
 
-from harness.history.strict_bool import with_strict_bools
+from harness.history.values.strict_bool import with_strict_bools
 
 # Python's default limit on the digits of an integer, which exists because parsing takes quadratic
 # time.

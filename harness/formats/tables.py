@@ -23,8 +23,8 @@ from harness.formats import edn, field_names, scalars
 from harness.formats.fields import is_nemesis
 from harness.formats.layout import NO_OPTIONS, FieldOptions, Record, RecordSource
 from harness.formats.text import HEAD_BYTES, MAX_LINE_BYTES, read_text
-from harness.history.sentences import format_count
-from harness.history.strict_bool import Truth, with_strict_bools
+from harness.history.values.strict_bool import Truth, with_strict_bools
+from harness.wording.sentences import format_count
 
 NIL: Final = ("", "null", "nil", "none", "\\n", "(nil)", "<nil>")
 _LITERALS: Final = {**dict.fromkeys(NIL), "true": Truth.YES, "false": Truth.NO}

@@ -7,7 +7,11 @@ Modules:
     record: The contents of test.json and hashes.json.
     results: The contents of results.json.
     recorded: A history with derived data, each item computed once.
-    columns: Operations as arrays of numbers.
+    columns, table: Operations as arrays of numbers, and queries over them.
+    faults, fault_timeline, fault_table: The facts and the times of faults.
+    event_types, schema: The parts of `events`, and of `record` and `results`.
+    values, server_logs: Interpret single operations, and the logs of servers.
+    migrations: Upgrades older formats.
 """
 
 from harness.history.files import LINE_BYTES_MAX, HistoryWriter, encode, read_history

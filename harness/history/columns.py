@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from harness.history.operations import Op, Pair
-from harness.history.strict_bool import Truth
+from harness.history.values.strict_bool import Truth
 
 # the completion position (`Columns.ret`) of an operation whose outcome is unknown
 OPEN: Final = (1 << 63) - 1

@@ -14,27 +14,32 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.errors import HistoryError
-from harness.history.application_events import (
+from harness.history.event_types.application import (
     ApplicationEnded,
     DriverCalled,
     Replayed,
     TrafficSeen,
     UnrecordedTrafficSeen,
 )
-from harness.history.client_activity import ClientActivity
-from harness.history.differential_events import MismatchFound, RoundsCompared
-from harness.history.elections import (
+from harness.history.event_types.client_activity import ClientActivity
+from harness.history.event_types.differential import MismatchFound, RoundsCompared
+from harness.history.event_types.elections import (
     FailoverAwaited,
     FailoverBlocked,
 )
-from harness.history.global_invariants import InvariantsObserved, ReplicationObserved
-from harness.history.observations import BlindSpot, LongComputation, ServiceExamined, StallsSeen
+from harness.history.event_types.global_invariants import InvariantsObserved, ReplicationObserved
+from harness.history.event_types.observations import (
+    BlindSpot,
+    LongComputation,
+    ServiceExamined,
+    StallsSeen,
+)
+from harness.history.event_types.redundancy import RedundancySeen
+from harness.history.event_types.reloads import FileReloaded
+from harness.history.event_types.replica_samples import ReplicasSampled
+from harness.history.event_types.replication_polls import ReplicationPolled
+from harness.history.event_types.session_continuity import SessionContinuity
 from harness.history.operations import NEMESIS, Op, Pair
-from harness.history.redundancy import RedundancySeen
-from harness.history.reloads import FileReloaded
-from harness.history.replica_samples import ReplicasSampled
-from harness.history.replication_polls import ReplicationPolled
-from harness.history.session_continuity import SessionContinuity
 
 START, STOP = "start-", "stop-"
 

@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.history.faults import DIED_AFTER_MS, ENDED_AFTER_MS, FactsOf, FaultFacts
-from harness.history.sentences import FaultSentence, describe_fault_action
+from harness.wording.sentences import FaultSentence, describe_fault_action
 
 if TYPE_CHECKING:
     from harness.history.events import Events

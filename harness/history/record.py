@@ -10,10 +10,10 @@ from typing import Any, Final
 
 import msgspec
 
-from harness.history.config_findings import ConfigFinding
-from harness.history.deployment import DeploymentComparison
 from harness.history.faults import FaultFacts
-from harness.history.requirements import AppliedRule, Requirements
+from harness.history.schema.config_findings import ConfigFinding
+from harness.history.schema.deployment import DeploymentComparison
+from harness.history.schema.requirements import AppliedRule, Requirements
 from harness.inputs.known_secrets import with_fields
 from harness.inputs.stored_secrets import SecretHider
 from harness.spec import Spec

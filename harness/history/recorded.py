@@ -11,10 +11,10 @@ from harness.history.columns import Columns, columns_of
 from harness.history.fault_table import facts_in
 from harness.history.fault_timeline import fault_spans
 from harness.history.faults import refute_pauses
-from harness.history.keyed_values import key_of, payload_of
-from harness.history.names import Naming
 from harness.history.operations import History, Op, Pair
 from harness.history.table import OperationTable
+from harness.history.values.keyed_values import key_of, payload_of
+from harness.wording.names import Naming
 
 if TYPE_CHECKING:
     from harness.history.events import Events

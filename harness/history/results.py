@@ -8,10 +8,10 @@ from typing import Any, Final
 
 import msgspec
 
-from harness.history.deployment import DeploymentComparison
-from harness.history.exemptions import Exemption
-from harness.history.reasons import Reason
-from harness.history.requirements import Requirements
+from harness.history.schema.deployment import DeploymentComparison
+from harness.history.schema.exemptions import Exemption
+from harness.history.schema.reasons import Reason
+from harness.history.schema.requirements import Requirements
 from harness.verdicts import CODES, PASSED, UNKNOWN, VERDICT_NAMES, Basis, Valid, worst, worst_code
 
 # These checks decide whether a run tested enough, so no gate passes without them.

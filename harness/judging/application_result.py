@@ -11,7 +11,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from harness.history.reasons import Reason
 from harness.history.results import (
     POSSIBLE_LABEL,
     ApplicationResult,
@@ -19,11 +18,12 @@ from harness.history.results import (
     Verdict,
     describe_result,
 )
-from harness.history.sentences import format_count
+from harness.history.schema.reasons import Reason
 from harness.judging.headline import MAX_HEADLINE_CHARS
 from harness.spec import APPLICATION, Spec
 from harness.verdicts import UNKNOWN, Valid, worst
 from harness.violations.checks import is_also_of_library
+from harness.wording.sentences import format_count
 
 TIME_TO_RECOVER: Final = "time-to-recover"  # only measures, and never fails
 # The key in a check's evidence of the reason why this run could not have produced its warning.

@@ -23,9 +23,9 @@ from harness.checkers.replication.failover_promises import (
     loses_no_write,
 )
 from harness.errors import UsageError
-from harness.history.keyed_values import key_of
 from harness.history.recorded import Recorded
 from harness.history.results import Design, Results
+from harness.history.values.keyed_values import key_of
 from harness.judging.failures import internal_checks
 from harness.judging.missing_writes import ViolationCause, cause_of
 from harness.judging.restarts import restart_explains, settings_allow_loss

@@ -19,14 +19,14 @@ from pathlib import Path
 import msgspec
 
 from harness.errors import UsageError
-from harness.history.conclusion import deciding_check
 from harness.history.migrations.records import reject_newer_format
 from harness.history.record import RunRecord
-from harness.history.requirements import AppliedRule
 from harness.history.results import Results
+from harness.history.schema.requirements import AppliedRule
 from harness.inputs.fault_parameters import parse_nemesis
 from harness.inputs.files import read_toml
 from harness.judging.application_result import possible_of
+from harness.results.conclusion import deciding_check
 from harness.spec import Spec
 from harness.verdicts import UNKNOWN, worst_code
 

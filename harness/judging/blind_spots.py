@@ -17,12 +17,17 @@ from msgspec import structs, to_builtins
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.scope import blind_spots_of_faults
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
-from harness.history.observations import OBSERVATIONS, TIMING, UNREACHABLE_REPLICAS, BlindSpot
-from harness.history.reasons import Reason
+from harness.history.event_types.observations import (
+    OBSERVATIONS,
+    TIMING,
+    UNREACHABLE_REPLICAS,
+    BlindSpot,
+)
 from harness.history.recorded import Recorded
 from harness.history.results import StrictResult
-from harness.history.sentences import format_count
+from harness.history.schema.reasons import Reason
 from harness.violations.checks import definition_of, observations_of
+from harness.wording.sentences import format_count
 
 MAX_LISTED: Final = 3
 

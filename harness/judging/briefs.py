@@ -14,10 +14,10 @@ from msgspec.structs import replace
 from harness.checkers.health.available_time import fault_share_suffix, may_include_lost_writes
 from harness.checkers.health.outage_figures import format_bounds
 from harness.checkers.verdict import Checker, Verdict
-from harness.history.exemptions import Exemption
-from harness.history.sentences import format_count, format_share, join_with_and
+from harness.history.schema.exemptions import Exemption
 from harness.spec import Spec
 from harness.violations.checks import CheckDefinition, definition_of
+from harness.wording.sentences import format_count, format_share, join_with_and
 
 # A log's line has 100 columns, of which the status and the punctuation take 14.
 MAX_ID_AND_BRIEF_CHARS: Final = 86

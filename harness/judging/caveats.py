@@ -17,18 +17,18 @@ from harness.checkers.health.stalls import Stalls
 from harness.checkers.scope import barely_tested, omitted_operations, unaffected_clocks
 from harness.checkers.verdict import Verdict
 from harness.checkers.written_steps import idle_steps
-from harness.history import remedies
+from harness.history.event_types.observations import ServiceExamined
 from harness.history.events import ReplicasCompared, Settled
 from harness.history.faults import REPLIED
-from harness.history.observations import ServiceExamined
 from harness.history.operations import CRASHED
 from harness.history.record import Promise, RunRecord
 from harness.history.recorded import Recorded
 from harness.history.results import Results, Scope
-from harness.history.sentences import describe_fault_effect, format_count, join_with_and
 from harness.judging.overlaps import missed_overlaps
 from harness.judging.requirements import unchecked_model_warnings
 from harness.spec import Spec
+from harness.wording import remedies
+from harness.wording.sentences import describe_fault_effect, format_count, join_with_and
 from harness.workloads.base import Scripted, Workload
 
 # What each optional inspection of a database, such as comparing its replicas, checks; see

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from harness.checkers.findings import violation_count
 from harness.checkers.verdict import Verdict
-from harness.history.exemptions import ANOMALY, Excuse, exempt, with_exemptions
 from harness.history.results import StrictResult
+from harness.history.schema.exemptions import ANOMALY, Excuse, exempt, with_exemptions
 
 TRUE_TIME: Final = "true-time"
 EXPIRY_CHECKS: Final = ("ttl", "exclusive")  # `true-time` repeats the first that a workload has

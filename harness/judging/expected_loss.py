@@ -12,11 +12,11 @@ from harness.account.attempts import DescribesWrites
 from harness.account.primary_changes import Change
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
-from harness.history.remedies import LOSS_LIMIT, Purpose
 from harness.history.results import CauseRecord, Design, Results, ViolationRecord
 from harness.judging.attribution import attribute
 from harness.judging.violations import violations
 from harness.violations import type_of
+from harness.wording.remedies import LOSS_LIMIT, Purpose
 
 _STALE_READS: Final = frozenset({"stale-read", "element-stale-read", "counter-stale-read"})
 

@@ -10,13 +10,13 @@ from msgspec.structs import replace
 
 from harness.checkers.durability.reloaded_files import RELOAD_CHECK
 from harness.checkers.health.global_invariants import OBSERVER_CHECK
-from harness.history.conclusion import conclude
+from harness.history.event_types.reloads import FileReloaded
 from harness.history.recorded import Recorded
-from harness.history.reloads import FileReloaded
-from harness.history.requirements import AppliedRule
 from harness.history.results import Results
-from harness.history.sentences import join_with_and
+from harness.history.schema.requirements import AppliedRule
 from harness.judging.violations import Violation, violations
+from harness.results.conclusion import conclude
+from harness.wording.sentences import join_with_and
 
 
 def internal_checks(recorded: Recorded) -> tuple[str, ...]:

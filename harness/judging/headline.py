@@ -18,14 +18,11 @@ from typing import Final, NamedTuple
 from msgspec import ValidationError
 from msgspec.structs import replace
 
-from harness.history.exemptions import ANOMALY, LOST_WRITE, Excuse
 from harness.history.fault_table import facts_of
-from harness.history.names import key_label, use_naming
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
 from harness.history.results import Results, Verdict
-from harness.history.sentences import format_count, join_with_and
-from harness.history.wording import label_faults
+from harness.history.schema.exemptions import ANOMALY, LOST_WRITE, Excuse
 from harness.judging.impact import lost_of_acknowledged
 from harness.judging.limits import limits
 from harness.judging.story import story_of
@@ -33,6 +30,9 @@ from harness.judging.story_wording import circumstance_clause, stale_primary_cla
 from harness.judging.violations import Violation, violations, with_diagnoses
 from harness.verdicts import UNKNOWN
 from harness.violations.wording import subject
+from harness.wording.details import label_faults
+from harness.wording.names import key_label, use_naming
+from harness.wording.sentences import format_count, join_with_and
 
 MAX_HEADLINE_CHARS: Final = 200
 INCONCLUSIVE: Final = "Inconclusive"

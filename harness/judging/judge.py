@@ -18,13 +18,11 @@ from harness.checkers.verdict import UNKNOWN, Checker, Valid, Verdict, worst
 from harness.environments.nodes import node_names
 from harness.errors import HistoryError
 from harness.history.events import BugHit
-from harness.history.names import use_naming
-from harness.history.reasons import Reason
 from harness.history.record import Promise, RunRecord
 from harness.history.recorded import Recorded
-from harness.history.requirements import Requirements
 from harness.history.results import Results
-from harness.history.simulation_wording import describe_model
+from harness.history.schema.reasons import Reason
+from harness.history.schema.requirements import Requirements
 from harness.inputs.user_errors import describe_exception, exit_code_of, locate_user_error
 from harness.judging.application_result import with_application_result
 from harness.judging.basis import with_basis
@@ -48,6 +46,8 @@ from harness.judging.unreached_limits import with_unreached_limits
 from harness.judging.violations import violations
 from harness.violations.checks import tolerates_data_loss
 from harness.violations.titles import title
+from harness.wording.names import use_naming
+from harness.wording.simulation import describe_model
 from harness.workloads.base import Workload
 
 

@@ -15,14 +15,14 @@ from msgspec import structs
 
 from harness.account.primaries import Primaries
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
+from harness.history.event_types.observations import LongComputation, ServiceExamined
 from harness.history.events import Settled
-from harness.history.observations import LongComputation, ServiceExamined
 from harness.history.operations import History
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.results import StrictResult
-from harness.history.sentences import format_duration_ms
+from harness.history.schema.reasons import Reason
 from harness.judging.basis import with_basis
+from harness.wording.sentences import format_duration_ms
 
 _INDEPENDENT_OF_TIME: Final = frozenset({"crashes", "damage", "replies"})
 

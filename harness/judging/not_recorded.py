@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
 from harness.history.migrations.evidence import MissingEvidence, missing_evidence
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
+from harness.history.schema.reasons import Reason
 
 
 class _NotRecorded(NamedTuple):

@@ -30,14 +30,14 @@ from harness.checkers.replication.staleness import (
     describe_missed_writes,
     lag_clause,
 )
-from harness.history.exemptions import exemption_clauses
 from harness.history.recorded import Recorded
 from harness.history.results import PrincipalResult, Results, Verdict
-from harness.history.sentences import format_count, format_ms, format_whole_percent
-from harness.history.simulation_wording import MODELLED_MARK
+from harness.history.schema.exemptions import exemption_clauses
 from harness.history.table import OperationTable
 from harness.verdicts import UNKNOWN, Valid, worst
 from harness.violations.titles import title
+from harness.wording.sentences import format_count, format_ms, format_whole_percent
+from harness.wording.simulation import MODELLED_MARK
 from harness.workloads.base import Workload
 from harness.workloads.register import READS_AND_WRITES
 

@@ -8,10 +8,10 @@ from msgspec import structs
 
 from harness.account.faults import Faults
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.config_findings import ConfigFinding, Effect, Kind
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
-from harness.history.sentences import join_with_and
+from harness.history.schema.config_findings import ConfigFinding, Effect, Kind
+from harness.history.schema.reasons import Reason
+from harness.wording.sentences import join_with_and
 
 
 def discount_repairs(

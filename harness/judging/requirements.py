@@ -15,8 +15,8 @@ from harness.checkers.durability.acknowledged import (
     ReportsDependencies,
 )
 from harness.checkers.verdict import Checker, Verdict
-from harness.history.requirements import Requirements
 from harness.history.results import missing_check
+from harness.history.schema.requirements import Requirements
 from harness.spec import FLAGS, Spec
 from harness.violations.checks import CHECKS, LIMIT_FIELDS, check_limited_by
 from harness.workloads.base import LINEARIZABLE_MODELS, Workload

@@ -38,10 +38,10 @@ from harness.checkers.scope import (
 )
 from harness.checkers.verdict import Checker
 from harness.checkers.written_steps import misdirected_steps
+from harness.history.event_types.reloads import FileReloaded
 from harness.history.events import ReplicasCompared
 from harness.history.record import ResolvedSpec, RunRecord
 from harness.history.recorded import Recorded
-from harness.history.reloads import FileReloaded
 from harness.history.results import Scope
 from harness.inputs.description import REPLICA_PROMISES
 from harness.judging.not_recorded import replace_unsupported

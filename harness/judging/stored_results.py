@@ -14,17 +14,17 @@ from harness.checkers import guarantees
 from harness.checkers.coverage import missing_operations
 from harness.errors import HarnessError
 from harness.history import events
-from harness.history.application_events import TrafficSeen
+from harness.history.event_types.application import TrafficSeen
 from harness.history.migrations.records import release_of
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.results import Results, Verdict
-from harness.history.sentences import join_with_and
+from harness.history.schema.reasons import Reason
 from harness.inputs.known_secrets import conceal_words
 from harness.judging.blind_spots import apply_blind_spots
 from harness.judging.checked_run import CheckedRun
 from harness.judging.principal import with_principal_results
 from harness.verdicts import VERDICT_NAMES, worst
+from harness.wording.sentences import join_with_and
 
 WITHOUT_VALUES = (
     "because the history lacks the long values that show which lost writes were superseded; repeat "

@@ -20,9 +20,9 @@ from harness.account.loss_causes import Cause, Event, MissingWrite
 from harness.account.primaries import Primaries
 from harness.account.primary_changes import Change, PrimaryChanges
 from harness.history.fault_timeline import FaultSpan
-from harness.history.keyed_values import key_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.values.keyed_values import key_of
 from harness.judging import causes
 from harness.judging.missing_writes import ViolationCause, cause_of
 from harness.judging.serving_roles import PRIMARY, role_of

@@ -7,9 +7,9 @@ from typing import Final
 
 from harness.account.primary_changes import Change
 from harness.history.fault_timeline import FaultSpan
-from harness.history.sentences import join_with_and
 from harness.judging.causes import hits
 from harness.judging.story import INSTANT_NS, Kind, Part, Story, StoryEvent, lags_log_replica
+from harness.wording.sentences import join_with_and
 
 MAX_LABEL_CHARS: Final = 50  # in a headline, a longer partition is only called a partition
 

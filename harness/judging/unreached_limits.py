@@ -27,9 +27,9 @@ from harness.history.operations import Pair
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
 from harness.history.results import UnreachedLimit
-from harness.history.sentences import join_with_and
 from harness.spec import Spec
 from harness.violations.checks import check_limited_by
+from harness.wording.sentences import join_with_and
 from harness.workloads.base import Workload
 
 ADVISED_CYCLES: Final = 3  # a fault with a random victim may miss the primary

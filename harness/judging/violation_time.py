@@ -16,15 +16,15 @@ from typing import Any, Final, NamedTuple
 
 from harness.account.faults import Faults
 from harness.checkers.accesses import accesses
-from harness.history.keyed_values import elements_of, key_of, payload_of
-from harness.history.names import client_name
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.results import Results
 from harness.history.table import OperationTable
+from harness.history.values.keyed_values import elements_of, key_of, payload_of
 from harness.judging.violations import Violation, violations
 from harness.models.transactions import in_group
 from harness.violations.wording import brief, node_of
+from harness.wording.names import client_name
 
 _COUNTER_TYPES: Final = frozenset({"increments-lost", "counter-stale-read"})
 _REMOVAL_TYPES: Final = frozenset({"lost-removal", "stale-removal"})

@@ -7,7 +7,7 @@ from functools import cached_property
 from typing import Any
 
 from harness.history.columns import freeze
-from harness.history.strict_bool import with_strict_bools
+from harness.history.values.strict_bool import with_strict_bools
 
 
 class PerKey:

@@ -10,7 +10,7 @@ from collections.abc import Collection, Mapping, Sequence
 from decimal import Decimal
 from typing import Any, Final, Literal, NamedTuple
 
-from harness.history.strict_bool import Truth
+from harness.history.values.strict_bool import Truth
 
 NUMBER: Final = (int, float, Decimal)
 FLAG: Final = (bool, int)  # Redis replies with 1 and 0

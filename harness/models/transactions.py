@@ -9,10 +9,10 @@ from collections.abc import Collection, Hashable
 from types import NoneType
 from typing import Any
 
-from harness.history.sentences import format_value
 from harness.models.base import ANY, INCONSISTENT, KEEP
 from harness.models.initial import PerKey, initial_of, key_name
 from harness.models.signatures import CONVENTIONAL, Signatures
+from harness.wording.sentences import format_value
 
 READS = ("r", "read")
 STEPS = (*READS, "w", "write", "append")

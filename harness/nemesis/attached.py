@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from typing import Protocol, runtime_checkable
 
-from harness.history.deployment import Repair
-from harness.history.observations import BlindSpot
+from harness.history.event_types.observations import BlindSpot
+from harness.history.schema.deployment import Repair
 
 
 @runtime_checkable

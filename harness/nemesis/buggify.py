@@ -22,12 +22,12 @@ from harness.db import HasLegalActions, LegalAction
 from harness.environments.protocol import CanCallInProcess
 from harness.errors import EnvironmentFailed
 from harness.history.events import LINGERS_MS
-from harness.history.sentences import FaultSentence, join_with_and
 from harness.nemesis.availability import environment_can, target_has
 from harness.nemesis.definition import Definition, Parameter, integer, one_of, victim_fields
 from harness.nemesis.failpoint_partition import Ambush, is_rare_hit
 from harness.nemesis.protocol import Arguments, DrawContext, Effect, Layer, Traits
 from harness.nemesis.system import System
+from harness.wording.sentences import FaultSentence, join_with_and
 
 OWN_ACTION_CHANCE = 0.75  # the action is one of the process that reached the failpoint
 # Some injections wait only this long for a failpoint, because an action provokes rare steps.

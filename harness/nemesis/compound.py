@@ -15,9 +15,7 @@ from typing import Any, ClassVar, Literal
 from harness.db import Database
 from harness.environments.protocol import Grudge
 from harness.errors import EnvironmentFailed
-from harness.history.by_hand import FaultCommands
 from harness.history.fault_timeline import FaultSpan
-from harness.history.sentences import FaultSentence
 from harness.nemesis import grudges, victims
 from harness.nemesis.availability import KILLS, LOG, NODE_LINKS, PAUSES, min_nodes
 from harness.nemesis.definition import (
@@ -44,6 +42,8 @@ from harness.nemesis.partition import ActivePartition, Partition, prepare_partit
 from harness.nemesis.process import KILL_TRAITS, Kill, KilledProcess, PauseProbe
 from harness.nemesis.protocol import Arguments, DrawContext, Effect, NoPrimary, Skipped, roll_back
 from harness.nemesis.system import System
+from harness.wording.by_hand import FaultCommands
+from harness.wording.sentences import FaultSentence
 
 DEFAULT_LEASE_MS = 600  # for a target without leases
 MIGRATION_MS = 160  # slightly longer than a slot migration of a few keys

@@ -14,10 +14,10 @@ from harness.db import Database, Failover, Reconfigurable
 from harness.environments.data_files import Change, DataDirectory, OwnsDataFiles
 from harness.environments.preload.disk_clock_faults import Preloading
 from harness.errors import EnvironmentFailed
-from harness.history.sentences import shorten
 from harness.nemesis.protocol import Skipped
 from harness.nemesis.reconfiguration import DepartingMember
 from harness.nemesis.system import System
+from harness.wording.sentences import shorten
 
 START_WAIT_MS: Final = 3000  # a later exit is handled by the next fault, or at the end of the run
 FAILOVER_WAIT_MS: Final = 15_000

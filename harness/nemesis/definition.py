@@ -28,21 +28,21 @@ from msgspec.structs import replace
 
 from harness.db import Database
 from harness.environments.protocol import Environment
-from harness.history.by_hand import FaultCommands
 from harness.history.fault_table import BUILT_IN, assumed_facts
 from harness.history.fault_timeline import FaultSpan
 from harness.history.faults import END_KEYS, FaultFacts, Tag
-from harness.history.sentences import (
-    FaultSentence,
-    format_duration_ms,
-    join_with_and,
-    names_with_verb,
-)
 from harness.nemesis import victims
 from harness.nemesis.availability import Requirement
 from harness.nemesis.protocol import Arguments, DrawContext, Effect, Fault, Injected, Traits
 from harness.nemesis.system import System
 from harness.registry import did_you_mean
+from harness.wording.by_hand import FaultCommands
+from harness.wording.sentences import (
+    FaultSentence,
+    format_duration_ms,
+    join_with_and,
+    names_with_verb,
+)
 
 Draw = Callable[[DrawContext, System[Any, Any]], Any]
 Heal = Callable[[], Coroutine[Any, Any, Effect]]

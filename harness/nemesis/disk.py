@@ -24,10 +24,8 @@ from harness.environments.protocol import (
     DiskCall,
 )
 from harness.errors import EnvironmentFailed, UsageError
-from harness.history.by_hand import FaultCommands
-from harness.history.crash_reports import signal_of
 from harness.history.fault_timeline import FaultSpan
-from harness.history.sentences import FaultSentence
+from harness.history.server_logs.crash_reports import signal_of
 from harness.nemesis import victims
 from harness.nemesis.availability import KILLS, Requirement, environment_can
 from harness.nemesis.definition import (
@@ -48,6 +46,8 @@ from harness.nemesis.protocol import (
     rolled_back_on_failure,
 )
 from harness.nemesis.system import System
+from harness.wording.by_hand import FaultCommands
+from harness.wording.sentences import FaultSentence
 
 SLOWS = environment_can(CanSlowDisks, "slow down disks")
 FAILS = environment_can(CanFailDisks, "inject disk errors")

@@ -22,7 +22,6 @@ from typing import Any, Literal
 
 from harness.db import Database
 from harness.environments.protocol import CanWatchFailpoints
-from harness.history.sentences import FaultSentence
 from harness.nemesis.availability import environment_can, target_feature
 from harness.nemesis.compound import (
     MIN_DEAF_MS,
@@ -36,6 +35,7 @@ from harness.nemesis.definition import Definition, Parameter, integer, one_of
 from harness.nemesis.partition import Partition, prepare_partition
 from harness.nemesis.protocol import Arguments, Effect, Injected, Layer, Skipped, Traits
 from harness.nemesis.system import System
+from harness.wording.sentences import FaultSentence
 
 LINKS = {"both": links_around_victim, "in": links_to_victim, "out": links_from_victim}
 

@@ -23,7 +23,6 @@ from harness.environments.protocol import (
     runs_models,
 )
 from harness.errors import EnvironmentFailed, UsageError
-from harness.history.sentences import FaultSentence
 from harness.nemesis.availability import LOG, environment_can, target_is
 from harness.nemesis.definition import (
     Definition,
@@ -43,6 +42,7 @@ from harness.nemesis.protocol import (
     rolled_back_on_failure,
 )
 from harness.nemesis.system import System
+from harness.wording.sentences import FaultSentence
 
 WIPES = environment_can(CanWipe, "erase disks")
 DAMAGES = environment_can(CanCorruptFiles, "corrupt files")

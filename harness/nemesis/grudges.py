@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 
 from harness.environments.protocol import Grudge
-from harness.history.sentences import join_with_and
+from harness.wording.sentences import join_with_and
 
 MAX_NAMES = 4  # the most process names in a sentence; a longer list is abbreviated
 _CLIENT_HOST = re.compile(r"c[0-9]+")

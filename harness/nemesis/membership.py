@@ -11,7 +11,6 @@ from harness.db import ChangesMembers, Database, MovesReplicas, Reconfigurable
 from harness.environments.nodes import link_end_name
 from harness.environments.protocol import CanKill, Environment
 from harness.errors import EnvironmentFailed
-from harness.history.sentences import FaultSentence
 from harness.nemesis import victims
 from harness.nemesis.availability import KILLS, STARTS, target_has, target_is
 from harness.nemesis.definition import Definition, Injection, Parameter, fill_template
@@ -30,6 +29,7 @@ from harness.nemesis.protocol import (
 from harness.nemesis.reconfiguration import Reconfigure
 from harness.nemesis.system import System
 from harness.topology import SLOTS, Shard
+from harness.wording.sentences import FaultSentence
 
 NEW_SHARD_TIMEOUT_NS = 10**9  # how long to wait for the other shards to learn of a new shard
 # how long to wait for all slots to leave a shard that is being removed

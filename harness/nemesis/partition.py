@@ -29,9 +29,7 @@ from harness.environments.nodes import link_end_name, link_end_names
 from harness.environments.processes import local_trees
 from harness.environments.protocol import CanAnnounce, Environment, Grudge, HasNamedPorts
 from harness.errors import UsageError
-from harness.history.by_hand import FaultCommands
 from harness.history.fault_timeline import BUS_LINK_SUFFIX, FaultSpan, process_at
-from harness.history.sentences import FaultSentence, format_count
 from harness.nemesis import grudges, victims
 from harness.nemesis.availability import (
     ANY_LINKS,
@@ -58,6 +56,8 @@ from harness.nemesis.protocol import (
 )
 from harness.nemesis.system import System
 from harness.topology import Shard, Topology
+from harness.wording.by_hand import FaultCommands
+from harness.wording.sentences import FaultSentence, format_count
 
 # The most attempts to generate a grudge that blocks a link in use and that the target tolerates.
 MAX_ATTEMPTS = 50

@@ -30,15 +30,7 @@ from msgspec import Meta
 from harness.db import Database, Failover, HandsOver, Upgradable
 from harness.environments.protocol import CanCutPower, CanKill, CanPause, Environment, runs_models
 from harness.errors import EnvironmentFailed
-from harness.history.by_hand import FaultCommands
 from harness.history.faults import REPLIED
-from harness.history.sentences import (
-    FaultSentence,
-    format_count,
-    format_duration_ms,
-    join_with_and,
-    names_with_verb,
-)
 from harness.nemesis import victims
 from harness.nemesis.availability import (
     KILLS,
@@ -72,6 +64,14 @@ from harness.nemesis.protocol import (
 )
 from harness.nemesis.system import System
 from harness.random_streams import stream
+from harness.wording.by_hand import FaultCommands
+from harness.wording.sentences import (
+    FaultSentence,
+    format_count,
+    format_duration_ms,
+    join_with_and,
+    names_with_verb,
+)
 
 KILL_TRAITS = Traits(layer=Layer.PROCESSES, disturbs=frozenset({"processes"}), ends_processes=True)
 PAUSE_TRAITS = Traits(layer=Layer.PROCESSES, disturbs=frozenset({"processes"}))

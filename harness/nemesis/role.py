@@ -12,13 +12,13 @@ from typing import Any, ClassVar
 
 from harness.db import Database, Failover, TakesOver
 from harness.environments.protocol import CanKill, CanPartition, CanPause, Environment
-from harness.history.sentences import FaultSentence, format_byte_size
 from harness.nemesis import grudges, victims
 from harness.nemesis.availability import Requirement, min_nodes, target_has
 from harness.nemesis.definition import Definition, Injection, Parameter
 from harness.nemesis.protocol import Arguments, Effect, Layer, NoPrimary, Skipped, Traits
 from harness.nemesis.system import System
 from harness.points import sometimes
+from harness.wording.sentences import FaultSentence, format_byte_size
 
 NEW_PRIMARY = Parameter(victims.Name, "the replica to promote", victims.choose_replica_role)
 

@@ -14,13 +14,13 @@ from typing import Final
 
 from harness.db import Database
 from harness.environments.protocol import CanKill, CanTerminate
-from harness.history.by_hand import FaultCommands
 from harness.nemesis import victims
 from harness.nemesis.availability import environment_can
 from harness.nemesis.definition import ANY_PROCESS, Definition, Injection, Parameter, integer
 from harness.nemesis.process import KILL_TRAITS, KilledProcess
 from harness.nemesis.protocol import Arguments, Effect, Skipped, rolled_back_on_failure
 from harness.nemesis.system import System
+from harness.wording.by_hand import FaultCommands
 
 # The default exceeds the 10 s for which Redis waits for lagging replicas (shutdown-timeout). The
 # maximum leaves time for SIGKILL within the time limit of one injection.

@@ -14,18 +14,18 @@ import msgspec
 from harness.account.blocked_failovers import LOSS_WARNING
 from harness.checkers.coverage import AlwaysFailed
 from harness.checkers.health.longest_outage import blocked_failover_of
-from harness.history.conclusion import conclude
-from harness.history.reasons import Reason
 from harness.history.record import RunRecord
-from harness.history.remedies import Purpose
 from harness.history.results import Results, Verdict
-from harness.history.sentences import join_with_and
+from harness.history.schema.reasons import Reason
 from harness.inputs.suggestions import options_of
 from harness.judging.failures import measured_failures
 from harness.judging.restarts import fsync_remedies
+from harness.results.conclusion import conclude
 from harness.spec import ALL, Spec
 from harness.verdicts import PASSED, UNKNOWN
 from harness.violations import type_of
+from harness.wording.remedies import Purpose
+from harness.wording.sentences import join_with_and
 
 MIN_LONGER_RUN_S = 30.0
 QUOTA = "Each request counts against the provider's quota."

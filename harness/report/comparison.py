@@ -12,11 +12,9 @@ from harness.checkers.health.available_time import fault_share_suffix
 from harness.checkers.health.longest_outage import LONGEST_OUTAGE
 from harness.errors import HarnessError
 from harness.history.fault_table import facts_of
-from harness.history.reasons import Reason
 from harness.history.record import RunRecord
 from harness.history.results import PrincipalResult, Results, Scope, Verdict
-from harness.history.sentences import format_whole_percent, join_with_and
-from harness.history.simulation_wording import describe_assumed_times
+from harness.history.schema.reasons import Reason
 from harness.judging.principal import LOSS_WINDOW, loss_window
 from harness.report.run_labels import label_of, label_with_verdict, tone_of
 from harness.report.variant_versions import Subject, variants_with_versions
@@ -24,6 +22,8 @@ from harness.results import Run
 from harness.results.listing import VERDICTS, Entry
 from harness.verdicts import UNKNOWN
 from harness.violations import type_of
+from harness.wording.sentences import format_whole_percent, join_with_and
+from harness.wording.simulation import describe_assumed_times
 
 MAX_VARIANTS_SIDE_BY_SIDE: Final = 3  # more do not fit into 100 columns
 NOT_MEASURED: Final = "not measured"

@@ -5,10 +5,11 @@ from __future__ import annotations
 import msgspec
 
 from harness.account.faults import Faults
-from harness.history import event_descriptions, sentences
 from harness.history.events import FaultBegan, FaultEnded, Healed, Settled
 from harness.history.fault_timeline import FaultSpan
 from harness.history.recorded import Recorded
+from harness.report import event_descriptions
+from harness.wording import sentences
 
 
 class FaultRow(msgspec.Struct, kw_only=True):

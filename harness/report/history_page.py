@@ -13,14 +13,14 @@ from harness.checkers.health.performance import MIN_OPS_PER_WINDOW, series
 from harness.checkers.verdict import Verdict
 from harness.checkers.witness import Witness, strongest_satisfied_models, witness_size
 from harness.history.columns import OPEN
-from harness.history.conclusion import Conclusion
 from harness.history.recorded import Recorded
-from harness.history.timestamps import has_real_timestamps
+from harness.history.values.timestamps import has_real_timestamps
 from harness.report.drawings import charts
 from harness.report.evidence import evidence_rows, evidence_tables
 from harness.report.explanations import explanations
 from harness.report.template import TEMPLATES, rendered
 from harness.results import write_whole
+from harness.results.conclusion import Conclusion
 from harness.verdicts import VERDICT_NAMES
 
 WORST_FIRST: Final = ("error", "invalid", "unknown", "valid")

@@ -9,8 +9,7 @@ from statistics import median
 from typing import NamedTuple
 from urllib.parse import quote
 
-from harness.history.config_findings import Effect, Kind
-from harness.history.simulation_wording import describe_modelled_figures
+from harness.history.schema.config_findings import Effect, Kind
 from harness.judging.application_result import format_result_counts
 from harness.report.comparison import Comparison, subject_names
 from harness.report.run_labels import label_of, needs_reason, overrides_verdict, tone_of
@@ -19,6 +18,7 @@ from harness.report.variant_table import variant_tables
 from harness.results import write_whole
 from harness.results.listing import VERDICTS, Entry
 from harness.verdicts import PASSED, UNDECIDED
+from harness.wording.simulation import describe_modelled_figures
 
 FIGURES = (
     ("ops/s", "ops_per_s", "{:.0f}"),

@@ -13,12 +13,12 @@ from harness.history.operations import Op
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
 from harness.history.results import Results
-from harness.history.simulation_wording import describe_model
-from harness.history.wording import label_faults
 from harness.report.data import Document, document
 from harness.report.drawings import charts
 from harness.report.template import TEMPLATES, rendered
 from harness.results import write_whole
+from harness.wording.details import label_faults
+from harness.wording.simulation import describe_model
 
 TEMPLATE = TEMPLATES / "report.html.j2"
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from harness.history.results import Results
-from harness.history.sentences import format_count, join_with_and
 from harness.verdicts import FAILED, PASSED
 from harness.violations.checks import CHECKS
+from harness.wording.sentences import format_count, join_with_and
 
 
 def describe_requirements(results: Results) -> str:

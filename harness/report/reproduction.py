@@ -11,14 +11,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from harness.checkers.durability.reloaded_files import RELOAD_CHECK
-from harness.history.by_hand import PlainServers
+from harness.history.event_types.reloads import FileReloaded
 from harness.history.fault_timeline import FaultSpan
-from harness.history.names import use_naming
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
-from harness.history.reloads import FileReloaded
 from harness.history.results import Design
-from harness.history.sentences import format_count, join_with_and
 from harness.judging.attribution import Attribution, attribute
 from harness.judging.checked_run import CheckedRun
 from harness.judging.headline import violation_headline
@@ -40,6 +37,9 @@ from harness.report.transcript import Line
 from harness.results.runs import OWN_FILES
 from harness.spec import NONE
 from harness.violations.checks import CHECKS
+from harness.wording.by_hand import PlainServers
+from harness.wording.names import use_naming
+from harness.wording.sentences import format_count, join_with_and
 from harness.workloads.values import LONG_PAYLOAD_LENGTH, Values
 
 CRASH_LOG_LINES: Final = 30

@@ -6,14 +6,14 @@ from pathlib import Path
 
 import msgspec
 
-from harness.history.conclusion import Conclusion, conclude
 from harness.history.record import RunRecord
 from harness.history.results import PrincipalResult, Results, Scope
-from harness.history.sentences import format_count
 from harness.judging.limits import lack_of_failovers
 from harness.printing import command_line, display_path
 from harness.report.advice import Advice, failover_step, minimization_advice, next_step
+from harness.results.conclusion import Conclusion, conclude
 from harness.verdicts import FAILED
+from harness.wording.sentences import format_count
 
 
 class Summary(Conclusion, frozen=True, kw_only=True):

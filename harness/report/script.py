@@ -7,13 +7,13 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from harness.errors import UsageError
-from harness.history.by_hand import FaultCommands, PlainServers
 from harness.history.fault_timeline import FaultSpan
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
 from harness.judging.story import Kind, Story, StoryEvent
 from harness.registry import load, load_built_in
 from harness.report.drawings.commands import CommandLabels
+from harness.wording.by_hand import FaultCommands, PlainServers
 from harness.workloads.values import Values
 
 SCRIPT_FILE: Final = "reproduce.sh"

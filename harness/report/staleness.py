@@ -11,7 +11,7 @@ from harness.checkers.replication.sampled_reads import measure_sampled_staleness
 from harness.checkers.replication.staleness import measure_staleness
 from harness.history.recorded import Recorded
 from harness.history.results import Results
-from harness.history.sentences import format_ms
+from harness.wording.sentences import format_ms
 
 BUCKETS: Final = 200
 MIN_STALE_PERCENT: Final = 0.1  # distinguishes a stale read without lag from a current read

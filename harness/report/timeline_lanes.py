@@ -19,13 +19,13 @@ from harness.account.outages import MIN_OUTAGE_NS
 from harness.account.primaries import Primaries
 from harness.account.service import POLL_DELAY_NS
 from harness.checkers.health.outage_figures import format_bounds
-from harness.history import sentences
+from harness.history.event_types.observations import LongComputation
 from harness.history.events import LagSeen
-from harness.history.observations import LongComputation
 from harness.history.recorded import Recorded
 from harness.history.results import Results
-from harness.history.wording import format_grudge
 from harness.report.downtime import down_intervals, subtract_intervals
+from harness.wording import sentences
+from harness.wording.details import format_grudge
 
 # Lost writes that are further apart than this fraction of the run are drawn as separate bars.
 LOSS_GAP_FRACTION: Final = 0.03

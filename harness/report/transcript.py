@@ -15,11 +15,8 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from harness.history.names import use_naming
 from harness.history.recorded import Recorded
 from harness.history.results import Results
-from harness.history.sentences import format_count
-from harness.history.wording import timestamp_decimals
 from harness.judging.failures import failures
 from harness.judging.story import Story, story_of
 from harness.judging.story_wording import describe_event
@@ -27,6 +24,9 @@ from harness.judging.violations import Violation
 from harness.printing import escape_unprintable
 from harness.report.drawings.bars import Operation
 from harness.report.explanations import Explainer
+from harness.wording.details import timestamp_decimals
+from harness.wording.names import use_naming
+from harness.wording.sentences import format_count
 
 MAX_OPERATIONS: Final = 8  # in a transcript of a run that was not minimized
 MAX_LINE_CHARS: Final = 200

@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
-from harness.history.config_findings import EVICTIONS, Effect, Kind
 from harness.history.record import SET_BY_HARNESS, SET_BY_OPTION, RunRecord
 from harness.history.results import NOT_TESTED
-from harness.history.sentences import format_share, join_with_and
+from harness.history.schema.config_findings import EVICTIONS, Effect, Kind
 from harness.inputs.safe_steps import safe_steps
 from harness.report.comparison import Column, Comparison
 from harness.verdicts import UNKNOWN
+from harness.wording.sentences import format_share, join_with_and
 
 NOTABLE_AVAILABILITY: Final = 0.75  # a remedy's cost is stated below this share of the original's
 Rows = Mapping[str, Sequence[Column]]  # by scenario; the first row has the original settings

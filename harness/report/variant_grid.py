@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from harness.history.config_findings import Effect
 from harness.history.results import NOT_TESTED
-from harness.history.sentences import format_count
+from harness.history.schema.config_findings import Effect
 from harness.report.comparison import REPAIRED_MARK, Column, Comparison
 from harness.report.variant_conclusion import has_config, kept_writes, name_nodes, name_original
 from harness.verdicts import UNKNOWN
+from harness.wording.sentences import format_count
 
 KEPT: Final = "kept"
 LOST: Final = "lost"

@@ -8,9 +8,8 @@ from typing import Final, NamedTuple
 from harness.account.blocked_failovers import BlockedFailover
 from harness.checkers.health.available_time import may_include_lost_writes
 from harness.checkers.health.longest_outage import blocked_failover_of
-from harness.history.reasons import Reason
 from harness.history.results import NOT_TESTED
-from harness.history.sentences import format_share, join_with_and
+from harness.history.schema.reasons import Reason
 from harness.judging.principal import LOSS_WINDOW, WRITE_LATENCY
 from harness.report.comparison import (
     CONFIRMED_MARK,
@@ -24,6 +23,7 @@ from harness.report.variant_conclusion import conclude_variants
 from harness.report.variant_grid import Answer, answer_of
 from harness.results.listing import Entry
 from harness.verdicts import UNKNOWN
+from harness.wording.sentences import format_share, join_with_and
 
 LATENCY: Final = "Write p50, p99"
 MODELLED_LATENCY: Final = "Modelled p50, p99"

@@ -11,20 +11,20 @@ from typing import Literal
 import msgspec
 
 from harness.errors import HarnessError
-from harness.history.conclusion import conclude
-from harness.history.config_findings import ConfigFinding, Effect
 from harness.history.record import FORMAT, EnvironmentInfo
-from harness.history.requirements import AppliedRule
 from harness.history.results import ApplicationResult, Results, Scope
-from harness.history.sentences import rounded_share
-from harness.history.simulation_wording import name_simulation, simulated_versions
-from harness.history.wording import label_faults
+from harness.history.schema.config_findings import ConfigFinding, Effect
+from harness.history.schema.requirements import AppliedRule
 from harness.inputs.description import Description
 from harness.inputs.fault_parameters import format_nemesis
 from harness.inputs.files import to_utf8
 from harness.results import Run
+from harness.results.conclusion import conclude
 from harness.spec import system_name
 from harness.verdicts import FAILED, PASSED, UNKNOWN, VERDICT_NAMES, Valid
+from harness.wording.details import label_faults
+from harness.wording.sentences import rounded_share
+from harness.wording.simulation import name_simulation, simulated_versions
 
 MAX_DEPTH = 4  # folder levels that are searched for runs
 # The file that lists the runs of a test matrix that ended in an error. Such runs may have no

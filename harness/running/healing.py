@@ -14,15 +14,15 @@ from harness.environments.pods import ManagesPods
 from harness.environments.protocol import CanCutClients, CanPartition, CanStart
 from harness.errors import EnvironmentFailed, StepIncomplete
 from harness.generators import Generator, TimeLimit
+from harness.history.event_types.observations import RECOVERY, BlindSpot
 from harness.history.events import FaultBegan, Healed, Settled
 from harness.history.events import encode_invocation as invocation_of
-from harness.history.observations import RECOVERY, BlindSpot
 from harness.history.record import PlannedFault
-from harness.history.sentences import format_count
 from harness.nemesis.schedule import FaultSchedule
 from harness.running.building.request_plan import traffic_after_s
 from harness.running.context import RunContext
 from harness.running.execution.redundancy_watch import CountsReplicas, RedundancyWatch
+from harness.wording.sentences import format_count
 
 HEAL_ATTEMPTS = 3
 POLL_S = 0.02

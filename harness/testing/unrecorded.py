@@ -10,7 +10,7 @@ from typing import Final
 from harness.environments.protocol import PRIMARY, ServesApplications
 from harness.environments.real import RealTimeEnvironment
 from harness.errors import UsageError
-from harness.history.observations import OPERATIONS, BlindSpot
+from harness.history.event_types.observations import OPERATIONS, BlindSpot
 from harness.inputs.addresses import format_server_addresses
 from harness.running.context import RunContext
 from harness.running.execution.endpoint import poll_primaries, update_endpoint

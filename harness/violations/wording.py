@@ -6,10 +6,10 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
-from harness.history.keyed_values import payload_of
-from harness.history.names import client_name, key_label
 from harness.history.operations import Pair
-from harness.history.sentences import format_count, format_duration_ms, format_value, join_with_and
+from harness.history.values.keyed_values import payload_of
+from harness.wording.names import client_name, key_label
+from harness.wording.sentences import format_count, format_duration_ms, format_value, join_with_and
 
 if TYPE_CHECKING:
     import jinja2

@@ -23,8 +23,8 @@ from harness.checkers.durability.loss import LossInSeconds
 from harness.checkers.isolation.levels import LEVELS
 from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
-from harness.history.keyed_values import key_of, listed_transfers, transfer_of
 from harness.history.operations import Op
+from harness.history.values.keyed_values import key_of, listed_transfers, transfer_of
 from harness.workloads.base import in_worker_groups, with_protocol_claims
 from harness.workloads.keyed import KeyedWorkload, Results
 

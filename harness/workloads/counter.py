@@ -11,9 +11,9 @@ from harness.checkers.datatypes.counter import CounterAccounting
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
-from harness.history.keyed_values import key_of
 from harness.history.operations import Op
 from harness.history.table import depends_only_on_key
+from harness.history.values.keyed_values import key_of
 from harness.models.counter import Counter as CounterModel
 from harness.workloads.base import with_protocol_claims
 from harness.workloads.keyed import Results

@@ -10,8 +10,8 @@ import msgspec
 
 from harness.checkers.durability.ledger import Effect
 from harness.generators import Generator
-from harness.history.keyed_values import elements_of, key_of, payload_of
 from harness.history.operations import Op
+from harness.history.values.keyed_values import elements_of, key_of, payload_of
 from harness.workloads.base import Workload, WorkloadOptions, final_reads, is_list
 
 # For each kind of operation: the type of its result, and a description for error messages.

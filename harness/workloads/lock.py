@@ -19,8 +19,8 @@ from harness.checkers.datatypes.locked_resource import RetainedUpdates
 from harness.checkers.verdict import Checker
 from harness.db import Disturbance
 from harness.generators import Context, Generator, Step, invocation
-from harness.history.keyed_values import acquisition_of, key_of, removal_of
 from harness.history.operations import Op
+from harness.history.values.keyed_values import acquisition_of, key_of, removal_of
 from harness.workloads.base import WorkloadOptions, with_protocol_claims
 from harness.workloads.keyed import KeyedWorkload, Results
 from harness.workloads.lock_holders import PausingHolders

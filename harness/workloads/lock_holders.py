@@ -8,8 +8,8 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.generators import Context, Generator, Step, invocation
-from harness.history.keyed_values import acquisition_of, key_of
 from harness.history.operations import Op
+from harness.history.values.keyed_values import acquisition_of, key_of
 
 LOCKS = 4  # few, so that another owner acquires an expired lock during the pause
 GRANTS_PER_PAUSE = 8

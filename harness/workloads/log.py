@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from harness.checkers.log.checker import OrderedLog
 from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
-from harness.history.keyed_values import key_of, payload_of
 from harness.history.operations import Op
+from harness.history.values.keyed_values import key_of, payload_of
 from harness.workloads.base import with_protocol_claims
 from harness.workloads.keyed import KeyedWorkload, Results
 

@@ -17,9 +17,9 @@ from harness.checkers.durability.ledger import Effect
 from harness.checkers.linearizability import Budget, Linearizable
 from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, On, Once, Step, invocation, phases
-from harness.history.keyed_values import elements_of, key_of, optional_number_of
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
+from harness.history.values.keyed_values import elements_of, key_of, optional_number_of
 from harness.models.list_queue import ListQueue
 from harness.models.unordered_queue import UnorderedQueue
 from harness.workloads.base import final_reads, retry_until_ok, with_protocol_claims

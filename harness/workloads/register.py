@@ -12,9 +12,9 @@ from harness.account.attempts import may_have_written
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
-from harness.history.keyed_values import key_of, register_value_of
 from harness.history.operations import Op
 from harness.history.table import depends_only_on_key
+from harness.history.values.keyed_values import key_of, register_value_of
 from harness.models.register import CasRegister
 from harness.workloads.base import (
     Workload,

@@ -24,9 +24,9 @@ from harness.checkers.replication.sessions import ModelsByNode
 from harness.checkers.replication.staleness import Staleness
 from harness.checkers.verdict import Checker
 from harness.generators import NANOS, PENDING, Context, Generator, Later, Step, invocation, phases
-from harness.history.keyed_values import elements_of, key_of
 from harness.history.operations import Op
 from harness.history.table import depends_only_on_key
+from harness.history.values.keyed_values import elements_of, key_of
 from harness.models.list_append import ListAppend
 from harness.workloads.base import (
     final_reads,

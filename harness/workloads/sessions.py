@@ -14,9 +14,9 @@ from harness.checkers.replication.replica_reads import NodeReadValues
 from harness.checkers.replication.sessions import ModelsByNode
 from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
-from harness.history.keyed_values import key_of
 from harness.history.operations import Op
 from harness.history.table import depends_only_on_key
+from harness.history.values.keyed_values import key_of
 from harness.models.list_append import ListAppend
 from harness.workloads.base import with_protocol_claims
 from harness.workloads.keyed import ListWorkload

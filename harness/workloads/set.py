@@ -24,9 +24,9 @@ from harness.generators import (
     Step,
     invocation,
 )
-from harness.history.keyed_values import elements_of, key_of
 from harness.history.operations import Op
 from harness.history.table import depends_only_on_key
+from harness.history.values.keyed_values import elements_of, key_of
 from harness.models.set import GrowSet
 from harness.workloads.base import with_protocol_claims
 from harness.workloads.keyed import Results, element_of

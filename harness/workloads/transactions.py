@@ -20,8 +20,8 @@ from harness.checkers.isolation.levels import LEVELS
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
-from harness.history.keyed_values import key_of, micro_operations_of
 from harness.history.operations import Op
+from harness.history.values.keyed_values import key_of, micro_operations_of
 from harness.models.transactions import Transactions
 from harness.workloads.base import (
     Workload,

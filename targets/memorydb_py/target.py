@@ -21,12 +21,12 @@ from pathlib import Path
 from harness.db import Disturbance, LegalAction, TargetOptions
 from harness.environments.protocol import CanAdopt, CanStart, Environment, ProcessSpec, Remote
 from harness.errors import EnvironmentFailed, UsageError, WrongTarget
-from harness.history.elections import (
+from harness.history.event_types.elections import (
     FailoverPolicy,
     FailoverTiming,
 )
+from harness.history.event_types.global_invariants import InvariantsObserved
 from harness.history.events import Digests, LogEntry
-from harness.history.global_invariants import InvariantsObserved
 from harness.history.record import Promise, TargetInfo
 from harness.host import RealHost
 from harness.redis.client import Credentials, RedisConnection

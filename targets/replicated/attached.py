@@ -16,7 +16,7 @@ import redis.exceptions as rx
 
 from harness.environments.protocol import Environment, HasMonitors, peer_address
 from harness.errors import EnvironmentFailed, Unreachable, UsageError
-from harness.history.observations import REPLICAS, UNREACHABLE_REPLICAS, BlindSpot
+from harness.history.event_types.observations import REPLICAS, UNREACHABLE_REPLICAS, BlindSpot
 from harness.inputs.addresses import format_server_address
 from harness.inputs.credentials import Credentials
 from harness.redis.client import diagnose_tls

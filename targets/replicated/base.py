@@ -23,19 +23,19 @@ from harness.environments.protocol import (
     runs_models,
 )
 from harness.errors import EnvironmentFailed, UsageError
-from harness.history.elections import Obstacle
+from harness.history.event_types.elections import Obstacle
+from harness.history.event_types.global_invariants import ReplicationObserved
+from harness.history.event_types.observations import MONITORS, BlindSpot
+from harness.history.event_types.redundancy import ReplicaCensus
+from harness.history.event_types.replication_polls import ReplicationReply
 from harness.history.events import NodeRole
-from harness.history.global_invariants import ReplicationObserved
-from harness.history.observations import MONITORS, BlindSpot
-from harness.history.redundancy import ReplicaCensus
-from harness.history.replication_polls import ReplicationReply
-from harness.history.sentences import format_count
 from harness.inputs.credentials import SENTINEL_LOGIN_ADVICE
 from harness.redis.client import RedisConnection
 from harness.redis.database import RedisDatabase
 from harness.redis.info import parse_info_fields
 from harness.redis.version import version_in_info
 from harness.topology import Shard, Topology
+from harness.wording.sentences import format_count
 from targets.control import MAX_POLL_S, POLL_BACKOFF, POLL_S, ControlPath
 from targets.replicated.attached import AttachedServers
 from targets.replicated.failover_logs import FailoverLogs

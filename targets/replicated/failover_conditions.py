@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from harness.history.elections import Obstacle
+from harness.history.event_types.elections import Obstacle
 from harness.inputs.safe_steps import safe_steps
 
 

@@ -11,7 +11,7 @@ import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from harness.history.elections import Obstacle
+from harness.history.event_types.elections import Obstacle
 from harness.redis.cluster_nodes import ClusterMember
 from targets.replicated import failover_conditions as conditions
 

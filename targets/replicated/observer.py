@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from harness.history.global_invariants import (
+from harness.history.event_types.global_invariants import (
     ConfigurationSeen,
     PromotionSeen,
     ReplicaState,

@@ -19,7 +19,7 @@ from harness.db import TargetOptions
 from harness.environments.protocol import Environment
 from harness.environments.shielded import shielded
 from harness.errors import EnvironmentFailed, NotExecuted, StepIncomplete
-from harness.history.deployment import Repair
+from harness.history.schema.deployment import Repair
 from harness.inputs.suggestions import Suggestion
 from harness.printing import echo
 from harness.redis.requirements import FAULT_COMMANDS

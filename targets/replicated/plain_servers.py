@@ -7,11 +7,11 @@ import shlex
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final
 
-from harness.history.by_hand import FaultCommands
 from harness.history.fault_timeline import FaultSpan
 from harness.history.record import RunRecord
 from harness.redis.bindings.literal_commands import literal_commands
 from harness.redis.version import Version
+from harness.wording.by_hand import FaultCommands
 from targets.replicated.config.base import REPLACED_PASSWORD
 from targets.replicated.config.sentinel import DEFAULT_SENTINELS, PRIMARY_NAME
 from targets.replicated.config.server import FILE_OPTIONS

@@ -10,9 +10,9 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 
-from harness.history.redundancy import ReplicaCensus
-from harness.history.sentences import join_with_and
+from harness.history.event_types.redundancy import ReplicaCensus
 from harness.topology import Shard
+from harness.wording.sentences import join_with_and
 from targets.replicated.discovery import InfoFields
 
 

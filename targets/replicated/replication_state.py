@@ -10,7 +10,7 @@ from typing import Final
 from msgspec import structs
 
 from harness.errors import EnvironmentFailed
-from harness.history.replication_polls import ReplicationReply
+from harness.history.event_types.replication_polls import ReplicationReply
 from harness.topology import Shard, Topology
 from targets.control import ControlPath
 from targets.replicated.observer import ID_CHARS

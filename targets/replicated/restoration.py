@@ -15,11 +15,11 @@ import redis.exceptions as rx
 from harness.environments.pods import DescribesPods
 from harness.environments.protocol import Environment, peer_address
 from harness.errors import EnvironmentFailed, NotExecuted
-from harness.history.deployment import Repair
-from harness.history.sentences import join_with_and
+from harness.history.schema.deployment import Repair
 from harness.host import Address
 from harness.inputs.addresses import is_socket
 from harness.printing import command_line
+from harness.wording.sentences import join_with_and
 from targets.control import MAX_POLL_S, ControlPath
 from targets.replicated.address_book import AddressBook
 from targets.replicated.discovery import InfoFields, followed_address, listed_replica_addresses

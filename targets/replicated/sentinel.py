@@ -23,8 +23,7 @@ from msgspec import structs
 from harness.db import TargetOptions
 from harness.environments.protocol import CanRevive, CanStart, Environment, ProcessSpec
 from harness.errors import EnvironmentFailed, NotExecuted, UsageError
-from harness.history.deployment import ProcessState
-from harness.history.elections import (
+from harness.history.event_types.elections import (
     FailoverPolicy,
     FailoverStatus,
     FailoverTiming,
@@ -32,6 +31,7 @@ from harness.history.elections import (
 )
 from harness.history.events import NodeRole
 from harness.history.record import RunRecord, Setting
+from harness.history.schema.deployment import ProcessState
 from harness.host import Address
 from harness.inputs.quantities import parse_duration_s
 from harness.inputs.suggestions import Suggestion

@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 import redis.exceptions as rx
 
 from harness.errors import EnvironmentFailed
-from harness.history.elections import FailoverStatus
+from harness.history.event_types.elections import FailoverStatus
 from harness.redis.client.replies import pairs_to_dict
 from harness.redis.info import parse_info_fields
 from targets.replicated.failover_obstacles import SentinelPoll, SentinelView

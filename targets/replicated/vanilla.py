@@ -30,9 +30,9 @@ from harness.environments.protocol import (
     runs_models,
 )
 from harness.errors import EnvironmentFailed, UsageError
-from harness.history.config_findings import ConfigFinding, Effect
 from harness.history.events import Evicted
 from harness.history.record import SET_BY_OPTION, RunRecord, Setting, TargetInfo
+from harness.history.schema.config_findings import ConfigFinding, Effect
 from harness.host import Address
 from harness.inputs.credentials import SIMULATED_PASSWORD, Credentials
 from harness.redis.binaries import find_server, stand_in_notice, version_of

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from harness.account.blocked_failovers import LOSS_WARNING, blocked_failover
 from harness.checkers.health.longest_outage import FIELD, longest_outage_results
-from harness.history.elections import FailoverBlocked
+from harness.history.event_types.elections import FailoverBlocked
 from harness.history.events import operations
 from harness.history.operations import History
 from harness.history.recorded import Recorded

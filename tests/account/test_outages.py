@@ -8,8 +8,8 @@ import pytest
 
 from harness.checkers.health.availability import Availability
 from harness.history import events
-from harness.history.application_events import ApplicationEnded
-from harness.history.client_activity import REFUSED, ClientActivity
+from harness.history.event_types.application import ApplicationEnded
+from harness.history.event_types.client_activity import REFUSED, ClientActivity
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
 from harness.history.results import Results

@@ -6,8 +6,8 @@ from msgspec.structs import replace
 from harness.account.epoch_tree import WHOLE, EpochTree, Fork
 from harness.account.polled_lineage import polled_lineage
 from harness.history.columns import OPEN
+from harness.history.event_types.replication_polls import ReplicationPolled, ReplicationReply
 from harness.history.record import Setting
-from harness.history.replication_polls import ReplicationPolled, ReplicationReply
 from tests.support.history_builders import MS
 from tests.support.polled_nodes import PolledNodes
 from tests.support.replicated_runs import NODES, recorded_on_shards

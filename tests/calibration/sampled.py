@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from harness import pipeline
 from harness.checkers.guarantees import applicable_record
 from harness.history import events
-from harness.history.application_events import Replayed
+from harness.history.event_types.application import Replayed
 from harness.history.operations import NEMESIS, History, Op
 from harness.history.recorded import Recorded
 from harness.history.results import Results

@@ -7,8 +7,8 @@ from types import ModuleType
 
 import pytest
 
-from harness.history.reasons import Reason
 from harness.history.results import Results
+from harness.history.schema.reasons import Reason
 from harness.redis.application.workload import Application
 from harness.verdicts import CODES, UNKNOWN
 from harness.violations.checks import CHECKS

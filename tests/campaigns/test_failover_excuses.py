@@ -18,14 +18,14 @@ from harness.account.primary_changes import Change
 from harness.campaigns.unexpected import unexpected_violations, unjudged_violations
 from harness.checkers.replication.election_rules import _is_fair_to
 from harness.checkers.replication.failover_promises import FailoverPromises
-from harness.history.events import NodeRole, Primaries, RolesSeen
-from harness.history.global_invariants import (
+from harness.history.event_types.global_invariants import (
     ConfigurationSeen,
     PromotionSeen,
     ReplicaState,
     ReplicationObserved,
     VoteSeen,
 )
+from harness.history.events import NodeRole, Primaries, RolesSeen
 from harness.history.record import Setting, SimulatedBinaries, UnevenTimings
 from harness.history.recorded import Recorded
 from harness.history.results import Design

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from harness.history.events import Alarm, Doubt, ReplicasCompared, SlotsSeen
 from harness.history.operations import DRIVER_FAILED, DRIVER_TIMED_OUT
-from harness.history.reasons import Reason
 from harness.history.record import DiscoveredServers
+from harness.history.schema.reasons import Reason
 from harness.topology import Shard
 from tests.support.health_runs import FINAL_MS, HealthRun, primaries, roles, stalled, table
 from tests.support.judged_runs import UNKNOWN, VALID

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from harness.checkers.coverage import Coverage
 from harness.checkers.verdict import UNKNOWN
 from harness.history.events import Ended, FaultBegan, FaultEnded
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
+from harness.history.schema.reasons import Reason
 from tests.support.check_history import judge
 from tests.support.history_builders import make_run_record
 from tests.support.timelines import stalls, timeline

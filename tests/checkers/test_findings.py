@@ -9,7 +9,7 @@ import pytest
 from harness.checkers.finding_table import TableBuilder
 from harness.checkers.findings import DETAILED_FINDINGS, Findings, format_violation_count
 from harness.history import History, Op
-from harness.history.differential_events import Mismatch
+from harness.history.event_types.differential import Mismatch
 from harness.history.events import NodeRole, RolesSeen, operations
 from harness.history.recorded import Recorded
 from harness.violations import TYPES

@@ -3,10 +3,10 @@
 import pytest
 
 from harness.checkers.verdict import Verdict
-from harness.history.deployment import DeploymentComparison
 from harness.history.events import Crashed, FaultBegan, InvariantBroken
 from harness.history.faults import FaultFacts
 from harness.history.record import Promise
+from harness.history.schema.deployment import DeploymentComparison
 from tests.support.judged_runs import ELEMENTS, INVALID, UNKNOWN, VALID
 from tests.support.replicated_runs import (
     change,

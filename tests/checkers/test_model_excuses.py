@@ -4,7 +4,7 @@ import pytest
 
 from harness.checkers.linearizability import checker as linearizability
 from harness.checkers.linearizability.outcome import Budget
-from harness.history.reasons import Reason
+from harness.history.schema.reasons import Reason
 from tests.support.judged_runs import INVALID, UNKNOWN, VALID
 from tests.support.short_runs import NOT_REQUIRED, ShortRun, assert_check, call, final, read, table
 

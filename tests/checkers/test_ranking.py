@@ -19,7 +19,6 @@ from harness.checkers.linearizability.checker import Linearizable
 from harness.checkers.ranking import Ranking
 from harness.checkers.witness import witnesses
 from harness.history.fault_timeline import FaultSpan
-from harness.history.names import Naming, client_name, use_naming
 from harness.history.recorded import Recorded
 from harness.history.results import Results, Verdict
 from harness.judging.violations import violations
@@ -27,6 +26,7 @@ from harness.models.list_append import ListAppend
 from harness.models.register import Register
 from harness.models.set import GrowSet
 from harness.violations import TYPES
+from harness.wording.names import Naming, client_name, use_naming
 from tests.support.exploration import seeds
 from tests.support.history_builders import MS, Row, overlapping
 from tests.support.scripted_runs import fault, partition, simulate

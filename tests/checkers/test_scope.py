@@ -20,12 +20,12 @@ from harness.history.events import (
     ReplicasCompared,
     RolesSeen,
 )
-from harness.history.reasons import Reason
 from harness.history.record import ResolvedSpec
 from harness.history.recorded import Recorded
 from harness.history.results import FailoverRecord, FaultCoverage, NodeCoverage, Results, Scope
-from harness.history.wording import label_faults
+from harness.history.schema.reasons import Reason
 from harness.report.scope import lines
+from harness.wording.details import label_faults
 from tests.support.check_history import judge
 from tests.support.histories.scope import (
     SET_HISTORY,

@@ -8,8 +8,8 @@ from harness.checkers.health.availability import Availability
 from harness.checkers.health.recovery import Recovers
 from harness.checkers.verdict import UNKNOWN
 from harness.generators import seconds
+from harness.history.event_types.observations import ACCESS, LOGIN, BlindSpot
 from harness.history.events import FaultBegan, FaultEnded, Healed, Primaries, Settled
-from harness.history.observations import ACCESS, LOGIN, BlindSpot
 from tests.support.stub_workloads import stub_workload
 from tests.support.timelines import timeline
 

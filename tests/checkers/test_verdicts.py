@@ -18,9 +18,9 @@ from harness.checkers.verdict import UNKNOWN, Verdict, worst
 from harness.errors import UsageError
 from harness.history import NEMESIS, History, Op
 from harness.history.events import FaultBegan, FaultEnded, operations
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.results import Results
+from harness.history.schema.reasons import Reason
 from harness.report.junit import Suite, write_junit
 from harness.verdicts import worst_code
 from tests.support.check_history import judge

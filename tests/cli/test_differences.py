@@ -10,7 +10,7 @@ from harness.cli.output.hunts import print_hunt
 from harness.cli.output.verdict import print_checks
 from harness.cli.selftest import _progress_text
 from harness.history import events
-from harness.history.differential_events import Mismatch, MismatchFound, RoundsCompared
+from harness.history.event_types.differential import Mismatch, MismatchFound, RoundsCompared
 from harness.history.operations import History
 from harness.history.recorded import Recorded
 from harness.hunting import bugs_of

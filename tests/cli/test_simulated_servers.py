@@ -17,11 +17,11 @@ from harness.campaigns import replay
 from harness.cli import run_command
 from harness.cli.output import screen
 from harness.errors import EnvironmentFailed
-from harness.history.simulation_wording import FORCED_SETTING, SYNC_TIME
 from harness.results import find_run
 from harness.results.listing import entries
 from harness.running.events import PhaseBegan
 from harness.simulation.lockstep import process
+from harness.wording.simulation import FORCED_SETTING, SYNC_TIME
 from targets.replicated.simulation import FORCED_SETTINGS
 from tests.conftest import ROOT, processes_using_folder, require_server_binary
 from tests.simulation.real_servers.binaries import binary_named

@@ -13,7 +13,7 @@ import pytest
 from harness.environments.dependencies import server_files
 from harness.environments.docker import image
 from harness.environments.docker.containers import COMPOSE_PROJECT, COMPOSE_SERVICE, addresses_of
-from harness.history.reasons import Reason
+from harness.history.schema.reasons import Reason
 from harness.redis.binaries import find_server
 from tests.environments.conftest import NO_STARTUP_WAIT, Refused, RunResult, harness
 from tests.support.conditions import wait_until

@@ -16,7 +16,7 @@ import pytest
 from harness.environments.dependencies import PACKAGES, package_files, server_files
 from harness.environments.docker import image
 from harness.environments.docker.containers import addresses_of
-from harness.history.reasons import Reason
+from harness.history.schema.reasons import Reason
 from harness.redis.binaries import find_server
 from tests.environments.conftest import NO_STARTUP_WAIT, WHOLE_PLAN, Refused, RunResult, harness
 from tests.environments.plans import (

@@ -12,8 +12,8 @@ from harness.environments.kubernetes.access import DirectAccess
 from harness.environments.kubernetes.objects import Pod, Service, own_services
 from harness.environments.kubernetes.tracker import Slot, assign
 from harness.generators import seconds
+from harness.history.event_types.observations import ACCESS, BlindSpot
 from harness.history.events import Healed, Settled
-from harness.history.observations import ACCESS, BlindSpot
 from tests.support.conditions import closed_port
 from tests.support.timelines import timeline
 

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.history.reasons import Reason
+from harness.history.schema.reasons import Reason
 from harness.report.advice import advice
 from harness.results import Run
 from tests.conftest import ROOT

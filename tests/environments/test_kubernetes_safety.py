@@ -13,7 +13,7 @@ import pytest
 
 from harness.environments.kubernetes.network import LEASE_S, TABLE
 from harness.environments.kubernetes.permissions import PERMISSIONS
-from harness.history.reasons import Reason
+from harness.history.schema.reasons import Reason
 from tests.environments.conftest import SHORT_WAITS, harness
 from tests.environments.plans import OVERTIME, plan_options, sequential_fault_options
 from tests.support.exploration import soak

@@ -18,7 +18,7 @@ from harness.environments.docker import clean, image
 from harness.environments.docker.addresses import AddressKeeper, count_free_below
 from harness.environments.docker.containers import addresses_of, networks_of, why_ephemeral
 from harness.errors import DataAtRisk
-from harness.history.deployment import DeploymentState, ProcessState
+from harness.history.schema.deployment import DeploymentState, ProcessState
 from harness.results import Run
 from harness.running.context import RunContext
 from harness.running.execution.preservation import describe_changes

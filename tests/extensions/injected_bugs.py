@@ -11,9 +11,9 @@ from typing import Any, NamedTuple
 import msgspec
 import pytest
 
-from harness.history.dialogues import AWAIT_REPLY, HANG_UP, KEYS, PAUSE, REPLICA, Step
 from harness.history.record import PlannedFault, PlannedOperation
 from harness.redis.bindings.queue import ABANDON_EVERY, ABORTED
+from harness.redis.history.dialogues import AWAIT_REPLY, HANG_UP, KEYS, PAUSE, REPLICA, Step
 from harness.redis.resp import Command
 from harness.redis.workloads.scenario_generator import AFTER_DISCONNECT_MS
 from harness.redis.workloads.wait import EXTRA_REPLICA_EVERY, WITH_WAIT

@@ -15,10 +15,10 @@ from harness.errors import HistoryError
 from harness.formats import run_history
 from harness.formats.run_history import ScannedRows, ScannedRun, read_run_history
 from harness.history.files import encode, read_history
-from harness.history.names import key_names
 from harness.history.operations import NEMESIS, Op
 from harness.history.recorded import Recorded
 from harness.report.operation_columns import operations
+from harness.wording.names import key_names
 
 PLAIN = [None, 1, 20, [1, 2], [1, 2, None]]
 OTHER = [True, -1, 'é"', [], [1, 2, 3, 4], {"a": 1}, [["r", "x", 1]], [["w", "y", 2]]]

@@ -18,7 +18,7 @@ from harness.formats import edn, tables
 from harness.formats.completions import match_completion
 from harness.formats.layout import ReaderOptions, RecordSource
 from harness.formats.records import read_fast_path, read_records
-from harness.history.strict_bool import Truth, with_strict_bools
+from harness.history.values.strict_bool import Truth, with_strict_bools
 from harness.models.set import Set
 
 VALUES = st.recursive(

@@ -9,7 +9,7 @@ import random
 
 import pytest
 
-from harness.history.crash_reports import failed_start_reason, find_crashes
+from harness.history.server_logs.crash_reports import failed_start_reason, find_crashes
 from tests.support.exploration import seeds
 
 # Log templates. `{p}` is the line prefix of a Redis server, and `{c}` that of its forked child. All

@@ -12,8 +12,8 @@ from harness.checkers.health.availability import Availability
 from harness.checkers.health.exit_code import ExitCode
 from harness.errors import UsageError
 from harness.generators import seconds
-from harness.history.application_events import ApplicationEnded
-from harness.history.observations import ACCESS, LOGIN, PROGRAM_LOGIN_REFUSED, BlindSpot
+from harness.history.event_types.application import ApplicationEnded
+from harness.history.event_types.observations import ACCESS, LOGIN, PROGRAM_LOGIN_REFUSED, BlindSpot
 from harness.history.operations import LOGIN_REFUSED
 from harness.inputs import password_command
 from harness.inputs.credentials import Credentials

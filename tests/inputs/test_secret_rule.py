@@ -9,7 +9,7 @@ import pytest
 
 from harness import Spec
 from harness.errors import EnvironmentFailed, UsageError
-from harness.history.crash_reports import MAX_QUOTE_CHARS, find_crashes
+from harness.history.server_logs.crash_reports import MAX_QUOTE_CHARS, find_crashes
 from harness.inputs.known_secrets import forget, learn, redact, redact_evidence, redacting_errors
 from harness.inputs.redaction import Redactor
 from harness.inputs.secret_rule import is_secret_name, received_forms, secrets_in_environment

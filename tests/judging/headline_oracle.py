@@ -11,7 +11,7 @@ import re
 from itertools import pairwise, product
 
 from harness.history.events import Primaries
-from harness.history.names import key_name
+from harness.wording.names import key_name
 
 CAUSE_PATTERN = re.compile(
     r"(?P<way>[Aa]fter|[Ww]hile) (?:(?P<count>\d+) (?:failovers or )?restarts of the primary"

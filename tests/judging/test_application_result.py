@@ -8,12 +8,12 @@ import pytest
 from harness.cli.output.verdict import headline_sentences
 from harness.errors import UsageError
 from harness.history import History
-from harness.history.conclusion import conclude
 from harness.history.recorded import Recorded
 from harness.history.results import Results, Verdict
 from harness.judging.application_result import with_application_result
 from harness.judging.baseline import Gate, KnownFailure
 from harness.judging.headline import MAX_HEADLINE_CHARS, with_headlines
+from harness.results.conclusion import conclude
 from harness.running.resolution.resolving import check_fail_on
 from harness.spec import APPLICATION, Spec
 from harness.verdicts import UNKNOWN

@@ -3,9 +3,9 @@
 import pytest
 
 from harness.checkers.verdict import Verdict
-from harness.history.observations import BlindSpot, Stall, StallsSeen
-from harness.history.reasons import Reason
+from harness.history.event_types.observations import BlindSpot, Stall, StallsSeen
 from harness.history.results import StrictResult
+from harness.history.schema.reasons import Reason
 from tests.support.history_builders import MS
 from tests.support.judged_runs import ELEMENTS, INVALID, UNKNOWN, VALID, set_run
 from tests.support.replicated_runs import compare_replicas, decided, judge_with, returning

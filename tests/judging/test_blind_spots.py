@@ -5,9 +5,15 @@ from types import SimpleNamespace
 import pytest
 
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.observations import LOGS, OBSERVATIONS, OPERATIONS, TIMING, BlindSpot
-from harness.history.reasons import Reason
+from harness.history.event_types.observations import (
+    LOGS,
+    OBSERVATIONS,
+    OPERATIONS,
+    TIMING,
+    BlindSpot,
+)
 from harness.history.results import Results, StrictResult
+from harness.history.schema.reasons import Reason
 from harness.judging.application_result import with_application_result
 from harness.judging.blind_spots import apply_blind_spots
 from harness.redis.application.checking.connections import RetriedWritesChecker

@@ -13,8 +13,8 @@ from harness.checkers.durability.wait_durability import WaitDurability
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.cli.output.verdict import print_checks
 from harness.history.events import Evicted
-from harness.history.exemptions import LOST_WRITE, Excuse, exempt, exemption_clauses
 from harness.history.results import Results, StrictResult
+from harness.history.schema.exemptions import LOST_WRITE, Excuse, exempt, exemption_clauses
 from harness.judging.briefs import _FIGURES, MAX_ID_AND_BRIEF_CHARS, with_briefs
 from harness.judging.headline import accepted_losses
 from harness.judging.principal import summarize, under_gate

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 from harness import pipeline
 from harness.checkers.guarantees import applicable_record
 from harness.history.events import EventPayload, FaultBegan, NodeRole, ProcessEnded, RolesSeen
-from harness.history.reasons import Reason
 from harness.history.record import Plan, PlannedFault, Promise, ResolvedSpec
+from harness.history.schema.reasons import Reason
 from harness.nemesis import catalogue
 from harness.registry import load, names
 from harness.results import Run

@@ -10,9 +10,9 @@ import pytest
 
 from harness import pipeline
 from harness.history import NEMESIS, HistoryWriter, Op
-from harness.history.reasons import Reason
 from harness.history.record import EnvironmentInfo, RunRecord, TargetInfo
 from harness.history.results import Results
+from harness.history.schema.reasons import Reason
 from harness.results import Run
 from harness.spec import Spec
 

@@ -3,12 +3,12 @@
 import pytest
 
 from harness.checkers.verdict import Verdict
-from harness.history.elections import FailoverAwaited, FailoverTiming
+from harness.history.event_types.elections import FailoverAwaited, FailoverTiming
+from harness.history.event_types.observations import LongComputation
 from harness.history.events import Alarm, Crashed, Settled
-from harness.history.observations import LongComputation
 from harness.history.operations import wrong_reply
-from harness.history.reasons import Reason
 from harness.history.results import StrictResult
+from harness.history.schema.reasons import Reason
 from tests.support.health_runs import END_MS, HealthRun, primaries, stalled
 from tests.support.history_builders import MS
 from tests.support.judged_runs import ELEMENTS, INVALID, UNKNOWN, VALID

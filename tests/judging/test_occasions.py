@@ -5,11 +5,11 @@ import xml.etree.ElementTree as ET
 import pytest
 
 from harness.cli.commands import run_command
-from harness.history.application_events import DriverCall, DriverCalled
-from harness.history.client_activity import QueueActivity
+from harness.history.event_types.application import DriverCall, DriverCalled
+from harness.history.event_types.client_activity import QueueActivity
+from harness.history.event_types.redundancy import RedundancySeen
+from harness.history.event_types.session_continuity import SessionContinuity
 from harness.history.events import StalePrimaryProbes
-from harness.history.redundancy import RedundancySeen
-from harness.history.session_continuity import SessionContinuity
 from harness.report.pass_rule import describe_gate
 from harness.violations.checks import CHECKS
 from tests.support.application.judged_runs import ApplicationRun, ClientRun, ns

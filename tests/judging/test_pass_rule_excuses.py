@@ -4,7 +4,7 @@ import pytest
 
 from harness.checkers.verdict import Verdict
 from harness.errors import HistoryError
-from harness.history.observations import BlindSpot
+from harness.history.event_types.observations import BlindSpot
 from harness.history.results import Results
 from harness.judging import judge
 from harness.judging.baseline import Gate, KnownFailure

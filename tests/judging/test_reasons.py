@@ -16,10 +16,10 @@ from harness import pipeline
 from harness.checkers.durability.interference import excuse_interference
 from harness.history import events
 from harness.history.operations import History
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
-from harness.history.requirements import Requirements
 from harness.history.results import Results, StrictResult, Verdict
+from harness.history.schema.reasons import Reason
+from harness.history.schema.requirements import Requirements
 from harness.judging import judge
 from harness.judging.principal import with_principal_results
 from harness.report.advice import advice

@@ -3,10 +3,10 @@
 import pytest
 
 from harness.checkers.verdict import Verdict
-from harness.history.config_findings import ConfigFinding, Effect, Kind
 from harness.history.operations import History
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
+from harness.history.schema.config_findings import ConfigFinding, Effect, Kind
+from harness.history.schema.reasons import Reason
 from harness.judging.repairs import discount_repairs
 from tests.support.judged_runs import UNKNOWN, VALID
 from tests.support.replicated_runs import change, decided, replicated_run

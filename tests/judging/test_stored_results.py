@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from harness.history import events
-from harness.history.application_events import TrafficSeen
+from harness.history.event_types.application import TrafficSeen
 from harness.history.recorded import Recorded
 from harness.history.results import Results, Verdict
 from harness.judging.checked_run import CheckedRun

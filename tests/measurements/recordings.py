@@ -10,8 +10,8 @@ from msgspec import structs
 
 from harness.generators import seconds
 from harness.history import events
-from harness.history.application_events import DriverCall, DriverCalled
-from harness.history.client_activity import NO_REPLY, REFUSED, ClientActivity
+from harness.history.event_types.application import DriverCall, DriverCalled
+from harness.history.event_types.client_activity import NO_REPLY, REFUSED, ClientActivity
 from harness.history.operations import NEMESIS, History, Op
 from harness.history.recorded import Recorded
 from harness.redis.application.recording.activity.outages import OutageTracker

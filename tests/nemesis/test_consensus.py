@@ -12,14 +12,14 @@ import harness
 from harness import pipeline
 from harness.environments.protocol import Exit
 from harness.errors import UsageError
-from harness.history.reasons import Reason
 from harness.history.record import Plan, PlannedFault
 from harness.history.recorded import Recorded
-from harness.history.sentences import describe_fault_action
+from harness.history.schema.reasons import Reason
 from harness.nemesis.reconfiguration import DepartingMember
 from harness.running.building.assembly import assemble
 from harness.running.execution.worker import routing_of
 from harness.spec import Spec
+from harness.wording.sentences import describe_fault_action
 from tests.nemesis.consensus_model import Group
 from tests.support.exploration import seeds
 from tests.support.runs.consensus_faults import fault, make_spec, simulate

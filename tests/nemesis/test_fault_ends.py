@@ -16,13 +16,13 @@ from harness.account.faults import Faults
 from harness.errors import UsageError
 from harness.history.fault_timeline import FaultSpan, planned_faults
 from harness.history.record import Plan, PlannedFault
-from harness.history.sentences import describe_fault_effect
 from harness.nemesis.definition import CompletedFault, Definition, Injection, declared_facts
 from harness.nemesis.process import Pause
 from harness.nemesis.protocol import Arguments, Effect
 from harness.results import plan_run
 from harness.simulation.lockstep import process
 from harness.spec import Spec
+from harness.wording.sentences import describe_fault_effect
 from tests.conftest import ROOT, skip_unless_available
 from tests.support.fault_histories import ScriptedFault, with_faults
 from tests.support.scripted_runs import fault

@@ -13,10 +13,10 @@ import pytest
 from harness import registry
 from harness.history.fault_table import BUILT_IN, facts_of
 from harness.history.faults import FaultFacts, Tag
-from harness.history.sentences import describe_fault_action
 from harness.nemesis import catalogue
 from harness.nemesis.definition import Definition, declared_facts
 from harness.nemesis.process import Kill, Pause
+from harness.wording.sentences import describe_fault_action
 
 NAMES = registry.names(catalogue.GROUP)
 

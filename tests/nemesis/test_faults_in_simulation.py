@@ -9,8 +9,8 @@ import pytest
 from harness import pipeline
 from harness.environments.processes import ProcessManager
 from harness.environments.protocol import TAIL_BYTES, damaged_bit, newest_segment
-from harness.history.reasons import Reason
 from harness.history.record import Plan, PlannedFault
+from harness.history.schema.reasons import Reason
 from harness.judging.checked_run import CheckedRun
 from harness.nemesis.files import BIT_POSITIONS
 from harness.results import Run

@@ -13,8 +13,8 @@ from msgspec.structs import replace
 from harness.db import Features
 from harness.history import History, Op
 from harness.history.events import FaultBegan, FaultEnded, operations
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
+from harness.history.schema.reasons import Reason
 from harness.nemesis.compound import PauseAndKill
 from harness.nemesis.process import Pause, PauseAtLease
 from harness.nemesis.system import System

@@ -3,10 +3,10 @@
 import pytest
 
 from harness.history.fault_table import facts_of
-from harness.history.sentences import describe_fault_action
 from harness.nemesis import catalogue
 from harness.nemesis.definition import declared_facts
 from harness.nemesis.user_command import UserCommand
+from harness.wording.sentences import describe_fault_action
 
 
 @pytest.mark.parametrize(

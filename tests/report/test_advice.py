@@ -19,9 +19,8 @@ from harness.checkers.scope import scope_of
 from harness.cli import run as run_module
 from harness.cli.commands import cli
 from harness.errors import UsageError
-from harness.history import events, remedies
+from harness.history import events
 from harness.history.operations import History, Op
-from harness.history.reasons import Reason
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
 from harness.history.results import (
@@ -35,6 +34,7 @@ from harness.history.results import (
     Verdict,
     ViolationRecord,
 )
+from harness.history.schema.reasons import Reason
 from harness.judging.expected_loss import expected_loss_warnings
 from harness.judging.judge import judge
 from harness.registry import names
@@ -44,6 +44,7 @@ from harness.running.building.assembly import RunParts, assemble
 from harness.running.context import RunContext
 from harness.running.execution.record import build_run_record
 from harness.running.resolution.resolving import workload_of
+from harness.wording import remedies
 
 pytestmark = pytest.mark.slow
 

@@ -14,7 +14,6 @@ from harness.checkers.scope import scope_of
 from harness.history import NEMESIS, History, Op
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
-from harness.history.requirements import AppliedRule, Requirements
 from harness.history.results import (
     CauseRecord,
     Design,
@@ -24,6 +23,7 @@ from harness.history.results import (
     Scope,
     Verdict,
 )
+from harness.history.schema.requirements import AppliedRule, Requirements
 from harness.judging.expected_loss import expected_loss_warnings
 from harness.judging.headline import with_headlines
 from harness.models.register import Register

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from harness.history.config_findings import ConfigFinding, Effect, Kind
+from harness.history.schema.config_findings import ConfigFinding, Effect, Kind
 from harness.inputs.safe_steps import safe_steps
 from harness.report.comparison import Column, Comparison
 from harness.report.variant_conclusion import conclude_variants

@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from harness.cli.output import screen
-from harness.history.config_findings import ConfigFinding, Effect, Kind
 from harness.history.results import FailoverRecord
+from harness.history.schema.config_findings import ConfigFinding, Effect, Kind
 from harness.report.comparison import Column, Comparison
 from harness.report.variant_grid import Answer, answer_of
 from harness.results.listing import entries

@@ -6,7 +6,7 @@ from typing import Any
 
 from harness.checkers.health.exit_code import ExitCode
 from harness.history import History
-from harness.history.application_events import ApplicationEnded
+from harness.history.event_types.application import ApplicationEnded
 from harness.history.events import operations
 from harness.history.recorded import Recorded
 from harness.history.results import Results, Verdict

@@ -5,6 +5,7 @@ Times are in ms, as in `judged_runs`.
 
 from msgspec.structs import replace
 
+from harness.history.event_types.observations import ACCESS, BlindSpot, Stall, StallsSeen
 from harness.history.events import (
     Ended,
     FinalBegan,
@@ -14,7 +15,6 @@ from harness.history.events import (
     RolesSeen,
     Settled,
 )
-from harness.history.observations import ACCESS, BlindSpot, Stall, StallsSeen
 from harness.verdicts import worst_code
 from tests.support.history_builders import MS
 from tests.support.judged_runs import HEALED_MS, VALID, HandMadeRun

@@ -5,7 +5,7 @@ Times are in ms. A primary's offset equals the time, and polls occur every 250 m
 
 from msgspec.structs import replace
 
-from harness.history.replication_polls import ReplicationPolled, ReplicationReply
+from harness.history.event_types.replication_polls import ReplicationPolled, ReplicationReply
 from tests.support.history_builders import MS
 
 POLL_MS, END_MS = 250, 30_000

@@ -3,8 +3,8 @@
 from types import SimpleNamespace
 
 from harness.generators import seconds
+from harness.history.event_types.observations import Stall, StallsSeen
 from harness.history.events import operations
-from harness.history.observations import Stall, StallsSeen
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
 

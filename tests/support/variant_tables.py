@@ -9,9 +9,9 @@ from types import SimpleNamespace
 from harness.cli.output import screen
 from harness.cli.output.matrix import report_matrix
 from harness.cli.output.results import Outputs
-from harness.history.reasons import Reason
 from harness.history.record import EnvironmentInfo, RunRecord, TargetInfo
 from harness.history.results import FaultCoverage, NodeCoverage, Results, Scope, Verdict
+from harness.history.schema.reasons import Reason
 from harness.judging import principal
 from harness.report.comparison import Column
 from harness.results import Run

@@ -16,7 +16,7 @@ import pytest
 
 import harness
 from harness.environments.local import LocalEnvironment
-from harness.history.crash_reports import find_crashes
+from harness.history.server_logs.crash_reports import find_crashes
 from targets.postgres.client import USER, Session, TransactionClient
 from targets.postgres.target import CLAIMS, Postgres
 from tests.conftest import skip_unless_available

@@ -14,7 +14,7 @@ from harness.checkers.health.crashes import Crashes
 from harness.checkers.health.hangs import Responsive
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.cli.commands import run_command
-from harness.history.observations import LOGS, OBSERVATIONS, OPERATIONS, BlindSpot
+from harness.history.event_types.observations import LOGS, OBSERVATIONS, OPERATIONS, BlindSpot
 from harness.history.results import Results
 from harness.judging.basis import with_basis
 from harness.judging.blind_spots import apply_blind_spots

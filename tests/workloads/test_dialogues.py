@@ -17,13 +17,13 @@ from msgspec.structs import replace
 
 from harness import pipeline
 from harness.errors import UsageError
-from harness.history.dialogues import AWAIT_REPLY, MOVE, PAUSE, Step
 from harness.history.events import FaultEnded
 from harness.history.results import Results
 from harness.points import subscribe_to_marks
 from harness.redis.checkers.commit_time import VISIBLE_BEFORE_DURABLE
 from harness.redis.checkers.multi_connection_scenarios import CONTRADICTION
 from harness.redis.client import WrongReply
+from harness.redis.history.dialogues import AWAIT_REPLY, MOVE, PAUSE, Step
 from harness.redis.workloads.dialogues import LOOP_WINDOW, Dialogues, _roles_in
 from harness.redis.workloads.scenario_executor import ScenarioExecutor
 from harness.redis.workloads.server_info import _measure_clock_offset_ms

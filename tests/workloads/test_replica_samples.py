@@ -12,9 +12,9 @@ from msgspec.structs import replace
 from harness import pipeline
 from harness.checkers.replication.sampled_reads import SampledValues, sampled_reads
 from harness.formats.exports import to_exported_events
+from harness.history.event_types.replica_samples import ReplicasSampled
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
-from harness.history.replica_samples import ReplicasSampled
 from harness.judging.checked_run import CheckedRun
 from harness.redis.bindings.register import RedisRegister
 from harness.report.staleness import staleness_plot

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from harness.campaigns.hunt.sweep import has_sweep_part
 from harness.campaigns.outcome import RunSummary
-from harness.history.differential_events import AVOID_OPTION
+from harness.history.event_types.differential import AVOID_OPTION
 from harness.random_streams import stream
 from harness.spec import Spec
 

@@ -38,14 +38,14 @@ from harness.campaigns.shrinking.real_trials import ReproductionRate, can_repeat
 from harness.campaigns.shrinking.shrink import REAL_BUDGET_S, shrink
 from harness.campaigns.workers import SCHEDULER_LOST, isolated, pack, unpack
 from harness.errors import ChoiceRefused, Unreachable, UsageError
-from harness.history.differential_events import SWEEP_OPTION, SweepCoverage
-from harness.history.sentences import format_count, join_with_and
+from harness.history.event_types.differential import SWEEP_OPTION, SweepCoverage
 from harness.inputs.stored_secrets import exported_secrets, exporting
 from harness.inputs.user_errors import describe_exception
 from harness.judging.baseline import KnownFailure
 from harness.results import Run
 from harness.spec import ALL, Spec
 from harness.verdicts import CODES, UNKNOWN, VERDICT_NAMES, Valid
+from harness.wording.sentences import format_count, join_with_and
 
 LOG: Final = "runs.jsonl"
 FORMAT: Final = 1

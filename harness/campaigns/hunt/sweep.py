@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from harness.history.differential_events import SWEEP_OPTION, SweepCoverage
+from harness.history.event_types.differential import SWEEP_OPTION, SweepCoverage
 from harness.spec import NONE, Spec
 
 WORKLOAD: Final = "differential"

@@ -19,13 +19,13 @@ from harness.history.events import Digests, ReplicasCompared
 from harness.history.operations import Pair
 from harness.history.record import Plan, PlannedFault, PlannedOperation
 from harness.history.results import Design
-from harness.history.sentences import format_count
 from harness.judging.checked_run import CheckedRun
 from harness.judging.failures import failures
 from harness.judging.violations import Violation
 from harness.results import Run
 from harness.running.execution.progress import Notify
 from harness.spec import Spec
+from harness.wording.sentences import format_count
 
 CPU_BUDGET_S = 50.0  # for all runs of one minimization
 # How many operations the first attempt to reproduce a violation keeps; more if the violation names

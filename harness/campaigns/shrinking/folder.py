@@ -11,7 +11,7 @@ from harness import pipeline
 from harness.campaigns.regression_test import write_regression_test
 from harness.campaigns.shrinking.candidates import Candidate
 from harness.history.record import FORMAT
-from harness.history.requirements import AppliedRule
+from harness.history.schema.requirements import AppliedRule
 from harness.judging.checked_run import CheckedRun
 from harness.judging.violations import Violation
 from harness.report.reproduction import reproduction_page

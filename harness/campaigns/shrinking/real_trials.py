@@ -10,10 +10,10 @@ from typing import Final
 import msgspec
 
 from harness.campaigns.shrinking.candidates import Candidate, CandidateRunner, OperationRanking
-from harness.history.sentences import format_count
 from harness.judging.violations import Violation
 from harness.running.execution.progress import Notify
 from harness.spec import Spec
+from harness.wording.sentences import format_count
 
 # A candidate is accepted if it fails this often before it passes this often. Accepting a single
 # failure would drift towards candidates that rarely fail.

@@ -15,8 +15,8 @@ from harness.checkers.isolation.levels import forbidden_anomalies
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.checkers.witness import Diagnosis, Witness, as_evidence, diagnosis_of_anomaly
 from harness.history.operations import History, Pair
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
+from harness.history.schema.reasons import Reason
 
 # These models are checked as isolation levels, with each operation as a transaction.
 LEVELS: Final[dict[str, str]] = {

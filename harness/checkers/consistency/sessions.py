@@ -35,7 +35,7 @@ from typing import Any, Final, NamedTuple
 
 from harness.checkers.isolation.analysis import INITIAL, AnalyzedHistory, Read, value_or_nothing
 from harness.checkers.isolation.graph import IMPLIED, WW, Edge, Graph
-from harness.history.names import client_name
+from harness.wording.names import client_name
 
 MAX_WRITES: Final = 30_000  # the limit for `writes-follow-reads`, whose memory use is quadratic
 

@@ -23,14 +23,14 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.checkers.witness import Diagnosis, Witness
 from harness.errors import UsageError
 from harness.history.columns import freeze
-from harness.history.names import key_label
 from harness.history.operations import Op, Pair
-from harness.history.sentences import format_count, format_value, join_with_and
-from harness.history.timestamps import has_real_timestamps
-from harness.history.wording import timestamp_decimals
+from harness.history.values.timestamps import has_real_timestamps
 from harness.models.initial import PerKey, initial_of
 from harness.violations import TYPES
 from harness.violations.wording import answered_by, at_node, node_of, process_of, render, subject
+from harness.wording.details import timestamp_decimals
+from harness.wording.names import key_label
+from harness.wording.sentences import format_count, format_value, join_with_and
 
 MAX_SHOWN_ADDS: Final = 20  # with more adds, a counter's counterexample shows only their number
 OUTCOME_SUFFIXES: Final = {"ok": "", "fail": ", which failed", "info": ", with unknown outcome"}

@@ -22,7 +22,7 @@ from harness.checkers.convergence.key_history import (
     KeyResult,
     unsupported,
 )
-from harness.history.sentences import format_count
+from harness.wording.sentences import format_count
 
 MAX_BITSET_BITS: Final = 1 << 27  # size limit of the bitset of all subset sums: 16 MiB
 MAX_SHIFTED_BITS: Final = 1 << 33  # limits the work to build the bitset of all subset sums

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from harness.history.columns import freeze
 from harness.history.operations import Pair
-from harness.history.sentences import format_value
+from harness.wording.sentences import format_value
 
 
 class Call(NamedTuple):

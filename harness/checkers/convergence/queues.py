@@ -12,7 +12,7 @@ from harness.checkers.convergence.key_history import (
     KeyResult,
 )
 from harness.history.columns import freeze
-from harness.history.sentences import format_count
+from harness.wording.sentences import format_count
 
 CallsByElement = dict[Hashable, list[Call]]
 

@@ -12,9 +12,9 @@ from harness.checkers.convergent_models import MODELS
 from harness.checkers.deadlines import Deadline, convergence_deadline, max_recovery_of
 from harness.checkers.ranking import Ranking
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.keyed_values import key_of, optional_number_of
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
+from harness.history.values.keyed_values import key_of, optional_number_of
 
 _NO_OPERATION: Final = -1
 # A pop may be empty although elements remain, for example if the broker samples its servers.

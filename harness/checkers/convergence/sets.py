@@ -15,7 +15,7 @@ from harness.checkers.convergence.key_history import (
     unsupported,
 )
 from harness.history.columns import freeze
-from harness.history.sentences import format_count
+from harness.wording.sentences import format_count
 
 
 def members(read: Call) -> tuple[Hashable, ...]:

@@ -14,18 +14,18 @@ from harness.checkers.isolation.levels import forbidden_anomalies
 from harness.checkers.linearizability.checker import check_columns, unknown_unless_write_observed
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import columns_of
-from harness.history.keyed_values import (
+from harness.history.operations import NEMESIS, History, Op, Pair
+from harness.history.recorded import Recorded
+from harness.history.values.keyed_values import (
     balances_of,
     has_transfer_list,
     key_of,
     listed_transfers,
     transfer_of,
 )
-from harness.history.operations import NEMESIS, History, Op, Pair
-from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
 from harness.models.bank import Bank
 from harness.violations import TYPES
+from harness.wording.sentences import format_count
 
 NUMBER_FIELD: Final = "number"  # field of a transfer: its unique number within its bank
 TRANSFERS_FIELD = "transfers"  # field of a read: the numbers of the applied transfers

@@ -9,12 +9,12 @@ from typing import Any, NamedTuple
 from harness.checkers.durability.acknowledged import with_unconfirmed_violations
 from harness.checkers.findings import Findings, at_node, process_of, seconds
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.keyed_values import key_of, number_of
 from harness.history.operations import Pair
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
+from harness.history.schema.reasons import Reason
+from harness.history.values.keyed_values import key_of, number_of
 from harness.violations import TYPES, ViolationType
+from harness.wording.sentences import format_count
 
 INCREMENTS_LOST = TYPES["increments-lost"]
 STALE_READ = TYPES["counter-stale-read"]

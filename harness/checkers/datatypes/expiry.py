@@ -22,10 +22,10 @@ from harness.checkers.linearizability.outcome import Budget
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
 from harness.history.columns import columns_of
 from harness.history.events import ClocksSeen
-from harness.history.keyed_values import key_of
 from harness.history.operations import NEMESIS, History, Op, Pair
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
+from harness.history.schema.reasons import Reason
+from harness.history.values.keyed_values import key_of
 from harness.models.base import Model
 
 RELATIVE_TTL_NOTE: Final = (

@@ -16,13 +16,13 @@ from harness.checkers.datatypes.expiry import (
 )
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.keyed_values import acquisition_of, key_of, number_of
 from harness.history.operations import Pair
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
+from harness.history.schema.reasons import Reason
+from harness.history.values.keyed_values import acquisition_of, key_of, number_of
 from harness.models.lease import IncreasingLease, Lease
 from harness.violations import TYPES, ViolationType
+from harness.wording.sentences import format_count
 
 TOKEN_NOT_INCREASING = TYPES["token-not-increasing"]
 TOKEN_GRANTED_TWICE = TYPES["token-granted-twice"]

@@ -13,11 +13,11 @@ from typing import NamedTuple
 from harness.checkers.datatypes.lock import Grant, grants_of
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.keyed_values import key_of, number_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
+from harness.history.values.keyed_values import key_of, number_of
 from harness.violations import TYPES
+from harness.wording.sentences import format_count
 
 UNFENCED_UPDATE_LOST = TYPES["unfenced-update-lost"]
 FENCED_UPDATE_LOST = TYPES["fenced-update-lost"]

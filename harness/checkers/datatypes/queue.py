@@ -24,12 +24,12 @@ from harness.checkers.findings import (
 )
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN
-from harness.history.keyed_values import key_of, number_of, payload_of
 from harness.history.operations import Pair
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
+from harness.history.schema.reasons import Reason
+from harness.history.values.keyed_values import key_of, number_of, payload_of
 from harness.violations import TYPES, ViolationType
+from harness.wording.sentences import format_count
 
 ELEMENT_LOST = TYPES["queue-element-lost"]
 ELEMENT_REDELIVERED = TYPES["queue-element-redelivered"]

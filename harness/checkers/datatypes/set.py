@@ -12,7 +12,9 @@ from harness.checkers.findings import (
     Findings,
 )
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.exemptions import (
+from harness.history.operations import Pair
+from harness.history.recorded import Recorded
+from harness.history.schema.exemptions import (
     ANOMALY,
     LOST_WRITE,
     Excuse,
@@ -20,12 +22,10 @@ from harness.history.exemptions import (
     exempt,
     with_exemptions,
 )
-from harness.history.keyed_values import elements_of, key_of, membership_of, number_of
-from harness.history.operations import Pair
-from harness.history.reasons import Reason
-from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
+from harness.history.schema.reasons import Reason
+from harness.history.values.keyed_values import elements_of, key_of, membership_of, number_of
 from harness.violations import TYPES, ViolationType
+from harness.wording.sentences import format_count
 
 ELEMENT_LOST = TYPES["element-lost"]
 OBSERVED_ELEMENT_LOST = TYPES["observed-element-lost"]

@@ -9,8 +9,8 @@ from harness.checkers.isolation.checker import NO_COMMIT_REASON, Levels
 from harness.checkers.isolation.levels import implied_levels
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Pair
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
+from harness.history.schema.reasons import Reason
 
 STRONGEST_LEVEL = "strict-serializable"
 # The levels that databases commonly offer, the weakest first.

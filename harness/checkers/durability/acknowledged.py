@@ -23,10 +23,10 @@ from harness.checkers.durability.ledger import Effect, Ledger, TraceableWorkload
 from harness.checkers.findings import violation_count
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
 from harness.history.columns import OPEN
-from harness.history.exemptions import ANOMALY, REPLY, Excuse, exempt, with_exemptions
 from harness.history.operations import History, Op, Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
+from harness.history.schema.exemptions import ANOMALY, REPLY, Excuse, exempt, with_exemptions
+from harness.wording.sentences import format_count
 
 
 @runtime_checkable

@@ -14,11 +14,11 @@ from harness.checkers.deadlines import Deadline, convergence_deadline, max_recov
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Pair
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
+from harness.history.schema.reasons import Reason
 from harness.violations import TYPES
 from harness.violations.wording import brief
+from harness.wording.sentences import format_count
 
 # Returns an operation's micro-operations: (`r`, `w` or `append`, key, value).
 StepsOf = Callable[[Pair], Iterable[tuple[str, Hashable, Any]]]

@@ -17,10 +17,10 @@ from harness.checkers.durability.observed_writes import observed_lost_writes
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.operations import Pair
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
+from harness.history.schema.reasons import Reason
 from harness.violations import TYPES
+from harness.wording.sentences import format_count
 
 PRIMARY_DETECTION_DELAY_NS: Final = 100_000_000  # how late a history may record a new primary
 

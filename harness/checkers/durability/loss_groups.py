@@ -10,7 +10,7 @@ from typing import Final, Literal
 
 import msgspec
 
-from harness.history.sentences import format_count
+from harness.wording.sentences import format_count
 
 # The effects of a loss on a key that exists both with and without the lost writes.
 Change = Literal["reverted", "ttl-reverted", "group-reverted", "pending-again"]

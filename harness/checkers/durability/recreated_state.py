@@ -8,8 +8,8 @@ from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
 from harness.violations import TYPES
+from harness.wording.sentences import format_count
 
 STATE_RECREATED = TYPES["state-recreated"]
 

@@ -19,15 +19,15 @@ from harness.checkers.durability.ledger import Ledger
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN, freeze
-from harness.history.exemptions import LOST_WRITE, Excuse, Exemption, exempt, with_exemptions
 from harness.history.fault_timeline import FaultSpan
-from harness.history.keyed_values import elements_of, key_of, number_of, payload_of
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.results import StrictResult
-from harness.history.sentences import format_count
+from harness.history.schema.exemptions import LOST_WRITE, Excuse, Exemption, exempt, with_exemptions
+from harness.history.values.keyed_values import elements_of, key_of, number_of, payload_of
 from harness.topology import Shard
 from harness.violations import TYPES, ViolationType
+from harness.wording.sentences import format_count
 
 REPLICATED_WRITE_LOST = TYPES["replicated-write-lost"]
 STALE_READ = TYPES["replicated-write-stale-read"]

@@ -20,11 +20,11 @@ from harness.checkers.health.longest_outage import blocked_failover_of, explain_
 from harness.checkers.health.outage_figures import describe_longest, listed_outages, longest_bounds
 from harness.checkers.health.outage_limit import NO_OUTAGE, check_limit
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.observations import ACCESS, LOGIN, BlindSpot
+from harness.history.event_types.observations import ACCESS, LOGIN, BlindSpot
 from harness.history.operations import Op, Pair
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
+from harness.history.schema.reasons import Reason
+from harness.wording.sentences import format_count
 
 _CANNOT_TELL = (
     "no operation is known to have written, so --max-unavailable could not be checked: list the "

@@ -16,11 +16,11 @@ from harness.checkers.health.driver_errors import count_driver_errors
 from harness.checkers.health.longest_outage import blocked_failover_of
 from harness.checkers.health.outage_figures import MAX_STORED_OUTAGES
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history import remedies
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count, format_share, format_whole_percent
 from harness.spec import Spec
+from harness.wording import remedies
+from harness.wording.sentences import format_count, format_share, format_whole_percent
 
 # A run that was available for a smaller share of its time gets a warning.
 LOW_AVAILABILITY_SHARE: Final = 0.5

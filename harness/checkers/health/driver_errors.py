@@ -7,7 +7,7 @@ from typing import NamedTuple
 from harness.account.faults import Faults
 from harness.history.operations import DRIVER_FAILED, DRIVER_TIMED_OUT
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
+from harness.wording.sentences import format_count
 
 
 class DriverErrors(NamedTuple):

@@ -13,11 +13,11 @@ from typing import Final
 import msgspec
 
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
-from harness.history.application_events import ApplicationEnded
-from harness.history.observations import PROGRAM_LOGIN_REFUSED, BlindSpot
-from harness.history.reasons import Reason
+from harness.history.event_types.application import ApplicationEnded
+from harness.history.event_types.observations import PROGRAM_LOGIN_REFUSED, BlindSpot
 from harness.history.recorded import Recorded
 from harness.history.results import POSSIBLE_LABEL
+from harness.history.schema.reasons import Reason
 
 QUOTED_OUTPUT_LINES: Final = 2  # lines of output in the message; the evidence has more
 GUIDE: Final = "docs/reference/results.md#a-program-that-is-stopped"

@@ -19,14 +19,14 @@ from harness.checkers.deadlines import Deadline, max_recovery_of
 from harness.checkers.health.longest_outage import BLOCKED
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
-from harness.history.elections import FailoverAwaited
-from harness.history.exemptions import Excuse, exempt
+from harness.history.event_types.elections import FailoverAwaited
+from harness.history.event_types.observations import ACCESS, BlindSpot
 from harness.history.faults import FaultFacts
-from harness.history.observations import ACCESS, BlindSpot
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.results import NOT_TESTED, StrictResult
-from harness.history.sentences import format_count
+from harness.history.schema.exemptions import Excuse, exempt
+from harness.history.schema.reasons import Reason
+from harness.wording.sentences import format_count
 
 OVERDUE_FACTOR: Final = 3  # times the expected failover time
 RETRIES: Final = 2

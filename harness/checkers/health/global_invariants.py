@@ -22,12 +22,12 @@ from harness.checkers.replication.failover_promises import (
     FailoverPromises,
 )
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.exemptions import ANOMALY, Excuse, exempt
-from harness.history.global_invariants import GlobalViolation, InvariantsObserved
+from harness.history.event_types.global_invariants import GlobalViolation, InvariantsObserved
 from harness.history.recorded import Recorded
 from harness.history.results import StrictResult
-from harness.history.sentences import format_count, join_with_and
+from harness.history.schema.exemptions import ANOMALY, Excuse, exempt
 from harness.violations import TYPES
+from harness.wording.sentences import format_count, join_with_and
 
 OBSERVER_CHECK: Final = "global-invariants"
 RULES: Final = (PLANNED_FAILOVER, ISOLATED_PRIMARY, ONE_VOTE, NEWER_EPOCH, BEST_REPLICA)

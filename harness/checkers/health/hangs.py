@@ -15,8 +15,8 @@ from harness.checkers.deadlines import Deadline, max_recovery_of
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.columns import OPEN
+from harness.history.event_types.observations import StallsSeen
 from harness.history.events import ProcessEnded
-from harness.history.observations import StallsSeen
 from harness.history.operations import DRIVER_TIMED_OUT, Op
 from harness.history.recorded import Recorded
 from harness.history.table import OperationTable

@@ -10,9 +10,9 @@ from harness.account.intervals import Window
 from harness.account.outages import Outage
 from harness.account.shards import Shards
 from harness.account.write_outages import WriteOutages
-from harness.history.application_events import DriverCalled
-from harness.history.client_activity import HALF_OPEN
-from harness.history.observations import ACCESS, LOGIN, OPERATIONS, TIMING, BlindSpot
+from harness.history.event_types.application import DriverCalled
+from harness.history.event_types.client_activity import HALF_OPEN
+from harness.history.event_types.observations import ACCESS, LOGIN, OPERATIONS, TIMING, BlindSpot
 from harness.history.recorded import Recorded
 
 

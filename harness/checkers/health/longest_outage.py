@@ -18,11 +18,11 @@ from harness.account.primary_operations import PrimaryOperations
 from harness.account.primary_outages import monitors_reason
 from harness.account.write_outages import WriteOutages
 from harness.checkers.coverage import error_pattern
-from harness.history.elections import FailoverAwaited, FailoverBlocked
+from harness.history.event_types.elections import FailoverAwaited, FailoverBlocked
 from harness.history.recorded import Recorded
 from harness.history.results import PrincipalResult, Verdict
-from harness.history.routine_failures import is_routine_failure
 from harness.history.table import OperationTable
+from harness.history.values.routine_failures import is_routine_failure
 
 LONGEST_OUTAGE: Final = "Longest outage"
 FIELD: Final = "longest_outage_details"

@@ -12,8 +12,8 @@ from harness.account.write_outages import WriteOutages
 from harness.checkers.health.outage_figures import describe_longest, longest_observed_s
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
+from harness.history.schema.reasons import Reason
 
 NO_OUTAGE = "no write outage was observed"
 

@@ -15,10 +15,10 @@ from harness.checkers.health.stalls import Stalls
 from harness.checkers.scope import omitted_operations
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Op, Pair
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
+from harness.history.schema.reasons import Reason
 from harness.history.table import OperationTable
+from harness.wording.sentences import format_count
 
 NS_PER_S: Final = 10**9
 MIN_OPS_PER_WINDOW: Final = 100  # operations that a window needs for a rate estimate

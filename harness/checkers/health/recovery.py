@@ -16,12 +16,12 @@ from harness.checkers.general_causes import general_cause
 from harness.checkers.health.recovery_times import OutagesOf, with_service_time
 from harness.checkers.health.stalls import MAX_STALLED_SHARE, Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.event_types.observations import ServiceExamined
+from harness.history.event_types.redundancy import RedundancySeen
 from harness.history.events import Event, Settled, SlotsSeen
-from harness.history.observations import ServiceExamined
 from harness.history.operations import Op, is_client_error
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
-from harness.history.redundancy import RedundancySeen
+from harness.history.schema.reasons import Reason
 
 MIN_LATE_FAILURES: Final = 3  # a single write may fail in a conflict
 

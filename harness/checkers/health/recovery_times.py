@@ -19,11 +19,11 @@ from harness.account.write_outages import WriteOutages
 from harness.checkers.deadlines import Deadline
 from harness.checkers.health.stalls import MAX_STALLED_SHARE, Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.reasons import Reason
+from harness.history.event_types.redundancy import RedundancySeen
 from harness.history.recorded import Recorded
-from harness.history.redundancy import RedundancySeen
 from harness.history.results import PrincipalResult
-from harness.history.sentences import format_count
+from harness.history.schema.reasons import Reason
+from harness.wording.sentences import format_count
 
 OutagesOf = Callable[[Recorded], WriteOutages]
 

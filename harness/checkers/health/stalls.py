@@ -14,9 +14,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.observations import ACCESS, LOGIN, TIMING, BlindSpot, StallsSeen
-from harness.history.reasons import Reason
+from harness.history.event_types.observations import ACCESS, LOGIN, TIMING, BlindSpot, StallsSeen
 from harness.history.recorded import Recorded
+from harness.history.schema.reasons import Reason
 
 # If the harness stalls for more than this share of a wait, the wait's timeout proves nothing.
 MAX_STALLED_SHARE: Final = 0.1

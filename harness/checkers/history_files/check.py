@@ -37,8 +37,8 @@ from harness.formats.layout import AlternativeMapping
 from harness.formats.records import mapping_hint
 from harness.history.columns import freeze, split_key_value
 from harness.history.operations import History
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
+from harness.history.schema.reasons import Reason
 from harness.models.base import UnknownOperation
 from harness.models.initial import PerKey
 from harness.native import _core

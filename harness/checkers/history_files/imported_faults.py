@@ -13,7 +13,7 @@ from harness.checkers.witness import witnesses
 from harness.errors import HistoryError
 from harness.formats.lazy_history import LazyEventHistory
 from harness.history.fault_timeline import FaultSpan
-from harness.history.timestamps import has_real_timestamps
+from harness.history.values.timestamps import has_real_timestamps
 
 MAX_LISTED_FAULTS: Final = 5
 # Without timestamps, finding the faults needs the slow parser. The counterexamples of a longer

@@ -25,8 +25,8 @@ from harness.checkers.witness import has_unwritten_value, witnesses
 from harness.errors import HistoryError, UsageError
 from harness.history.columns import freeze
 from harness.history.operations import Op, Pair
-from harness.history.reasons import Reason
-from harness.history.sentences import MAX_VALUE_CHARS, format_value
+from harness.history.schema.reasons import Reason
+from harness.wording.sentences import MAX_VALUE_CHARS, format_value
 
 MAX_OPERATIONS: Final = 10_000  # only the start of a longer history is checked again
 MAX_SECONDS: Final = 5.0  # for all assumptions together

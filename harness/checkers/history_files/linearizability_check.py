@@ -23,10 +23,10 @@ from harness.checkers.model_names import (
 )
 from harness.checkers.verdict import Verdict
 from harness.formats.lazy_history import LazyEventHistory
-from harness.history.reasons import Reason
-from harness.history.sentences import format_value
+from harness.history.schema.reasons import Reason
 from harness.models import Model
 from harness.models.initial import PerKey
+from harness.wording.sentences import format_value
 
 UNBOUNDED_CONFIGURATIONS: Final = 1 << 60  # a limit on search states that is never reached
 

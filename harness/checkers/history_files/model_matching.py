@@ -34,7 +34,7 @@ from harness.checkers.isolation.outcome import RepeatedValue
 from harness.checkers.model_names import LOG_MODEL
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.errors import UsageError
-from harness.history.reasons import Reason
+from harness.history.schema.reasons import Reason
 from harness.models.transactions import Transactions
 from harness.registry import load, names
 from harness.verdicts import VERDICT_NAMES

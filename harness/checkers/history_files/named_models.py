@@ -16,7 +16,6 @@ from harness.errors import UsageError
 from harness.formats.log_records import KAFKA, LOG
 from harness.history.columns import freeze
 from harness.history.operations import Pair
-from harness.history.sentences import format_value
 from harness.inputs.user_errors import describe_exception, locate_user_error
 from harness.models.base import INCONSISTENT, Model, UnknownOperation
 from harness.models.initial import PerKey, initial_of
@@ -24,6 +23,7 @@ from harness.models.signatures import CONVENTIONAL, RETURNS, Signatures, declare
 from harness.models.transactions import Transactions
 from harness.registry import Group, load
 from harness.registry import names as registered_names
+from harness.wording.sentences import format_value
 
 GROUP = Group[type[Model]]("harness.models")
 

@@ -17,7 +17,7 @@ from harness.checkers.history_files.result import FileCheckResult
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.errors import HistoryError, UsageError
 from harness.formats.last_lines import LastLine, Truncation
-from harness.history.reasons import Reason
+from harness.history.schema.reasons import Reason
 
 Check = Callable[[HistoryUnderCheck], FileCheckResult]
 

@@ -25,10 +25,10 @@ from harness.checkers.isolation.selects import canonical_name, in_group, parse_s
 from harness.checkers.isolation.value_copies import original
 from harness.history import Op, Pair
 from harness.history.columns import Marker, freeze, split_key_value
-from harness.history.names import client_name, key_label
-from harness.history.sentences import format_value, shorten
-from harness.history.timestamps import has_real_timestamps
+from harness.history.values.timestamps import has_real_timestamps
 from harness.models.initial import PerKey, initial_of, key_name
+from harness.wording.names import client_name, key_label
+from harness.wording.sentences import format_value, shorten
 
 INITIAL: Final = 0  # index of the pseudo-transaction that wrote the initial state
 STEPS: Final = {"r": "r", "w": "w", "append": "append", "read": "r", "write": "w"}

@@ -25,8 +25,8 @@ from harness.checkers.isolation.outcome import LevelResult
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.columns import freeze
 from harness.history.operations import History, Pair
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
+from harness.history.schema.reasons import Reason
 from harness.models.initial import PerKey
 from harness.native import _core
 

@@ -22,7 +22,7 @@ from harness.checkers.isolation.analysis import (
 )
 from harness.checkers.isolation.dependency_facts import Fact
 from harness.checkers.isolation.graph import KEYTIME, PROCESS, REALTIME, RW, WR, WW
-from harness.history.names import client_name
+from harness.wording.names import client_name
 
 MAX_SENTENCE_CHARS: Final = 228  # a target length, which long values can exceed
 # A cycle is incomprehensible without all its clauses, so few are abbreviated.

@@ -48,17 +48,17 @@ from harness.checkers.linearizability.problem import (
 from harness.checkers.ranking import Ranking
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN, Columns, columns_of, freeze
-from harness.history.names import key_label
 from harness.history.operations import History, Pair
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
+from harness.history.schema.reasons import Reason
 from harness.models.base import (
     INCONSISTENT,
     Model,
 )
 from harness.models.transactions import Transactions
 from harness.native import _core
+from harness.wording.names import key_label
+from harness.wording.sentences import format_count
 
 if TYPE_CHECKING:
     from harness.checkers.linearizability.witness import RankedWitness

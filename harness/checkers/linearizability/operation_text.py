@@ -11,13 +11,13 @@ from typing import Any, Final
 
 from harness.checkers.linearizability.entry import Entry
 from harness.history.columns import DIFFERED, freeze
-from harness.history.names import client_name
-from harness.history.sentences import MAX_LISTED_VALUES, format_count, format_value
 from harness.models.bank import TRANSFERS, Bank
 from harness.models.base import Model, Registers
 from harness.models.lease import Lease
 from harness.models.semaphore import Semaphore
 from harness.models.transactions import READS, in_group
+from harness.wording.names import client_name
+from harness.wording.sentences import MAX_LISTED_VALUES, format_count, format_value
 
 PAST_TENSE: Final = {
     "write": "wrote",

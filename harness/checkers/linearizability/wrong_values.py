@@ -23,7 +23,7 @@ from harness.checkers.linearizability.operation_text import shown_value
 from harness.checkers.linearizability.prefixes import Prefix
 from harness.history import Pair
 from harness.history.columns import OPEN, freeze
-from harness.history.keyed_values import payload_of
+from harness.history.values.keyed_values import payload_of
 from harness.models.bank import TRANSFERS
 from harness.models.base import StringModel
 

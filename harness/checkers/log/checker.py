@@ -15,9 +15,9 @@ from harness.checkers.log.report import Counts, LogViolation, Report
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count, format_value
 from harness.native import _core
 from harness.violations import TYPES
+from harness.wording.sentences import format_count, format_value
 
 _LOST: Final = "log-record-lost"
 _ACKNOWLEDGED: Final = ("acknowledged record was", "acknowledged records were")

@@ -6,7 +6,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from harness.history.sentences import format_value
+from harness.wording.sentences import format_value
 
 Position = int | str  # a string is a Redis entry id
 

@@ -11,12 +11,12 @@ from harness.checkers.deadlines import Deadline, max_recovery_of
 from harness.checkers.findings import Findings
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.application_events import TrafficSeen
+from harness.history.event_types.application import TrafficSeen
 from harness.history.events import Difference, ReplicasCompared
-from harness.history.exemptions import Excuse, exempt
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count, replicas_match
+from harness.history.schema.exemptions import Excuse, exempt
 from harness.violations import TYPES
+from harness.wording.sentences import format_count, replicas_match
 
 REPLICA_DIVERGED = TYPES["replica-diverged"]
 

@@ -18,14 +18,14 @@ from harness.checkers.replication.failover_promises import (
     disturbs,
     silence_end,
 )
-from harness.history.fault_timeline import FaultSpan
-from harness.history.global_invariants import (
+from harness.history.event_types.global_invariants import (
     ConfigurationSeen,
     GlobalViolation,
     PromotionSeen,
     ReplicationObserved,
     VoteSeen,
 )
+from harness.history.fault_timeline import FaultSpan
 from harness.history.recorded import Recorded
 
 ONE_VOTE: Final = "one-vote"

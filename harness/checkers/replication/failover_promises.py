@@ -16,11 +16,11 @@ from harness.account.loss_causes import MissingWrite, Visit, cause_of_loss
 from harness.account.lost_writes import known_lost_writes
 from harness.account.primaries import Primaries
 from harness.account.primary_changes import Change, PrimaryChanges
+from harness.history.event_types.global_invariants import GlobalViolation
 from harness.history.fault_timeline import FaultSpan
-from harness.history.global_invariants import GlobalViolation
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
+from harness.wording.sentences import format_count
 
 PLANNED_FAILOVER: Final = "planned-failover"
 ISOLATED_PRIMARY: Final = "isolated-primary"

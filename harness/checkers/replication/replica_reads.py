@@ -27,12 +27,12 @@ from harness.checkers.findings import Findings
 from harness.checkers.health.recovery_times import absent_nodes
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import Settled
-from harness.history.keyed_values import key_of, number_of
 from harness.history.operations import CONNECTION_PREFIX, Pair
-from harness.history.reasons import Reason
 from harness.history.recorded import Read, Recorded
-from harness.history.sentences import format_count
+from harness.history.schema.reasons import Reason
+from harness.history.values.keyed_values import key_of, number_of
 from harness.violations import TYPES, ViolationType
+from harness.wording.sentences import format_count
 
 NOT_CONVERGED = TYPES["replicas-not-converged"]
 REPLICA_WENT_BACK = TYPES["replica-went-back"]

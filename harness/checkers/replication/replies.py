@@ -7,12 +7,12 @@ from typing import Any
 from harness.checkers.findings import Findings, keys_of
 from harness.checkers.scope import omitted_operations
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
-from harness.history.wording import format_plain_value
+from harness.history.schema.reasons import Reason
 from harness.violations import TYPES
 from harness.violations.wording import subject
+from harness.wording.details import format_plain_value
+from harness.wording.sentences import format_count
 
 WRONG_TYPE = TYPES["wrong-reply-type"]
 ANSWERED_BY_REPLICA = TYPES["answered-by-replica"]

@@ -23,11 +23,11 @@ from harness.checkers.replication.replica_reads import (
 from harness.checkers.replication.staleness import MissedWrite, ReadStaleness, Staleness
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
 from harness.history.columns import OPEN
-from harness.history.exemptions import ANOMALY, Excuse, exempt
-from harness.history.keyed_values import key_of
+from harness.history.event_types.replica_samples import ReplicasSampled, SampledRead
 from harness.history.operations import Op, OpType, Pair
 from harness.history.recorded import Read, Recorded
-from harness.history.replica_samples import ReplicasSampled, SampledRead
+from harness.history.schema.exemptions import ANOMALY, Excuse, exempt
+from harness.history.values.keyed_values import key_of
 from harness.violations import TYPES
 
 NEVER_WRITTEN = TYPES["replica-value-never-written"]

@@ -20,8 +20,8 @@ from harness.history.columns import columns_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.results import StrictResult
-from harness.history.sentences import format_count, join_with_and
 from harness.models.list_append import ListAppend
+from harness.wording.sentences import format_count, join_with_and
 
 LINEARIZABLE: Final = "linearizable"
 ALL_MODELS: Final = (LINEARIZABLE, *MODELS)  # the strongest first

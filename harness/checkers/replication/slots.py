@@ -9,9 +9,9 @@ from msgspec.structs import replace
 from harness.checkers.deadlines import SLOT_AGREEMENT_TIMEOUT_S, Deadline, max_recovery_of
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import SlotsRepaired, SlotsSeen
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
+from harness.history.schema.reasons import Reason
+from harness.wording.sentences import format_count
 
 MAX_REPAIRS_SHOWN = 3
 # After this many failovers while the nodes are polled for their slot maps, disagreement about slot

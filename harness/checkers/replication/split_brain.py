@@ -9,8 +9,8 @@ from harness.checkers.findings import Findings
 from harness.checkers.verdict import Verdict
 from harness.history.events import PrimariesAtStart, PrimaryRead, StalePrimaryProbes
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
 from harness.violations import TYPES
+from harness.wording.sentences import format_count
 
 SPLIT_BRAIN = TYPES["split-brain"]
 SEVERAL_PRIMARIES = TYPES["several-primaries"]

@@ -16,7 +16,7 @@ from harness.account.read_roles import node_reads_with_roles, role_during
 from harness.checkers.health.performance import quantiles
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.recorded import Read, Recorded
-from harness.history.sentences import format_count, format_ms, join_with_and
+from harness.wording.sentences import format_count, format_ms, join_with_and
 
 
 class MissedWrite(NamedTuple):

@@ -6,9 +6,9 @@ from harness.checkers.deadlines import SLOT_AGREEMENT_TIMEOUT_S, Deadline, max_r
 from harness.checkers.general_causes import general_cause
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import RoutesSeen
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count, join_with_and
+from harness.history.schema.reasons import Reason
+from harness.wording.sentences import format_count, join_with_and
 
 
 class CorrectTopology:

@@ -19,12 +19,12 @@ from harness.checkers.witness import strongest_satisfied_models, witness_size, w
 from harness.cli.output import screen
 from harness.cli.output.conclusion import conclusion_block, piped_lead, print_closing_line
 from harness.cli.output.screen import copyable_line, paragraph
-from harness.history.conclusion import Conclusion, conclude
-from harness.history.requirements import AppliedRule
 from harness.history.results import Results
-from harness.history.sentences import format_count
+from harness.history.schema.requirements import AppliedRule
 from harness.printing import COLOUR, Styled, echo, echo_data, escape_unprintable
+from harness.results.conclusion import Conclusion, conclude
 from harness.verdicts import PASSED, USAGE, VERDICT_NAMES, worst_code
+from harness.wording.sentences import format_count
 
 NUMERIC_COLUMNS: Final = (2, 4)  # indices of the right-aligned table columns
 MAX_COLUMN_WIDTH: Final = 60  # A longer file name misaligns only its own row.

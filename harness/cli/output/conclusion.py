@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from harness.cli.output import screen
-from harness.history.conclusion import Conclusion
 from harness.printing import COLOUR, echo
+from harness.results.conclusion import Conclusion
 from harness.verdicts import FAILED, PASSED, UNDECIDED
 
 

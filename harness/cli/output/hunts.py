@@ -27,11 +27,11 @@ from harness.cli.output.screen import closing_block, copyable_line, labelled_row
 from harness.cli.output.text import LiveLine
 from harness.cli.output.verdict import check_lines, print_checks
 from harness.errors import HarnessError
-from harness.history.sentences import format_count, join_with_and
 from harness.judging.application_result import format_result_counts
 from harness.printing import Styled, command_line, display_path, echo
 from harness.results import Run
 from harness.violations.harm import format_harm_counts, harm_label
+from harness.wording.sentences import format_count, join_with_and
 
 MAX_LISTED = 4  # names or reasons of each kind; the page lists all
 SIMULATION_HINT = (

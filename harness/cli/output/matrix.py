@@ -12,7 +12,6 @@ from harness.cli.output import screen
 from harness.cli.output.results import Outputs
 from harness.cli.output.verdict import links
 from harness.history.results import NOT_TESTED
-from harness.history.sentences import format_count
 from harness.printing import Styled, display_path, echo
 from harness.report.comparison import Comparison, comparisons
 from harness.report.overview import (
@@ -32,6 +31,7 @@ from harness.report.variant_table import (
 )
 from harness.results import Run
 from harness.results.listing import Entry
+from harness.wording.sentences import format_count
 
 MIN_CELL_WIDTH: Final = len("linearizable")  # so that 80 columns need not split a table
 GRID_HEADING_WIDTH: Final = 11  # so that five scenarios fit into 80 columns

@@ -29,9 +29,6 @@ from harness.cli.output.verdict import (
 from harness.errors import HarnessError, Interrupted, UsageError
 from harness.history.record import RunRecord
 from harness.history.results import Results
-from harness.history.sentences import format_count, join_with_and
-from harness.history.simulation_wording import name_simulation, simulated_versions
-from harness.history.wording import label_faults
 from harness.inputs import user_errors as users_code
 from harness.inputs.files import create_folder_of
 from harness.judging.application_result import format_result_counts, guide_of, with_guide
@@ -44,6 +41,9 @@ from harness.report.run_summary import Summary, summarize
 from harness.report.summary import Row, append_summary
 from harness.results import Run, is_replaceable
 from harness.verdicts import INTERRUPTED, PASSED, VERDICT_NAMES, worst_code
+from harness.wording.details import label_faults
+from harness.wording.sentences import format_count, join_with_and
+from harness.wording.simulation import name_simulation, simulated_versions
 
 # How each run is printed. `brief`, which `harness matrix` uses, is like `line`, but shows progress
 # and is wrapped on a terminal.

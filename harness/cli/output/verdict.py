@@ -13,12 +13,8 @@ from harness.cli.output import screen
 from harness.cli.output.conclusion import conclusion_block, explain_outcome, piped_lead
 from harness.cli.output.differences import difference_lines, differences_of
 from harness.cli.output.screen import Line, copyable_line, paragraph
-from harness.history.conclusion import Conclusion
 from harness.history.record import SET_BY_HARNESS, RunRecord
 from harness.history.results import NOT_TESTED, Results, Verdict
-from harness.history.sentences import format_count, join_with_and
-from harness.history.simulation_wording import describe_servers
-from harness.history.wording import label_faults
 from harness.inputs.fault_parameters import format_nemesis
 from harness.judging.application_result import (
     TIME_TO_RECOVER,
@@ -39,10 +35,14 @@ from harness.report.pass_rule import describe_requirements
 from harness.report.run_summary import Summary, summarize
 from harness.report.scope import lines as scope_lines
 from harness.results import Run
+from harness.results.conclusion import Conclusion
 from harness.spec import APPLICATION
 from harness.verdicts import PASSED, VERDICT_NAMES, worst
 from harness.violations.harm import format_harm_counts, harm_order
 from harness.violations.titles import title
+from harness.wording.details import label_faults
+from harness.wording.sentences import format_count, join_with_and
+from harness.wording.simulation import describe_servers
 
 # Lost writes are listed for each term (a period with one primary), for at most this many terms.
 MAX_TERMS: Final = 5

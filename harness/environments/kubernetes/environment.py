@@ -38,7 +38,13 @@ from harness.environments.processes import tail
 from harness.environments.protocol import EnvironmentOptions
 from harness.environments.real import RealTimeEnvironment
 from harness.errors import EnvironmentFailed, Unreachable, UsageError
-from harness.history.observations import ACCESS, FAULT_EFFECTS, LOGS, REPLICAS, BlindSpot
+from harness.history.event_types.observations import (
+    ACCESS,
+    FAULT_EFFECTS,
+    LOGS,
+    REPLICAS,
+    BlindSpot,
+)
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
 from harness.inputs.addresses import format_server_address

@@ -9,8 +9,8 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from harness.history.reasons import Reason
 from harness.history.results import ApplicationResult, Results
+from harness.history.schema.reasons import Reason
 from harness.spec import APPLICATION
 from harness.verdicts import UNKNOWN
 

@@ -14,8 +14,7 @@ from harness.account.attempts import Attempt
 from harness.checkers.verdict import Checker
 from harness.errors import UsageError
 from harness.generators import Generator
-from harness.history import recorded_commands
-from harness.history.application_events import Replayed
+from harness.history.event_types.application import Replayed
 from harness.history.operations import Op
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
@@ -47,6 +46,7 @@ from harness.redis.command_table import blocking_wait_s
 from harness.redis.drivers import command_of
 from harness.redis.drivers.calls import CACHE, COMMANDS, REPEATABLE
 from harness.redis.drivers.phase import run_driver_phase
+from harness.redis.history import recorded_commands
 from harness.redis.requirements import UsesCommands
 from harness.running.context import RunContext
 from harness.running.execution.user_program import find_executable

@@ -11,16 +11,16 @@ from msgspec.structs import replace
 from harness.checkers.datatypes.bank import NUMBER_FIELD, TRANSFERS_FIELD
 from harness.checkers.verdict import Checker
 from harness.generators import Generator
-from harness.history.exchanges import Exchange
-from harness.history.keyed_values import (
+from harness.history.operations import Op, Pair
+from harness.history.values.exchanges import Exchange
+from harness.history.values.keyed_values import (
     balances_of,
     has_transfer_list,
     key_of,
     listed_transfers,
     transfer_of,
 )
-from harness.history.operations import Op, Pair
-from harness.history.routine_failures import WATCH_ABORT
+from harness.history.values.routine_failures import WATCH_ABORT
 from harness.redis.bindings import log_claims
 from harness.redis.bindings.literal_commands import eval_command
 from harness.redis.client import (

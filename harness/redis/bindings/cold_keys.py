@@ -14,8 +14,8 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.generators import Context, Generator, Step, invocation
-from harness.history.keyed_values import key_of
 from harness.history.operations import Op
+from harness.history.values.keyed_values import key_of
 from harness.redis.client import RedisConnection, WrongReply, replies, with_roles
 from harness.workloads.base import BulkLoad, WorkloadOptions
 from harness.workloads.values import PERIOD

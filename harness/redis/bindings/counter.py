@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from harness.checkers.verdict import Checker
-from harness.history.exchanges import Exchange, argument_and_result
-from harness.history.keyed_values import optional_number_of
 from harness.history.operations import Op, Pair
+from harness.history.values.exchanges import Exchange, argument_and_result
+from harness.history.values.keyed_values import optional_number_of
 from harness.redis.bindings import log_claims
 from harness.redis.client import (
     RedisConnection,

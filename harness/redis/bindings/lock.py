@@ -6,9 +6,9 @@ from collections.abc import Mapping
 
 from harness.checkers.durability.ledger import Effect
 from harness.checkers.verdict import Checker
-from harness.history.exchanges import Exchange, argument_and_result
-from harness.history.keyed_values import acquisition_of, optional_number_of
 from harness.history.operations import Op, Pair
+from harness.history.values.exchanges import Exchange, argument_and_result
+from harness.history.values.keyed_values import acquisition_of, optional_number_of
 from harness.points import sometimes
 from harness.redis.bindings import log_claims
 from harness.redis.bindings.literal_commands import eval_command

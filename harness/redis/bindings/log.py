@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from harness.history.exchanges import UNRECORDED, Exchange
 from harness.history.operations import Op, Pair
+from harness.history.values.exchanges import UNRECORDED, Exchange
 from harness.redis.bindings.queue import has_command
 from harness.redis.bindings.stream_entries import FIELD, parse_entries, parse_stream_reply
 from harness.redis.client import RedisConnection, WrongReply, replies, with_role

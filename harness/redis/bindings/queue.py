@@ -22,11 +22,11 @@ from harness.checkers.durability.ledger import Effect
 from harness.checkers.verdict import Checker
 from harness.errors import UsageError
 from harness.generators import Generator, phases
-from harness.history.exchanges import Exchange, argument_and_result
-from harness.history.keyed_values import key_of, payload_of
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
-from harness.history.routine_failures import EXEC_ABORT, LOST_RACE
+from harness.history.values.exchanges import Exchange, argument_and_result
+from harness.history.values.keyed_values import key_of, payload_of
+from harness.history.values.routine_failures import EXEC_ABORT, LOST_RACE
 from harness.redis.bindings import log_claims
 from harness.redis.bindings.write_variants import describe_write
 from harness.redis.checkers.blocking_order import BlockedClientOrder

@@ -12,11 +12,11 @@ from msgspec.structs import replace
 
 from harness.checkers.verdict import Checker
 from harness.generators import Generator
-from harness.history.exchanges import Exchange
-from harness.history.keyed_values import key_of
 from harness.history.operations import Op, Pair
-from harness.history.routine_failures import WATCH_ABORT
 from harness.history.table import depends_only_on_key
+from harness.history.values.exchanges import Exchange
+from harness.history.values.keyed_values import key_of
+from harness.history.values.routine_failures import WATCH_ABORT
 from harness.redis.bindings import cold_keys, log_claims
 from harness.redis.bindings.literal_commands import eval_command
 from harness.redis.bindings.read_variants import VARIANT_COMMANDS, describe_read, send_read

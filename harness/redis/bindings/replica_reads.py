@@ -12,10 +12,10 @@ from collections.abc import Mapping
 
 from harness.checkers.durability.ledger import Effect
 from harness.checkers.verdict import Checker
-from harness.history.exchanges import Exchange, argument_and_result
-from harness.history.keyed_values import elements_of
 from harness.history.operations import Op, Pair
 from harness.history.table import depends_only_on_key
+from harness.history.values.exchanges import Exchange, argument_and_result
+from harness.history.values.keyed_values import elements_of
 from harness.redis.bindings import log_claims
 from harness.redis.bindings.read_variants import EXEC
 from harness.redis.client import (

@@ -12,9 +12,9 @@ import redis.exceptions as rx
 
 from harness.checkers.durability.ledger import Effect
 from harness.checkers.verdict import Checker
-from harness.history.exchanges import UNRECORDED, Exchange, argument_and_result
-from harness.history.keyed_values import elements_of
 from harness.history.operations import Op, Pair
+from harness.history.values.exchanges import UNRECORDED, Exchange, argument_and_result
+from harness.history.values.keyed_values import elements_of
 from harness.redis.bindings import log_claims
 from harness.redis.bindings.write_variants import (
     FORMS,

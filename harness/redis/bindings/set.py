@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from harness.checkers.verdict import Checker
 from harness.generators import Generator
-from harness.history.exchanges import Exchange, argument_and_result
-from harness.history.keyed_values import elements_of, key_of
 from harness.history.operations import Op, Pair
+from harness.history.values.exchanges import Exchange, argument_and_result
+from harness.history.values.keyed_values import elements_of, key_of
 from harness.redis.bindings import log_claims
 from harness.redis.client import (
     RedisConnection,

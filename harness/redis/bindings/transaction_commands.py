@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import redis.exceptions as rx
 
-from harness.history.routine_failures import WATCH_ABORT
+from harness.history.values.routine_failures import WATCH_ABORT
 from harness.redis.client import RedisConnection, WrongReply, error_of_exec, replies, transaction
 from harness.redis.client.parsers import inside_exec
 from harness.workloads.values import Values

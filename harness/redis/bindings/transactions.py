@@ -19,10 +19,10 @@ from harness.checkers.durability.recreated_state import CreatedOnce
 from harness.checkers.verdict import Checker
 from harness.client import WrongReply
 from harness.generators import Context, Generator, invocation
-from harness.history.exchanges import UNRECORDED, Exchange
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
-from harness.history.routine_failures import NOT_SENT
+from harness.history.values.exchanges import UNRECORDED, Exchange
+from harness.history.values.routine_failures import NOT_SENT
 from harness.redis.bindings import log_claims, transaction_scripts
 from harness.redis.bindings.transaction_commands import (
     ABORTED,

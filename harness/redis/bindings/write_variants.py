@@ -8,9 +8,9 @@ from typing import Any, Final
 
 import redis.exceptions as rx
 
-from harness.history.exchanges import Exchange
-from harness.history.keyed_values import optional_number_of
 from harness.history.operations import Pair
+from harness.history.values.exchanges import Exchange
+from harness.history.values.keyed_values import optional_number_of
 from harness.redis.bindings.transaction_scripts import ScriptRunner
 from harness.redis.client import (
     ConnectFailed,

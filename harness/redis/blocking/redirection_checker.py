@@ -12,7 +12,6 @@ from harness.account.faults import Faults
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
 from harness.redis.blocking.records import (
     KEYS,
     POLL_S,
@@ -31,6 +30,7 @@ from harness.redis.known_bugs import (
     RESYNC_MISSES_WATCHERS,
     Excuses,
 )
+from harness.wording.sentences import format_count
 
 STATE_DESCRIPTIONS = {
     "replica": "had become a replica",

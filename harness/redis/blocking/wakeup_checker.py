@@ -20,7 +20,6 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.faults import FaultFacts, Tag
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
 from harness.redis.blocking.records import (
     GROUP,
     LONG_COMMAND,
@@ -59,6 +58,7 @@ from harness.redis.known_bugs import (
     KnownBug,
 )
 from harness.violations import TYPES
+from harness.wording.sentences import format_count
 
 # These faults change the server's clock, end pauses, or move keys away and back.
 INTERFERING_FAULTS: Final[tuple[Tag, ...]] = ("clock", "holds-writes", "hands-over")

@@ -21,11 +21,11 @@ from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN
 from harness.history.faults import Tag
-from harness.history.keyed_values import elements_of, key_of, number_of, optional_number_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
+from harness.history.values.keyed_values import elements_of, key_of, number_of, optional_number_of
 from harness.violations import TYPES, ViolationType
+from harness.wording.sentences import format_count
 
 WAITER_OVERTAKEN = TYPES["waiter-overtaken"]
 WAITER_NOT_WOKEN = TYPES["waiter-not-woken"]

@@ -14,14 +14,14 @@ from harness.checkers.findings import seconds
 from harness.checkers.health.outage_figures import describe_longest, longest_bounds
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.application_events import DriverCall, DriverCalled
 from harness.history.columns import OPEN
-from harness.history.reasons import Reason
+from harness.history.event_types.application import DriverCall, DriverCalled
 from harness.history.recorded import Recorded
 from harness.history.results import POSSIBLE_LABEL
-from harness.history.sentences import format_count
+from harness.history.schema.reasons import Reason
 from harness.redis.checkers.driver import calls_of
 from harness.redis.command_table import WRITE_REFUSALS
+from harness.wording.sentences import format_count
 
 SLOW_CALL_NS: Final = MIN_OUTAGE_NS  # a call that takes this long counts as an interruption
 # A caller is stuck if it still fails this long after the database recovered. A few failures prove

@@ -20,14 +20,14 @@ from typing import Final
 
 from harness.checkers.findings import Findings, seconds
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.application_events import DriverCall, TrafficSeen
+from harness.history.event_types.application import DriverCall, TrafficSeen
 from harness.history.operations import NO_REPLY, Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
 from harness.redis.application.checking.formatting import connection_label, connection_of
 from harness.redis.checkers.driver import calls_of
 from harness.redis.checkers.driver_effects import command_of, reply_to
 from harness.violations import TYPES
+from harness.wording.sentences import format_count
 
 STALE_CACHE_VALUE: Final = TYPES["cache-stale-value"]
 VALUE_NEVER_READ: Final = TYPES["cache-value-never-read"]

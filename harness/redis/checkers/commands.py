@@ -15,19 +15,19 @@ from harness.checkers.findings import Findings
 from harness.checkers.linearizability.outcome import default_budget
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import freeze
-from harness.history.exemptions import REPLY, Excuse, exempt, with_exemptions
-from harness.history.keyed_values import generated_command_of, key_of, payload_of
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
-from harness.history.recorded_commands import command_of
 from harness.history.results import StrictResult
-from harness.history.sentences import format_count
+from harness.history.schema.exemptions import REPLY, Excuse, exempt, with_exemptions
+from harness.history.values.keyed_values import generated_command_of, key_of, payload_of
 from harness.models.base import Model
 from harness.redis.checkers.reply_causes import with_causes
 from harness.redis.checkers.tainted_keys import without_tainted
+from harness.redis.history.recorded_commands import command_of
 from harness.redis.known_bugs import KnownBug
 from harness.redis.version import Version
 from harness.violations import TYPES
+from harness.wording.sentences import format_count
 
 SILENT_COMMAND = "LTRIM"  # replies OK whether or not it changed anything
 MAX_COUNTED_CHANGES = 10  # stop replaying once this many effective LTRIMs are found

@@ -14,12 +14,10 @@ from typing import Any, Final
 
 from harness.checkers.findings import Findings, seconds
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.application_events import DriverCall, DriverCalled, TrafficSeen
 from harness.history.columns import OPEN
+from harness.history.event_types.application import DriverCall, DriverCalled, TrafficSeen
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.recorded_commands import KeyGroup, group_of
-from harness.history.sentences import format_count
 from harness.redis.application.checking.analysis import Analyzer
 from harness.redis.application.checking.formatting import connection_label, describe_reply
 from harness.redis.checkers.driver_effects import (
@@ -29,7 +27,9 @@ from harness.redis.checkers.driver_effects import (
     reply_to,
     reports_change,
 )
+from harness.redis.history.recorded_commands import KeyGroup, group_of
 from harness.violations import TYPES, ViolationType
+from harness.wording.sentences import format_count
 
 APPLIED_TWICE: Final = TYPES["call-applied-twice"]
 EFFECT_DENIED: Final = TYPES["call-effect-denied"]

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from harness.history.columns import OPEN
 from harness.history.operations import Pair
-from harness.history.script_events import strip_call_numbers
+from harness.redis.history.script_events import strip_call_numbers
 
 POP_JOB_SCRIPT: Final = "return redis.call('LPOP', KEYS[1])"
 ACQUIRE: Final = (  # returns 1, or the negated id of the lock's owner

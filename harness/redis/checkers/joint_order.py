@@ -23,11 +23,10 @@ from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import Budget, KeyOutcome
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
 from harness.history.columns import OPEN, freeze
-from harness.history.keyed_values import key_of, payload_of
 from harness.history.operations import Pair
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
+from harness.history.schema.reasons import Reason
+from harness.history.values.keyed_values import key_of, payload_of
 from harness.models.base import INCONSISTENT, Operation
 from harness.redis.checkers.holding_queue import (
     FOLLOW_UPS,
@@ -38,6 +37,7 @@ from harness.redis.checkers.holding_queue import (
 from harness.redis.checkers.pending_elements import HeldElements, resolve_indeterminate_pops
 from harness.redis.checkers.stream_deliveries import PendingEntries
 from harness.violations import TYPES
+from harness.wording.sentences import format_count
 
 NOT_LINEARIZABLE = TYPES["held-elements-not-linearizable"]
 SEARCH_BUDGET: Final = Budget(configurations=1_000_000, bytes=1 << 28)  # for all queues together

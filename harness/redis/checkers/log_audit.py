@@ -18,14 +18,14 @@ from harness.checkers.replication.sampled_reads import completion_of, row_of, sa
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN, freeze
 from harness.history.events import DifferentKey, Digests, LogEntry, LogRead
-from harness.history.keyed_values import key_of
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
 from harness.history.table import Function
+from harness.history.values.keyed_values import key_of
 from harness.models.transactions import in_group
 from harness.redis.checkers.commit_time import VISIBLE_BEFORE_DURABLE, SlowFsyncIntervals
 from harness.violations import TYPES, ViolationType
+from harness.wording.sentences import format_count
 
 # The number of leading arguments that identify a write in the log: command, key, value.
 EFFECT_ID_LENGTH = 3

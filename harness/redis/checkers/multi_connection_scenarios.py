@@ -22,14 +22,12 @@ from harness.checkers.finding_table import Row
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN as UNDECIDED
 from harness.checkers.verdict import Verdict
-from harness.history.dialogues import HANG_UP, StepResult, steps_of, transcript_of
-from harness.history.exemptions import Excuse, exempt, with_exemptions
 from harness.history.faults import FaultFacts
-from harness.history.keyed_values import key_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.results import StrictResult
-from harness.history.sentences import format_count
+from harness.history.schema.exemptions import Excuse, exempt, with_exemptions
+from harness.history.values.keyed_values import key_of
 from harness.redis.checkers.commands import (
     describe_unchecked_count,
     format_command,
@@ -49,7 +47,9 @@ from harness.redis.checkers.scenario_search import (
     ScenarioConditions,
     SearchTooLarge,
 )
+from harness.redis.history.dialogues import HANG_UP, StepResult, steps_of, transcript_of
 from harness.violations import TYPES, ViolationType
+from harness.wording.sentences import format_count
 
 CONTRADICTION: Final = TYPES["dialogue-contradiction"]
 REPLY_AFTER_CLUSTERDOWN: Final = TYPES["reply-after-clusterdown"]

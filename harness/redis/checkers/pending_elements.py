@@ -15,7 +15,10 @@ from msgspec.structs import replace
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN
-from harness.history.keyed_values import (
+from harness.history.operations import Pair
+from harness.history.recorded import Recorded
+from harness.history.schema.reasons import Reason
+from harness.history.values.keyed_values import (
     elements_of,
     entries_by_consumer,
     entry_claim_of,
@@ -24,12 +27,9 @@ from harness.history.keyed_values import (
     optional_number_of,
     removal_of,
 )
-from harness.history.operations import Pair
-from harness.history.reasons import Reason
-from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
 from harness.redis.checkers.blocking_order import elements_outnumber_pops, pop_end_indices
 from harness.violations import TYPES, ViolationType
+from harness.wording.sentences import format_count
 
 HELD_ELEMENT_LOST = TYPES["held-element-lost"]
 UNTAKEN_ELEMENT_LOST = TYPES["untaken-element-lost"]

@@ -21,13 +21,13 @@ from harness.account.faults import Faults
 from harness.account.primaries import Primaries
 from harness.checkers.findings import Findings, process_of
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.exemptions import ANOMALY, Excuse, exempt
-from harness.history.keyed_values import key_of, number_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.results import StrictResult
-from harness.history.sentences import format_count
+from harness.history.schema.exemptions import ANOMALY, Excuse, exempt
+from harness.history.values.keyed_values import key_of, number_of
 from harness.violations import TYPES, ViolationType
+from harness.wording.sentences import format_count
 
 NEVER_PUBLISHED: Final = TYPES["message-never-published"]
 UNCOMMITTED: Final = TYPES["uncommitted-message"]

@@ -8,7 +8,7 @@ from harness.checkers.findings import nodes_of
 from harness.checkers.verdict import Verdict
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.recorded_commands import command_of
+from harness.redis.history.recorded_commands import command_of
 
 
 def with_causes(verdict: Verdict, recorded: Recorded) -> Verdict:

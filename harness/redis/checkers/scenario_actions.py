@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from typing import Any, Final, Literal, NamedTuple
 
 from harness.history.columns import freeze
-from harness.history.dialogues import HANG_UP, REFUSED, REPLICA, Step, StepResult, Words
 from harness.redis.checkers.commands import error_in
+from harness.redis.history.dialogues import HANG_UP, REFUSED, REPLICA, Step, StepResult, Words
 
 FLUSHES: Final = ("FLUSHALL", "FLUSHDB")
 UNKNOWN: Final = "no reply"  # stands for a missing reply; no scenario uses this text as a value

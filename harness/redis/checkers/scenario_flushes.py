@@ -6,10 +6,10 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from harness.account.promotions import terms_of_primaries
-from harness.history.dialogues import Step, Transcript, steps_of, transcript_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.redis.checkers.scenario_actions import FLUSHES, UNKNOWN, Action
+from harness.redis.history.dialogues import Step, Transcript, steps_of, transcript_of
 
 
 class Flush(NamedTuple):

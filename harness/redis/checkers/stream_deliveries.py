@@ -13,16 +13,16 @@ from typing import Any, NamedTuple
 
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.keyed_values import (
+from harness.history.operations import Pair
+from harness.history.recorded import Recorded
+from harness.history.values.keyed_values import (
     entries_by_consumer,
     entry_claim_of,
     key_of,
     pending_entry_of,
 )
-from harness.history.operations import Pair
-from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
 from harness.violations import TYPES, ViolationType
+from harness.wording.sentences import format_count
 
 ENTRY_PENDING_AGAIN = TYPES["entry-pending-again"]
 ENTRY_NOT_PENDING = TYPES["entry-not-pending"]

@@ -31,14 +31,14 @@ from harness.checkers.findings import (
     seconds,
 )
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.keyed_values import key_of, number_of, optional_number_of
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count, format_duration_ms
+from harness.history.values.keyed_values import key_of, number_of, optional_number_of
 from harness.models.register import Expiring
 from harness.redis.known_bugs import RELATIVE_TTL
 from harness.redis.version import Version
 from harness.violations import TYPES, ViolationType
+from harness.wording.sentences import format_count, format_duration_ms
 
 EXPIRED_EARLY = TYPES["key-expired-early"]
 STALE_READ = TYPES["expiring-key-stale-read"]

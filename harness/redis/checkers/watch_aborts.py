@@ -9,12 +9,12 @@ from harness.account.primaries import Primaries
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN
-from harness.history.exemptions import Excuse, exempt, with_exemptions
-from harness.history.keyed_values import key_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
+from harness.history.schema.exemptions import Excuse, exempt, with_exemptions
+from harness.history.values.keyed_values import key_of
 from harness.violations import TYPES
+from harness.wording.sentences import format_count
 
 NEEDLESS_ABORT = TYPES["needless-abort"]
 

@@ -16,9 +16,8 @@ from harness.checkers.verdict import Checker
 from harness.db import Failover
 from harness.environments.protocol import CanKill, CanPartition
 from harness.history.events import FinalBegan, Healed
-from harness.history.exchanges import Exchange
 from harness.history.operations import Pair
-from harness.history.sentences import format_count
+from harness.history.values.exchanges import Exchange
 from harness.models.list_append import ListAppend
 from harness.redis.bindings.write_variants import describe_set_and_wait
 from harness.redis.client import ConnectFailed, RedisConnection
@@ -26,6 +25,7 @@ from harness.redis.database import RedisDatabase
 from harness.redis.demo.script import KEY, POLL_S, Client, Script, ScriptRecorder, held_bytes
 from harness.redis.demo.transcript import STALE
 from harness.redis.info import parse_info_fields
+from harness.wording.sentences import format_count
 from harness.workloads.base import ScriptContext
 
 # The lost write on a real redis-server.

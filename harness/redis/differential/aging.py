@@ -12,7 +12,7 @@ import re
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from harness.history.differential_events import CONTINUED, Mismatch, MismatchFound
+from harness.history.event_types.differential import CONTINUED, Mismatch, MismatchFound
 from harness.redis.differential.actions import Action, script_of
 from harness.redis.differential.node import Node
 from harness.redis.differential.reloading import COPIES, RELOAD_ALL

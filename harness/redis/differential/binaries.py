@@ -13,7 +13,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from harness.history.differential_events import REPLIES, Mismatch, RoundsCompared
+from harness.history.event_types.differential import REPLIES, Mismatch, RoundsCompared
 from harness.redis.differential.actions import Action, name_of, quoted
 from harness.redis.differential.differences import (
     REPLY,

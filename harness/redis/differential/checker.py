@@ -11,7 +11,7 @@ from msgspec.structs import asdict
 
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.differential_events import (
+from harness.history.event_types.differential import (
     CONTINUED,
     EXTRA_REPLY,
     REPLIES,
@@ -21,12 +21,12 @@ from harness.history.differential_events import (
     MismatchFound,
     RoundsCompared,
 )
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count, join_with_and
+from harness.history.schema.reasons import Reason
 from harness.redis.differential.wording import difference_of
 from harness.redis.track_record import RedisBugs
 from harness.violations import TYPES
+from harness.wording.sentences import format_count, join_with_and
 
 NODE_FILES: Final = "node-files"
 CHECKS: Final[Mapping[str, Sequence[str]]] = {

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from harness.history.differential_events import Mismatch
+from harness.history.event_types.differential import Mismatch
 from harness.redis.differential.actions import Action, commands_of, name_of
 from harness.redis.differential.connection import Interrupted
 from harness.redis.differential.node import MARKER, Node, Position

@@ -14,7 +14,7 @@ from typing import Any, ClassVar, Final, NamedTuple
 
 import hiredis
 
-from harness.history.differential_events import EXTRA_REPLY, STALLED_REPLY, UNFINISHED_REPLY
+from harness.history.event_types.differential import EXTRA_REPLY, STALLED_REPLY, UNFINISHED_REPLY
 from harness.host import Address
 from harness.inputs.credentials import Credentials
 from harness.redis.client.parsers import parse_error

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from harness.history.differential_events import CONTINUED, Mismatch, command_family
+from harness.history.event_types.differential import CONTINUED, Mismatch, command_family
 from harness.redis.differential.actions import Action, action, commands_of, name_of
 from harness.redis.differential.generation import Round, Scope
 from harness.redis.differential.node import Node

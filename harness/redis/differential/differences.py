@@ -15,7 +15,7 @@ import textwrap
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final, Literal, NamedTuple
 
-from harness.history.differential_events import command_family
+from harness.history.event_types.differential import command_family
 from harness.redis.differential.actions import name_of
 from harness.redis.differential.generation.contexts import NO_TOUCH, REPLY_OFF
 from harness.redis.differential.reply_rules import NOTE, describe, is_error, parts_of

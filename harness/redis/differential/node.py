@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from itertools import groupby
 from typing import Any, Final, NamedTuple
 
-from harness.history.logged_errors import logged_errors
+from harness.history.server_logs.logged_errors import logged_errors
 from harness.redis.differential.actions import Action
 from harness.redis.differential.connection import Interrupted, Pipeline
 from harness.redis.info import parse_info_fields

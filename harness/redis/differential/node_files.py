@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import AsyncIterator, Sequence
 from typing import Final
 
-from harness.history.differential_events import Mismatch
+from harness.history.event_types.differential import Mismatch
 from harness.redis.differential.comparisons import ComparisonOutcome, Excuses
 from harness.redis.differential.connection import Interrupted, Rejected
 from harness.redis.differential.node import Node

@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, Protocol
 
-from harness.history.differential_events import REPLIES, Mismatch, command_family
+from harness.history.event_types.differential import REPLIES, Mismatch, command_family
 from harness.redis.command_table import COMMANDS, WHOLE_KEY_READS
 from harness.redis.differential.actions import CONTROL, Action, commands_of, name_of, quoted
 from harness.redis.differential.connection import END_MARK, ExtraReply

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from harness.errors import UsageError
-from harness.history.differential_events import AVOID_OPTION, REPLIES
+from harness.history.event_types.differential import AVOID_OPTION, REPLIES
 from harness.redis.command_table import COMMANDS
 from harness.redis.differential.actions import (
     LOCAL_WRITE,

@@ -6,7 +6,7 @@ import random
 from itertools import chain, cycle
 from typing import Final
 
-from harness.history.differential_events import CONTINUED, REPLIES, Mismatch
+from harness.history.event_types.differential import CONTINUED, REPLIES, Mismatch
 from harness.redis.differential.actions import QUIET, Action, commands_of
 from harness.redis.differential.comparisons import ComparisonOutcome
 from harness.redis.differential.continuation import continued_round

@@ -20,8 +20,8 @@ from harness.environments.ports import LOOPBACK, PortReservations
 from harness.environments.processes import ProcessManager, tail, was_killed
 from harness.environments.protocol import Exit, ProcessSpec
 from harness.errors import EnvironmentFailed
-from harness.history.crash_reports import find_crashes
 from harness.history.record import SET_BY_HARNESS
+from harness.history.server_logs.crash_reports import find_crashes
 from harness.inputs.credentials import Credentials
 from harness.inputs.secret_rule import is_secret_name
 from harness.redis.database import RedisDatabase

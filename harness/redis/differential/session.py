@@ -9,7 +9,12 @@ from pathlib import Path
 from typing import Final
 
 from harness.errors import UsageError
-from harness.history.differential_events import REPLIES, Mismatch, MismatchFound, RoundsCompared
+from harness.history.event_types.differential import (
+    REPLIES,
+    Mismatch,
+    MismatchFound,
+    RoundsCompared,
+)
 from harness.random_streams import stream
 from harness.redis.differential.actions import last_write, name_of, script_of
 from harness.redis.differential.aging import unexpired_copies

@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby, takewhile
 from typing import Any, Final, NamedTuple
 
-from harness.history.differential_events import Mismatch
+from harness.history.event_types.differential import Mismatch
 from harness.redis import known_bugs
 from harness.redis.client.replies import pairs_to_dict
 from harness.redis.client.support import NotSent

@@ -8,7 +8,12 @@ from collections import Counter, defaultdict, deque
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple
 
-from harness.history.differential_events import REPLIES, Mismatch, SweepCoverage, command_family
+from harness.history.event_types.differential import (
+    REPLIES,
+    Mismatch,
+    SweepCoverage,
+    command_family,
+)
 from harness.redis.command_table import COMMANDS
 from harness.redis.differential.actions import Action, action, script_of
 from harness.redis.differential.comparisons import ComparisonOutcome

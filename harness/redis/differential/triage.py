@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from harness.history.differential_events import STALLED_REPLY, Mismatch, MismatchFound
+from harness.history.event_types.differential import STALLED_REPLY, Mismatch, MismatchFound
 from harness.redis.differential.actions import Action, last_write, name_of, script_of
 from harness.redis.differential.connection import Interrupted, NoReply, reply_timeout
 from harness.redis.differential.reloading import RELOADS, WAIT

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Sequence
 from itertools import groupby
 from typing import Final
 
-from harness.history.differential_events import CONTINUED, REPLIES, STALLED_REPLY, Mismatch
+from harness.history.event_types.differential import CONTINUED, REPLIES, STALLED_REPLY, Mismatch
 from harness.redis.differential.actions import (
     CONTROL,
     LOCAL_WRITE,

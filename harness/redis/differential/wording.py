@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from harness.history.differential_events import MismatchFound
+from harness.history.event_types.differential import MismatchFound
 from harness.violations.harm import HARMS, FailedComparison
 
 # By violation id: the class of harm, the title, and the expected and actual value.

@@ -19,7 +19,7 @@ from harness.db import Database
 from harness.environments.protocol import CanStart, runs_models
 from harness.errors import UsageError
 from harness.generators import Delay, Generator, On, Repeat
-from harness.history.differential_events import AVOID_OPTION, REPLIES, SWEEP_OPTION
+from harness.history.event_types.differential import AVOID_OPTION, REPLIES, SWEEP_OPTION
 from harness.history.operations import Op, Pair
 from harness.redis.binaries import resolve_executable
 from harness.redis.client import RedisConnection

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
-from harness.history.application_events import DriverCall
+from harness.history.event_types.application import DriverCall
 from harness.redis.checkers.driver_effects import ACQUIRE, POP_JOB_SCRIPT, RELEASE
 
 # after this many calls in the run, callers move to new keys, so sets and lists stay short

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from harness.checkers.deadlines import observation_s
 from harness.errors import UsageError
-from harness.history.application_events import DriverCall, DriverCalled
+from harness.history.event_types.application import DriverCall, DriverCalled
 from harness.history.events import Doubt
 from harness.history.files import LINE_BYTES_MAX
 from harness.nemesis.schedule import schedule_faults

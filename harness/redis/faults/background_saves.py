@@ -24,7 +24,6 @@ from typing import Any, NamedTuple
 
 from harness.environments.protocol import Environment, runs_models
 from harness.errors import EnvironmentFailed
-from harness.history.by_hand import FaultCommands
 from harness.history.events import LINGERS_MS
 from harness.history.fault_timeline import FaultSpan
 from harness.history.faults import ENDED_AFTER_MS, OBSERVED_MS
@@ -44,6 +43,7 @@ from harness.redis.database import TakesCommands
 from harness.redis.faults.admin_commands import ADMIN_COMMANDS, REPLICAS, send_admin_command
 from harness.redis.faults.filler_keys import FILLER_KEYS, filler_keys
 from harness.redis.info import key_counts, number_in, parse_info_fields
+from harness.wording.by_hand import FaultCommands
 
 SAVE_DELAY_SETTING = "rdb-key-save-delay"
 # The longest delay while a few keys come and go, as a burst of new keys would multiply it.

@@ -18,7 +18,6 @@ from harness.environments.application_faults import (
     remove_rule,
 )
 from harness.errors import UsageError
-from harness.history.sentences import FaultSentence, format_duration_ms
 from harness.nemesis import victims
 from harness.nemesis.availability import APPLICATIONS
 from harness.nemesis.definition import Definition, Injection, Parameter, integer
@@ -26,6 +25,7 @@ from harness.nemesis.protocol import Arguments, DrawContext, Effect, Layer, Trai
 from harness.nemesis.system import System
 from harness.redis.faults.proxy_commands import send_command_table
 from harness.registry import did_you_mean
+from harness.wording.sentences import FaultSentence, format_duration_ms
 
 Action = Literal["delay", "drop-request", "drop-reply", "error"]
 # The errors with which a server refuses to execute a command, in the words that client libraries

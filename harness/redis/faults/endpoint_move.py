@@ -14,7 +14,6 @@ from typing import Any
 
 from harness.db import Database
 from harness.environments.protocol import CanMoveEndpoint, Environment
-from harness.history.sentences import FaultSentence
 from harness.nemesis.availability import (
     APPLICATIONS,
     Requirement,
@@ -28,6 +27,7 @@ from harness.nemesis.role import NEW_PRIMARY, PromoteReplica
 from harness.nemesis.system import System
 from harness.redis.faults.admin_commands import ServerFailover
 from harness.running.building.endpoint_kind import has_endpoint
+from harness.wording.sentences import FaultSentence
 
 
 def _failover(target: Database, *, planned: bool = True) -> Definition:

@@ -14,10 +14,14 @@ from itertools import takewhile
 from typing import Any, Final
 
 from harness.environments.protocol import Environment
-from harness.history.crash_reports import failed_start_reason, find_crashes, normalize_log_line
-from harness.history.differential_events import Mismatch, MismatchFound
-from harness.history.logged_errors import logged_errors
-from harness.history.reloads import FileReloaded
+from harness.history.event_types.differential import Mismatch, MismatchFound
+from harness.history.event_types.reloads import FileReloaded
+from harness.history.server_logs.crash_reports import (
+    failed_start_reason,
+    find_crashes,
+    normalize_log_line,
+)
+from harness.history.server_logs.logged_errors import logged_errors
 from harness.redis.client.support import NotSent
 from harness.redis.info import parse_info_fields
 from harness.redis.probes.known_differences import AOF_PATHS, excuse

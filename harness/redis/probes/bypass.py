@@ -26,7 +26,7 @@ from typing import Any, Final
 import msgspec
 import redis.exceptions as rx
 
-from harness.history.application_events import UnrecordedTrafficSeen
+from harness.history.event_types.application import UnrecordedTrafficSeen
 from harness.inputs.addresses import format_server_address
 from harness.redis.client import ConnectFailed, RedisConnection
 from harness.redis.command_table import WRITING_SCRIPTS

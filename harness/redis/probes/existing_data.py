@@ -12,7 +12,7 @@ import redis.exceptions as rx
 
 from harness.db import Persistence
 from harness.errors import EnvironmentFailed
-from harness.history.deployment import ProcessState
+from harness.history.schema.deployment import ProcessState
 from harness.redis.client import ConnectFailed, RedisConnection, WrongReply, replies
 from harness.redis.client.support import missing_on
 from harness.redis.info import key_counts, number_in, parse_info_fields

@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final
 
-from harness.history.differential_events import CONTINUED, REPLIES
-from harness.history.keyed_values import number_of
-from harness.history.recorded_commands import command_of, group_of
+from harness.history.event_types.differential import CONTINUED, REPLIES
+from harness.history.values.keyed_values import number_of
+from harness.redis.history.recorded_commands import command_of, group_of
 from harness.redis.symptoms import field_ttls, replays
 from harness.redis.symptoms.logs import (
     STARTING,

@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from harness.history.columns import freeze
-from harness.history.keyed_values import payload_of
 from harness.history.operations import Pair
+from harness.history.values.keyed_values import payload_of
 from harness.models.base import INCONSISTENT
 from harness.redis.symptoms.logs import episodes, without
 from harness.registry import load

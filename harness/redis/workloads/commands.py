@@ -29,9 +29,9 @@ from harness.generators import (
     phases,
 )
 from harness.history.columns import freeze
-from harness.history.keyed_values import generated_command_of, key_of, payload_of
 from harness.history.operations import Op
 from harness.history.recorded import Recorded
+from harness.history.values.keyed_values import generated_command_of, key_of, payload_of
 from harness.redis.bindings import log_claims
 from harness.redis.checkers.commands import (
     SILENT_COMMAND,

@@ -23,7 +23,18 @@ from harness.checkers.verdict import Checker
 from harness.errors import UsageError
 from harness.generators import NANOS, Context, Delay, Generator, invocation
 from harness.generators import Step as Next
-from harness.history.dialogues import (
+from harness.history.operations import Op, Pair
+from harness.history.values.keyed_values import key_of
+from harness.redis.bindings import log_claims
+from harness.redis.checkers.commands import error_in
+from harness.redis.checkers.multi_connection_scenarios import (
+    LinearizableScenarios,
+    UnexplainedScenarioReplies,
+)
+from harness.redis.checkers.scenario_actions import FLUSHES
+from harness.redis.client import ConnectionProvider, RedisConnection, WrongReply, replies
+from harness.redis.client.support import is_missing
+from harness.redis.history.dialogues import (
     KEYS,
     MOVE,
     OTHER_SLOT_KEY,
@@ -35,17 +46,6 @@ from harness.history.dialogues import (
     Words,
     steps_of,
 )
-from harness.history.keyed_values import key_of
-from harness.history.operations import Op, Pair
-from harness.redis.bindings import log_claims
-from harness.redis.checkers.commands import error_in
-from harness.redis.checkers.multi_connection_scenarios import (
-    LinearizableScenarios,
-    UnexplainedScenarioReplies,
-)
-from harness.redis.checkers.scenario_actions import FLUSHES
-from harness.redis.client import ConnectionProvider, RedisConnection, WrongReply, replies
-from harness.redis.client.support import is_missing
 from harness.redis.requirements import TRANSACTION, WATCHING, UsesCommands
 from harness.redis.workloads.scenario_executor import MAX_SCENARIO_S, ScenarioExecutor
 from harness.redis.workloads.scenario_generator import (

@@ -17,20 +17,20 @@ from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
 from harness.errors import UsageError
 from harness.generators import Context, Generator, Step, invocation
-from harness.history.keyed_values import (
+from harness.history.operations import Op
+from harness.history.recorded import Recorded
+from harness.history.values.keyed_values import (
     elements_of,
     membership_of,
     number_of,
     optional_number_of,
     payload_of,
 )
-from harness.history.operations import Op
-from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
 from harness.models.set import Set
 from harness.redis.bindings import log_claims
 from harness.redis.client import RedisConnection, WrongReply, replies, with_role, with_roles
 from harness.redis.requirements import UsesCommands
+from harness.wording.sentences import format_count
 from harness.workloads.base import WorkloadOptions, final_reads, results_by_variant
 from harness.workloads.keyed import element_of
 

@@ -22,9 +22,9 @@ from harness.generators import (
     mix,
     split_workers,
 )
-from harness.history.keyed_values import key_of, number_of
 from harness.history.operations import Op
-from harness.history.routine_failures import NOT_SENT
+from harness.history.values.keyed_values import key_of, number_of
+from harness.history.values.routine_failures import NOT_SENT
 from harness.redis.bindings import log_claims
 from harness.redis.checkers.pubsub import (
     ABORTED_PUBLISH,

@@ -17,7 +17,15 @@ from typing import Any, Final
 
 import redis.exceptions as rx
 
-from harness.history.dialogues import (
+from harness.redis.client import (
+    DEFINITE_CODES,
+    ConnectFailed,
+    ConnectionProvider,
+    RedisConnection,
+    error_code,
+)
+from harness.redis.client.support import is_declared_definite
+from harness.redis.history.dialogues import (
     AWAIT_REPLY,
     HANG_UP,
     KEYS,
@@ -30,14 +38,6 @@ from harness.history.dialogues import (
     Step,
     StepResult,
 )
-from harness.redis.client import (
-    DEFINITE_CODES,
-    ConnectFailed,
-    ConnectionProvider,
-    RedisConnection,
-    error_code,
-)
-from harness.redis.client.support import is_declared_definite
 from harness.topology import Shard
 
 REFUSAL_CODES: Final = DEFINITE_CODES["command"] - {"WRONGTYPE", "NOSCRIPT", "EXECABORT"}

@@ -23,7 +23,9 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.history.columns import freeze
-from harness.history.dialogues import (
+from harness.redis.generation.docs import CommandDoc, has_several_keys
+from harness.redis.generation.values import CONSUMERS, GROUPS, chance, pick
+from harness.redis.history.dialogues import (
     AWAIT_REPLY,
     HANG_UP,
     KEYS,
@@ -35,8 +37,6 @@ from harness.history.dialogues import (
     Step,
     Words,
 )
-from harness.redis.generation.docs import CommandDoc, has_several_keys
-from harness.redis.generation.values import CONSUMERS, GROUPS, chance, pick
 from harness.redis.workloads.command_generator import LONG_TTLS, SHORT_TTLS, CommandGenerator
 from harness.redis.workloads.command_values import KEYS_PER_KIND
 

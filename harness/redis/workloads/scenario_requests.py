@@ -11,7 +11,10 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from harness.history.dialogues import (
+from harness.history.operations import Pair
+from harness.redis.checkers.commands import error_in
+from harness.redis.command_table import COMMANDS, blocking_wait_s, changed_data
+from harness.redis.history.dialogues import (
     HANG_UP,
     MOVE,
     OTHER_SLOT_KEY,
@@ -25,9 +28,6 @@ from harness.history.dialogues import (
     steps_of,
     transcript_of,
 )
-from harness.history.operations import Pair
-from harness.redis.checkers.commands import error_in
-from harness.redis.command_table import COMMANDS, blocking_wait_s, changed_data
 
 # `Op.how` of a request's invocation, and of its completion if the reply shows a write.
 REQUEST, WROTE = "request", "request that wrote"

@@ -17,17 +17,17 @@ from msgspec.structs import replace
 from harness.checkers.durability.recreated_state import CreatedOnce
 from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
-from harness.history.exchanges import Exchange, argument_and_result
-from harness.history.keyed_values import (
+from harness.history.operations import Op, Pair
+from harness.history.recorded import Recorded
+from harness.history.values.exchanges import Exchange, argument_and_result
+from harness.history.values.keyed_values import (
     entry_claim_of,
     key_of,
     number_of,
     optional_number_of,
     removal_of,
 )
-from harness.history.operations import Op, Pair
-from harness.history.recorded import Recorded
-from harness.history.routine_failures import NOT_SENT
+from harness.history.values.routine_failures import NOT_SENT
 from harness.points import sometimes
 from harness.redis.bindings.queue import (
     ABORTED,

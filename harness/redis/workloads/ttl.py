@@ -18,10 +18,10 @@ from msgspec.structs import replace
 from harness.checkers.verdict import Checker
 from harness.db import Disturbance
 from harness.generators import Context, Generator, Step, invocation
-from harness.history.exchanges import Exchange
-from harness.history.keyed_values import key_of
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
+from harness.history.values.exchanges import Exchange
+from harness.history.values.keyed_values import key_of
 from harness.redis.bindings import log_claims
 from harness.redis.checkers.ttl import ExpiryTimes, LinearizableExpiry
 from harness.redis.client import Form, RedisConnection, WrongReply, replies, with_role

@@ -19,10 +19,10 @@ from harness.checkers.verdict import Checker
 from harness.db import Database
 from harness.errors import UsageError
 from harness.generators import NANOS, AnyOf, Context, Generator, On, Step, invocation, split_workers
-from harness.history.exchanges import Exchange
-from harness.history.keyed_values import key_of, optional_number_of
 from harness.history.operations import Op, Pair
 from harness.history.table import depends_only_on_key
+from harness.history.values.exchanges import Exchange
+from harness.history.values.keyed_values import key_of, optional_number_of
 from harness.models.register import Register as RegisterModel
 from harness.points import sometimes
 from harness.redis.bindings import log_claims, write_variants

@@ -18,10 +18,10 @@ from harness.checkers.linearizability.operation_text import (
     is_command,
 )
 from harness.history.columns import OPEN, freeze
-from harness.history.names import client_name
 from harness.history.operations import Pair
-from harness.history.sentences import format_count, format_value
 from harness.report.drawings.text_metrics import escape
+from harness.wording.names import client_name
+from harness.wording.sentences import format_count, format_value
 
 MAX_STEPS: Final = 4  # limits the reads and writes of a transaction that a label shows
 # limits the value in a tooltip; the table of operations shows more of it

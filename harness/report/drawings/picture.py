@@ -18,11 +18,11 @@ from typing import Final, NamedTuple
 import msgspec
 from markupsafe import Markup
 
-from harness.history.wording import timestamp_decimals
 from harness.printing import escape_unprintable
 from harness.report.drawings.bars import Operation, ValueHighlighter
 from harness.report.drawings.fault_markers import Mark
 from harness.report.drawings.text_metrics import escape, shortened, width
+from harness.wording.details import timestamp_decimals
 
 # The padding is inside a bar, and the gap is between bars.
 LINE_HEIGHT_PX, BAR_PADDING_PX, BAR_GAP_PX = (16, 7, 12)

@@ -175,7 +175,7 @@ const NUMBERS = /("(?:[^"\\]|\\.)*")|-?\d[\d.eE+-]*/g;
 const MAX_ITEMS = 4; // list items or transaction steps that are shown
 // Begins a number that is kept as a string, so that it loses no digits.
 const NUMBER_TAG = "\ufdd0";
-// Matches a string that needs no quotes. Mirrors `format_value` in harness/history/sentences.py.
+// Matches a string that needs no quotes. Mirrors `format_value` in harness/wording/sentences.py.
 const PLAIN_WORD = /^(?!(?:nil|null|none|nothing|true|false|inf|nan)$)[a-z][\p{L}\p{N}_:./-]*$/iu;
 const STEP_NAMES = /** @type {Record<string, string>} */ ({ r: "read", w: "write" });
 

@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from harness.environments.protocol import CanStart
-from harness.history.remedies import LOSS_LIMIT, Purpose
 from harness.running.building.assembly import RunParts, validate_variant
 from harness.spec import ALL, NONE, Spec
+from harness.wording.remedies import LOSS_LIMIT, Purpose
 from harness.workloads.base import Scripted
 
 Changes = dict[str, Any]  # new values for fields of `Spec`

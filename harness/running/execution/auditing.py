@@ -8,9 +8,9 @@ from msgspec.structs import replace
 
 from harness.environments.protocol import SimulatesBinaries
 from harness.errors import EnvironmentFailed
+from harness.history.event_types.observations import LOGS, BlindSpot
+from harness.history.event_types.reloads import FileReloaded
 from harness.history.events import Alarm, BugHit, Crashed, Ended, ProcessEnded
-from harness.history.observations import LOGS, BlindSpot
-from harness.history.reloads import FileReloaded
 from harness.running.context import RunContext
 from harness.running.execution.crashes import exits_and_crashes
 from harness.running.execution.invariants import broken_invariants

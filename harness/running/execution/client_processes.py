@@ -31,8 +31,8 @@ from msgspec import structs
 from harness.errors import EnvironmentFailed
 from harness.generators import Context, Generator, Step, rate, seconds
 from harness.history.files import HistoryWriter
-from harness.history.keyed_values import key_of, payload_of
 from harness.history.operations import Op
+from harness.history.values.keyed_values import key_of, payload_of
 from harness.host import run_real
 from harness.inputs.refused_logins import Refusal
 from harness.random_streams import stream

@@ -10,9 +10,9 @@ import msgspec
 
 from harness.errors import ChoiceRefused, UsageError
 from harness.history.record import TargetInfo
-from harness.history.sentences import join_with_and
 from harness.running.context import RunContext
 from harness.spec import ALL, APPLICATION
+from harness.wording.sentences import join_with_and
 from harness.workloads.base import Workload
 
 

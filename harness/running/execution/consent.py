@@ -17,13 +17,13 @@ from harness.db import Persistence
 from harness.environments.protocol import CanPartition, CanStart
 from harness.environments.storage import HasEphemeralStorage
 from harness.errors import DataAtRisk, EnvironmentFailed
-from harness.history.sentences import format_count
 from harness.nemesis.protocol import Arguments, Fault, MayDestroyData
 from harness.printing import echo
 from harness.running.context import RunContext
 from harness.running.execution.memory_watch import MemoryWatch
 from harness.running.resolution.resolving import known_faults
 from harness.spec import APPLICATION
+from harness.wording.sentences import format_count
 
 OVERRIDE = "or pass --disposable if the data may be lost"
 QUESTION = "Answer yes only if the data of these servers may be lost. Continue? [y/N]"

@@ -9,13 +9,13 @@ from msgspec.structs import replace
 from harness.environments.processes import tail
 from harness.environments.protocol import Exit
 from harness.errors import EnvironmentFailed
-from harness.history.crash_reports import (
+from harness.history.events import Crashed, ProcessEnded
+from harness.history.server_logs.crash_reports import (
     MAX_QUOTE_CHARS,
     failed_start_reason,
     find_crashes,
     normalize_log_line,
 )
-from harness.history.events import Crashed, ProcessEnded
 from harness.running.context import RunContext
 
 

@@ -12,8 +12,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from harness.generators import Context, Generator, Step
-from harness.history.keyed_values import key_of, payload_of
 from harness.history.operations import Op
+from harness.history.values.keyed_values import key_of, payload_of
 from harness.topology import Topology
 
 WORKLOADS: Final = ("set", "replica-reads")  # their generators ignore replies

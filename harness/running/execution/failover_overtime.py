@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from harness.account.faults import is_automatic_failover
 from harness.checkers.health.failover import OVERDUE_FACTOR
 from harness.history import events
-from harness.history.elections import FailoverTiming
+from harness.history.event_types.elections import FailoverTiming
 from harness.history.fault_timeline import FaultSpan
 from harness.history.faults import FaultFacts
 from harness.history.operations import Op

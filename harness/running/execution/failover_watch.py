@@ -14,15 +14,15 @@ from msgspec.structs import replace
 from harness.db import Database, describe_error
 from harness.environments.pods import ManagesPods
 from harness.errors import EnvironmentFailed
-from harness.history.elections import (
+from harness.history.event_types.elections import (
     Excuse,
     FailoverAwaited,
     FailoverBlocked,
     FailoverPolicy,
     FailoverStatus,
 )
+from harness.history.event_types.observations import MONITORS, BlindSpot
 from harness.history.fault_timeline import process_at
-from harness.history.observations import MONITORS, BlindSpot
 from harness.nemesis.grudges import blocked_links
 from harness.nemesis.system import System
 from harness.topology import Shard

@@ -12,15 +12,15 @@ from harness.environments.protocol import CanStart, peer_address
 from harness.environments.shielded import shielded
 from harness.environments.storage import HasEphemeralStorage
 from harness.errors import EnvironmentFailed, UsageError
-from harness.history.deployment import DeploymentComparison, DeploymentState, ProcessState
-from harness.history.observations import UNREACHABLE_REPLICAS
-from harness.history.sentences import format_count
+from harness.history.event_types.observations import UNREACHABLE_REPLICAS
+from harness.history.schema.deployment import DeploymentComparison, DeploymentState, ProcessState
 from harness.inputs.addresses import format_server_address
 from harness.inputs.safe_steps import safe_steps
 from harness.nemesis.attached import ProtectsDeployment
 from harness.nemesis.protocol import Fault
 from harness.running.building.follow_ups import follow_ups
 from harness.running.context import RunContext
+from harness.wording.sentences import format_count
 
 RECONNECT_POLLS, RECONNECT_POLL_S = 8, 0.25
 

@@ -9,9 +9,9 @@ import msgspec
 
 from harness.db import Database, Probes
 from harness.environments.protocol import Environment, runs_models
+from harness.history.event_types.replication_polls import ReplicationPolled, ReplicationReply
 from harness.history.events import EventPayload, LagSeen, NodeRole, RolesSeen
 from harness.history.events import Primaries as PrimariesSeen
-from harness.history.replication_polls import ReplicationPolled, ReplicationReply
 from harness.running.execution.failover_watch import FailoverWatch
 from harness.topology import Topology
 

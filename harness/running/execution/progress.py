@@ -8,10 +8,10 @@ from collections.abc import Callable, Sequence
 from harness.history import events
 from harness.history.events import FaultBegan
 from harness.history.operations import NEMESIS, Op
-from harness.history.sentences import format_count
 from harness.nemesis.definition import declared_facts
 from harness.nemesis.protocol import Fault
 from harness.running.events import Event, Message, PhaseBegan, StatusUpdate
+from harness.wording.sentences import format_count
 
 Notify = Callable[[str], None]
 INTERVAL_NS = 10**9

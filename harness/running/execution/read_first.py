@@ -13,8 +13,8 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.generators import Context, Generator, Step, invocation
-from harness.history.keyed_values import key_of
 from harness.history.operations import Op
+from harness.history.values.keyed_values import key_of
 
 WORKLOADS: Final = ("set", "counter")  # any client may `read` any key, and `add` is the only write
 OUTAGE_FAILURES: Final = 10  # consecutive unsuccessful operations that indicate an outage

@@ -8,7 +8,7 @@ from typing import Final, Protocol, runtime_checkable
 
 from msgspec.structs import replace
 
-from harness.history.redundancy import DegradedPeriod, RedundancySeen, ReplicaCensus
+from harness.history.event_types.redundancy import DegradedPeriod, RedundancySeen, ReplicaCensus
 
 POLL_S: Final = 0.5
 # Enough for the surviving replicas to follow the new primary. A replacement takes minutes.

@@ -16,10 +16,10 @@ from msgspec.structs import replace
 
 from harness.checkers.deadlines import Deadline
 from harness.checkers.replication.replica_reads import CONVERGENCE_BOUND_S
+from harness.history.event_types.replica_samples import ReplicasSampled, SampledRead
 from harness.history.files import LINE_BYTES_MAX
-from harness.history.keyed_values import key_of
 from harness.history.operations import Op
-from harness.history.replica_samples import ReplicasSampled, SampledRead
+from harness.history.values.keyed_values import key_of
 from harness.random_streams import stream
 from harness.running.context import RunContext
 from harness.running.execution.interpreter import crashed_completion

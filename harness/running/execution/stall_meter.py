@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from harness.history.observations import Stall, StallsSeen
+from harness.history.event_types.observations import Stall, StallsSeen
 
 HEARTBEAT_S: Final = 0.02
 MIN_STALL_NS: Final = 50_000_000  # a heartbeat that is later than this counts as a stall

@@ -21,7 +21,6 @@ from harness.environments.shielded import shielded
 from harness.errors import ChoiceRefused, EnvironmentFailed, HistoryError, Unreachable, UsageError
 from harness.history.events import encode_invocation as invocation_of
 from harness.history.operations import NEMESIS, Op
-from harness.history.sentences import format_count
 from harness.inputs.known_secrets import redact_evidence
 from harness.running.building.assembly import key_prefix
 from harness.running.building.follow_ups import failover_hint
@@ -37,6 +36,7 @@ from harness.running.execution.failover_watch import FailoverWatch
 from harness.running.execution.preservation import preserve_deployment, restrict_advice
 from harness.running.execution.record import build_run_record, data_loss_warning, watches_failovers
 from harness.running.healing import watch_redundancy
+from harness.wording.sentences import format_count
 from harness.workloads.base import PreparesOnServer
 
 PREPARE_TIMEOUT_S = 10.0

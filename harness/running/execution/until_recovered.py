@@ -12,7 +12,11 @@ from typing import Final
 from harness.account.attempts import known_write_test
 from harness.generators import NANOS, PENDING, Context, Generator, Later, Step
 from harness.history.operations import Op, Pair, is_client_error
-from harness.history.routine_failures import CONFLICTS_IN_OUTAGE, is_conflict, is_routine_failure
+from harness.history.values.routine_failures import (
+    CONFLICTS_IN_OUTAGE,
+    is_conflict,
+    is_routine_failure,
+)
 from harness.running.healing import HealingState, PlannedDuration
 from harness.topology import Topology
 from harness.workloads.base import Workload

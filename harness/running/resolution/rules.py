@@ -14,12 +14,12 @@ from harness.client import WriteConcern
 from harness.db import Database, features_of
 from harness.environments.protocol import CanStart, Environment, EnvironmentClass, runs_models
 from harness.errors import UsageError
-from harness.history.sentences import format_count
 from harness.inputs.credentials import Credentials
 from harness.inputs.unknown_names import UnknownName
 from harness.nemesis.protocol import Fault
 from harness.spec import FLAGS, Spec
 from harness.violations.checks import CHECKS
+from harness.wording.sentences import format_count
 from harness.workloads.base import RestrictsTargets, Workload
 from harness.workloads.tunables import parse_tunables
 

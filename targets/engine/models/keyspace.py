@@ -20,9 +20,9 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from harness.history.eviction_marks import MarkedCommand
-from harness.history.recorded_commands import RecordedCommand
 from harness.redis.command_table import FLUSHES, KEY_LISTINGS
+from harness.redis.history.eviction_marks import MarkedCommand
+from harness.redis.history.recorded_commands import RecordedCommand
 from harness.redis.resp import Command, Error
 from harness.redis.version import Version
 from targets.engine.execution import Call

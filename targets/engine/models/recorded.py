@@ -13,9 +13,6 @@ from itertools import combinations
 from typing import Any, Final, NamedTuple
 
 from harness.checkers.budget import WorkBudget
-from harness.history.eviction_marks import EvictionMarks, MarkedCommand, marked
-from harness.history.recorded_commands import RecordedCommand, commands_in
-from harness.history.script_events import LIBRARIES_KEY
 from harness.models.base import INCONSISTENT, unknown_operation
 from harness.redis.command_table import (
     COMMANDS,
@@ -26,6 +23,9 @@ from harness.redis.command_table import (
     CommandTable,
 )
 from harness.redis.globs import glob_matcher
+from harness.redis.history.eviction_marks import EvictionMarks, MarkedCommand, marked
+from harness.redis.history.recorded_commands import RecordedCommand, commands_in
+from harness.redis.history.script_events import LIBRARIES_KEY
 from harness.redis.resp import Error
 from harness.redis.version import Version
 from targets.engine.frozen_state import (

@@ -12,8 +12,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
-from harness.history.recorded_commands import RecordedCommand
-from harness.history.script_events import (
+from harness.redis.command_table import FLUSHES, SCRIPTS
+from harness.redis.history.recorded_commands import RecordedCommand
+from harness.redis.history.script_events import (
     AMBIGUOUS_ERROR,
     LIBRARIES_KEY,
     ScriptCall,
@@ -21,7 +22,6 @@ from harness.history.script_events import (
     decoded_call,
     may_raise,
 )
-from harness.redis.command_table import FLUSHES, SCRIPTS
 from harness.redis.resp import Command
 from targets.engine.history_encoding import argument_bytes, command_bytes
 from targets.engine.lua.static_analysis import analyse_script

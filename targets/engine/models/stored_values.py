@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
-from harness.history.recorded_commands import commands_in
 from harness.redis.command_table import FLUSHES
+from harness.redis.history.recorded_commands import commands_in
 from targets.engine.history_encoding import command_bytes, shorten_reply_string
 from targets.engine.models.base import WATCH
 from targets.engine.models.keyspace import OTHER

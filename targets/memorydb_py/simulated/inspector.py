@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from harness.db import LegalAction
-from harness.history.global_invariants import InvariantsObserved
+from harness.history.event_types.global_invariants import InvariantsObserved
 from harness.host import Host
 from harness.simulation.disk import SimulatedDisk
 from targets.bugs import ActiveBug

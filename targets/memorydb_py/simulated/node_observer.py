@@ -10,7 +10,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable, Mapping, Sequence
 
-from harness.history.global_invariants import ClockAssumption
+from harness.history.event_types.global_invariants import ClockAssumption
 from targets.engine.protocol import Engine, InspectableEngine
 from targets.memorydb_py.log.client import LogClient
 from targets.memorydb_py.node.node import Node

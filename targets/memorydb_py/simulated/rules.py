@@ -9,7 +9,11 @@ from collections import Counter
 from collections.abc import Callable
 from enum import StrEnum
 
-from harness.history.global_invariants import ClockAssumption, GlobalViolation, InvariantsObserved
+from harness.history.event_types.global_invariants import (
+    ClockAssumption,
+    GlobalViolation,
+    InvariantsObserved,
+)
 
 
 class Rule(StrEnum):

@@ -31,14 +31,14 @@ from harness.environments.protocol import (
     HasNamedPorts,
 )
 from harness.errors import EnvironmentFailed, UsageError
-from harness.history.elections import (
+from harness.history.event_types.elections import (
     FailoverPolicy,
     FailoverStatus,
     FailoverTiming,
     Obstacle,
 )
+from harness.history.event_types.observations import BlindSpot
 from harness.history.events import NodeRole, SlotsRepaired
-from harness.history.observations import BlindSpot
 from harness.history.record import RunRecord
 from harness.host import Address
 from harness.inputs.suggestions import Suggestion

@@ -13,7 +13,12 @@ from itertools import groupby
 
 from harness.environments.protocol import CanRevive, CanStart, Environment
 from harness.errors import EnvironmentFailed
-from harness.history.observations import ACCESS, REPLICAS, UNREACHABLE_REPLICAS, BlindSpot
+from harness.history.event_types.observations import (
+    ACCESS,
+    REPLICAS,
+    UNREACHABLE_REPLICAS,
+    BlindSpot,
+)
 from harness.inputs.addresses import format_server_address
 from harness.inputs.credentials import Credentials
 from harness.redis.cluster_nodes import ClusterMember, parse_cluster_nodes

@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from harness.errors import EnvironmentFailed, UsageError
-from harness.history.config_findings import ConfigFinding, Kind
 from harness.history.record import SET_BY_HARNESS, SET_BY_OPTION, Replacement, Setting
+from harness.history.schema.config_findings import ConfigFinding, Kind
 from targets.replicated.config.directives import (
     canonical_name,
     is_optional,

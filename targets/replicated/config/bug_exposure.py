@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final, NamedTuple
 
-from harness.history.config_findings import ConfigFinding, Kind
 from harness.history.record import Setting
+from harness.history.schema.config_findings import ConfigFinding, Kind
 from harness.redis.known_bugs import KnownBug
 from harness.redis.track_record import SYMPTOMS
 from harness.redis.version import Version

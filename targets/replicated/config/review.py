@@ -15,8 +15,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from harness.errors import UsageError
-from harness.history.config_findings import ConfigFinding, Effect, Kind
 from harness.history.record import SET_BY_OPTION, Setting
+from harness.history.schema.config_findings import ConfigFinding, Effect, Kind
 from harness.inputs.safe_steps import with_safe_steps
 from harness.redis.binaries import find_server, version_of
 from targets.replicated.config import review_replaced

@@ -12,7 +12,7 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from harness.history.config_findings import ConfigFinding, Effect, Kind
+from harness.history.schema.config_findings import ConfigFinding, Effect, Kind
 from targets.replicated.config.base import Config
 from targets.replicated.config.directives import is_placeholder
 from targets.replicated.config.syntax import Directive

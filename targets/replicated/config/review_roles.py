@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from harness.errors import UsageError
-from harness.history.config_findings import ConfigFinding, Effect, Kind
-from harness.history.sentences import format_count, join_with_and
+from harness.history.schema.config_findings import ConfigFinding, Effect, Kind
+from harness.wording.sentences import format_count, join_with_and
 from targets.replicated.config import review, review_replaced
 from targets.replicated.config.base import Config
 from targets.replicated.config.directives import is_optional, is_placeholder, shown_name

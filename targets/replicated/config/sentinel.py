@@ -9,8 +9,8 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from harness.errors import UsageError
-from harness.history.config_findings import Kind
 from harness.history.record import SET_BY_HARNESS, SET_BY_OPTION
+from harness.history.schema.config_findings import Kind
 from targets.replicated.config.base import REPLACED_PASSWORD, Config
 from targets.replicated.config.directives import (
     ADDRESS,

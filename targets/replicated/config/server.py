@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 
 from harness.db import TargetOptions
 from harness.errors import UsageError
-from harness.history.config_findings import ConfigFinding, Effect, Kind
 from harness.history.record import SET_BY_HARNESS, SET_BY_OPTION
+from harness.history.schema.config_findings import ConfigFinding, Effect, Kind
 from targets.replicated.config import config_get
 from targets.replicated.config.base import REPLACED_PASSWORD, Config
 from targets.replicated.config.directives import (

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from harness.errors import UsageError
-from harness.history.config_findings import ConfigFinding, Effect, Kind
+from harness.history.schema.config_findings import ConfigFinding, Effect, Kind
 from harness.inputs.known_secrets import learn
 from harness.inputs.secret_rule import is_acl_password, is_secret_name, secrets_in_setting
 

@@ -17,8 +17,8 @@ from harness.campaigns.outcome import RunFailure, RunSummary, Signature, outcome
 from harness.cli.output import screen
 from harness.cli.output.hunts import print_hunt
 from harness.errors import UsageError
-from harness.history.reasons import Reason
 from harness.history.results import Results, Verdict
+from harness.history.schema.reasons import Reason
 from harness.judging.baseline import Gate, KnownFailure, read_baseline
 from harness.judging.violations import Violation
 from harness.spec import Spec

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.campaigns.clues import FailureFacts, LogLine
-from harness.history.differential_events import Mismatch, MismatchFound
+from harness.history.event_types.differential import Mismatch, MismatchFound
 from harness.history.operations import Op, Pair
 from harness.redis.differential.checker import CHECKS, NoMismatches
 from harness.redis.symptoms import commands

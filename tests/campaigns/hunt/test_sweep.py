@@ -11,7 +11,7 @@ from harness.campaigns.hunt.campaign import STATE
 from harness.campaigns.hunt.sweep import MAX_ATTEMPTS, OVERDUE_RUN, PARTS, SweepSchedule
 from harness.campaigns.outcome import RunSummary
 from harness.cli.output.hunts import print_hunt
-from harness.history.differential_events import SweepCoverage
+from harness.history.event_types.differential import SweepCoverage
 from harness.spec import Spec
 from tests.support.runs.hunts import SeedOnlyGenerator, read_page_text, run_hunt
 

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.campaigns.clues import FailureFacts, LogLine
-from harness.history.differential_events import Mismatch
+from harness.history.event_types.differential import Mismatch
 from harness.history.events import SlotsRepaired
 from harness.history.operations import Op, Pair
 from harness.redis.symptoms import commands

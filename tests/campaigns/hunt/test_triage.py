@@ -24,9 +24,9 @@ from harness.checkers.replication.divergence import ReplicasMatchPrimary
 from harness.cli.output.hunts import print_hunt
 from harness.errors import ChoiceRefused, UsageError
 from harness.history import events
-from harness.history.crash_reports import find_crashes
-from harness.history.differential_events import Mismatch, MismatchFound
-from harness.history.logged_errors import logged_errors
+from harness.history.event_types.differential import Mismatch, MismatchFound
+from harness.history.server_logs.crash_reports import find_crashes
+from harness.history.server_logs.logged_errors import logged_errors
 from harness.judging.violations import violations
 from harness.redis.differential.checker import CHECKS, NoMismatches
 from harness.spec import Spec

@@ -9,7 +9,7 @@ import pytest
 from harness.checkers.datatypes import counter as claim
 from harness.checkers.datatypes.counter import CounterAccounting
 from harness.checkers.verdict import Verdict
-from harness.history.reasons import Reason
+from harness.history.schema.reasons import Reason
 from tests.support.history_builders import Row, overlapping, sequential_history
 
 

@@ -5,8 +5,8 @@ import re
 import pytest
 from msgspec.structs import replace
 
-from harness.history.differential_events import Mismatch, MismatchFound
-from harness.history.reloads import FileReloaded
+from harness.history.event_types.differential import Mismatch, MismatchFound
+from harness.history.event_types.reloads import FileReloaded
 from harness.history.results import Verdict
 from harness.judging.failures import failures, internal_checks, measured_failure_warnings
 from tests.support.health_runs import HealthRun, table

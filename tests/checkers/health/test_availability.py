@@ -12,9 +12,9 @@ from harness.checkers.health.available_time import low_availability_warning
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.events import Ended, FaultBegan, Primaries, SlotsSeen, operations
 from harness.history.operations import History
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
-from harness.history.routine_failures import LOST_RACE, NOT_SENT, WATCH_ABORT
+from harness.history.schema.reasons import Reason
+from harness.history.values.routine_failures import LOST_RACE, NOT_SENT, WATCH_ABORT
 from harness.judging.principal import summarize
 from harness.topology import slot_of
 from tests.support.exploration import seeds

@@ -2,8 +2,8 @@
 
 import pytest
 
-from harness.history.observations import CONNECTION_ATTEMPTS, LOGIN, LOGS, TIMING
-from harness.history.reasons import Reason
+from harness.history.event_types.observations import CONNECTION_ATTEMPTS, LOGIN, LOGS, TIMING
+from harness.history.schema.reasons import Reason
 from tests.support.health_runs import HealthRun, blind, stalled, table
 from tests.support.judged_runs import INVALID, UNKNOWN, VALID
 

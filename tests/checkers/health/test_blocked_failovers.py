@@ -7,7 +7,7 @@ from harness.checkers.health.availability import Availability
 from harness.checkers.health.available_time import low_availability_warning
 from harness.checkers.health.failover import _automatic_failovers
 from harness.checkers.health.longest_outage import blocked_failover_of, longest_outage_results
-from harness.history.elections import (
+from harness.history.event_types.elections import (
     FailoverAwaited,
     FailoverBlocked,
     FailoverStatus,

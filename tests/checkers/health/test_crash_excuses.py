@@ -7,9 +7,9 @@ from harness.account.faults import Faults
 from harness.checkers.health.crashes import Crashes, _may_corrupt
 from harness.history.events import Alarm, Crashed, FaultBegan, InvariantBroken, ProcessEnded
 from harness.history.operations import History
-from harness.history.reasons import Reason
 from harness.history.record import Promise
 from harness.history.recorded import Recorded
+from harness.history.schema.reasons import Reason
 from harness.inputs.description import Description
 from tests.support.history_builders import MS
 from tests.support.judged_runs import INVALID, UNKNOWN, VALID

@@ -30,10 +30,10 @@ from harness.history.events import (
     ProcessEnded,
     operations,
 )
-from harness.history.reasons import Reason
 from harness.history.record import Promise, ResolvedSpec
 from harness.history.recorded import Recorded
 from harness.history.results import Results
+from harness.history.schema.reasons import Reason
 from harness.host import Host
 from harness.judging.baseline import Gate, KnownFailure
 from harness.results import Run

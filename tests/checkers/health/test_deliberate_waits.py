@@ -10,10 +10,10 @@ from harness.checkers.health.available_time import low_availability_warning
 from harness.checkers.health.performance import Performance
 from harness.history.operations import Pair
 from harness.history.results import Results, Verdict
-from harness.history.routine_failures import WATCH_ABORT
-from harness.history.sentences import format_ms
+from harness.history.values.routine_failures import WATCH_ABORT
 from harness.judging.principal import with_principal_results
 from harness.spec import Spec
+from harness.wording.sentences import format_ms
 from tests.support.history_builders import MS
 from tests.support.short_runs import ShortRun, call, table
 from tests.support.stub_workloads import stub_workload

@@ -2,8 +2,8 @@
 
 import pytest
 
-from harness.history.application_events import ApplicationEnded
-from harness.history.observations import LOGIN, PROGRAM_LOGIN_REFUSED
+from harness.history.event_types.application import ApplicationEnded
+from harness.history.event_types.observations import LOGIN, PROGRAM_LOGIN_REFUSED
 from tests.support.health_runs import blind, table
 from tests.support.judged_runs import INVALID, UNKNOWN, VALID, HandMadeRun
 

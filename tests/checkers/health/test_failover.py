@@ -9,17 +9,17 @@ import pytest
 
 from harness.checkers.health.failover import FailsOver
 from harness.checkers.verdict import UNKNOWN
-from harness.history.elections import (
+from harness.history.event_types.elections import (
     FailoverAwaited,
     FailoverPolicy,
     FailoverStatus,
     FailoverTiming,
 )
+from harness.history.event_types.observations import ACCESS, BlindSpot, Stall, StallsSeen
 from harness.history.events import FaultBegan, FaultEnded, Primaries, operations
-from harness.history.observations import ACCESS, BlindSpot, Stall, StallsSeen
 from harness.history.operations import History
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
+from harness.history.schema.reasons import Reason
 from harness.running.execution.failover_watch import FailoverWatch
 from harness.spec import Spec
 from harness.topology import Shard, Topology

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from harness.history.elections import FailoverAwaited, FailoverStatus, FailoverTiming
-from harness.history.observations import LOGS
+from harness.history.event_types.elections import FailoverAwaited, FailoverStatus, FailoverTiming
+from harness.history.event_types.observations import LOGS
 from tests.support.health_runs import HealthRun, blind, primaries, stalled, table
 from tests.support.history_builders import MS
 from tests.support.judged_runs import INVALID, UNKNOWN, VALID

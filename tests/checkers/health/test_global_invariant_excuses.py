@@ -2,7 +2,11 @@
 
 import pytest
 
-from harness.history.global_invariants import ClockAssumption, GlobalViolation, InvariantsObserved
+from harness.history.event_types.global_invariants import (
+    ClockAssumption,
+    GlobalViolation,
+    InvariantsObserved,
+)
 from tests.support.health_runs import HealthRun, table
 from tests.support.history_builders import MS
 from tests.support.judged_runs import INVALID, UNKNOWN, VALID

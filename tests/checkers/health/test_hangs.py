@@ -9,8 +9,8 @@ from harness.checkers.verdict import UNKNOWN
 from harness.generators import seconds
 from harness.history.events import FaultBegan, FaultEnded, Healed, NodeRole, RolesSeen
 from harness.history.operations import DRIVER_TIMED_OUT
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
+from harness.history.schema.reasons import Reason
 from harness.spec import Spec
 from tests.support.exploration import seeds
 from tests.support.timelines import record_with, stalls, timeline

@@ -4,10 +4,10 @@ import pytest
 
 from harness.account.attempts import may_have_written
 from harness.history import Op
+from harness.history.event_types.observations import ServiceExamined
 from harness.history.events import Settled, SlotsSeen
-from harness.history.observations import ServiceExamined
 from harness.history.operations import CRASHED, LOGIN_REFUSED
-from harness.history.reasons import Reason
+from harness.history.schema.reasons import Reason
 from tests.support.health_runs import HealthRun, blind, stalled, table
 from tests.support.history_builders import MS
 from tests.support.judged_runs import HEALED_MS, INVALID, UNKNOWN, VALID, HandMadeRun

@@ -2,7 +2,7 @@
 
 import pytest
 
-from harness.history.redundancy import DegradedPeriod, RedundancySeen
+from harness.history.event_types.redundancy import DegradedPeriod, RedundancySeen
 from tests.support.health_runs import HealthRun, stalled, table
 from tests.support.history_builders import MS
 from tests.support.judged_runs import INVALID, UNKNOWN, VALID

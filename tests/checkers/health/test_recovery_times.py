@@ -10,6 +10,7 @@ from harness.checkers.health.recovery import Recovers
 from harness.checkers.health.recovery_times import Redundancy, recovery_results
 from harness.checkers.verdict import UNKNOWN
 from harness.generators import seconds
+from harness.history.event_types.redundancy import RedundancySeen, ReplicaCensus
 from harness.history.events import (
     FaultBegan,
     FaultEnded,
@@ -19,9 +20,8 @@ from harness.history.events import (
     RolesSeen,
     Settled,
 )
-from harness.history.reasons import Reason
-from harness.history.redundancy import RedundancySeen, ReplicaCensus
 from harness.history.results import Results
+from harness.history.schema.reasons import Reason
 from harness.judging.impact import summarize_impact
 from harness.running.execution.redundancy_watch import RedundancyWatch
 from harness.topology import Shard

@@ -7,9 +7,9 @@ from harness.checkers.health.recovery import Recovers
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN
 from harness.generators import seconds
+from harness.history.event_types.observations import ServiceExamined
 from harness.history.events import Healed
-from harness.history.observations import ServiceExamined
-from harness.history.reasons import Reason
+from harness.history.schema.reasons import Reason
 from tests.support.exploration import amount, random_for
 from tests.support.timelines import stalls, timeline
 

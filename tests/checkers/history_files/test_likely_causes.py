@@ -11,7 +11,7 @@ from harness.checkers.history_files import likely_causes
 from harness.checkers.history_files.check import HistoryFileOptions, check_file
 from harness.errors import UsageError
 from harness.history.columns import freeze
-from harness.history.sentences import format_value
+from harness.wording.sentences import format_value
 from tests.support.histories.files import jsonl, txn
 
 

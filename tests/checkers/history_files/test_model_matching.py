@@ -10,7 +10,7 @@ from harness.checkers.budget import BudgetExceeded
 from harness.checkers.history_files import model_matching
 from harness.checkers.history_files.check import HistoryFileOptions
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.reasons import Reason
+from harness.history.schema.reasons import Reason
 from tests.support.histories.files import jsonl
 
 INVALID_QUEUE_HISTORY = jsonl((0, "ok", "enqueue", 1), (1, "ok", "dequeue", None, 2))

@@ -16,7 +16,7 @@ from harness.checkers.verdict import UNKNOWN
 from harness.checkers.witness import witnesses
 from harness.errors import UsageError
 from harness.history import History, Op, encode
-from harness.history.reasons import Reason
+from harness.history.schema.reasons import Reason
 from harness.models.base import CAS, INCONSISTENT, READ, WRITE
 from harness.models.register import CasRegister
 from tests.extensions.highest import Highest

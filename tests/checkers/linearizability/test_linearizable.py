@@ -16,8 +16,8 @@ from harness.checkers.linearizability.checker import (
     decide_entries,
 )
 from harness.history import History, Op
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
+from harness.history.schema.reasons import Reason
 from harness.models.base import INCONSISTENT
 from harness.models.containers import PriorityQueue
 from harness.models.counter import Counter

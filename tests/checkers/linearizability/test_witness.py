@@ -22,7 +22,7 @@ from harness.checkers.linearizability.shrink import Core, shrink_to_core, with_i
 from harness.checkers.verdict import Verdict
 from harness.formats import FORMATS
 from harness.history import History, Op, Pair
-from harness.history.reasons import Reason
+from harness.history.schema.reasons import Reason
 from harness.models.base import INCONSISTENT, REMOVED, Model, Projectable
 from harness.models.counter import Counter
 from harness.models.fields import Hash

@@ -2,8 +2,8 @@
 
 import pytest
 
+from harness.history.event_types.observations import Stall, StallsSeen
 from harness.history.events import Difference, ReplicasCompared
-from harness.history.observations import Stall, StallsSeen
 from tests.support.history_builders import MS
 from tests.support.judged_runs import END_MS, HEALED_MS, INVALID, UNKNOWN, VALID
 from tests.support.short_runs import (

@@ -2,7 +2,7 @@
 
 import pytest
 
-from harness.history.redundancy import RedundancySeen
+from harness.history.event_types.redundancy import RedundancySeen
 from tests.support.judged_runs import END_MS, HEALED_MS, INVALID, UNKNOWN, VALID
 from tests.support.short_runs import (
     NOT_REQUIRED,

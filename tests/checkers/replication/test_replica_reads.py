@@ -17,13 +17,13 @@ from harness.checkers.replication.replica_reads import (
 from harness.checkers.replication.replies import AnsweredByReplica
 from harness.checkers.replication.staleness import Staleness
 from harness.history import NEMESIS, History, Op
+from harness.history.event_types.redundancy import RedundancySeen
 from harness.history.events import FaultBegan, FaultEnded, FinalBegan, Healed, Settled
 from harness.history.recorded import Recorded
-from harness.history.redundancy import RedundancySeen
-from harness.history.sentences import format_ms
 from harness.judging.principal import summarize
 from harness.models.list_append import ListAppend
 from harness.spec import Spec
+from harness.wording.sentences import format_ms
 from tests.support.histories.summaries import with_events
 from tests.support.history_builders import MS
 from tests.support.timelines import record_with

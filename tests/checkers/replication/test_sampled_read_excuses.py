@@ -2,8 +2,8 @@
 
 import pytest
 
+from harness.history.event_types.replica_samples import ReplicasSampled, SampledRead
 from harness.history.operations import wrong_reply
-from harness.history.replica_samples import ReplicasSampled, SampledRead
 from tests.support.history_builders import MS
 from tests.support.judged_runs import END_MS, HEALED_MS, UNKNOWN, VALID
 from tests.support.short_runs import (

@@ -9,8 +9,8 @@ import pytest
 from harness.checkers.replication.slots import SlotOwnership
 from harness.history import History
 from harness.history.events import SlotsRepaired, SlotsSeen, operations
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
+from harness.history.schema.reasons import Reason
 
 AGREED_OWNERS = {"n1": "0-99=s1 100-16383=s2", "n2": "0-99=s1 100-16383=s2"}
 

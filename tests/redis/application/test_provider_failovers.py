@@ -3,8 +3,8 @@
 import pytest
 
 from harness.generators import seconds
-from harness.history.application_events import Epoch, TrafficSeen
-from harness.history.client_activity import ClientActivity
+from harness.history.event_types.application import Epoch, TrafficSeen
+from harness.history.event_types.client_activity import ClientActivity
 from harness.history.events import FaultBegan, FaultEnded, Primaries
 from harness.history.operations import Position
 from harness.history.recorded import Recorded

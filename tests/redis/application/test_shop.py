@@ -11,7 +11,7 @@ import pytest
 import harness
 from harness import pipeline
 from harness.history import events, read_history
-from harness.history.application_events import TrafficSeen
+from harness.history.event_types.application import TrafficSeen
 from harness.history.record import Plan, PlannedFault
 from harness.history.results import Results
 from harness.inputs.addresses import format_server_addresses

@@ -11,7 +11,7 @@ import pytest
 from harness.checkers.health.availability import Availability
 from harness.checkers.verdict import UNKNOWN, Valid
 from harness.history import events
-from harness.history.application_events import DriverCall, DriverCalled
+from harness.history.event_types.application import DriverCall, DriverCalled
 from harness.history.operations import History
 from harness.history.recorded import Recorded
 from harness.redis.checkers.callers import CallerOutages, Outage, driver_attempts, outages

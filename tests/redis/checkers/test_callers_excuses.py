@@ -1,7 +1,7 @@
 """When callers of a client library that do not recover fail `callers`."""
 
-from harness.history.application_events import DriverCall, DriverCalled
-from harness.history.observations import Stall, StallsSeen
+from harness.history.event_types.application import DriverCall, DriverCalled
+from harness.history.event_types.observations import Stall, StallsSeen
 from tests.support.application.judged_runs import ApplicationRun, assert_result, ns
 from tests.support.redis_plugin.judged_runs import table
 

@@ -3,7 +3,7 @@
 import pytest
 
 from harness.history import History, Op, events
-from harness.history.application_events import DriverCall, DriverCalled, TrafficSeen
+from harness.history.event_types.application import DriverCall, DriverCalled, TrafficSeen
 from harness.history.operations import NO_REPLY
 from harness.history.recorded import Recorded
 from harness.redis.checkers.client_cache import MIN_SAMPLES, FreshCache

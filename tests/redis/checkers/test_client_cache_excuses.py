@@ -1,7 +1,7 @@
 """Until when a client library may serve a cached value, for `fresh-cache`."""
 
 from harness.history import operations
-from harness.history.application_events import DriverCall, DriverCalled
+from harness.history.event_types.application import DriverCall, DriverCalled
 from tests.support.application.judged_runs import (
     NO_REPLY,
     ApplicationRun,

@@ -8,7 +8,6 @@ import pytest
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.environments.protocol import EnvironmentInfo
 from harness.history import History, events
-from harness.history.dialogues import REFUSED
 from harness.history.events import FaultBegan, FaultEnded
 from harness.history.recorded import Recorded
 from harness.redis.checkers import scenario_search
@@ -18,6 +17,7 @@ from harness.redis.checkers.multi_connection_scenarios import (
     REPLY_AFTER_CLUSTERDOWN,
     LinearizableScenarios,
 )
+from harness.redis.history.dialogues import REFUSED
 from harness.redis.workloads.server_info import model_of
 from tests.support.history_builders import MS, make_run_record
 from tests.support.redis_plugin.scenarios import (

@@ -12,7 +12,7 @@ import pytest
 
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history import events
-from harness.history.application_events import (
+from harness.history.event_types.application import (
     DriverCall,
     DriverCalled,
     Replayed,
@@ -21,8 +21,8 @@ from harness.history.application_events import (
 )
 from harness.history.events import FinalBegan
 from harness.history.operations import History, Op
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
+from harness.history.schema.reasons import Reason
 from harness.redis.application.workload import DriverWorkload
 from harness.redis.checkers.driver import (
     APPLIED_TWICE,

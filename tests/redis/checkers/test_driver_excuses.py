@@ -1,6 +1,6 @@
 """When the retry of a client library is proven, harmless or unknown for `driver`."""
 
-from harness.history.application_events import DriverCall, DriverCalled
+from harness.history.event_types.application import DriverCall, DriverCalled
 from tests.support.application.judged_runs import (
     NO_REPLY,
     ApplicationRun,

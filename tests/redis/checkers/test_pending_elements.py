@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history import History
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
+from harness.history.schema.reasons import Reason
 from harness.models.list_queue import ListQueue
 from harness.redis.checkers import pending_elements as claim
 from harness.redis.checkers.pending_elements import HeldElements, resolve_indeterminate_pops

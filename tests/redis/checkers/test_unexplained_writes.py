@@ -11,8 +11,8 @@ import pytest
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history import History
 from harness.history.operations import wrong_reply
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
+from harness.history.schema.reasons import Reason
 from harness.redis.checkers.commands import LinearizableCommands, UnexplainedReplies
 from harness.redis.checkers.multi_connection_scenarios import (
     LinearizableScenarios,

@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from harness.history.differential_events import RoundsCompared
+from harness.history.event_types.differential import RoundsCompared
 from harness.redis.differential.actions import action
 from harness.redis.differential.binaries import SCREENINGS, Binaries
 from harness.redis.differential.connection import Interrupted

@@ -6,15 +6,15 @@ import pytest
 
 from harness.cli.output.verdict import print_checks
 from harness.history import events
-from harness.history.differential_events import (
+from harness.history.event_types.differential import (
     Mismatch,
     MismatchFound,
     RoundsCompared,
     SweepCoverage,
 )
 from harness.history.operations import History
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
+from harness.history.schema.reasons import Reason
 from harness.redis.differential.checker import CHECKS, SUBJECTS, NoMismatches
 
 ALL = dict.fromkeys(SUBJECTS, 3)

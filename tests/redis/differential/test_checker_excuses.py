@@ -1,6 +1,6 @@
 """When a differential run without a mismatch has compared too little for a valid verdict."""
 
-from harness.history.differential_events import RoundsCompared, SweepCoverage
+from harness.history.event_types.differential import RoundsCompared, SweepCoverage
 from harness.redis.differential.checker import CONTINUED, SUBJECTS
 from tests.support.judged_runs import UNKNOWN, VALID
 from tests.support.redis_plugin.judged_runs import RedisRun, assert_exit_code, table

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from harness.history.differential_events import Mismatch
+from harness.history.event_types.differential import Mismatch
 from harness.redis.differential.comparisons import ComparisonOutcome, QuietPoint
 from harness.redis.differential.connection import Interrupted
 from harness.redis.differential.rounds import Source

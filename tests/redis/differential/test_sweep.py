@@ -13,8 +13,8 @@ import pytest
 
 from harness import pipeline
 from harness.errors import UsageError
-from harness.history.differential_events import Mismatch, SweepCoverage
-from harness.history.reasons import Reason
+from harness.history.event_types.differential import Mismatch, SweepCoverage
+from harness.history.schema.reasons import Reason
 from harness.redis.command_table import timeout_position
 from harness.redis.differential import scratch_rounds, session, sweep, triage
 from harness.redis.differential.connection import Interrupted, NoReply

@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from redis.exceptions import ResponseError
 
-from harness.history.differential_events import Mismatch
+from harness.history.event_types.differential import Mismatch
 from harness.inputs.credentials import Credentials
 from harness.redis.client.support import NotSent
 from harness.redis.differential import trials as trials_module

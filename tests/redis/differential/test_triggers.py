@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from harness.errors import UsageError
-from harness.history.differential_events import Mismatch
+from harness.history.event_types.differential import Mismatch
 from harness.redis.differential.actions import action
 from harness.redis.differential.rounds import (
     EVENT_NAMES,

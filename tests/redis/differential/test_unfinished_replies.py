@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock, Mock
 import hiredis
 import pytest
 
-from harness.history.differential_events import STALLED_REPLY, Mismatch
+from harness.history.event_types.differential import STALLED_REPLY, Mismatch
 from harness.inputs.credentials import Credentials
 from harness.redis.differential import connection
 from harness.redis.differential.actions import action, commands_of

@@ -6,8 +6,8 @@ import time
 import pytest
 
 from harness import pipeline
-from harness.history.reasons import Reason
 from harness.history.record import Plan, PlannedFault
+from harness.history.schema.reasons import Reason
 from harness.redis.application.running import monitor_observer
 from harness.redis.probes import bypass
 from harness.results import plan_run

@@ -6,7 +6,7 @@ import asyncio
 import socket
 from collections import Counter
 
-from harness.history.application_events import UnrecordedTrafficSeen
+from harness.history.event_types.application import UnrecordedTrafficSeen
 from harness.redis.probes.bypass import BypassProbe, script_may_call
 
 

@@ -15,13 +15,13 @@ import pytest
 from harness import pipeline
 from harness.errors import UsageError
 from harness.history.record import PlannedFault
-from harness.history.sentences import describe_fault_action
 from harness.judging.checked_run import CheckedRun
 from harness.nemesis.compound import PartitionTurn
 from harness.points import collect_marks
 from harness.results import plan_run
 from harness.running.building.assembly import assemble
 from harness.spec import Spec
+from harness.wording.sentences import describe_fault_action
 from targets.memorydb_py.log.store import Store
 from targets.memorydb_py.node.lease import NS_PER_MS, Lease
 from targets.memorydb_py.thresholds import DEFAULTS

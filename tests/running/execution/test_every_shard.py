@@ -7,11 +7,11 @@ import random
 import pytest
 
 from harness.generators import Context, Generator
-from harness.history import remedies
 from harness.history.operations import Op
 from harness.running.execution.every_shard import EveryShard
 from harness.spec import Spec
 from harness.topology import SLOTS, Shard, Topology
+from harness.wording import remedies
 from harness.workloads.base import Workload, WorkloadOptions
 from harness.workloads.replica_reads import ReplicaReads
 from harness.workloads.set import Set

@@ -10,7 +10,7 @@ from unittest import mock
 import pytest
 
 from harness.db import Database, Features
-from harness.history.elections import FailoverPolicy, FailoverStatus, FailoverTiming
+from harness.history.event_types.elections import FailoverPolicy, FailoverStatus, FailoverTiming
 from harness.nemesis.grudges import blocked_links, one_way, split
 from harness.nemesis.system import System
 from harness.running.execution.failover_watch import Connectivity, FailoverWatch

@@ -6,7 +6,7 @@ import pytest
 
 from harness.campaigns.replay import replay
 from harness.errors import UsageError
-from harness.history.reasons import Reason
+from harness.history.schema.reasons import Reason
 from harness.spec import Spec
 from harness.verdicts import UNKNOWN
 from tests.support.exploration import seeds

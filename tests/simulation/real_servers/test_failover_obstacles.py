@@ -13,7 +13,7 @@ from harness import pipeline
 from harness.account.primaries import Primaries
 from harness.checkers.health.longest_outage import LONGEST_OUTAGE, blocked_failover_of
 from harness.cli import run_command
-from harness.history.elections import FailoverBlocked
+from harness.history.event_types.elections import FailoverBlocked
 from harness.report.run_summary import summarize
 from harness.results import Run
 from targets.replicated.failover_conditions import CONDITIONS

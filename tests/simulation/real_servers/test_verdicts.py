@@ -10,9 +10,9 @@ import pytest
 import redis.asyncio
 
 from harness import pipeline
-from harness.history.reasons import Reason
 from harness.history.record import Plan
 from harness.history.results import Results
+from harness.history.schema.reasons import Reason
 from harness.results import Run
 from harness.running.context import RunContext
 from harness.running.execution.starting import connect

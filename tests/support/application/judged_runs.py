@@ -1,7 +1,7 @@
 """Hand-made runs of an application or a client library, for the tables of excuses."""
 
-from harness.history.application_events import ApplicationEnded, Epoch, TrafficSeen
-from harness.history.client_activity import ClientActivity, ItemSummary
+from harness.history.event_types.application import ApplicationEnded, Epoch, TrafficSeen
+from harness.history.event_types.client_activity import ClientActivity, ItemSummary
 from harness.history.events import Primaries
 from harness.history.operations import Position
 from harness.judging.application_result import check_result

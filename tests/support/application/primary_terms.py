@@ -6,7 +6,7 @@ import random
 from typing import NamedTuple
 
 from harness.history import events
-from harness.history.application_events import Epoch, TrafficSeen
+from harness.history.event_types.application import Epoch, TrafficSeen
 from harness.history.events import Primaries
 from harness.history.operations import Position
 from harness.history.recorded import Recorded

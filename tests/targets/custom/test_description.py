@@ -9,7 +9,7 @@ import pytest
 from harness import Spec, UsageError
 from harness.campaigns.hunt.generator import SpecGenerator
 from harness.campaigns.matrix import Matrix
-from harness.history.crash_reports import find_crashes
+from harness.history.server_logs.crash_reports import find_crashes
 from harness.inputs.description_file import _READERS
 from harness.running.building.assembly import assemble
 from tests.conftest import ROOT

@@ -5,8 +5,8 @@ from collections import Counter
 
 import pytest
 
-from harness.history.recorded_commands import RecordedCommand
 from harness.models.base import INCONSISTENT
+from harness.redis.history.recorded_commands import RecordedCommand
 from targets.engine.models.base import alternatives
 from targets.engine.models.blocking_commands import single_key_variants
 from targets.engine.models.recorded import RecordedCommands

@@ -13,8 +13,8 @@ import time
 import pytest
 
 from harness.history.columns import freeze
-from harness.history.recorded_commands import RecordedCommand
 from harness.redis.application.recording.replies import to_resp2_shape
+from harness.redis.history.recorded_commands import RecordedCommand
 from harness.redis.resp import decode
 from targets.engine.frozen_state import FrozenValue, copy_value
 from targets.engine.models.recorded import RecordedCommands

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from harness.history.recorded_commands import RecordedCommand
+from harness.redis.history.recorded_commands import RecordedCommand
 from targets.engine.lua.static_analysis import analyse_script
 from targets.engine.models.recorded import RecordedCommands
 from targets.engine.models.script_interpretation import writable_keys

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from harness.history.columns import freeze
-from harness.history.recorded_commands import RecordedCommand
 from harness.redis.application.recording.replies import to_resp2_shape
+from harness.redis.history.recorded_commands import RecordedCommand
 from harness.redis.resp import decode
 from targets.engine.models.recorded import RecordedCommands
 from tests.support.live_redis import Redis, redis_server

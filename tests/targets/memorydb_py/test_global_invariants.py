@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 import pytest
 from msgspec.structs import replace
 
-from harness.history.global_invariants import InvariantsObserved
+from harness.history.event_types.global_invariants import InvariantsObserved
 from harness.history.record import PlannedFault
 from harness.simulation.process import PROCESS
 from targets.memorydb_py import target

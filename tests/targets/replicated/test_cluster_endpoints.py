@@ -10,8 +10,8 @@ import pytest
 
 from harness.checkers.coverage import Coverage
 from harness.errors import EnvironmentFailed
+from harness.history.event_types.observations import ACCESS, REPLICAS, UNREACHABLE_REPLICAS
 from harness.history.events import FaultBegan, Primaries
-from harness.history.observations import ACCESS, REPLICAS, UNREACHABLE_REPLICAS
 from harness.inputs.credentials import Credentials
 from harness.topology import Shard, Topology
 from targets.control import ControlPath

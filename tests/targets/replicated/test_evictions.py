@@ -11,7 +11,7 @@ import pytest
 from harness import pipeline
 from harness.errors import EnvironmentFailed
 from harness.history.events import Evicted
-from harness.history.reasons import Reason
+from harness.history.schema.reasons import Reason
 from harness.pipeline import execute
 from harness.results import plan_run
 from harness.spec import Spec

@@ -12,10 +12,10 @@ import pytest
 from harness import pipeline
 from harness.history import read_history
 from harness.history.events import Primaries
-from harness.history.reasons import Reason
 from harness.history.record import Plan, PlannedFault
 from harness.history.recorded import Recorded
 from harness.history.results import Results
+from harness.history.schema.reasons import Reason
 from harness.pipeline import execute
 from harness.results import plan_run
 from harness.spec import Spec

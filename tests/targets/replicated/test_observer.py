@@ -5,8 +5,8 @@ import itertools
 import pytest
 from msgspec import json
 
+from harness.history.event_types.global_invariants import VoteSeen
 from harness.history.events import operations
-from harness.history.global_invariants import VoteSeen
 from targets.replicated.observer import ReplicationObserver, directives_that_log_votes
 
 MS = 10**6

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from harness.errors import LoginRefused
-from harness.history.reasons import Reason
 from harness.history.record import Plan, PlannedFault
+from harness.history.schema.reasons import Reason
 from harness.inputs.redaction import Redactor
 from tests.conftest import require_server_binary
 from tests.support.external_servers import addresses, send_command, sentinels

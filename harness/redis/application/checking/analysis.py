@@ -15,11 +15,10 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.checkers.datatypes.expiry import ClockErrors
-from harness.history.application_events import VERIFIED, TrafficSeen, Verified
 from harness.history.columns import OPEN
+from harness.history.event_types.application import VERIFIED, TrafficSeen, Verified
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
 from harness.models.base import INCONSISTENT
 from harness.redis.application.checking.blocking import narrow_blocking
 from harness.redis.application.checking.budget import budget_for
@@ -46,6 +45,7 @@ from harness.redis.application.checking.unnamed_keys import mark_unbounded_scrip
 from harness.redis.application.checking.write_account import WriteAccount
 from harness.redis.application.checking.write_coverage import WriteCoverage
 from harness.redis.application.recording.command_classes import RETURNS_STORED_DATA
+from harness.wording.sentences import format_count
 
 NOTHING_READ: Final = (
     "no command read back data that the application had written, so there was nothing to check"

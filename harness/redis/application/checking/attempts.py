@@ -9,12 +9,12 @@ from typing import Final
 from harness.account.attempts import PROMPT_NS, Attempt
 from harness.account.outages import MIN_OUTAGE_NS
 from harness.account.service import POLL_DELAY_NS, ServiceState
-from harness.history.client_activity import ClientActivity
+from harness.history.event_types.client_activity import ClientActivity
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
-from harness.history.recorded_commands import command_of
 from harness.redis.application.checking.formatting import connection_of
 from harness.redis.command_table import SCRIPTS, WRITE_REFUSALS, blocking_time_ns, changed_data
+from harness.redis.history.recorded_commands import command_of
 
 # Errors that a client handles by sending the command again, possibly on another connection.
 _ROUTINE_ERRORS: Final = ("MOVED", "ASK", "NOSCRIPT")

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from harness.history.recorded_commands import RecordedCommand
 from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import AppOperation
+from harness.redis.history.recorded_commands import RecordedCommand
 
 
 class ChangeEvidence:

@@ -14,15 +14,15 @@ from msgspec.structs import replace
 
 from harness.account.lost_writes import FindsLostWrites
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
-from harness.history.application_events import Replayed
-from harness.history.observations import BlindSpot
+from harness.history.event_types.application import Replayed
+from harness.history.event_types.observations import BlindSpot
 from harness.history.operations import Pair
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
+from harness.history.schema.reasons import Reason
 from harness.redis.application.checking.formatting import describe_command, describe_reply
 from harness.redis.application.checking.operations import AppOperation
 from harness.violations.checks import observations_of
+from harness.wording.sentences import format_count
 
 MEASURED: Final = "measured"  # the `confirmation` of a loss that does not rest on the model
 

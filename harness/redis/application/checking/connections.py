@@ -23,10 +23,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import freeze
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.recorded_commands import command_of, database_of, group_of
 from harness.history.results import POSSIBLE_LABEL
-from harness.history.script_events import strip_call_numbers
-from harness.history.sentences import format_count
 from harness.redis.application.checking.attempts import application_attempts, sent_writes
 from harness.redis.application.checking.formatting import (
     connection_label,
@@ -35,7 +32,10 @@ from harness.redis.application.checking.formatting import (
 )
 from harness.redis.application.checking.symptoms.base import GUIDE
 from harness.redis.command_table import BLOCKING_POPS, FLUSHES
+from harness.redis.history.recorded_commands import command_of, database_of, group_of
+from harness.redis.history.script_events import strip_call_numbers
 from harness.violations import TYPES
+from harness.wording.sentences import format_count
 
 # A write that takes at least this long counts as an interruption.
 SLOW_WRITE_NS: Final = MIN_OUTAGE_NS

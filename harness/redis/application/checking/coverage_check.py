@@ -9,13 +9,13 @@ from typing import Any, Final
 import msgspec
 
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.application_events import TrafficSeen
+from harness.history.event_types.application import TrafficSeen
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count, join_with_and
 from harness.redis.application.checking.analysis import Analyzer
 from harness.redis.application.checking.linearizable_replies import KEYLESS_READS, keyless_commands
 from harness.redis.application.checking.write_coverage import UncheckedWrites, WriteCoverage
 from harness.violations.wording import MAX_NAME_CHARS, brief_name
+from harness.wording.sentences import format_count, join_with_and
 
 PUBSUB: Final = frozenset({"PSUBSCRIBE", "PUBLISH", "SPUBLISH", "SSUBSCRIBE", "SUBSCRIBE"})
 # Without positions, a valid verdict requires that at least this fraction of the acknowledged writes

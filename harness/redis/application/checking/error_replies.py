@@ -13,17 +13,17 @@ from typing import Any, Final, NamedTuple
 
 from harness.account.faults import Faults
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.application_events import TrafficSeen
-from harness.history.client_activity import ClientActivity
 from harness.history.columns import freeze
+from harness.history.event_types.application import TrafficSeen
+from harness.history.event_types.client_activity import ClientActivity
 from harness.history.operations import Op, Pair, unclassified
 from harness.history.recorded import Recorded
-from harness.history.recorded_commands import command_of, group_of
-from harness.history.sentences import format_count, join_with_and
 from harness.redis.application.checking.formatting import is_error
 from harness.redis.application.checking.symptoms.base import activity_of
 from harness.redis.application.checking.symptoms.recovery import MIN_GRACE_NS, Recovery
 from harness.redis.application.recording.command_classes import DATABASE_WIDE_COMMANDS
+from harness.redis.history.recorded_commands import command_of, group_of
+from harness.wording.sentences import format_count, join_with_and
 
 MAX_LISTED_ERRORS: Final = 3
 MAX_STORED_ERRORS: Final = 20

@@ -8,10 +8,10 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from harness.history.eviction_marks import MarkedCommand
 from harness.redis.application.checking.formatting import is_error
 from harness.redis.application.checking.model import Keyspace, ServerModel
 from harness.redis.application.checking.operations import AppOperation
+from harness.redis.history.eviction_marks import MarkedCommand
 from harness.redis.resp import Command
 
 # `try_execute` tries every subset of the keys that may have expired, which takes exponential time.

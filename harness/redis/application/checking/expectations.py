@@ -7,13 +7,13 @@ from typing import Any, NamedTuple
 
 from harness.checkers.findings import ended
 from harness.history.operations import Pair
-from harness.history.recorded_commands import command_of
-from harness.history.sentences import format_count
 from harness.redis.application.checking.execution import Savepoint, execute_and_check
 from harness.redis.application.checking.formatting import command_text, key_text, reply_text
 from harness.redis.application.checking.model import Keyspace, ServerModel
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.replay import Replay
+from harness.redis.history.recorded_commands import command_of
+from harness.wording.sentences import format_count
 
 
 class Expectation(NamedTuple):

@@ -6,12 +6,12 @@ import re
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
-from harness.history.names import CONNECTION_NUMBER_MODULUS
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.recorded_commands import Arguments, command_of
-from harness.history.script_events import strip_call_numbers
 from harness.redis.command_table import DATABASE_WRITES, SCRIPTS
+from harness.redis.history.recorded_commands import Arguments, command_of
+from harness.redis.history.script_events import strip_call_numbers
+from harness.wording.names import CONNECTION_NUMBER_MODULUS
 
 # The display limit for a command's key, and separately for its remaining arguments.
 MAX_ARGUMENT_CHARS: Final = 48

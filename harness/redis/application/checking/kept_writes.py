@@ -16,11 +16,10 @@ from harness.checkers.durability.loss_groups import describe_groups, promotion_c
 from harness.checkers.findings import Findings
 from harness.checkers.ranking import Priority, Ranking
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.exemptions import LOST_WRITE, Excuse, Exemption, exempt
 from harness.history.operations import Pair
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
+from harness.history.schema.exemptions import LOST_WRITE, Excuse, Exemption, exempt
+from harness.history.schema.reasons import Reason
 from harness.redis.application.checking.analysis import (
     NOTHING_READ,
     Analysis,
@@ -44,6 +43,7 @@ from harness.redis.application.checking.loss_summary import (
     next_primary,
 )
 from harness.violations import TYPES
+from harness.wording.sentences import format_count
 
 WRITE_LOST: Final = TYPES["application-write-lost"]
 MAX_GROUPS_IN_HEADLINE: Final = 2

@@ -31,8 +31,8 @@ from harness.checkers.durability.write_risk import (
     risk_windows,
     slot_migrations,
 )
-from harness.history.application_events import Epoch, TrafficSeen
 from harness.history.columns import OPEN
+from harness.history.event_types.application import Epoch, TrafficSeen
 from harness.history.recorded import Recorded
 from harness.redis.application.checking.operations import NO_EPOCH, AppOperation
 

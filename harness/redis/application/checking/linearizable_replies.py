@@ -8,12 +8,11 @@ from typing import Any, Final
 from harness.checkers.findings import Findings
 from harness.checkers.scope import count_own_reads
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.application_events import TrafficSeen
-from harness.history.exemptions import LOST_WRITE, Excuse, exempt
-from harness.history.reasons import Reason
+from harness.history.event_types.application import TrafficSeen
 from harness.history.recorded import Recorded
 from harness.history.results import StrictResult
-from harness.history.sentences import format_count
+from harness.history.schema.exemptions import LOST_WRITE, Excuse, exempt
+from harness.history.schema.reasons import Reason
 from harness.redis.application.checking.analysis import (
     NOTHING_READ,
     Analysis,
@@ -29,6 +28,7 @@ from harness.redis.application.checking.formatting import (
 )
 from harness.redis.application.checking.kept_writes import clearest_loss
 from harness.violations import TYPES
+from harness.wording.sentences import format_count
 
 WRONG_REPLY: Final = TYPES["application-wrong-reply"]
 STALE_PRIMARY_READ: Final = TYPES["application-stale-primary"]

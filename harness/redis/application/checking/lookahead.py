@@ -14,11 +14,11 @@ from functools import cached_property
 from typing import Final
 
 from harness.history.columns import OPEN
-from harness.history.recorded_commands import RecordedCommand
 from harness.redis.application.checking.execution import Savepoint, execute_and_check, try_execute
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.preconditions import preconditions
 from harness.redis.application.checking.replay_state import ReplayState
+from harness.redis.history.recorded_commands import RecordedCommand
 
 MAX_ATTEMPTS: Final = 200  # The maximum number of operations that one depth-first search executes.
 # Counter commands whose successive replies decrease. Other integer replies are assumed to increase.

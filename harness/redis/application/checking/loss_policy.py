@@ -9,16 +9,16 @@ from functools import cached_property
 from typing import Literal
 
 from harness.checkers.durability.loss import is_within_max_loss
-from harness.history.application_events import TrafficSeen
+from harness.history.event_types.application import TrafficSeen
 from harness.history.recorded import Recorded
-from harness.history.recorded_commands import command_of
-from harness.history.script_events import SCRIPT_CALL_COMMANDS
-from harness.history.sentences import format_count
 from harness.redis.application.checking.loss_effects import LostWrite
 from harness.redis.application.checking.loss_window import Takeovers, loss_windows
 from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import AppOperation
+from harness.redis.history.recorded_commands import command_of
+from harness.redis.history.script_events import SCRIPT_CALL_COMMANDS
 from harness.spec import Spec
+from harness.wording.sentences import format_count
 
 # Why a write may be lost. `max-loss` holds only if the loss window is short enough.
 Exemption = Literal["unconfirmed", "may-lose", "max-loss"]

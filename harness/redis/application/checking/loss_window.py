@@ -13,8 +13,8 @@ from typing import NamedTuple
 from harness.account.loss_windows import LossWindows
 from harness.account.primaries import Primaries
 from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS, Promotions
-from harness.history.application_events import TrafficSeen
-from harness.history.client_activity import ClientActivity
+from harness.history.event_types.application import TrafficSeen
+from harness.history.event_types.client_activity import ClientActivity
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.redis.application.checking.loss_effects import LostWrite

@@ -6,8 +6,8 @@ from collections.abc import Callable, Collection, Container, Hashable, Iterable,
 from typing import Any, Protocol
 
 from harness.checkers.budget import WorkBudget
-from harness.history.recorded_commands import RecordedCommand
 from harness.models.base import Model
+from harness.redis.history.recorded_commands import RecordedCommand
 from harness.redis.resp import Command
 
 

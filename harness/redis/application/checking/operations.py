@@ -9,10 +9,15 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from harness.history.application_events import SERVER_CLOSED, VERIFIED
 from harness.history.columns import OPEN, freeze
+from harness.history.event_types.application import SERVER_CLOSED, VERIFIED
+from harness.history.event_types.wait_outcomes import UNCONFIRMED, UNWAITED
 from harness.history.operations import NO_REPLY, Pair, Position
-from harness.history.recorded_commands import (
+from harness.redis.application.checking.formatting import connection_of, is_error
+from harness.redis.application.checking.model import ServerModel
+from harness.redis.application.recording.command_classes import BLOCKING, KEYLESS
+from harness.redis.command_table import FLUSHES, SCRIPTS
+from harness.redis.history.recorded_commands import (
     Arguments,
     RecordedCommand,
     command_of,
@@ -20,11 +25,6 @@ from harness.history.recorded_commands import (
     frozen_command,
     group_of,
 )
-from harness.history.wait_outcomes import UNCONFIRMED, UNWAITED
-from harness.redis.application.checking.formatting import connection_of, is_error
-from harness.redis.application.checking.model import ServerModel
-from harness.redis.application.recording.command_classes import BLOCKING, KEYLESS
-from harness.redis.command_table import FLUSHES, SCRIPTS
 
 NO_CONNECTION: Final = -1
 NO_EPOCH: Final = -1

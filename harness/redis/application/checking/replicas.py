@@ -14,15 +14,15 @@ from typing import Final
 
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import Verdict
-from harness.history.application_events import VERIFIED, TrafficSeen
 from harness.history.columns import OPEN
+from harness.history.event_types.application import VERIFIED, TrafficSeen
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.recorded_commands import command_of
-from harness.history.sentences import format_count
 from harness.redis.application.checking.formatting import connection_label, describe_command
 from harness.redis.application.checking.model import ServerModel
+from harness.redis.history.recorded_commands import command_of
 from harness.violations import TYPES
+from harness.wording.sentences import format_count
 
 NEVER_WRITTEN: Final = TYPES["application-value-never-written"]
 

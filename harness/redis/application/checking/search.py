@@ -18,13 +18,13 @@ from msgspec.structs import replace
 from harness.checkers.budget import BudgetShare
 from harness.checkers.linearizability.outcome import Budget, KeyOutcome
 from harness.history.columns import OPEN
-from harness.history.recorded_commands import command_of
 from harness.redis.application.checking.budget import STEP_SHARE
 from harness.redis.application.checking.loss_effects import LostWrite
 from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.pipelines import search_linearization
 from harness.redis.command_table import KEY_LISTINGS
+from harness.redis.history.recorded_commands import command_of
 
 # One of many hypotheses, such as the loss of one write, is only worth a short search.
 FULL_SEARCH, SHORT_SEARCH = Budget(), Budget(configurations=5_000)

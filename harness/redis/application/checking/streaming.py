@@ -23,7 +23,6 @@ from operator import itemgetter
 from typing import Any, Final, cast
 
 from harness.history.operations import Pair
-from harness.history.recorded_commands import frozen_command
 from harness.models.base import INCONSISTENT
 from harness.redis.application.checking.execution import execute_and_check, try_execute
 from harness.redis.application.checking.invisible_writes import may_be_invisible
@@ -41,6 +40,7 @@ from harness.redis.application.recording.reply_matching import Exchange
 from harness.redis.application.recording.sessions import SentCommand, Session
 from harness.redis.application.recording.values import LongArgument, to_history_arg
 from harness.redis.command_table import KEY_LISTINGS
+from harness.redis.history.recorded_commands import frozen_command
 from harness.redis.resp import Command
 
 # The number of operations that are sorted together; few enough to stay in the CPU cache.

@@ -10,12 +10,12 @@ import msgspec
 from harness.checkers.durability.loss import is_within_max_loss
 from harness.checkers.durability.loss_groups import describe_groups
 from harness.checkers.verdict import UNKNOWN
-from harness.history.sentences import format_count
 from harness.redis.application.checking.loss_effects import LostWrite
 from harness.redis.application.checking.loss_policy import LossPolicy
 from harness.redis.application.checking.loss_summary import key_groups
 from harness.redis.application.checking.loss_window import loss_windows
 from harness.redis.application.checking.operations import AppOperation
+from harness.wording.sentences import format_count
 
 MAX_GROUPS_IN_MESSAGE: Final = 2
 

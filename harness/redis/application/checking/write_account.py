@@ -14,9 +14,9 @@ from functools import cached_property
 from operator import attrgetter
 from typing import Final, Literal, get_args
 
-from harness.history.recorded_commands import database_of, group_of
-from harness.history.script_events import AMBIGUOUS_ERROR
 from harness.redis.application.checking.operations import AppOperation
+from harness.redis.history.recorded_commands import database_of, group_of
+from harness.redis.history.script_events import AMBIGUOUS_ERROR
 
 # docs/reference/results.md defines the fates. If a write's keys differ in fate, the later one wins.
 Fate = Literal["kept", "superseded", "expired", "evicted", "undetermined", "lost"]

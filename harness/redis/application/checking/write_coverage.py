@@ -24,7 +24,6 @@ from typing import Final
 
 import msgspec
 
-from harness.history.script_events import AMBIGUOUS_ERROR
 from harness.redis.application.checking.execution import overwritten_keys, reads_value
 from harness.redis.application.checking.formatting import command_name, key_text
 from harness.redis.application.checking.lineage import Lineage
@@ -32,6 +31,7 @@ from harness.redis.application.checking.model import Keyspace, ServerModel
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.replay import Replay
 from harness.redis.application.checking.write_account import WriteAccount, has_ambiguous_error
+from harness.redis.history.script_events import AMBIGUOUS_ERROR
 
 EXISTING_DATA: Final = "existing data"
 NO_FINAL_READ: Final = "a missing final read"

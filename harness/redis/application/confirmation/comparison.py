@@ -17,13 +17,13 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from harness.history.application_events import Outcome, ReplayedReply
-from harness.history.recorded_commands import Reply, frozen_command
-from harness.history.script_events import ScriptCall, decoded_call, encoded_call
+from harness.history.event_types.application import Outcome, ReplayedReply
 from harness.redis.application.checking.execution import Savepoint, try_execute
 from harness.redis.application.checking.model import Keyspace, ServerModel
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.confirmation.server import FreshServer
+from harness.redis.history.recorded_commands import Reply, frozen_command
+from harness.redis.history.script_events import ScriptCall, decoded_call, encoded_call
 
 # Commands and options that may set an expiry time which `Keyspace.until` does not report: the
 # expiry time of a hash field, or a time in the past.

@@ -14,13 +14,13 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from typing import IO, Any, Final
 
-from harness.history.application_events import TrafficSeen
-from harness.history.recorded_commands import commands_in
-from harness.history.script_events import call_number, decoded_call, strip_call_numbers
+from harness.history.event_types.application import TrafficSeen
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.recording.command_classes import DATABASE_WIDE_COMMANDS, KEYLESS
 from harness.redis.application.recording.server import Server
 from harness.redis.command_table import SCRIPTS
+from harness.redis.history.recorded_commands import commands_in
+from harness.redis.history.script_events import call_number, decoded_call, strip_call_numbers
 from harness.redis.resp import Command, decode, pack, read_reply
 
 REPLY_TIMEOUT_S: Final = 5.0

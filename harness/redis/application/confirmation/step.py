@@ -16,7 +16,7 @@ from harness.checkers.budget import WorkBudget
 from harness.checkers.datatypes.expiry import ClockErrors
 from harness.environments.shielded import cancelled_by_interrupt
 from harness.errors import HarnessError
-from harness.history.application_events import Replayed, ReplayedReply, TrafficSeen
+from harness.history.event_types.application import Replayed, ReplayedReply, TrafficSeen
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
 from harness.redis.application.checking.operations import AppOperation

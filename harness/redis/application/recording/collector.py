@@ -15,7 +15,6 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from harness.history.operations import NO_REPLY
-from harness.history.script_events import LIBRARIES_DATABASE, LIBRARIES_KEY
 from harness.redis.application.recording import scripts
 from harness.redis.application.recording.arguments import ArgumentConverter, in_flight_period
 from harness.redis.application.recording.command_classes import DATABASE_WIDE_COMMANDS, SCRIPT_CALLS
@@ -37,6 +36,7 @@ from harness.redis.application.recording.values import to_history_arg
 from harness.redis.application.recording.waits import WAIT_COMMANDS, WaitLog
 from harness.redis.client import Form
 from harness.redis.command_table import FLUSHES
+from harness.redis.history.script_events import LIBRARIES_DATABASE, LIBRARIES_KEY
 from harness.redis.resp import Command, decode
 
 # An argument of an unknown command is considered a possible key only up to this size.

@@ -13,17 +13,17 @@ from typing import IO, Any, Final
 import msgspec
 
 from harness.errors import HistoryError
-from harness.history.application_events import TrafficSeen
+from harness.history.event_types.application import TrafficSeen
 from harness.history.files import encode
 from harness.history.operations import NEMESIS, Op
-from harness.history.recorded_commands import command_of, group_of
-from harness.history.script_events import call_number, decoded_call, encoded_call
 from harness.redis.application.recording.replies import MAX_INTERNED_CHARS, intern_strings
 from harness.redis.application.recording.server import Server
 from harness.redis.application.recording.values import (
     MAX_INLINE_VALUE_BYTES,
     to_history_arg,
 )
+from harness.redis.history.recorded_commands import command_of, group_of
+from harness.redis.history.script_events import call_number, decoded_call, encoded_call
 
 # A history repeats a command's arguments in its invocation and its completion, and the same keys
 # and long replies occur in many operations. As separate objects they would take most of the memory

@@ -19,11 +19,11 @@ from msgspec.structs import replace
 
 from harness.client import WriteConcern
 from harness.errors import HistoryError
-from harness.history.application_events import TrafficSeen
-from harness.history.client_activity import ClientActivity
+from harness.history.event_types.application import TrafficSeen
+from harness.history.event_types.client_activity import ClientActivity
+from harness.history.event_types.observations import BlindSpot
+from harness.history.event_types.session_continuity import SessionContinuity
 from harness.history.events import NodeRole
-from harness.history.observations import BlindSpot
-from harness.history.session_continuity import SessionContinuity
 from harness.redis.application.recording import frames
 from harness.redis.application.recording.activity.connection import (
     ConnectionActivity,

@@ -14,9 +14,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from harness.history.application_events import SERVER_CLOSED, VERIFIED
+from harness.history.event_types.application import SERVER_CLOSED, VERIFIED
 from harness.history.operations import Op
-from harness.history.recorded_commands import command_of, group_of
 from harness.redis.application.recording.collector import OperationCollector
 from harness.redis.application.recording.keys import KeyRegistry
 from harness.redis.application.recording.records import ANY, DatabaseWideOp, RecordedOperation
@@ -26,6 +25,7 @@ from harness.redis.application.recording.values import (
     has_long_args,
     treats_values_as_opaque,
 )
+from harness.redis.history.recorded_commands import command_of, group_of
 
 
 def groups_needing_full_values(

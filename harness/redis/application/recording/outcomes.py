@@ -12,7 +12,6 @@ from typing import Final
 import redis.exceptions as rx
 
 from harness.history.operations import NO_REPLY, OpType
-from harness.history.script_events import AMBIGUOUS_ERROR, may_raise
 from harness.redis.application.recording.records import RecordedOperation
 from harness.redis.application.recording.replies import (
     ReplyConverter,
@@ -23,6 +22,7 @@ from harness.redis.application.recording.reply_matching import Exchange
 from harness.redis.application.recording.scripts import ScriptRegistry
 from harness.redis.application.recording.server import Server
 from harness.redis.client import DEFINITE_CODES, Form, outcome_of
+from harness.redis.history.script_events import AMBIGUOUS_ERROR, may_raise
 from harness.redis.resp import decode, error_text
 
 # Error codes that count as ordinary results: the server executed the command, and the model can

@@ -20,7 +20,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from harness.history.application_events import Epoch
+from harness.history.event_types.application import Epoch
 from harness.history.operations import Position
 from harness.redis.application.recording.aof_lengths import AofLengths
 from harness.redis.application.recording.frames import CHANGES_PREFIX

@@ -11,8 +11,8 @@ from typing import Any, Final
 import msgspec
 
 from harness.history.operations import OpType, Position
-from harness.history.script_events import LIBRARIES_DATABASE
 from harness.redis.application.recording.keys import KeyRegistry
+from harness.redis.history.script_events import LIBRARIES_DATABASE
 
 # A pseudo-key that stands for all keys of a database, as used by scripts that declare no keys.
 ANY: Final = b"(any key)"

@@ -17,11 +17,11 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from harness.history.events import NodeRole
-from harness.history.recorded_commands import commands_in
 from harness.redis.application.recording.records import RecordedOperation
 from harness.redis.application.recording.scripts import ScriptRegistry
 from harness.redis.application.recording.server import Server
 from harness.redis.application.recording.values import LongArgument
+from harness.redis.history.recorded_commands import commands_in
 
 # The time within which clients and the harness are assumed to notice a failover.
 FAILOVER_MARGIN_NS: Final = 1_000_000_000

@@ -24,7 +24,7 @@ from collections.abc import Collection, Hashable, Sequence
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
-from harness.history.application_events import Verified
+from harness.history.event_types.application import Verified
 from harness.redis.application.recording.collector import OperationCollector
 from harness.redis.application.recording.command_classes import BLOCKING
 from harness.redis.application.recording.reply_matching import Exchange

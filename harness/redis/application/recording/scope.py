@@ -12,8 +12,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from harness.history.recorded_commands import commands_in
-from harness.history.script_events import LIBRARIES_DATABASE
 from harness.redis.application.recording.collector import OperationCollector
 from harness.redis.application.recording.keys import KeyRegistry
 from harness.redis.application.recording.records import (
@@ -24,6 +22,8 @@ from harness.redis.application.recording.records import (
 )
 from harness.redis.application.recording.scripts import FLUSHALL, ScriptRegistry
 from harness.redis.command_table import WRITING_SCRIPTS
+from harness.redis.history.recorded_commands import commands_in
+from harness.redis.history.script_events import LIBRARIES_DATABASE
 from harness.topology import slot_of
 
 

@@ -12,9 +12,9 @@ from collections.abc import Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
-from harness.history.script_events import ScriptCall, call_number, encoded_call
 from harness.redis.application.recording.reply_matching import Trace
 from harness.redis.application.recording.values import to_history_arg
+from harness.redis.history.script_events import ScriptCall, call_number, encoded_call
 from harness.redis.resp import Command
 from harness.redis.script_source import may_compute_commands
 

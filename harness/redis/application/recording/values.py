@@ -15,8 +15,8 @@ from typing import Any, Final
 
 import msgspec
 
-from harness.history.recorded_commands import commands_in
 from harness.redis.application.recording.frames import data_at
+from harness.redis.history.recorded_commands import commands_in
 from harness.redis.resp import Command, unpack
 
 # Values up to this size are stored in full. Longer values may be replaced by a digest.

@@ -27,7 +27,7 @@ from typing import Final, Literal, NamedTuple, Protocol
 
 from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS
 from harness.client import WriteConcern
-from harness.history.wait_outcomes import UNCONFIRMED, UNWAITED, WaitOutcomes
+from harness.history.event_types.wait_outcomes import UNCONFIRMED, UNWAITED, WaitOutcomes
 from harness.redis.resp import Command, decode
 
 WAIT_COMMANDS: Final = frozenset({b"WAIT", b"WAITAOF"})

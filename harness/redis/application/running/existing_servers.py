@@ -12,7 +12,7 @@ import redis.exceptions as rx
 from msgspec import structs
 
 from harness.environments.protocol import CanStart, ServesApplications
-from harness.history.application_events import UnrecordedTrafficSeen
+from harness.history.event_types.application import UnrecordedTrafficSeen
 from harness.redis.application.recording import frames
 from harness.redis.application.recording.operations import Recording
 from harness.redis.application.running.unrecorded_writes import (

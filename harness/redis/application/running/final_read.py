@@ -12,8 +12,8 @@ import redis.exceptions as rx
 
 from harness.environments.protocol import CanStart
 from harness.errors import EnvironmentFailed
+from harness.history.event_types.observations import OPERATIONS, BlindSpot
 from harness.history.events import FinalBegan
-from harness.history.observations import OPERATIONS, BlindSpot
 from harness.host import Address
 from harness.inputs.addresses import is_socket
 from harness.redis.application.recording.final_read import FUNCTIONS, Key, read_all

@@ -21,7 +21,7 @@ from harness.checkers.deadlines import observation_s
 from harness.environments.docker.services import ApplicationServices
 from harness.environments.protocol import ServesApplications, TrafficCounts
 from harness.environments.real import RealTimeEnvironment
-from harness.history.application_events import ApplicationEnded
+from harness.history.event_types.application import ApplicationEnded
 from harness.history.events import Doubt
 from harness.nemesis.schedule import schedule_faults
 from harness.redis.application.checking.symptoms.recovery import CATCH_UP_NS, SECOND_NS

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import Counter
 
 from harness.environments.real import RealTimeEnvironment
-from harness.history.application_events import UnrecordedTrafficSeen
+from harness.history.event_types.application import UnrecordedTrafficSeen
 from harness.redis.application.recording.operations import Calls, Recording
 from harness.redis.application.running.existing_servers import new_bypass_probe
 from harness.redis.application.running.monitor_observer import MonitorObserver

@@ -22,9 +22,8 @@ from harness.environments.protocol import CanStart, ServesApplications
 from harness.environments.shielded import shielded
 from harness.errors import EnvironmentFailed
 from harness.history import events
-from harness.history.observations import LOGIN, OPERATIONS, BlindSpot
+from harness.history.event_types.observations import LOGIN, OPERATIONS, BlindSpot
 from harness.history.operations import Op
-from harness.history.recorded_commands import command_of, group_of
 from harness.inputs.known_secrets import conceal_words, redactors
 from harness.redis.application.checking.loss_policy import matching_patterns
 from harness.redis.application.checking.streaming import StreamingVerifier
@@ -46,6 +45,7 @@ from harness.redis.application.running.monitor_observer import MonitorObserver, 
 from harness.redis.application.running.started_servers import BypassDetector
 from harness.redis.client import RedisConnection, replies
 from harness.redis.faults.proxy_commands import send_command_table
+from harness.redis.history.recorded_commands import command_of, group_of
 from harness.running.building.assembly import TRAFFIC
 from harness.running.context import RunContext
 from harness.running.execution.endpoint import POLL_S, poll_primaries

@@ -10,8 +10,8 @@ from collections import Counter
 from typing import Final
 
 from harness.checkers.durability.interference import describe_unrecorded_writes
-from harness.history.application_events import UnrecordedTrafficSeen
-from harness.history.observations import OPERATIONS, OTHER_CLIENTS, BlindSpot
+from harness.history.event_types.application import UnrecordedTrafficSeen
+from harness.history.event_types.observations import OPERATIONS, OTHER_CLIENTS, BlindSpot
 
 # Unrelated clients may write this many times as fast as they did in the sample.
 RATE_TOLERANCE: Final = 2

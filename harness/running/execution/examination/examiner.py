@@ -10,10 +10,10 @@ from typing import Final
 from harness.errors import EnvironmentFailed
 from harness.formats.run_history import read_run_history
 from harness.generators import seconds
+from harness.history.event_types.observations import RECOVERY, BlindSpot, Service, ServiceExamined
 from harness.history.events import Doubt
-from harness.history.keyed_values import key_of
-from harness.history.observations import RECOVERY, BlindSpot, Service, ServiceExamined
 from harness.history.operations import Op, is_client_error
+from harness.history.values.keyed_values import key_of
 from harness.running.context import RunContext
 from harness.running.execution.examination.refusals import Refusals
 from harness.running.execution.interpreter import crashed_completion

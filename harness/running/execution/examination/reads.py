@@ -16,11 +16,10 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
+from harness.history.event_types.observations import FOLLOWER_READS, REPLICAS, BlindSpot
 from harness.history.events import Difference, ReplicasCompared
-from harness.history.keyed_values import key_of
-from harness.history.observations import FOLLOWER_READS, REPLICAS, BlindSpot
 from harness.history.operations import Op
-from harness.history.sentences import join_with_and
+from harness.history.values.keyed_values import key_of
 from harness.running.context import RunContext
 from harness.running.execution.examination.examiner import (
     Examiner,
@@ -28,6 +27,7 @@ from harness.running.execution.examination.examiner import (
     can_examine,
 )
 from harness.topology import Shard
+from harness.wording.sentences import join_with_and
 
 MAX_DIFFERENCES: Final = 5  # a line of the history has a size limit
 EXCERPT_CHARS: Final = 60

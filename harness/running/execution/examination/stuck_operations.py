@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from harness.checkers.coverage import error_pattern
 from harness.checkers.health.hangs import TIMEOUT
-from harness.history.keyed_values import key_of
 from harness.history.operations import Op, Pair
+from harness.history.values.keyed_values import key_of
 from harness.running.context import RunContext
 from harness.running.execution.examination.examiner import Examiner, all_nodes_serve
 from harness.running.execution.examination.refusals import is_reply

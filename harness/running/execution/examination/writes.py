@@ -16,9 +16,9 @@ from msgspec.structs import replace
 from harness.account.attempts import may_have_written, write_test
 from harness.checkers.health.recovery import last_fault_end
 from harness.environments.protocol import runs_models
-from harness.history.keyed_values import key_of
 from harness.history.operations import Op
 from harness.history.table import OperationTable
+from harness.history.values.keyed_values import key_of
 from harness.running.context import RunContext
 from harness.running.execution.examination.examiner import (
     Examiner,

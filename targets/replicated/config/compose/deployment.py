@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from harness.errors import UsageError
-from harness.history.config_findings import ConfigFinding, Kind
-from harness.history.sentences import join_with_and
+from harness.history.schema.config_findings import ConfigFinding, Kind
+from harness.wording.sentences import join_with_and
 from targets.replicated.config.compose.member import Member, Role
 from targets.replicated.config.compose.project import ADVICE, Project, items, text_of
 from targets.replicated.config.compose.service import Service

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final, Literal
 
 from harness.errors import UsageError
-from harness.history.config_findings import ConfigFinding
+from harness.history.schema.config_findings import ConfigFinding
 from targets.replicated.config.compose.service import Service
 from targets.replicated.config.compose.unread_parts import (
     settings_advice,

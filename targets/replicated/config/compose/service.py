@@ -11,8 +11,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from harness.errors import UsageError
-from harness.history.config_findings import ConfigFinding, Effect, Kind
-from harness.history.sentences import format_count, join_with_and
+from harness.history.schema.config_findings import ConfigFinding, Effect, Kind
+from harness.wording.sentences import format_count, join_with_and
 from targets.replicated.config.compose import scripts
 from targets.replicated.config.compose.command_line import OPERATOR, split_command
 from targets.replicated.config.compose.env_files import FileValue

@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from harness.history.config_findings import ConfigFinding, Effect, Kind
+from harness.history.schema.config_findings import ConfigFinding, Effect, Kind
 from harness.inputs.safe_steps import safe_steps
 from targets.replicated.config.compose.project import (
     Mount,

@@ -15,7 +15,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final
 
 from harness.errors import UsageError
-from harness.history.config_findings import ConfigFinding, Effect, Kind
+from harness.history.schema.config_findings import ConfigFinding, Effect, Kind
 from targets.replicated.config.compose.project import (
     ADVICE,
     Project,

@@ -12,17 +12,17 @@ import pytest
 from harness.checkers.health.availability import Availability
 from harness.checkers.verdict import Verdict
 from harness.history import events
-from harness.history.application_events import ApplicationEnded
-from harness.history.client_activity import (
+from harness.history.event_types.application import ApplicationEnded
+from harness.history.event_types.client_activity import (
     REFUSED,
     CallerOutage,
     ClientActivity,
     unobserved_attempts,
 )
-from harness.history.observations import BlindSpot, Stall, StallsSeen
+from harness.history.event_types.observations import BlindSpot, Stall, StallsSeen
 from harness.history.operations import History, Op
-from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
+from harness.history.schema.reasons import Reason
 from harness.judging.blind_spots import apply_blind_spots
 from harness.redis.application.checking.attempts import application_attempts
 from harness.redis.command_table import blocking_time_ns

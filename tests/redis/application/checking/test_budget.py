@@ -9,7 +9,7 @@ import pytest
 from harness.checkers.budget import WorkBudget
 from harness.checkers.verdict import UNKNOWN
 from harness.history.operations import Position
-from harness.history.reasons import Reason
+from harness.history.schema.reasons import Reason
 from harness.redis.application.checking import analysis
 from harness.redis.application.recording import frames
 from tests.redis.application.recording.recording_builder import Tape, bulk

@@ -14,13 +14,13 @@ from hypothesis import strategies as st
 from harness.checkers.verdict import worst
 from harness.errors import UsageError
 from harness.history import events
-from harness.history.application_events import TrafficSeen
+from harness.history.event_types.application import TrafficSeen
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
-from harness.history.recorded_commands import RecordedCommand
 from harness.redis.application.checking.analysis import Analyzer
 from harness.redis.application.checking.operations import by_database
 from harness.redis.application.workload import Application
+from harness.redis.history.recorded_commands import RecordedCommand
 from harness.spec import Spec
 from harness.topology import Shard
 from harness.workloads.base import WorkloadOptions

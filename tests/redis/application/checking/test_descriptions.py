@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from harness.history import events
-from harness.history.application_events import TrafficSeen
-from harness.history.script_events import ScriptCall, encoded_call
+from harness.history.event_types.application import TrafficSeen
 from harness.redis.application.checking.formatting import command_text, reply_text
 from harness.redis.application.checking.loss_effects import EffectTracker
 from harness.redis.application.checking.operations import as_unanswered, by_database
+from harness.redis.history.script_events import ScriptCall, encoded_call
 from targets.engine.models.recorded import RecordedCommands
 from tests.support.application.histories import MS, application, command_history
 from tests.support.application.timed_commands import (

@@ -14,7 +14,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from harness.history import events
-from harness.history.application_events import Epoch, TrafficSeen
+from harness.history.event_types.application import Epoch, TrafficSeen
 from harness.history.events import Primaries
 from harness.history.operations import History, Op, Position
 from harness.history.recorded import Recorded

@@ -10,7 +10,7 @@ import pytest
 from harness import pipeline
 from harness.cli import run_command
 from harness.history import events
-from harness.history.application_events import ApplicationEnded
+from harness.history.event_types.application import ApplicationEnded
 from harness.history.operations import History
 from harness.history.recorded import Recorded
 from harness.redis.application.checking.error_replies import ErrorReplies

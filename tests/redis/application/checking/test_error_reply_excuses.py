@@ -1,6 +1,6 @@
 """Which refused writes leave `error-replies` unknown. The fault lasts from 10 to 11 s."""
 
-from harness.history.application_events import Verified
+from harness.history.event_types.application import Verified
 from tests.support.application.judged_runs import NO_REPLY, ClientRun
 from tests.support.judged_runs import UNKNOWN, VALID
 from tests.support.redis_plugin.judged_runs import assert_exit_code, table

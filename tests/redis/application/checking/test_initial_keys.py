@@ -3,7 +3,7 @@
 import pytest
 
 from harness.history import events
-from harness.history.application_events import TrafficSeen
+from harness.history.event_types.application import TrafficSeen
 from harness.history.recorded import Recorded
 from tests.support.application.histories import MS, application, command_history
 

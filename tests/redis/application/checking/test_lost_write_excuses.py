@@ -1,7 +1,7 @@
 """The lost writes of an application that are no violation of `kept-writes`."""
 
-from harness.history.application_events import UnrecordedTrafficSeen
-from harness.history.wait_outcomes import UNCONFIRMED, UNWAITED, WaitOutcomes
+from harness.history.event_types.application import UnrecordedTrafficSeen
+from harness.history.event_types.wait_outcomes import UNCONFIRMED, UNWAITED, WaitOutcomes
 from tests.support.application.judged_runs import (
     ApplicationRun,
 )

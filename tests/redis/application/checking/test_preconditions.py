@@ -10,8 +10,8 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.history.recorded_commands import RecordedCommand
 from harness.redis.application.checking.preconditions import preconditions
+from harness.redis.history.recorded_commands import RecordedCommand
 from targets.engine.models.recorded import RecordedCommands
 
 COMMANDS = st.sampled_from(

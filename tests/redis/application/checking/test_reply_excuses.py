@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from harness.history.application_events import Replayed, ReplayedReply
+from harness.history.event_types.application import Replayed, ReplayedReply
 from harness.history.record import DiscoveredServers
 from harness.topology import Shard
 from tests.support.application.judged_runs import (

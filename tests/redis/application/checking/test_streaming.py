@@ -15,7 +15,7 @@ from contextlib import closing
 import pytest
 
 from harness import Spec, pipeline, plan_run
-from harness.history.application_events import TrafficSeen
+from harness.history.event_types.application import TrafficSeen
 from harness.redis.application.checking import streaming
 from harness.redis.application.checking.streaming import StreamingVerifier
 from harness.redis.application.recording import frames

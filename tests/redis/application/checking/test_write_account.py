@@ -7,8 +7,8 @@ import random
 import pytest
 
 from harness.checkers.verdict import UNKNOWN
-from harness.history.reasons import Reason
 from harness.history.record import Setting
+from harness.history.schema.reasons import Reason
 from harness.redis.application.checking.loss_effects import EffectTracker
 from harness.redis.application.checking.streaming import StreamingVerifier
 from harness.redis.application.recording import frames

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from harness.checkers.verdict import UNKNOWN, Verdict, worst
-from harness.history.application_events import TrafficSeen, Verified
+from harness.history.event_types.application import TrafficSeen, Verified
 from harness.history.events import FaultBegan, FaultEnded
 from tests.support.application.timed_commands import (
     FAILOVER,

@@ -10,17 +10,17 @@ from typing import Any
 import pytest
 
 from harness import pipeline
-from harness.history.application_events import Replayed, TrafficSeen
+from harness.history.event_types.application import Replayed, TrafficSeen
 from harness.history.operations import Op, Pair
-from harness.history.reasons import Reason
-from harness.history.recorded_commands import RecordedCommand
-from harness.history.script_events import ScriptCall, encoded_call
+from harness.history.schema.reasons import Reason
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.confirmation.comparison import ReplayComparison, without_traces
 from harness.redis.application.confirmation.server import FreshServer
 from harness.redis.application.confirmation.step import reason_to_skip_confirmation
 from harness.redis.application.running.final_read import open_authenticated_socket
 from harness.redis.client import Credentials
+from harness.redis.history.recorded_commands import RecordedCommand
+from harness.redis.history.script_events import ScriptCall, encoded_call
 from harness.results import Run
 from harness.spec import Spec
 from targets.engine.models.keyspace import Keyspace

@@ -20,8 +20,8 @@ from msgspec import structs
 from harness.db import Features, TargetOptions
 from harness.errors import EnvironmentFailed
 from harness.history import History
+from harness.history.event_types.observations import BlindSpot
 from harness.history.events import operations
-from harness.history.observations import BlindSpot
 from harness.history.recorded import Recorded
 from harness.redis.application.recording.final_read import FUNCTIONS, read_all
 from harness.redis.application.recording.frames import CLOSED, DELIVERED, OPENED, REPLY, REQUEST

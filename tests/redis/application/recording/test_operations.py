@@ -6,7 +6,7 @@ import hashlib
 
 import pytest
 
-from harness.history.application_events import TrafficSeen
+from harness.history.event_types.application import TrafficSeen
 from harness.history.events import NodeRole
 from harness.history.operations import History
 from harness.redis.application.recording import frames

@@ -13,11 +13,11 @@ import pytest
 from harness.history import events
 from harness.history.files import encode as encode_op
 from harness.history.operations import History
-from harness.history.script_events import decoded_call, strip_call_numbers
 from harness.redis.application.checking.operations import by_database
 from harness.redis.application.checking.replay import Replay
 from harness.redis.application.checking.unnamed_keys import mark_unbounded_scripts
 from harness.redis.application.recording.compaction import remove_long_values
+from harness.redis.history.script_events import decoded_call, strip_call_numbers
 from targets.engine.models.recorded import RecordedCommands
 from tests.support.application.recordings import check_recording
 from tests.support.application.traced_server import Server

@@ -23,7 +23,7 @@ from harness.db import Features, TargetOptions
 from harness.environments.protocol import PRIMARY
 from harness.errors import UsageError
 from harness.history import History, Op, read_history
-from harness.history.application_events import ApplicationEnded
+from harness.history.event_types.application import ApplicationEnded
 from harness.history.events import Doubt, operations
 from harness.history.recorded import Recorded
 from harness.history.recorder import Recorder

@@ -10,7 +10,7 @@ import pytest
 
 from harness.db import TargetOptions
 from harness.errors import UsageError
-from harness.history.config_findings import Effect, Kind
+from harness.history.schema.config_findings import Effect, Kind
 from targets.replicated.config.server import ServerConfig
 
 

@@ -13,7 +13,7 @@ from harness.cli.configuration_test import configuration_test
 from harness.db import TargetOptions
 from harness.environments.ports import PortReservations
 from harness.errors import UsageError
-from harness.history.config_findings import Effect, Kind
+from harness.history.schema.config_findings import Effect, Kind
 from targets.replicated.config import review, review_replaced
 from targets.replicated.config.config_get import read_output
 from targets.replicated.config.directives import replacement_reason

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from harness.db import TargetOptions
-from harness.history.config_findings import ConfigFinding, Effect, Kind
-from harness.history.reasons import Reason
 from harness.history.record import Plan, PlannedFault
+from harness.history.schema.config_findings import ConfigFinding, Effect, Kind
+from harness.history.schema.reasons import Reason
 from targets.replicated.sentinel import Sentinel
 from targets.replicated.vanilla import Redis
 from tests.conftest import require_server_binary

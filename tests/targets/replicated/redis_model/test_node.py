@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import redis.exceptions as rx
 
-from harness.history.crash_reports import find_crashes
+from harness.history.server_logs.crash_reports import find_crashes
 from harness.redis.client import Credentials, RedisConnection
 from harness.redis.resp import pack
 from harness.simulation.process import Process

@@ -13,8 +13,6 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
 
-from harness.history.eviction_marks import EvictionMarks, marked
-from harness.history.script_events import LIBRARIES_KEY
 from harness.redis.application.checking.evictions.key_histories import (
     KeyHistories,
     deletes_several_keys,
@@ -25,6 +23,8 @@ from harness.redis.application.checking.formatting import is_error
 from harness.redis.application.checking.model import Keyspace, ServerModel
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.search import connected_key_components
+from harness.redis.history.eviction_marks import EvictionMarks, marked
+from harness.redis.history.script_events import LIBRARIES_KEY
 
 MAX_SUBSETS: Final = 64  # of the keys of one command; beyond that, the search takes over
 COUNTING_COMMANDS: Final = frozenset({"DEL", "EXISTS", "TOUCH", "UNLINK"})

@@ -7,10 +7,10 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 
 from harness.history.columns import OPEN
-from harness.history.eviction_marks import marked, marks_of
 from harness.redis.application.checking.execution import overwritten_keys
 from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import AppOperation
+from harness.redis.history.eviction_marks import marked, marks_of
 
 
 class KeyHistories:

@@ -15,8 +15,6 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from harness.history.eviction_marks import EvictionMarks, marked, marks_of
-from harness.history.sentences import format_count
 from harness.redis.application.checking.evictions.finder import EvictionFinder, Vanished
 from harness.redis.application.checking.evictions.key_histories import (
     KeyHistories,
@@ -30,6 +28,8 @@ from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.search import Search, connected_key_components
 from harness.redis.application.checking.write_account import Fate, WriteAccount
+from harness.redis.history.eviction_marks import EvictionMarks, marked, marks_of
+from harness.wording.sentences import format_count
 
 
 class _Entry(NamedTuple):

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
-from harness.history.eviction_marks import marked, marks_of
 from harness.redis.application.checking.evictions.finder import (
     COUNTING_COMMANDS,
     KeyState,
@@ -18,6 +17,7 @@ from harness.redis.application.checking.evictions.finder import (
 from harness.redis.application.checking.execution import overwritten_keys, reads_value
 from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import AppOperation
+from harness.redis.history.eviction_marks import marked, marks_of
 
 
 class Unobserved(NamedTuple):

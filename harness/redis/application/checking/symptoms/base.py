@@ -12,12 +12,12 @@ from msgspec.structs import replace
 from harness.checkers.deadlines import Deadline
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.client_activity import ClientActivity
-from harness.history.observations import CLIENT_ACTIVITY, BlindSpot
-from harness.history.reasons import Reason
+from harness.history.event_types.client_activity import ClientActivity
+from harness.history.event_types.observations import CLIENT_ACTIVITY, BlindSpot
+from harness.history.event_types.session_continuity import SESSIONS
 from harness.history.recorded import Recorded
 from harness.history.results import POSSIBLE_LABEL
-from harness.history.session_continuity import SESSIONS
+from harness.history.schema.reasons import Reason
 from harness.redis.application.checking.symptoms.recovery import MIN_GRACE_NS, Recovery
 from harness.verdicts import Basis
 

@@ -9,9 +9,9 @@ from statistics import median_low
 from typing import Any, Final
 
 from harness.checkers.verdict import Verdict
-from harness.history.client_activity import ClientActivity
+from harness.history.event_types.client_activity import ClientActivity
+from harness.history.event_types.session_continuity import SESSIONS, SessionContinuity
 from harness.history.recorded import Recorded
-from harness.history.session_continuity import SESSIONS, SessionContinuity
 from harness.judging.application_result import UNTESTED
 from harness.redis.application.checking.symptoms.base import ClientCheck, Symptom, secs, symptom
 from harness.redis.application.checking.symptoms.recovery import MAX_GRACE_NS, SHUTDOWN_NS, Recovery

@@ -12,7 +12,7 @@ from typing import Any, Final, Literal, NamedTuple, get_args
 
 from msgspec.structs import replace
 
-from harness.history.client_activity import (
+from harness.history.event_types.client_activity import (
     ClientActivity,
     ItemIncident,
     ItemSummary,

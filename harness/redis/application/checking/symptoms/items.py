@@ -10,11 +10,10 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.application_events import TrafficSeen
-from harness.history.client_activity import ClientActivity, ItemIncident, ItemSummary
-from harness.history.reasons import Reason
+from harness.history.event_types.application import TrafficSeen
+from harness.history.event_types.client_activity import ClientActivity, ItemIncident, ItemSummary
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
+from harness.history.schema.reasons import Reason
 from harness.judging.application_result import UNTESTED
 from harness.redis.application.checking.analysis import Analyzer
 from harness.redis.application.checking.symptoms.base import (
@@ -32,6 +31,7 @@ from harness.redis.application.checking.symptoms.recovery import (
 )
 from harness.redis.script_source import may_compute_commands
 from harness.verdicts import Basis
+from harness.wording.sentences import format_count
 
 EXIT_NS: Final = 250_000_000  # a later reply may have been cut off by the application's exit
 HOW_TO_TRACE: Final = "tracing needs --env local, MONITOR and a run without clock faults"

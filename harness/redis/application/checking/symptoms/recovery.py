@@ -15,9 +15,9 @@ from harness.account.service import (
     without_primary,
 )
 from harness.checkers.deadlines import max_recovery_of
-from harness.history import client_activity
-from harness.history.application_events import ApplicationEnded
-from harness.history.client_activity import ClientActivity
+from harness.history.event_types import client_activity
+from harness.history.event_types.application import ApplicationEnded
+from harness.history.event_types.client_activity import ClientActivity
 from harness.history.faults import FaultFacts
 from harness.history.recorded import Recorded
 

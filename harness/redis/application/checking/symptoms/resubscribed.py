@@ -9,8 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final
 
-from harness.history.client_activity import ClientActivity, SubscriptionGap
-from harness.history.sentences import format_count
+from harness.history.event_types.client_activity import ClientActivity, SubscriptionGap
 from harness.redis.application.checking.symptoms.base import (
     ClientCheck,
     Symptom,
@@ -19,6 +18,7 @@ from harness.redis.application.checking.symptoms.base import (
     with_deadline,
 )
 from harness.redis.application.checking.symptoms.recovery import CATCH_UP_NS, MAX_GRACE_NS, Recovery
+from harness.wording.sentences import format_count
 
 _NOUNS: Final = {"SUBSCRIBE": "channel", "PSUBSCRIBE": "pattern", "SSUBSCRIBE": "sharded channel"}
 MIN_MISSED: Final = 2

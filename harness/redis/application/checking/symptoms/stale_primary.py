@@ -14,8 +14,8 @@ from typing import Final
 
 from harness.account.primaries import Failover
 from harness.checkers.durability.write_risk import unverified_failover_windows
-from harness.history.application_events import TrafficSeen
-from harness.history.client_activity import ClientActivity, Span
+from harness.history.event_types.application import TrafficSeen
+from harness.history.event_types.client_activity import ClientActivity, Span
 from harness.redis.application.checking.symptoms.base import (
     ClientCheck,
     Symptom,

@@ -9,9 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final
 
-from harness.history.client_activity import ClientActivity, QueueActivity
-from harness.history.reasons import Reason
-from harness.history.sentences import format_count, join_with_and
+from harness.history.event_types.client_activity import ClientActivity, QueueActivity
+from harness.history.schema.reasons import Reason
 from harness.redis.application.checking.symptoms.base import Symptom, secs, symptom, with_deadline
 from harness.redis.application.checking.symptoms.item_account import ItemAccount
 from harness.redis.application.checking.symptoms.items import (
@@ -30,6 +29,7 @@ from harness.redis.application.checking.symptoms.recovery import (
     Recovery,
 )
 from harness.redis.application.checking.write_account import Survival
+from harness.wording.sentences import format_count, join_with_and
 
 # Fewer attempts do not show how long the consumer normally pauses.
 MIN_ATTEMPTS: Final = 3

@@ -8,7 +8,7 @@ from itertools import pairwise
 from typing import Final
 
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.client_activity import (
+from harness.history.event_types.client_activity import (
     CONNECTING,
     HALF_OPEN,
     HANGING_ELSEWHERE,
@@ -17,9 +17,8 @@ from harness.history.client_activity import (
     ClientActivity,
     ErrorStreak,
 )
-from harness.history.observations import CONNECTION_ATTEMPTS, BlindSpot
+from harness.history.event_types.observations import CONNECTION_ATTEMPTS, BlindSpot
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
 from harness.redis.application.checking.symptoms.base import (
     ClientCheck,
     Symptom,
@@ -34,6 +33,7 @@ from harness.redis.application.checking.symptoms.recovery import (
     SECOND_NS,
     Recovery,
 )
+from harness.wording.sentences import format_count
 
 MIN_REPEATS: Final = 2
 # Libraries commonly wait 10 s for a connection, so only a longer wait proves a missing timeout.

@@ -10,7 +10,7 @@ from harness.account.outages import RESOLUTION_NS, Outage
 from harness.account.write_outages import AttemptsOf, WriteOutages
 from harness.checkers.health.outage_figures import bounds_s, describe_longest, longest_bounds
 from harness.checkers.verdict import Verdict
-from harness.history.client_activity import (
+from harness.history.event_types.client_activity import (
     CONNECTING,
     NO_REPLY,
     REFUSED,

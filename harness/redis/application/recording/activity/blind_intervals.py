@@ -7,8 +7,12 @@ from collections.abc import Iterator
 from typing import Final
 
 from harness.account.intervals import merged
-from harness.history.client_activity import HALF_OPEN, HANGING_ELSEWHERE, unobserved_attempts
-from harness.history.observations import BlindSpot
+from harness.history.event_types.client_activity import (
+    HALF_OPEN,
+    HANGING_ELSEWHERE,
+    unobserved_attempts,
+)
+from harness.history.event_types.observations import BlindSpot
 from harness.redis.application.recording.activity.errors import Source
 from harness.redis.application.recording.activity.outages import OutageTracker
 from harness.redis.application.recording.activity.spans import Clock, Spans

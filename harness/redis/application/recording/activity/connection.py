@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from harness.history.client_activity import (
+from harness.history.event_types.client_activity import (
     NO_REPLY,
     REFUSED,
     GapCause,

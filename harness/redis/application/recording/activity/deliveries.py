@@ -7,7 +7,7 @@ from collections import Counter, deque
 from functools import partial
 from typing import Final
 
-from harness.history.client_activity import (
+from harness.history.event_types.client_activity import (
     MIN_GRACE_NS,
 )
 from harness.redis.application.recording.activity.accounts import Accounts

@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from harness.history.client_activity import CONNECTING, MIN_GRACE_NS, NO_REPLY, ErrorStreak
+from harness.history.event_types.client_activity import (
+    CONNECTING,
+    MIN_GRACE_NS,
+    NO_REPLY,
+    ErrorStreak,
+)
 from harness.redis.application.recording.activity.spans import Clock, TimeSample
 from harness.redis.application.recording.command_classes import SCRIPT_CALLS
 from harness.redis.resp import Command

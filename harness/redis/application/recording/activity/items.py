@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from harness.history.client_activity import MIN_GRACE_NS, QueueActivity, Span
+from harness.history.event_types.client_activity import MIN_GRACE_NS, QueueActivity, Span
 from harness.redis.application.recording.activity.queue_commands import Step
 from harness.redis.application.recording.activity.queues import Call, Consumers, name_text
 from harness.redis.application.recording.activity.sightings import Sample, Search

@@ -14,7 +14,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from harness.history.client_activity import (
+from harness.history.event_types.client_activity import (
     Fate,
     ItemSummary,
     QueueActivity,

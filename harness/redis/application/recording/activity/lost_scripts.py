@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
-from harness.history.client_activity import (
+from harness.history.event_types.client_activity import (
     HiddenScript,
 )
 from harness.redis.application.recording.activity.accounts import Accounts

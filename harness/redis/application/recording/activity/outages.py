@@ -10,7 +10,13 @@ from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple
 
-from harness.history.client_activity import CONNECTING, NO_REPLY, REFUSED, CallerOutage, Span
+from harness.history.event_types.client_activity import (
+    CONNECTING,
+    NO_REPLY,
+    REFUSED,
+    CallerOutage,
+    Span,
+)
 from harness.redis.application.recording.activity.spans import Clock, Spans
 
 RESOLUTION_NS: Final = 50_000_000

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from harness.history.client_activity import QueueActivity
+from harness.history.event_types.client_activity import QueueActivity
 from harness.redis.application.recording.activity.spans import Clock
 
 MAX_NAME_BYTES: Final = 200

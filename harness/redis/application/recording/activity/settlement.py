@@ -12,7 +12,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from harness.history.client_activity import (
+from harness.history.event_types.client_activity import (
     Fate,
     ItemIncident,
     LostPop,

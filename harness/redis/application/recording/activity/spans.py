@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from harness.account.intervals import merged
-from harness.history.client_activity import Span
+from harness.history.event_types.client_activity import Span
 
 # Converts a time of the recorder's clock to history time.
 Clock = Callable[[int], int]

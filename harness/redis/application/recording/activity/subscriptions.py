@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from harness.history.client_activity import MIN_GRACE_NS, GapCause, SubscriptionGap
+from harness.history.event_types.client_activity import MIN_GRACE_NS, GapCause, SubscriptionGap
 from harness.redis.application.recording.activity.queues import name_text
 from harness.redis.application.recording.activity.sightings import Sample, Search, Sightings
 from harness.redis.application.recording.activity.spans import Clock

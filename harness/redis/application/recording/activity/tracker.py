@@ -8,14 +8,14 @@ from functools import partial
 from typing import Final
 
 from harness.environments.fault_proxy import HANGING, REOPENED
-from harness.history.client_activity import (
+from harness.history.event_types.client_activity import (
     CONNECTING,
     REFUSED,
     ClientActivity,
     CommandActivity,
     Span,
 )
-from harness.history.observations import (
+from harness.history.event_types.observations import (
     ACCESS,
     CLIENT_ACTIVITY,
     LOGIN,

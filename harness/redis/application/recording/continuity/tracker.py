@@ -13,8 +13,13 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from harness.history.observations import CLIENT_ACTIVITY, BlindSpot
-from harness.history.session_continuity import SESSIONS, LostState, SessionContinuity, StateKind
+from harness.history.event_types.observations import CLIENT_ACTIVITY, BlindSpot
+from harness.history.event_types.session_continuity import (
+    SESSIONS,
+    LostState,
+    SessionContinuity,
+    StateKind,
+)
 from harness.redis.application.recording.activity.queues import name_text
 from harness.redis.application.recording.activity.spans import Clock
 from harness.redis.application.recording.continuity.state import (

@@ -6,8 +6,8 @@ from collections import Counter
 from types import SimpleNamespace
 
 from harness.history import events
-from harness.history.application_events import ApplicationEnded
-from harness.history.observations import Stall, StallsSeen
+from harness.history.event_types.application import ApplicationEnded
+from harness.history.event_types.observations import Stall, StallsSeen
 from harness.history.operations import History
 from harness.history.recorded import Recorded
 from harness.judging.blind_spots import apply_blind_spots

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from harness.environments.fault_proxy import HANGING
-from harness.history.reasons import Reason
+from harness.history.schema.reasons import Reason
 from harness.spec import Spec
 from tests.redis.application.checking.symptoms.scenario import (
     READONLY,

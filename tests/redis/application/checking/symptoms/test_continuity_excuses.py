@@ -1,6 +1,6 @@
 """When reconnections fail `session-state`, or `connection-leak` under --fail-on."""
 
-from harness.history.session_continuity import LostState, SessionContinuity
+from harness.history.event_types.session_continuity import LostState, SessionContinuity
 from tests.support.application.judged_runs import ClientRun, assert_result, ns
 from tests.support.redis_plugin.judged_runs import table
 

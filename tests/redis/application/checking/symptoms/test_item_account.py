@@ -9,7 +9,7 @@ from collections import Counter
 
 import pytest
 
-from harness.history.reasons import Reason
+from harness.history.schema.reasons import Reason
 from harness.redis.application.checking.analysis import Analyzer
 from harness.redis.application.checking.symptoms.item_account import ItemAccount
 from harness.redis.application.checking.symptoms.recovery import Recovery

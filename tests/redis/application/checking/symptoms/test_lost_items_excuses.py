@@ -1,6 +1,6 @@
 """When an undelivered item fails `lost-items`. The fault lasts from 10 to 11 s."""
 
-from harness.history.client_activity import (
+from harness.history.event_types.client_activity import (
     HiddenScript,
     ItemIncident,
     ItemSummary,

@@ -1,6 +1,6 @@
 """When a lost subscription fails `resubscribed`. The fault lasts from 10 to 11 s."""
 
-from harness.history.client_activity import SubscriptionGap
+from harness.history.event_types.client_activity import SubscriptionGap
 from tests.support.application.judged_runs import ClientRun, assert_result, ns
 from tests.support.redis_plugin.judged_runs import table
 

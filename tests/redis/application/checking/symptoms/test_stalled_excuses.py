@@ -1,6 +1,6 @@
 """When waiting items fail `stalled`. The fault lasts from 10 to 11 s."""
 
-from harness.history.client_activity import CommandActivity, ItemSummary, QueueActivity
+from harness.history.event_types.client_activity import CommandActivity, ItemSummary, QueueActivity
 from tests.support.application.judged_runs import ClientRun, assert_result, ns
 from tests.support.redis_plugin.judged_runs import table
 

@@ -1,7 +1,7 @@
 """When repeated errors or a missing reply fail `stuck`. The fault lasts from 10 to 11 s."""
 
-from harness.history import client_activity
-from harness.history.client_activity import (
+from harness.history.event_types import client_activity
+from harness.history.event_types.client_activity import (
     CONNECTING,
     HALF_OPEN,
     HANGING_ELSEWHERE,
@@ -9,7 +9,7 @@ from harness.history.client_activity import (
     ErrorStreak,
     unobserved_attempts,
 )
-from harness.history.observations import Stall, StallsSeen
+from harness.history.event_types.observations import Stall, StallsSeen
 from tests.support.application.judged_runs import ClientRun, assert_result, ns
 from tests.support.redis_plugin.judged_runs import table
 

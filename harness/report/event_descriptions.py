@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
-from harness.history.application_events import ApplicationEnded, TrafficSeen, UnrecordedTrafficSeen
+from harness.history.event_types.application import (
+    ApplicationEnded,
+    TrafficSeen,
+    UnrecordedTrafficSeen,
+)
+from harness.history.event_types.observations import BlindSpot, ServiceExamined
 from harness.history.events import (
     Alarm,
     BugHit,
@@ -23,8 +28,7 @@ from harness.history.events import (
     SlotsRepaired,
     SlotsSeen,
 )
-from harness.history.observations import BlindSpot, ServiceExamined
-from harness.history.sentences import (
+from harness.wording.sentences import (
     format_count,
     format_duration_ms,
     join_with_and,

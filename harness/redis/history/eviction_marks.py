@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from harness.history.recorded_commands import RecordedCommand
+from harness.redis.history.recorded_commands import RecordedCommand
 
 
 class EvictionMarks(NamedTuple):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from harness.history.crash_reports import normalize_log_line
+from harness.history.server_logs.crash_reports import normalize_log_line
 
 _FAILED_COMMAND: Final = re.compile(
     r"is sending an error to its [\w-]+: '-?(.*?)\s*' after processing the command '(.*?)'"

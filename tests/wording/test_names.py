@@ -5,9 +5,9 @@ from typing import Any
 import pytest
 
 from harness.history import Op
-from harness.history.names import key_names
-from harness.history.sentences import format_count
 from harness.models.transactions import in_group
+from harness.wording.names import key_names
+from harness.wording.sentences import format_count
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ from typing import ClassVar, Literal
 
 import msgspec
 
-from harness.history.differential_events import MismatchFound
+from harness.history.event_types.differential import MismatchFound
 
 Skip = Literal["no-file", "damaged", "first-rewrite"]
 

@@ -11,8 +11,8 @@ from typing import Final
 
 import msgspec
 
-from harness.history.requirements import AppliedRule
 from harness.history.results import EXPECTED_INVALID, Results
+from harness.history.schema.requirements import AppliedRule
 from harness.verdicts import (
     CODES,
     FAILED,

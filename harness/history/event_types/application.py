@@ -10,7 +10,7 @@ from typing import Any, ClassVar, Final, Literal
 
 import msgspec
 
-from harness.history.wait_outcomes import WaitOutcomes
+from harness.history.event_types.wait_outcomes import WaitOutcomes
 
 VERIFIED: Final = "verified"
 # The `how` of an unanswered command whose connection the server closed. The command cannot take

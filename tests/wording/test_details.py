@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from harness.history.wording import format_details
+from harness.wording.details import format_details
 
 
 @pytest.mark.parametrize(

@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from harness.history.application_events import UnrecordedTrafficSeen
-from harness.history.event_descriptions import describe_run_event
+from harness.history.event_types.application import UnrecordedTrafficSeen
 from harness.history.events import Event, Healed, ReplicasCompared, RunEventPayload, Settled
-from harness.history.sentences import (
+from harness.report.event_descriptions import describe_run_event
+from harness.wording.sentences import (
     describe_fault_action,
     describe_fault_effect,
     format_byte_size,

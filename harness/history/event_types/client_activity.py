@@ -11,7 +11,7 @@ from typing import ClassVar, Final, Literal
 
 import msgspec
 
-from harness.history.observations import CONNECTION_ATTEMPTS, BlindSpot
+from harness.history.event_types.observations import CONNECTION_ATTEMPTS, BlindSpot
 
 # Failures that have no error code, because the server sent no reply.
 REFUSED: Final = "refused"

@@ -12,8 +12,8 @@ import msgspec
 
 from harness.history.fault_table import facts_of
 from harness.history.faults import DIED_AFTER_MS, HEALED_IMMEDIATELY, FaultFacts
-from harness.history.wording import format_details
 from harness.registry import load_built_in
+from harness.wording.details import format_details
 
 
 class FaultSentence(NamedTuple):

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from harness.history.record import EnvironmentInfo, RunRecord
-from harness.history.sentences import join_with_and
+from harness.wording.sentences import join_with_and
 
 MODELLED_MARK: Final = " (modelled)"
 SYNC_TIME: Final = "0.1 to 2 ms"  # as harness/native/lockstep/files.c charges it

@@ -1,0 +1,1 @@
+"""Finds crashes and errors in the logs of servers."""

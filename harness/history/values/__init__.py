@@ -1,0 +1,1 @@
+"""Interprets the values, errors and times of single operations."""

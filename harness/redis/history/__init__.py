@@ -1,0 +1,1 @@
+"""The forms in which a history stores Redis commands, scripts and dialogues."""

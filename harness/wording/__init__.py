@@ -1,0 +1,1 @@
+"""The phrases that checks, reports and the terminal share."""
