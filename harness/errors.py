@@ -15,7 +15,9 @@ Incorrect behaviour of the system under test is reported as a verdict, never as 
 
 from __future__ import annotations
 
+import contextlib
 import re
+from collections.abc import Iterator
 
 # The advice for every feature that macOS lacks. `--env docker` is one of those features.
 USE_LINUX = "run the harness in a Linux virtual machine (see docs/guides/installing.md)"
@@ -42,6 +44,18 @@ class HarnessError(Exception):
         from harness.inputs.known_secrets import conceal
 
         return conceal(hide_url_passwords(super().__str__()))  # messages quote the user's input
+
+
+@contextlib.contextmanager
+def redacting_errors() -> Iterator[None]:
+    """Remove all secrets from the error of a block, which may quote options or programs."""
+    try:
+        yield
+    except HarnessError as e:
+        from harness.inputs.known_secrets import redact
+
+        e.args = tuple(redact(each) if isinstance(each, str) else each for each in e.args)
+        raise
 
 
 class UsageError(HarnessError):

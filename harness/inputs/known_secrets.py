@@ -17,17 +17,15 @@ A digest has a random key that is never stored, so that nobody can test guesses 
 
 from __future__ import annotations
 
-import contextlib
 import os
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from functools import cache
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from harness.errors import HarnessError
 from harness.inputs.redaction import MIN_CHARS_IN_EVIDENCE, Redactor
 from harness.inputs.secret_rule import secrets_in_environment
 
@@ -144,16 +142,6 @@ def redact(text: str) -> str:
 def redact_evidence(text: str) -> str:
     """Like `redact`, for output that a check reads."""
     return redactors().evidence.redact_text(text)
-
-
-@contextlib.contextmanager
-def redacting_errors() -> Iterator[None]:
-    """Apply `redact` to the error of a block, which may quote options or programs."""
-    try:
-        yield
-    except HarnessError as e:
-        e.args = tuple(redact(each) if isinstance(each, str) else each for each in e.args)
-        raise
 
 
 def conceal(text: str) -> str:

@@ -19,8 +19,8 @@ from harness.cli.resumed_secrets import export_secrets
 from harness.verdicts import USAGE
 from tests.support import live_redis
 from tests.support.exploration import soak, soak_except
+from tests.support.secrets import CANARY, files_with_a_secret, harness
 
-CANARY = "Zq7Canary"  # the start of every secret, so that a shortened secret is found too
 APPLICATION = """
 import os, sys, time, redis
 print(sys.argv, {name: value for name, value in os.environ.items() if "Zq7" in value})
@@ -55,27 +55,6 @@ COMMANDS = {
     "matrix": ["matrix", *OUTPUTS],
     "hunt": ["hunt", "--seed", "1", "--runs", "1", "--no-shrink"],
 }
-
-
-def harness(folder, *args, **variables):
-    """Run the command in `folder`, and store what it prints there."""
-    env = os.environ | {"GITHUB_STEP_SUMMARY": str(folder / "job-summary.md")} | variables
-    done = subprocess.run(
-        [sys.executable, "-m", "harness", *map(str, args)],
-        cwd=folder,
-        env=env,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    with (folder / "printed.txt").open("a") as printed:
-        printed.write(done.stdout + done.stderr)
-    return done
-
-
-def files_with_a_secret(folder: Path):
-    files = [path for path in folder.rglob("*") if path.is_file()]
-    return [str(p.relative_to(folder)) for p in files if CANARY.encode() in p.read_bytes()]
 
 
 def programs(inputs: Path):

@@ -23,8 +23,8 @@ from harness.inputs.description import Description
 from harness.inputs.stored_secrets import SecretHider, exporting, with_secrets
 from harness.spec import Spec
 from harness.verdicts import CRASH
-from tests.cli.test_secrets import CANARY, files_with_a_secret, harness
 from tests.conftest import ROOT
+from tests.support.secrets import CANARY, files_with_a_secret, harness
 
 TEXT_OPTIONS = [
     each

@@ -10,7 +10,7 @@ import zlib
 
 import pytest
 
-from tests.cli.test_secrets import CANARY, files_with_a_secret, harness
+from tests.support.secrets import CANARY, files_with_a_secret, harness
 
 pytestmark = [pytest.mark.real, pytest.mark.usefixtures("redis_server")]
 

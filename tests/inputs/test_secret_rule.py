@@ -8,9 +8,9 @@ import shlex
 import pytest
 
 from harness import Spec
-from harness.errors import EnvironmentFailed, UsageError
+from harness.errors import EnvironmentFailed, UsageError, redacting_errors
 from harness.history.server_logs.crash_reports import MAX_QUOTE_CHARS, find_crashes
-from harness.inputs.known_secrets import forget, learn, redact, redact_evidence, redacting_errors
+from harness.inputs.known_secrets import forget, learn, redact, redact_evidence
 from harness.inputs.redaction import Redactor
 from harness.inputs.secret_rule import is_secret_name, received_forms, secrets_in_environment
 from harness.inputs.stored_secrets import SecretHider, exporting, is_template, restore, with_secrets

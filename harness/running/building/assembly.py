@@ -27,12 +27,12 @@ from harness.environments.protocol import (
     Preloads,
     ServesApplications,
 )
-from harness.errors import HarnessError, UsageError, WrongTarget
+from harness.errors import HarnessError, UsageError, WrongTarget, redacting_errors
 from harness.history.record import Plan
 from harness.host import Address
 from harness.inputs.addresses import format_server_addresses
 from harness.inputs.credentials import Credentials
-from harness.inputs.known_secrets import learn, learn_environment, redacting_errors
+from harness.inputs.known_secrets import learn, learn_environment
 from harness.inputs.password_command import PasswordCommand
 from harness.inputs.redacted_log import redact_logs
 from harness.inputs.refused_logins import RefusedLogins
