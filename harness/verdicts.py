@@ -8,12 +8,26 @@ there is no verdict. click's exit codes are not used, because its 1 and 2 have o
 from __future__ import annotations
 
 from collections.abc import Iterable
+from enum import StrEnum
 from typing import Final, Literal
 
-Valid = bool | Literal["unknown"]
+
+class Unknown(StrEnum):
+    """The verdict without enough evidence. It equals `"unknown"`, but `assert valid` fails."""
+
+    UNKNOWN = "unknown"
+
+    def __bool__(self) -> bool:
+        return False
+
+    def __repr__(self) -> str:
+        return repr(self.value)
+
+
+Valid = bool | Unknown
 # What a finding rests on: recorded facts alone, a time limit, or a pattern that suggests a defect.
 Basis = Literal["proof", "deadline", "heuristic"]
-UNKNOWN: Final = "unknown"
+UNKNOWN: Final = Unknown.UNKNOWN
 VERDICT_NAMES: Final[dict[Valid, str]] = {True: "valid", False: "invalid", UNKNOWN: "unknown"}
 
 PASSED, FAILED, UNDECIDED = 0, 1, 2

@@ -20,6 +20,7 @@ EXPECTED_INVALID: Final = "expected-invalid"  # see `Results.deciding_checks`
 # Begins each finding without proof in results.json. Outputs that show it as a status remove it.
 POSSIBLE_LABEL: Final = "possible: "
 NOT_TESTED: Final = "not tested"
+EXIT_CODE_CHECK: Final = "application"
 
 
 class StrictResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -102,6 +103,10 @@ class Verdict(msgspec.Struct, kw_only=True):
     brief: str = ""
     transcript: tuple[str, ...] = ()
 
+    def __post_init__(self) -> None:
+        if self.valid == UNKNOWN:  # a user's checker may pass the plain string
+            self.valid = UNKNOWN
+
     @property
     def is_untested(self) -> bool:
         """Whether the check found nothing only because it lacked its occasion or enough time."""
@@ -119,9 +124,16 @@ class Verdict(msgspec.Struct, kw_only=True):
         """Whether the check proved a violation that only a missing guarantee excuses."""
         return any(each.lacks_only_guarantee for each in self.exemptions)
 
-    def as_required(self) -> Verdict:
-        """Return the result that counts if the user names this check."""
-        result = self.strict or self
+    def as_required(self, *, needs_test: bool = True) -> Verdict:
+        """Return the result that counts if the user names this check.
+
+        A named check has no allowances, and is unknown unless the run has tested it.
+        """
+        result: Verdict | StrictResult = self.strict or self
+        if result.valid is True and self.is_untested and needs_test:
+            result = StrictResult(
+                valid=UNKNOWN, why=self.why, reasons=(Reason.NOT_TESTED,), evidence=result.evidence
+            )
         return msgspec.structs.replace(
             self,
             valid=result.valid,
@@ -134,7 +146,7 @@ class Verdict(msgspec.Struct, kw_only=True):
         )
 
     def assert_valid(self) -> None:
-        """Raise `AssertionError` if the result is invalid or unknown. `"unknown"` is truthy."""
+        """Raise `AssertionError` if the result is invalid or unknown."""
         if self.valid is not True:
             raise AssertionError(f"{VERDICT_NAMES[self.valid]}: {self.why}")
 
@@ -287,7 +299,8 @@ class ApplicationResult(msgspec.Struct, kw_only=True):
             was still running when --for ended, and has no exit code to show for that time.
         subject: `application` or `client library`.
         headline: The result in a short sentence.
-        required: The result also decides the exit code (--application-must-pass).
+        required: All of its checks decide the exit code (--application-must-pass), and not only the
+            program's own exit code and the proven failures.
         checks: The checks that failed or, if none did, the checks that are unknown.
         possible: The findings without proof. They do not affect the result.
     """
@@ -392,6 +405,10 @@ class Results(msgspec.Struct, kw_only=True):
     simulation: str | None = None
     cause: CauseRecord | None = None
 
+    def __post_init__(self) -> None:
+        if self.valid == UNKNOWN:
+            self.valid = UNKNOWN
+
     @property
     def is_expected(self) -> bool:
         """Whether the target's design allows the run's lost or missed writes."""
@@ -415,11 +432,11 @@ class Results(msgspec.Struct, kw_only=True):
     @property
     def unreached_limits(self) -> list[UnreachedLimit]:
         """The limits that the run could not have exceeded."""
-        limits = (check.unreached_limit for check in self.claims.values() if check.is_untested)
+        limits = (check.unreached_limit for check in self.claims.values())
         return [each for each in limits if each is not None]
 
     def with_gate(self, checks: Sequence[str]) -> Results:
-        """Return a copy in which only these checks decide the exit code, if there are any."""
+        """Return a copy in which these checks replace the default checks, if there are any."""
         if not checks:
             return self
         replace = msgspec.structs.replace
@@ -428,51 +445,72 @@ class Results(msgspec.Struct, kw_only=True):
 
     @property
     def required_checks(self) -> dict[str, Verdict]:
-        """The application's checks if they decide the exit code, otherwise none."""
-        required = self.application is not None and self.application.required
-        return {n: check for n, check in self.claims.items() if required and check.of_application}
+        """The application's checks that decide the exit code."""
+        return {n: check for n, check in self.deciding_checks.items() if check.of_application}
 
     @property
     def application_exit_code(self) -> int:
-        """The exit code for the application's result. It is 0 unless the application must pass."""
-        if self.application is None or not self.application.required:
-            return PASSED
-        return CODES[worst(check.valid for check in self.required_checks.values())]
+        """The exit code for those of the application's checks that decide."""
+        return worst_code([PASSED, *(CODES[each.valid] for each in self.required_checks.values())])
 
     @property
     def deciding_checks(self) -> dict[str, Verdict]:
         """The results that decide the exit code, by id.
 
-        With `--expect invalid`, the result `expected-invalid` replaces the database's checks.
+        A gate replaces the default checks. What the user has required decides in either case. With
+        `--expect invalid`, the result `expected-invalid` replaces the database's checks.
         """
         checks = self._gated_checks() if self.gate else self._default_checks()
+        requested = {n: check for n, check in self._requested_checks().items() if n not in checks}
+        if self.expect == "invalid":
+            checks = self._expecting_violation(checks)
+        errors = {n: c for n, c in self.claims.items() if Reason.CHECKER_ERROR in c.reasons}
+        return checks | requested | errors
+
+    def _expecting_violation(self, checks: dict[str, Verdict]) -> dict[str, Verdict]:
         database = {name: check for name, check in checks.items() if not check.of_application}
-        if self.expect == "invalid" and (not self.gate or database.keys() & set(self.gate)):
-            valid = worst(check.valid for check in database.values())
-            cited = next(check for check in reversed(database.values()) if check.valid == valid)
-            why = cited.why if self.gate else self.headline or self.why
-            expected = Verdict(
-                valid=UNKNOWN if valid == UNKNOWN else not valid,
-                why=f"expected to be invalid: {why}",
-            )
-            others = {name: check for name, check in checks.items() if name not in database}
-            checks = {EXPECTED_INVALID: expected, **others}
-        return checks | {n: c for n, c in self.claims.items() if Reason.CHECKER_ERROR in c.reasons}
+        if self.gate and database.keys().isdisjoint(self.gate):
+            return checks
+        valid = worst(check.valid for check in database.values())
+        cited = next(check for check in reversed(database.values()) if check.valid == valid)
+        why = cited.why if self.gate else self.headline or self.why
+        expected = Verdict(
+            valid=UNKNOWN if valid == UNKNOWN else not valid, why=f"expected to be invalid: {why}"
+        )
+        others = {
+            name: check
+            for name, check in checks.items()
+            if check.of_application or Reason.NOT_TESTED in check.reasons
+        }
+        return {EXPECTED_INVALID: expected, **others}
 
     def _default_checks(self) -> dict[str, Verdict]:
+        """Return the database's required checks, and an application's exit code and proofs."""
         checks = {name: check for name, check in self.claims.items() if check.judged}
         # A program may create results whose verdict does not follow from their checks.
         if not checks or worst(check.valid for check in checks.values()) != self.valid:
             checks = {"verdict": Verdict(valid=self.valid, why=self.why)}
-        application = self.application
-        if application is not None and application.required and not self.required_checks:
-            checks["application"] = Verdict(valid=UNKNOWN, why=application.why, of_application=True)
-        return checks | self.required_checks
+        return checks | {
+            name: check
+            for name, check in self.claims.items()
+            if check.of_application
+            if name == EXIT_CODE_CHECK or (check.valid is False and check.basis == "proof")
+        }
 
     def _gated_checks(self) -> dict[str, Verdict]:
         claims = self.gated_claims
         evidence = {n: c for n, c in claims.items() if n in EVIDENCE_CHECKS and c.judged}
         return evidence | {name: claims.get(name, missing_check("--gate")) for name in self.gate}
+
+    def _requested_checks(self) -> dict[str, Verdict]:
+        """Return the checks that options other than --gate require."""
+        requested = self.requirements.requested if self.requirements else {}
+        checks = {n: self.claims.get(n, missing_check(option)) for n, option in requested.items()}
+        if self.application is None or not self.application.required:
+            return checks
+        own = {name: check for name, check in self.claims.items() if check.of_application}
+        lacking = Verdict(valid=UNKNOWN, why=self.application.why, of_application=True)
+        return checks | (own or {EXIT_CODE_CHECK: lacking})
 
     def exit_codes(
         self, known: Container[str] = (), *, allow_unknown: bool = False

@@ -17,11 +17,12 @@ from harness.history.results import (
     Results,
     Verdict,
     describe_result,
+    missing_check,
 )
 from harness.history.schema.reasons import Reason
 from harness.judging.headline import MAX_HEADLINE_CHARS
 from harness.spec import APPLICATION, Spec
-from harness.verdicts import UNKNOWN, Valid, worst
+from harness.verdicts import UNKNOWN, VERDICT_NAMES, Valid, worst
 from harness.violations.checks import is_also_of_library
 from harness.wording.sentences import format_count
 
@@ -33,9 +34,14 @@ UNTESTED: Final = "untested"
 def with_application_result(results: Results, spec: Spec) -> Results:
     """Return the results with the application's result added, also to the headline and warnings."""
     checks = {
-        name: _fail_on_warnings(name, check.as_required()) if name in spec.fail_on else check
+        name: _fail_on_warnings(name, check) if name in spec.fail_on else check
         for name, check in results.claims.items()
         if check.of_application or (spec.driver is not None and is_also_of_library(name))
+    }
+    checks |= {
+        name: replace(missing_check(f"--fail-on {name}"), judged=False, of_application=True)
+        for name in spec.fail_on
+        if name not in checks
     }
     if not checks and not spec.application_must_pass:
         return results
@@ -43,23 +49,19 @@ def with_application_result(results: Results, spec: Spec) -> Results:
     # A shared check may already be the subject of the verdict's headline.
     is_repeated = any(checks[name].judged for name in result.checks[:1]) and results.headline
     sentence = _outcome_clause(result.subject, result.result) if is_repeated else result.headline
-    unused = [
-        f"--fail-on {name} has no effect, because this run has no such check"
-        for name in spec.fail_on
-        if name not in checks
-    ]
     return replace(
         results,
         claims=results.claims | checks,
         application=result,
         headline=_join_headlines(results, result, sentence),
-        warnings=[*results.warnings, *unused, *result.possible],
+        warnings=[*results.warnings, *result.possible],
     )
 
 
 def _fail_on_warnings(name: str, check: Verdict) -> Verdict:
     """Return a check as failed if it has findings without proof, or unknown if it is untested."""
     findings = [text.removeprefix(POSSIBLE_LABEL) for text in possible_of(check)]
+    check = check.as_required(needs_test=not findings)
     if not findings and check.valid is True and UNTESTED in check.evidence:
         why = f"--fail-on {name} could not be checked: {check.evidence[UNTESTED]}"
         return replace(
@@ -122,7 +124,7 @@ def result_name(valid: Valid, *, was_stopped: bool = False) -> str:
     """Return `passed`, `stopped`, `failed` or `unknown`; see `ApplicationResult.result`."""
     if valid is True:
         return "stopped" if was_stopped else "passed"
-    return UNKNOWN if valid == UNKNOWN else "failed"
+    return VERDICT_NAMES[valid] if valid == UNKNOWN else "failed"
 
 
 def check_result(name: str, check: Verdict) -> str:

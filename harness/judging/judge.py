@@ -39,7 +39,7 @@ from harness.judging.not_recorded import mark_undeduced
 from harness.judging.occasions import with_occasions
 from harness.judging.principal import mark_modelled_figures, with_principal_results
 from harness.judging.repairs import discount_repairs
-from harness.judging.requirements import apply_requests, resolve_requirements
+from harness.judging.requirements import apply_requests, require_tests, resolve_requirements
 from harness.judging.restarts import restart_explains, settings_allow_loss
 from harness.judging.selection import checkers_of_workload, common_checkers
 from harness.judging.unreached_limits import with_unreached_limits
@@ -114,7 +114,7 @@ def judge(
     observed = discount_repairs(observed, record.target.findings, own, recorded)
     claims = _apply_excuses_and_requests(observed, checkers, requirements, recorded, record)
     claims = with_unreached_limits(claims, checkers.all, workload, recorded, record)
-    decision = _decide(claims, checkers, recorded, record)
+    decision = _decide(require_tests(claims, requirements), checkers, recorded, record)
 
     # Word. No later step changes the database's verdict.
     bug_hits = next((event.what.hits for event in recorded.events.of(BugHit)), None)

@@ -1,8 +1,7 @@
 """Counts the events that each check is about, so that a pass without one reads as not tested.
 
 A property that was never exercised is a gap in the test, and no evidence about the database. The
-check stays valid, because no option asked for the event. The exception is `--gate fails-over`,
-whose checker sets a strict result.
+check stays valid unless the user has named it; see `Verdict.as_required`.
 """
 
 from __future__ import annotations

@@ -110,6 +110,20 @@ def under_write_concern(
 def apply_requests(checks: Mapping[str, Verdict], requirements: Requirements) -> dict[str, Verdict]:
     """Make each requested check count towards the verdict. A check that did not run is unknown."""
     return dict(checks) | {
-        name: checks[name].as_required() if name in checks else missing_check(option)
+        name: checks[name].as_required(needs_test=False)
+        if name in checks
+        else missing_check(option)
         for name, option in requirements.requested.items()
+    }
+
+
+def require_tests(checks: Mapping[str, Verdict], requirements: Requirements) -> dict[str, Verdict]:
+    """Make each requested check unknown if the run has not tested it.
+
+    Without a fault, --max-recovery judges the run as it is.
+    """
+    return dict(checks) | {
+        name: checks[name].as_required()
+        for name in requirements.requested
+        if checks[name].is_untested and checks[name].occasion != "fault"
     }

@@ -1,7 +1,7 @@
 """Marks --max-loss and --max-unavailable as not tested if the run's own schedule kept them.
 
 An outage that ends when the harness heals its fault, or a loss that reaches back to the harness's
-previous restart, measures the schedule and not the database. The check stays valid either way.
+previous restart, measures the schedule and not the database.
 """
 
 from __future__ import annotations

@@ -13,7 +13,6 @@ from harness.history.results import NOT_TESTED
 from harness.history.schema.config_findings import EVICTIONS, Effect, Kind
 from harness.inputs.safe_steps import safe_steps
 from harness.report.comparison import Column, Comparison
-from harness.verdicts import UNKNOWN
 from harness.wording.sentences import format_share, join_with_and
 
 NOTABLE_AVAILABILITY: Final = 0.75  # a remedy's cost is stated below this share of the original's
@@ -50,7 +49,7 @@ def has_config(column: Column) -> bool:
 
 def kept_writes(column: Column) -> bool:
     """Return whether a run is evidence that its variant loses no acknowledged write."""
-    return column.is_lossless and column.run.verdict != UNKNOWN
+    return column.is_lossless and column.run.verdict != "unknown"
 
 
 def _record(column: Column) -> RunRecord:

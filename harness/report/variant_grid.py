@@ -82,10 +82,10 @@ def _cell(column: Column) -> GridCell:
     if column.lost_writes:
         return GridCell("evicted" if column.was_evicted else LOST, "invalid", column)
     if column.missing_hazard:
-        return GridCell(NOT_TESTED, UNKNOWN, column)
+        return GridCell(NOT_TESTED, "unknown", column)
     differs = any(each.effect in _UNREPRESENTATIVE for each in column.run.findings)
     if differs or not kept_writes(column):
-        return GridCell(UNKNOWN, UNKNOWN, column)
+        return GridCell("unknown", "unknown", column)
     return GridCell(KEPT + REPAIRED_MARK * column.run.is_repaired, "valid", column)
 
 

@@ -176,7 +176,7 @@ def is_noted_as_unknown(column: Column) -> bool:
     """Return whether the findings about the configuration explain a run's unknown verdict."""
     unknown = [each for each in column.checks.values() if each.judged and each.valid == UNKNOWN]
     is_noted = all(NOTED_REASONS.intersection(each.reasons) for each in unknown)
-    return column.run.verdict == UNKNOWN and bool(column.run.findings) and is_noted
+    return column.run.verdict == "unknown" and bool(column.run.findings) and is_noted
 
 
 def _figures_imply_verdict(column: Column) -> bool:
@@ -199,8 +199,8 @@ def _lost_writes(column: Column) -> Cell:
     if check is None:
         return Cell(NOT_MEASURED)
     if column.missing_hazard:
-        return Cell(NOT_TESTED, UNKNOWN)
-    return Cell(f"no loss found{mark}") if check.valid is True else Cell(UNKNOWN, UNKNOWN)
+        return Cell(NOT_TESTED, "unknown")
+    return Cell(f"no loss found{mark}") if check.valid is True else Cell("unknown", "unknown")
 
 
 def _window(column: Column) -> Cell:
@@ -215,7 +215,7 @@ def _primary_reads(column: Column) -> Cell:
         return Cell(NOT_MEASURED)
     if check.valid is False:
         return Cell("not linearizable", "invalid", column.anchor_of("linearizable"))
-    return Cell("linearizable") if check.valid is True else Cell(UNKNOWN, UNKNOWN)
+    return Cell("linearizable") if check.valid is True else Cell("unknown", "unknown")
 
 
 def _writable(column: Column) -> Cell:

@@ -34,5 +34,6 @@ class Reason(StrEnum):
     INEFFECTIVE_FAULTS = "ineffective-faults"
     NO_FINAL_READS = "no-final-reads"
     NO_WRITE_SEEN = "no-write-seen"
+    NOT_TESTED = "not-tested"
     INSUFFICIENT_EVIDENCE = "insufficient-evidence"
     NO_COUNTEREXAMPLE = "no-counterexample"  # the only code of a failed check

@@ -14,7 +14,7 @@ class Requirements(msgspec.Struct, frozen=True, kw_only=True):
             option nor a gap in the target's guarantees waives such a check.
         tolerated: The options that allow the loss of some writes.
         application: The options that require the application to pass.
-        gate: The only checks that decide the exit code; empty if all required checks do.
+        gate: The checks that decide the exit code in place of the default checks; may be empty.
     """
 
     guaranteed: tuple[str, ...] = ()

@@ -60,7 +60,6 @@ def symptom(
     *,
     proven: bool,
     allowed_ns: int = MIN_GRACE_NS,
-    basis: Basis = "heuristic",
 ) -> Symptom:
     return Symptom(
         sentence=sentence,
@@ -68,7 +67,6 @@ def symptom(
         since_s=since_ns / 1e9,
         lasted_s=lasted_ns / 1e9,
         allowed_s=allowed_ns / 1e9,
-        basis=basis,
     )
 
 

@@ -30,7 +30,6 @@ from harness.redis.application.checking.symptoms.recovery import (
     Recovery,
 )
 from harness.redis.script_source import may_compute_commands
-from harness.verdicts import Basis
 from harness.wording.sentences import format_count
 
 EXIT_NS: Final = 250_000_000  # a later reply may have been cut off by the application's exit
@@ -113,13 +112,12 @@ class LostItems(_ItemCheck):
                 f"{format_count(len(found), 'item')} of {key} {harm}: "
                 f"{_EXPLANATIONS[fate]} ({where}, around the {fault.name} fault)"
             )
-            basis: Basis = "proof" if proven else "heuristic"
             if proven and fate == "stranded":  # the entries could still be claimed
                 pending = recovery.working_ns(first.until, recovery.until)
                 overdue = symptom(sentence, first.until, pending, proven=True)
                 yield with_deadline(overdue, recovery, has_ended=False)
             else:
-                yield symptom(sentence, first.until, 0, proven=proven, allowed_ns=0, basis=basis)
+                yield symptom(sentence, first.until, 0, proven=proven, allowed_ns=0)
 
     def gaps(self, activity: ClientActivity, recovery: Recovery) -> Iterator[EvidenceGap]:
         yield from super().gaps(activity, recovery)
