@@ -5,7 +5,9 @@ The command-line modules are imported inside `main`, so that Ctrl-C during the i
 
 from __future__ import annotations
 
+import contextlib
 import gc
+import os
 import signal
 import sys
 from types import FrameType
@@ -39,6 +41,9 @@ def main() -> None:
     # A shell starts background jobs with SIGINT ignored, but stopping a run relies on that signal.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
+    if sys.stderr is None:  # after `2>&-`, the next file to be opened would receive its output
+        sys.stderr = os.fdopen(os.open(os.devnull, os.O_WRONLY), "w")
+        os.set_inheritable(sys.stderr.fileno(), True)
     gc.disable()  # imports create many objects, but almost no garbage
     try:
         from harness.inputs.search_path import move_user_paths_last
@@ -53,7 +58,8 @@ def main() -> None:
     except KeyboardInterrupt:
         from harness.verdicts import INTERRUPTED
 
-        print("harness: interrupted", file=sys.stderr)
+        with contextlib.suppress(OSError):
+            os.write(sys.stderr.fileno(), b"harness: interrupted\n")
         code = INTERRUPTED
     gc.freeze()  # Python collects garbage several times at exit, which only delays the exit
     sys.exit(code)

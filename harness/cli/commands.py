@@ -12,7 +12,7 @@ from typing import Any
 import click
 
 from harness.cli.help import GroupedHelp, Row
-from harness.cli.output.screen import PipeSafeStdout, echo_prose
+from harness.cli.output.screen import PipeSafeStream, echo_prose
 from harness.errors import HarnessError, Interrupted, hide_url_passwords
 from harness.inputs import user_errors as users_code
 from harness.inputs.known_secrets import learn_environment
@@ -150,8 +150,9 @@ def run_command(args: list[str], *, after_imports: Callable[[], None] | None = N
     Args:
         after_imports: Called after the command's module is imported, and before the command runs.
     """
-    original_stdout = sys.stdout
-    sys.stdout = PipeSafeStdout(original_stdout)
+    streams = sys.stdout, sys.stderr
+    sys.stdout = PipeSafeStream(sys.stdout)
+    sys.stderr = PipeSafeStream(sys.stderr, has_result=False)
     try:
         _learn_secrets(args)
         _refuse_misplaced_urls(args)
@@ -182,7 +183,7 @@ def run_command(args: list[str], *, after_imports: Callable[[], None] | None = N
             CRASH, f"this is a bug in the harness itself; please report it: {what}"
         )
     finally:
-        sys.stdout = original_stdout
+        sys.stdout, sys.stderr = streams
 
 
 def _learn_secrets(args: list[str]) -> None:

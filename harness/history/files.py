@@ -1,8 +1,8 @@
 """Writes and reads history files.
 
 The format is JSON Lines, with one operation per line. Lines are limited to `LINE_BYTES_MAX` bytes,
-except for traffic from a user's application. Lines are flushed many times a second, so a killed run
-leaves a prefix. A torn last line is dropped with a warning.
+except for events and an application's traffic. Lines are flushed many times a second, so a killed
+run leaves a prefix. A torn last line is dropped with a warning.
 """
 
 from __future__ import annotations

@@ -40,9 +40,9 @@ from harness.history.files import LINE_BYTES_MAX, HistoryWriter
 from harness.history.operations import NEMESIS, Op
 
 FLUSH_EVERY_S = 0.05
-# The line limit for operations recorded in other processes, such as an application's. Redis accepts
-# values of up to 512 MB.
-MAX_APPLICATION_LINE_BYTES = 1 << 30
+# The line limit for an application's operations, whose values can have 512 MB, and for events,
+# whose size grows with the number of nodes and must never cost a run its verdict.
+MAX_LONG_LINE_BYTES = 1 << 30
 # In a transaction log entry that is too long for a history line, longer arguments are abbreviated.
 MAX_LOGGED_ARG_CHARS = 60
 
@@ -83,7 +83,7 @@ class Recorder:
             self._held.append(op)
             self.index += 1
             return
-        self._write(op, LINE_BYTES_MAX)
+        self._write(op, MAX_LONG_LINE_BYTES if op.process == NEMESIS else LINE_BYTES_MAX)
 
     def _write(self, op: Op, max_line_bytes: int) -> None:
         self._writer.append(op, max_line_bytes)
@@ -108,7 +108,7 @@ class Recorder:
         self.index -= len(held)
         for op in heapq.merge(held, others, key=lambda op: op.time):
             op.index = self.index
-            self._write(op, MAX_APPLICATION_LINE_BYTES)
+            self._write(op, MAX_LONG_LINE_BYTES)
 
     @contextlib.contextmanager
     def undone_if_interrupted(self) -> Iterator[None]:
@@ -128,11 +128,6 @@ class Recorder:
         """Record an instantaneous event."""
         for op in events.operations(what, error, self.index, time):
             self(op)
-
-    def note_large(self, what: events.EventPayload, time: int) -> None:
-        """Record an event that may exceed `LINE_BYTES_MAX`, such as a counterexample."""
-        for op in events.operations(what, None, self.index, time):
-            self._write(op, MAX_APPLICATION_LINE_BYTES)
 
     def interrupt(self, time: int) -> None:
         """Complete the nemesis operation that was in flight when the run was interrupted.

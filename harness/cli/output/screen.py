@@ -222,20 +222,20 @@ def echo_prose(text: str, *, err: bool = False) -> None:
         echo(row, err=err)
 
 
-class PipeSafeStdout:
-    """Wraps stdout and ignores broken pipes, such as after `| head -1`.
+class PipeSafeStream:
+    """Wraps stdout or stderr, and ignores broken pipes, such as after `| head -1`.
 
     The command can then still write its files and return its exit code. Other write errors raise
-    `HarnessError`.
+    `HarnessError` if the stream has the command's result. On stderr, nothing could report them.
     """
 
-    def __init__(self, stream: Any) -> None:
-        self._stream = stream
+    def __init__(self, stream: Any, *, has_result: bool = True) -> None:
+        self._stream, self._has_result = stream, has_result
 
     def __getattr__(self, name: str) -> Any:
         found = getattr(self._stream, name)
         # click writes to `buffer` directly if the stream's encoding is ASCII.
-        return PipeSafeStdout(found) if name == "buffer" else found
+        return PipeSafeStream(found, has_result=self._has_result) if name == "buffer" else found
 
     def write(self, text: str) -> int:
         if text != "":  # click probes streams with an empty write, and ignores errors
@@ -254,5 +254,5 @@ class PipeSafeStdout:
         except OSError as e:
             # Redirect to /dev/null, so that later writes and the flush at exit do not fail again.
             os.dup2(os.open(os.devnull, os.O_WRONLY), self._stream.fileno())
-            if not isinstance(e, BrokenPipeError):
+            if self._has_result and not isinstance(e, BrokenPipeError):
                 raise HarnessError(f"cannot write to standard output: {e.strerror}") from e

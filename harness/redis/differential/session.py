@@ -265,6 +265,6 @@ class Session:
             totals = self._binaries.added_to(totals)
         self.run.recorder.interrupt(self.run.now())
         for found in findings:
-            self.run.recorder.note_large(found, self.run.now())
+            self.run.recorder.note(found, self.run.now())
         if self._is_finishing:
-            self.run.recorder.note_large(totals, self.run.now())
+            self.run.recorder.note(totals, self.run.now())

@@ -15,8 +15,9 @@ from harness.history.events import Primaries as PrimariesSeen
 from harness.running.execution.failover_watch import FailoverWatch
 from harness.topology import Topology
 
-# Events are split into chunks, because a line of the history has a size limit.
+# Events are split into chunks, so that the lines of the history stay short.
 CHANGES_PER_LINE, LAGS_PER_LINE = 20, 100
+LAG_VALUES_PER_LINE = 300
 POLL_S = 0.25
 # in a simulation, polling stops if nothing was recorded for this long
 MAX_IDLE_NS = 60 * 10**9
@@ -122,8 +123,10 @@ class PrimaryTracker:
             yield RolesSeen(changes=self.roles[start : start + CHANGES_PER_LINE])
         for start in range(0, len(self._replies), CHANGES_PER_LINE):
             yield ReplicationPolled(replies=self._replies[start : start + CHANGES_PER_LINE])
-        for start in range(0, len(self._lags), LAGS_PER_LINE):
-            samples = self._lags[start : start + LAGS_PER_LINE]
+        replicas = len({node for _, lag in self._lags for node in lag})
+        per_line = min(LAGS_PER_LINE, LAG_VALUES_PER_LINE // (replicas + 1) or 1)
+        for start in range(0, len(self._lags), per_line):
+            samples = self._lags[start : start + per_line]
             nodes = sorted({node for _, lag in samples for node in lag})
             yield LagSeen(
                 unit=self._target.features.lag_unit,

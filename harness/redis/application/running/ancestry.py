@@ -96,7 +96,7 @@ class AncestrySampler:
         offset = run.now() - time.monotonic_ns()
         primaries = {epoch.process for epoch in self.log.in_history_time(int)}
         for event in self.evictions.events(end, primaries, lambda at: at + offset):
-            run.recorder.note_large(event, run.now())
+            run.recorder.note(event, run.now())
         if isinstance(run.probes, RedisProbes):
             run.probes.has_noted_evictions = True
 
