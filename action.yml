@@ -3,8 +3,7 @@ description: Test the consistency of a Redis-compatible database under injected 
 inputs:
   run:
     description: >-
-      Options for `harness run`, written as on a command line. With --application, add
-      --application-must-pass to fail the step if your program fails.
+      Options for `harness run`, written as on a command line.
     required: true
   package:
     description: The package to install with pip; defaults to a cached wheel of this action's source

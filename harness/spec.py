@@ -232,7 +232,7 @@ class Spec(msgspec.Struct, metaclass=_TakesOptionNames, kw_only=True, frozen=Tru
         fault_parameters: The fixed parameters of each fault in `nemesis`, as text. Parameters that
             are passed in `nemesis`, as in `slow:delay_ms=50`, move here.
         application_services: The Compose services that are recorded as the application.
-        application_must_pass: The application's result also decides the exit code.
+        application_must_pass: All of the application's checks decide the exit code.
         fail_on: The ids of the application's checks whose warnings count as failures. Implies
             `application_must_pass`.
         may_lose: Glob patterns of an application's keys whose writes may be lost.

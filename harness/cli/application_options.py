@@ -7,8 +7,8 @@ import click
 APPLICATION_MUST_PASS_OPTION = click.option(
     "--application-must-pass",
     is_flag=True,
-    help="Exit with the worse of two results: the database's verdict, and the application's "
-    "result (its exit code and the client-side checks).  [default: only the verdict counts]",
+    help="Also fail on the client-side findings that rest on a deadline or an inference, such as a "
+    "worker that never resumes.  [default: only the program's exit code and proofs count]",
 )
 FAIL_ON_OPTION = click.option(
     "--fail-on",

@@ -41,7 +41,7 @@ def command(name: str | None, gate: tuple[str, ...], outputs: Outputs) -> int:
 
     The database is the one that `harness up` started. The exit code is 0 if the recorded history is
     valid, 1 if it is invalid, and 2 if the verdict is unknown. After `harness up
-    --application-must-pass`, the result of the client-side checks also counts.
+    --application-must-pass`, the findings of the client-side checks also count.
     """
     # With --allow-unknown, a misspelt id would pass. A recording has only built-in checks.
     for check in gate:

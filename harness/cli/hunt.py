@@ -148,8 +148,8 @@ def command(
     omit are chosen at random. FILE is a test file, as for `harness run`.
 
     The exit code is 1 if a violation was found that --baseline does not accept. Otherwise it is 0,
-    or 2 if most runs were inconclusive. With --application-must-pass, a failed application counts
-    as a violation.
+    or 2 if most runs were inconclusive. An application that exits with an error counts as a
+    violation.
     """
     budget: dict[str, Any] = {} if runs is for_s is None else {"runs": runs, "for_s": for_s}
     if resume is not None:

@@ -37,7 +37,7 @@ target = "memorydb"
 workload = "register"
 # To test your own program, replace the workload with its command.
 # application = "pytest tests"
-# Also fail if that program fails, hangs or does not recover from a fault.
+# Also fail if the client of that program does not recover from a fault.
 application-must-pass = true
 
 # The faults to inject; see `harness list faults`. Faults in one list overlap in time.

@@ -531,6 +531,12 @@ class Results(msgspec.Struct, kw_only=True):
         return codes
 
     @property
+    def gate_codes(self) -> dict[str, int]:
+        """The exit codes of the gate's own checks, without those that other options require."""
+        own = (*self.gate, *EVIDENCE_CHECKS, EXPECTED_INVALID) if self.gate else ()
+        return {name: code for name, code in self.exit_codes().items() if name in own}
+
+    @property
     def exit_code(self) -> int:
         """The exit code of `harness run`, without a baseline and without --allow-unknown."""
         return worst_code(self.exit_codes().values())

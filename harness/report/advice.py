@@ -315,9 +315,8 @@ def _application_advice(record: RunRecord, results: Results) -> Iterator[Advice]
         yield Advice(
             text="Read the application's output.", command="cat FOLDER/logs/application.log"
         )
-    if not application.required and any(
-        results.claims[n].of_application for n in application.checks
-    ):
+    own = {name for name in application.checks if results.claims[name].of_application}
+    if own and own.isdisjoint(results.required_checks):
         text = f"Let the {application.subject}'s result decide the exit code too."
         yield from _suggest(record, text, application_must_pass=True)
 

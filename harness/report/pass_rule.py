@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from harness.history.results import Results
-from harness.verdicts import FAILED, PASSED
+from harness.history.results import EXIT_CODE_CHECK, Results
+from harness.history.schema.reasons import Reason
+from harness.verdicts import FAILED, PASSED, worst_code
 from harness.violations.checks import CHECKS
 from harness.wording.sentences import format_count, join_with_and
 
@@ -22,6 +23,8 @@ def describe_requirements(results: Results) -> str:
     parts += [f"{name} (--gate)" for name in results.gate if name not in required]
     if requirements.application:
         parts.append(f"the application's checks ({' '.join(requirements.application)})")
+    elif EXIT_CODE_CHECK in results.required_checks and not results.gate:
+        parts.append("the application's exit code")
     if others > 0:
         parts.append(format_count(others, "other check" if parts else "check"))
     text = join_with_and(parts)
@@ -34,16 +37,17 @@ def describe_gate(results: Results, code: int) -> str:
     """Return the result of --gate, given the exit code; "" without that option."""
     if not results.gate:
         return ""
-    result = {PASSED: "passed", FAILED: "failed"}.get(results.exit_code, "is unknown")
-    if code == PASSED != results.exit_code:
-        option = "--baseline" if results.exit_code == FAILED else "--allow-unknown"
+    own = worst_code([PASSED, *results.gate_codes.values()])
+    result = {PASSED: "passed", FAILED: "failed"}.get(own, "is unknown")
+    if code == PASSED != own:
+        option = "--baseline" if own == FAILED else "--allow-unknown"
         result += f", which {option} accepts"
-    elif code != results.exit_code:  # a baseline accepts the failures, and unknown checks remain
+    elif own == FAILED != code:  # a baseline accepts the failures, and unknown checks remain
         result = "is unknown"
     parts = [f"--gate {','.join(results.gate)} {result} (exit code {code})"]
     for name in results.gate:
         check, definition = results.claims.get(name), CHECKS.get(name)
-        if check is not None and check.as_required().is_untested:
+        if check is not None and Reason.NOT_TESTED in check.as_required().reasons:
             parts.append(f"{name} was {check.untested_clause}")
         if check is None or definition is None or check.judged or check.valid is not True:
             continue

@@ -84,7 +84,8 @@ def conclude(results: Results, rule: AppliedRule | None = None) -> Conclusion:
     check = _leading_check(results, rule, cause)
     headline = _headline(results, cause, check)
     # The application's own headline already begins with its result.
-    is_stated = bool(cause) and not results.gate and results.deciding_checks[cause].of_application
+    is_of_gate = cause in results.gate_codes
+    is_stated = bool(cause) and not is_of_gate and results.deciding_checks[cause].of_application
     lead = "" if agrees or is_stated else f"{qualifier[:1].upper()}{qualifier[1:]}. "
     joint = "and" if agrees or (code == PASSED and results.valid is True) else "but"
     return Conclusion(
@@ -97,7 +98,7 @@ def conclude(results: Results, rule: AppliedRule | None = None) -> Conclusion:
         check=check,
         headline=headline,
         reason=lead + headline,
-        has_failed_gate=code == FAILED and bool(results.gate) and cause != EXPECTED_INVALID,
+        has_failed_gate=code == FAILED and is_of_gate and cause != EXPECTED_INVALID,
     )
 
 
@@ -135,11 +136,14 @@ def _why_it_does_not_pass(results: Results, rule: AppliedRule, cause: str, code:
     if cause == EXPECTED_INVALID and code == FAILED:
         finder = "the gate" if results.gate else "it"
         return f"the run fails because {finder} did not find the expected violation"
-    if results.gate:
+    if cause in results.gate_codes:
         return "the gate failed" if code == FAILED else "the gate is unknown"
     if results.deciding_checks[cause].of_application and results.application is not None:
         subject = results.application.subject
         return f"the {subject} failed" if code == FAILED else f"the {subject}'s result is unknown"
+    requested = results.requirements.requested if results.requirements else {}
+    if results.gate and cause in requested:
+        return f"{requested[cause]} {'failed' if code == FAILED else 'is unknown'}"
     if rule.known and code == FAILED:
         return f"the baseline does not accept the failure of {cause}"
     if rule.known and results.valid is False:
@@ -161,7 +165,7 @@ def _why_it_passes(results: Results, rule: AppliedRule) -> str:
     if results.gate:
         return "the gate passed"
     if application is not None and application.valid is False:
-        return f"the run passes because the {application.subject} is not required to pass"
+        return f"the run passes because the {application.subject}'s failure is not proven"
     return ""
 
 

@@ -21,7 +21,7 @@ from harness.inputs.files import to_utf8
 from harness.results import Run
 from harness.results.conclusion import conclude
 from harness.spec import system_name
-from harness.verdicts import FAILED, PASSED, UNKNOWN, VERDICT_NAMES, Valid
+from harness.verdicts import FAILED, PASSED, UNKNOWN, VERDICT_NAMES, Valid, worst_code
 from harness.wording.details import label_faults
 from harness.wording.sentences import rounded_share
 from harness.wording.simulation import name_simulation, simulated_versions
@@ -330,6 +330,8 @@ def _with_pass_rule(summary: Entry, results: Results, applied: AppliedRule) -> E
     return msgspec.structs.replace(
         summary,
         exit_code=results.exit_code,
+        application_required=summary.application_required
+        or results.application_exit_code != PASSED,
         failed_by_rule=failed,
         untested_checks=results.untested_checks,
         tested_checks=[
@@ -346,8 +348,8 @@ def _with_pass_rule(summary: Entry, results: Results, applied: AppliedRule) -> E
 
 
 def _with_gate(summary: Entry, results: Results) -> Entry:
-    code = results.exit_code
-    causes = [name for name, each in results.exit_codes().items() if each == code != PASSED]
+    code = worst_code([PASSED, *results.gate_codes.values()])
+    causes = [name for name, each in results.gate_codes.items() if each == code != PASSED]
     gate = {PASSED: "passed", FAILED: "failed"}.get(code, "unknown")
     return msgspec.structs.replace(summary, gate=gate, gate_checks=causes)
 

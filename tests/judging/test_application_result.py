@@ -60,11 +60,12 @@ def test_a_warning_fails_and_is_accepted_by_its_id(valid):
 
 
 def test_other_warnings_pass_and_keep_their_baseline_entry():
-    spec = Spec(application="app", fail_on=("callers",))
-    results = results_of(spec, True, stalled=client_check(True, "why", "possible: idle"))
+    spec = Spec(application="app", fail_on=("stuck",))
+    checks = {"stalled": client_check(True, "why", "possible: idle")}
+    results = results_of(spec, True, stuck=client_check(True, "why"), **checks)
     outcome = Gate(baseline=[KnownFailure(claim="stalled")]).outcome(spec, results)
     assert (outcome.code, outcome.notes) == (0, [])
-    assert "--fail-on callers has no effect" in results.warnings[0]
+    assert results_of(spec, True, **checks).exit_codes()["stuck"] == 2  # it did not run
 
 
 def test_fail_on_is_validated():

@@ -152,8 +152,8 @@ def test_a_check_without_its_occasion(name):
     assert check.why.startswith(clause)
     assert check.brief.startswith(clause)
     gated = results.with_gate([name])
-    assert gated.exit_codes()[name] == (UNKNOWN if name == "fails-over" else VALID)
-    assert name == "fails-over" or f"{name} was {clause}" in describe_gate(gated, VALID)
+    assert gated.exit_codes()[name] == UNKNOWN
+    assert name == "fails-over" or f"{name} was {clause}" in describe_gate(gated, UNKNOWN)
 
 
 @pytest.mark.simulated_servers

@@ -37,7 +37,7 @@ from harness.report.scope import lines as scope_lines
 from harness.results import Run
 from harness.results.conclusion import Conclusion
 from harness.spec import APPLICATION
-from harness.verdicts import PASSED, VERDICT_NAMES, worst
+from harness.verdicts import FAILED, PASSED, VERDICT_NAMES, worst
 from harness.violations.harm import format_harm_counts, harm_order
 from harness.violations.titles import title
 from harness.wording.details import label_faults
@@ -262,11 +262,11 @@ def _exit_code_notes(results: Results) -> list[str]:
     """Return a note if the application failed without an effect on the exit code."""
     application = results.application
     failed = any(each.of_application and each.valid is False for each in results.claims.values())
-    if application is None or application.required or results.gate or not failed:
+    if application is None or not failed or results.gate or results.application_exit_code == FAILED:
         return []
     return [
-        f"the {application.subject} failed, but this affects the exit code only with "
-        "--application-must-pass"
+        f"the {application.subject}'s failure rests on a deadline or an inference, so it affects "
+        "the exit code only with --application-must-pass"
     ]
 
 

@@ -194,7 +194,7 @@ declare namespace data {
    *     fault_parameters: The fixed parameters of each fault in `nemesis`, as text. Parameters that
    *         are passed in `nemesis`, as in `slow:delay_ms=50`, move here.
    *     application_services: The Compose services that are recorded as the application.
-   *     application_must_pass: The application's result also decides the exit code.
+   *     application_must_pass: All of the application's checks decide the exit code.
    *     fail_on: The ids of the application's checks whose warnings count as failures. Implies
    *         `application_must_pass`.
    *     may_lose: Glob patterns of an application's keys whose writes may be lost.
@@ -716,7 +716,7 @@ declare namespace data {
    *         option nor a gap in the target's guarantees waives such a check.
    *     tolerated: The options that allow the loss of some writes.
    *     application: The options that require the application to pass.
-   *     gate: The only checks that decide the exit code; empty if all required checks do.
+   *     gate: The checks that decide the exit code in place of the default checks; may be empty.
    */
   interface Requirements {
     guaranteed: Array<string>;
@@ -784,7 +784,7 @@ declare namespace data {
   interface PrincipalResult {
     label: string;
     text: string;
-    valid: boolean | "unknown";
+    valid: boolean | any;
     checks: Array<string>;
     brief: string;
   }
@@ -1317,12 +1317,13 @@ declare namespace data {
    *         was still running when --for ended, and has no exit code to show for that time.
    *     subject: `application` or `client library`.
    *     headline: The result in a short sentence.
-   *     required: The result also decides the exit code (--application-must-pass).
+   *     required: All of its checks decide the exit code (--application-must-pass), and not only the
+   *         program's own exit code and the proven failures.
    *     checks: The checks that failed or, if none did, the checks that are unknown.
    *     possible: The findings without proof. They do not affect the result.
    */
   interface ApplicationResult {
-    valid: boolean | "unknown";
+    valid: boolean | any;
     result: string;
     subject: string;
     headline: string;

@@ -41,11 +41,13 @@ def table(names, rows):
 def assert_exit_code(results, check, expected, *, gated=None):
     """Assert a run's exit code, that `check` has it too, and the code under `--gate CHECK`.
 
-    `gated` defaults to `expected`.
+    `gated` defaults to `expected`. A check that passed without its occasion is unknown as a gate.
     """
     reasons = results.claims[check].why, results.why
     assert (results.exit_code, results.exit_codes().get(check, 0)) == (expected, expected), reasons
     gated = expected if gated is None else gated
+    if gated == VALID and results.claims[check].is_untested:
+        gated = UNKNOWN
     assert results.with_gate([check]).exit_codes()[check] == gated, reasons
 
 
