@@ -46,8 +46,8 @@ def assert_exit_code(results, check, expected, *, gated=None):
     reasons = results.claims[check].why, results.why
     assert (results.exit_code, results.exit_codes().get(check, 0)) == (expected, expected), reasons
     gated = expected if gated is None else gated
-    if gated == VALID and results.claims[check].is_untested:
-        gated = UNKNOWN
+    if gated == 0 and results.claims[check].is_untested:
+        gated = 2
     assert results.with_gate([check]).exit_codes()[check] == gated, reasons
 
 
