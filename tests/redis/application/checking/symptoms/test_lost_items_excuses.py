@@ -111,7 +111,7 @@ def test_a_missing_item_fails_only_if_a_pop_must_have_taken_it(fate, queue, expe
 
 @table(("lost", "expected"), {"retained": (0, "failed"), "lost": (1, "passed")})
 def test_an_item_that_the_database_lost_is_not_blamed_on_the_application(lost, expected):
-    run = run_of(item("missing", 30, since=5), queue={"pops": [pop()]}, max_loss_s=60)
+    run = run_of(item("missing", 30, since=5), queue={"pops": [pop()]}, max_loss_s=10)
     run.fail_over(11_000, lost)
     assert_result(run, "lost-items", expected)
 
@@ -146,7 +146,7 @@ def test_an_untraced_script_without_a_reply_may_have_taken_items(source, keys, a
     {
         "in the fault": (10.5, (), "possible"),
         "under --fail-on": (10.5, ("duplicate-deliveries",), "failed"),
-        "without a fault": (20, ("duplicate-deliveries",), "passed"),
+        "without a fault": (20, ("duplicate-deliveries",), "unknown"),
     },
 )
 def test_a_duplicate_is_only_a_warning(at, fail_on, expected):
