@@ -35,7 +35,6 @@ from harness.history.schema.reasons import Reason
 from harness.inputs.credentials import PASSWORD_VARIABLE
 from harness.judging.baseline import KnownFailure
 from harness.judging.checked_run import CheckedRun
-from harness.judging.failures import internal_checks
 from harness.judging.headline import violation_headline
 from harness.judging.violations import Violation
 from harness.points import collect_marks
@@ -303,8 +302,7 @@ def _summarize(
 ) -> RunSummary:
     results, record = judged.results, judged.record
     rules = results.claims.get(OBSERVER_CHECK)
-    internal = filter(None, map(results.claims.get, internal_checks(judged.recorded)))
-    is_invalid = results.valid is False or any(each.valid is False for each in internal)
+    is_invalid = results.valid is False or (rules is not None and rules.valid is False)
     found = unexpected_violations(judged, fixed) if is_invalid else []
     worst = results.claims[found[0].claim].headline if found else None
     if found and not results.claims[found[0].claim].judged:

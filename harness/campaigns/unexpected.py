@@ -9,6 +9,7 @@ from harness.history.results import Design, Results
 from harness.hunting import hunt_config_of
 from harness.judging.attribution import attribute
 from harness.judging.checked_run import CheckedRun
+from harness.judging.clock_exemptions import is_due_to_clock_fault
 from harness.judging.failures import failures
 from harness.judging.violations import Violation
 from harness.spec import FLAGS
@@ -35,7 +36,8 @@ def unexpected_violations(
     requested = requested_checks(judged.results, fixed)
     found = failures(judged.results, judged.recorded)
     if not _declares_design(judged):
-        return found
+        by_clock = {n for n, check in judged.results.claims.items() if is_due_to_clock_fault(check)}
+        return [each for each in found if each.claim not in by_clock - requested]
     return [
         each for each in found if each.claim in requested or design_of(each, judged) is Design.BUG
     ]
@@ -61,6 +63,6 @@ def design_of(violation: Violation, judged: CheckedRun) -> Design:
 
 
 def _declares_design(judged: CheckedRun) -> bool:
-    """Return False for a target without weaknesses, of which a hunt reports every failure."""
+    """Return False for a target without weaknesses, to which no rule of attribution applies."""
     spec = judged.record.spec
     return bool(hunt_config_of(spec.target, spec.program).weaknesses)

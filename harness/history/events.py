@@ -264,6 +264,7 @@ class Difference(msgspec.Struct, frozen=True, kw_only=True):
         type: The key's data type.
         aspect: The part of the key's state that differs, such as `value` or `expiry`.
         time: When the difference was observed, if that was while clients were running.
+        known_bug: The known bug of the server's version that explains the difference, if any.
     """
 
     key: str
@@ -274,6 +275,7 @@ class Difference(msgspec.Struct, frozen=True, kw_only=True):
     type: str = ""
     aspect: str = ""
     time: int | None = None
+    known_bug: str = ""
 
 
 class SlotsSeen(msgspec.Struct, frozen=True, kw_only=True):

@@ -16,6 +16,7 @@ from harness.account.faults import Faults
 from harness.account.loss_causes import Cause, Event
 from harness.account.primary_changes import Change, PrimaryChanges
 from harness.checkers.datatypes.queue import ELEMENT_LOST
+from harness.checkers.durability.reloaded_files import RELOAD_CHECK
 from harness.checkers.health.global_invariants import OBSERVER_CHECK
 from harness.checkers.replication.failover_promises import (
     REPLICATION_FAILOVER,
@@ -26,7 +27,7 @@ from harness.errors import UsageError
 from harness.history.recorded import Recorded
 from harness.history.results import Design, Results
 from harness.history.values.keyed_values import key_of
-from harness.judging.failures import internal_checks
+from harness.judging.clock_exemptions import is_due_to_clock_fault
 from harness.judging.missing_writes import ViolationCause, cause_of
 from harness.judging.restarts import restart_explains, settings_allow_loss
 from harness.judging.violations import Violation, violations
@@ -104,8 +105,10 @@ def _attribute_alone(
     from harness.hunting import RunFacts, hunt_config_of  # too slow to import for `harness check`
 
     found, record = cause_of(violation, recorded), recorded.record
-    if violation.claim in internal_checks(recorded):
+    if violation.claim in (OBSERVER_CHECK, RELOAD_CHECK):
         return Attribution(found, Design.BUG)  # these checks already allow for the faults
+    if is_due_to_clock_fault(results.claims.get(violation.claim)):
+        return Attribution(found, Design.ALLOWED)  # no lease survives a wrong clock
     if record is None:
         return Attribution(found, Design.UNDECIDED)
     try:

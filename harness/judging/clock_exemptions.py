@@ -1,4 +1,8 @@
-"""Reports the violations that the checks of expiry allow only because of clock faults."""
+"""Decides the violations of expiry that only a clock fault explains.
+
+A key may expire early or late by the injected error, so `ttl` only reports them. Two holders of a
+lock harm its clients whatever the cause, so `exclusive` fails.
+"""
 
 from __future__ import annotations
 
@@ -14,9 +18,15 @@ from harness.history.schema.exemptions import ANOMALY, Excuse, exempt, with_exem
 
 TRUE_TIME: Final = "true-time"
 EXPIRY_CHECKS: Final = ("ttl", "exclusive")  # `true-time` repeats the first that a workload has
+_BY_CLOCK_FAULT: Final = "by_clock_fault"
 
 
-def with_clock_exemptions(checks: Mapping[str, Verdict]) -> dict[str, Verdict]:
+def is_due_to_clock_fault(check: Verdict | None) -> bool:
+    """Return whether the error of a clock fault explains every violation of a failed check."""
+    return check is not None and check.evidence.get(_BY_CLOCK_FAULT) is True
+
+
+def with_true_time(checks: Mapping[str, Verdict]) -> dict[str, Verdict]:
     """Add the failure of `true-time` to the check that it repeats, if that check did not fail."""
     name = next((name for name in EXPIRY_CHECKS if name in checks), None)
     true_time = checks.get(TRUE_TIME)
@@ -25,6 +35,10 @@ def with_clock_exemptions(checks: Mapping[str, Verdict]) -> dict[str, Verdict]:
     check = checks[name]
     if true_time.valid is not False or check.valid is False:
         return dict(checks)
+    if name == "exclusive":
+        why = f"{true_time.why}; a clock fault ended the lease early"
+        evidence = {**true_time.evidence, _BY_CLOCK_FAULT: True}
+        return {**checks, name: replace(true_time, judged=check.judged, why=why, evidence=evidence)}
     exemptions = exempt(Excuse.CLOCK_FAULT, "violated", violation_count(true_time), ANOMALY)
     check = replace(
         check,

@@ -29,9 +29,8 @@ from harness.judging.basis import with_basis
 from harness.judging.blind_spots import apply_blind_spots
 from harness.judging.briefs import with_briefs
 from harness.judging.caveats import related_guarantees, run_caveats, scope_caveats
-from harness.judging.clock_exemptions import with_clock_exemptions
+from harness.judging.clock_exemptions import with_true_time
 from harness.judging.expected_loss import expected_loss_warnings, with_cause
-from harness.judging.failures import measured_failure_warnings
 from harness.judging.headline import with_headlines
 from harness.judging.long_computations import describe_long_computations, excuse_long_computations
 from harness.judging.missing_writes import cause_of
@@ -109,7 +108,7 @@ def judge(
     # the later steps decide whether a result counts.
     checked = mark_undeduced(_run_checkers(checkers, recorded, say, errors), recorded)
     checked = with_occasions(checked, checkers.all, recorded)
-    observed, unobserved = apply_blind_spots(with_clock_exemptions(checked), checkers.all, recorded)
+    observed, unobserved = apply_blind_spots(with_true_time(checked), checkers.all, recorded)
     observed = excuse_long_computations(observed, checkers.all, recorded)
     observed = discount_repairs(observed, record.target.findings, own, recorded)
     claims = _apply_excuses_and_requests(observed, checkers, requirements, recorded, record)
@@ -145,7 +144,6 @@ def judge(
     results.claims = with_briefs(results.claims, checkers.all, spec)
     results.guarantees = related_guarantees(_guarantees(record), results, recorded)
     results = with_cause(results, record, recorded, workload)
-    results.warnings[:0] = measured_failure_warnings(results)
     results.warnings += expected_loss_warnings(results, record, fenced=recorded.fenced)
     # The application's result is separate, and its sentence joins the finished headline.
     return with_application_result(results, spec)

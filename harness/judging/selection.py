@@ -80,8 +80,7 @@ def _true_time_checker(
 ) -> dict[str, Checker]:
     """Return the check `true-time` if the workload uses expiry and faults changed clocks.
 
-    It repeats the expiry check without allowing for the clock faults, and does not affect the
-    verdict.
+    It repeats the expiry check without allowing for the clock faults; see `clock_exemptions`.
     """
     checker = workload_checkers.get("ttl") or workload_checkers.get("exclusive")
     return (

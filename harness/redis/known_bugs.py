@@ -81,8 +81,8 @@ class KnownBug:
         aspects: The aspects of a key in which a copy may differ. If a bug has commands but no
             aspects, its effect resembles any other bug, so fuzzers avoid its trigger instead.
         commands: The names of the commands that can cause the difference; empty for any command.
-        trigger: Tests whether such a command, in upper case, can cause the difference in a part.
-            None means that every form of the command can.
+        trigger: Tests whether such a command, in upper case, can cause the difference in a part,
+            or in any part if that is empty. None means that every form of the command can.
         symptoms: The wrong replies that the bug explains; empty for any reply.
         has_checkable_replies: Whether rounds that compare only replies may send an avoided trigger.
     """
@@ -198,7 +198,7 @@ EMPTY_CLAIM_CONSUMER: Final = KnownBug(
     versions={"redis": "7.2..8.9", "valkey": "..9.2"},
     aspects=("consumers",),
     commands=("XCLAIM", "XAUTOCLAIM"),
-    trigger=lambda command, consumer: command[2:4] == consumer,
+    trigger=lambda command, consumer: command[2 : 2 + len(consumer)] == consumer,
 )
 ENTRIES_READ: Final = KnownBug(
     id="entries-read",

@@ -17,6 +17,13 @@ if TYPE_CHECKING:
     from harness.campaigns.clues import FailureFacts
 
 _SINCE_REDIS_7: Final = {"redis": "7.0..8.9", "valkey": "..9.2"}
+HPERSIST_AFTER_EXPIRY: Final = KnownBug(
+    id="hpersist-after-expiry",
+    summary="a copy that applies HPERSIST after the original expiry time loses the field",
+    reference="docs/findings/redis-propagation.md",
+    versions={"redis": "7.4..8.9"},
+    commands=("HPERSIST",),
+)
 
 # For each bug, whether a failure has its symptoms. The first match names the failure.
 SYMPTOMS: Final[Mapping[KnownBug, Callable[[FailureFacts], bool]]] = {
@@ -207,12 +214,7 @@ SYMPTOMS: Final[Mapping[KnownBug, Callable[[FailureFacts], bool]]] = {
         reference="docs/findings/redis-vector-sets.md",
         versions={"redis": "8.8..8.9"},
     ): commands.blocked_aof_client,
-    KnownBug(
-        id="hpersist-after-expiry",
-        summary="a copy that applies HPERSIST after the original expiry time loses the field",
-        reference="docs/findings/redis-propagation.md",
-        versions={"redis": "7.4..8.9"},
-    ): commands.hpersist_after_expiry,
+    HPERSIST_AFTER_EXPIRY: commands.hpersist_after_expiry,
     KnownBug(
         id="revived-field",
         summary="HEXPIRE and HPERSIST revive expired fields in copies",

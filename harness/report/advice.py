@@ -18,14 +18,12 @@ from harness.history.record import RunRecord
 from harness.history.results import Results, Verdict
 from harness.history.schema.reasons import Reason
 from harness.inputs.suggestions import options_of
-from harness.judging.failures import measured_failures
 from harness.judging.restarts import fsync_remedies
 from harness.results.conclusion import conclude
 from harness.spec import ALL, Spec
 from harness.verdicts import PASSED, UNKNOWN
 from harness.violations import type_of
 from harness.wording.remedies import Purpose
-from harness.wording.sentences import join_with_and
 
 MIN_LONGER_RUN_S = 30.0
 QUOTA = "Each request counts against the provider's quota."
@@ -85,10 +83,6 @@ def advice(record: RunRecord, results: Results) -> list[Advice]:
         steps = [*_untested_advice(record, results), *another_seed, repeat]
     failover = [*_failover_advice(record, results)]
     steps = failover + steps if failover_step(record, results) else steps + failover
-    if results.valid is not False and (measured := measured_failures(results)):
-        smaller = minimization or [*minimization_advice(record, results.claims[measured[0]])]
-        first = [*smaller, *_gate_advice(record, results)]
-        steps = first + [each for each in steps if each not in first]
     for_application = [*_application_advice(record, results)]
     steps = steps + for_application if results.valid is False else for_application + steps
     if simulated:
@@ -98,25 +92,14 @@ def advice(record: RunRecord, results: Results) -> list[Advice]:
 
 
 def next_step(record: RunRecord, results: Results) -> Advice | None:
-    """Return the most important thing that a valid run did not test or an unknown run lacks.
-
-    A violation that the run only measured precedes both.
-    """
+    """Return the most important thing that a valid run did not test or an unknown run lacks."""
     if record.deployment and record.deployment.repair:
         return None
-    if results.valid is not False and (gate := next(_gate_advice(record, results), None)):
-        return gate
     if results.valid == UNKNOWN:
         return next(_missing_evidence_advice(record, results), None)
     if results.valid is True and _passed_besides_verdict(results):
         return next(_untested_advice(record, results), None)
     return None
-
-
-def _gate_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
-    if measured := measured_failures(results):
-        text = f"Make the violation of {join_with_and(measured)} fail the run."
-        yield from _suggest(record, text, gate=(*results.gate, *measured))
 
 
 def failover_step(record: RunRecord, results: Results) -> Advice | None:
@@ -125,8 +108,6 @@ def failover_step(record: RunRecord, results: Results) -> Advice | None:
     if blocked is None or (record.deployment and record.deployment.repair):
         return None
     if any(Reason.INCOMPLETE_RUN in each.reasons for each in results.claims.values()):
-        return None
-    if results.valid is not False and measured_failures(results):
         return None
     is_late = all(type_of(each.kind, each.id).rank == "time" for each in results.violations)
     if results.valid is False and is_late:

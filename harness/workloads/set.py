@@ -16,6 +16,7 @@ from harness.checkers.datatypes.set import (
 from harness.checkers.durability.acknowledged import Measurement
 from harness.checkers.durability.ledger import Effect
 from harness.checkers.durability.loss import LossInSeconds
+from harness.checkers.durability.retained_elements import RetainedElementsOnly
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
 from harness.generators import (
@@ -101,7 +102,12 @@ class Set(RelaxableWorkload):
         linearizable = Linearizable(GrowSet())
         measured = {"linearizable": Measurement(linearizable)}
         if bound is not None:
-            return {"set": SetAccounting(without=LOST_ELEMENT_TYPES), **loss, **measured}
+            checks = {"set": SetAccounting(without=LOST_ELEMENT_TYPES), **loss}
+            if self.options.exposes:
+                return {**checks, **measured}
+            if self.options.promises_linearizability:
+                return {**checks, "linearizable": linearizable}
+            return {**checks, "linearizable": RetainedElementsOnly(linearizable)}
         if self.options.exposes:
             gone = SetAccounting(
                 without=VIOLATION_TYPES - UNACKNOWLEDGED_ELEMENT_TYPES, judged=False

@@ -157,8 +157,10 @@ class Story:
     def broken_rules(self):
         results = self.check().results
         check = results.claims["global-invariants"]
-        assert not check.judged
-        return {each["cause"] for each in check.evidence.get("findings", ())}
+        rules = {each["cause"] for each in check.evidence.get("findings", ())}
+        is_proven = bool(rules - {"best-replica"})
+        assert (results.exit_codes().get("global-invariants") == 1) is is_proven
+        return rules
 
 
 def planned(how="CLUSTER FAILOVER", demoted_after=100, at=9_990, **options):
@@ -837,7 +839,7 @@ def test_only_a_certain_write_shows_that_an_isolated_primary_serves(wrote, is_br
     assert any(each.violation for each in promises.evaluate()) == is_broken
 
 
-def test_a_broken_rule_fails_a_hunt_and_a_gate_but_no_plain_run():
+def test_a_rule_without_proof_fails_a_hunt_and_a_gate_but_no_plain_run():
     checked = election().check()
     assert (
         checked.results.exit_code

@@ -177,7 +177,6 @@ def test_the_regression_test_of_a_servers_bug_passes_on_a_server_without_it(caps
     faults = [fault("server-failover", 0.2 + 0.6 * n, 0.7 + 0.6 * n, to=to) for n, to in nodes]
     options = f"--target cluster --binary {redis} --nodes 3 --option shards=1 --workload set"
     options += " --option cluster-node-timeout=1000 --env-option latency=2ms"
-    options += " --gate global-invariants"
     original = fail(f"{options} --rate 200 --time-limit 2.5", faults, 0)
     failure = leading_failure(original)
     moved = minimize_and_move(original)

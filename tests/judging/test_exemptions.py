@@ -42,7 +42,7 @@ def principal_of(results: Results, check: str) -> tuple[object, str]:
 
 @pytest.mark.system
 @pytest.mark.parametrize("is_durable", [False, True])
-def test_a_restart_that_loses_confirmed_writes_is_reported(tmp_path: Path, is_durable) -> None:
+def test_a_restart_that_loses_confirmed_writes_fails(tmp_path: Path, is_durable) -> None:
     script = [
         operation(0.1, 0, "write", [0, 1]),
         *(operation(at_s, 0, "read", [0, None]) for at_s in (0.3, 1.5, 1.6)),
@@ -56,15 +56,9 @@ def test_a_restart_that_loses_confirmed_writes_is_reported(tmp_path: Path, is_du
         options=DURABLE if is_durable else {},
         time_limit_s=2,
     ).results
-    gated = under_gate(results, ["waited"]).deciding_checks["waited"]
-    valid, text = principal_of(results, "waited")
-    assert results.claims["waited"].valid is True
-    assert gated.valid is valid is is_durable
-    if is_durable:
-        assert text.startswith("no violations; correct, although not guaranteed after process")
-    else:
-        assert text == "not guaranteed after process exits: 1 lost write; no other violations"
-        assert "WAIT confirmed the write of 1" in (gated.headline or "")
+    waited = results.deciding_checks["waited"]
+    assert (waited.valid, waited.exemptions) == (is_durable, ())
+    assert is_durable or "WAIT confirmed the write of 1" in (waited.headline or "")
 
 
 @pytest.mark.system

@@ -106,7 +106,7 @@ def test_the_effect_of_a_clock_fault_is_measured(tmp_path: Path, workload: str) 
     faults = (PlannedFault(at_s=2, fault="clock-jump", arguments=jump, until_s=3),)
     pipeline.execute(spec, Run(tmp_path / "run"), plan=Plan(faults=faults))
     results = pipeline.judge(Run(tmp_path / "run")).results
-    assert results.valid is True, results.why
+    assert results.valid is (workload == "ttl"), results.why
     assert (results.claims["true-time"].valid, results.claims["true-time"].judged) == (False, False)
 
 

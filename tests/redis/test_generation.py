@@ -8,6 +8,7 @@ import re
 import pytest
 
 from harness.redis.known_bugs import EMPTY_READ_CONSUMER, NEGATIVE_LIMIT_OFFSET
+from harness.redis.probes.known_differences import avoidable_divergences
 from harness.redis.workloads.command_generator import LONG_TTLS, CommandGenerator
 from harness.redis.workloads.commands import KEYS_PER_GROUP
 from harness.redis.workloads.server_info import model_of, modelled_commands
@@ -58,3 +59,21 @@ def test_a_known_bug_is_avoided_only_on_affected_versions(server: str, is_affect
     assert (NEGATIVE_LIMIT_OFFSET in avoided) is is_affected
     assert EMPTY_READ_CONSUMER not in avoided
     assert generates("ZRANGEBYSCORE .* LIMIT -.*", server, calls=500) is not is_affected
+
+
+@pytest.mark.parametrize(
+    ("server", "has_preamble", "acknowledges"),
+    [("redis 7.0", True, False), ("redis 8.8", True, True), ("redis 8.8", False, False)],
+)
+def test_no_read_of_a_group_triggers_a_known_divergence(server, has_preamble, acknowledges) -> None:
+    model, rng = model_of(server), random.Random(1)
+    avoided = avoidable_divergences(model.version, has_preamble=has_preamble)
+    commands = [c for c in modelled_commands(model) if c.words == ("XREADGROUP",)]
+    generator = CommandGenerator(model, commands, avoided=avoided)
+    calls = (
+        generator.generate(rng, (), KEYS, reads=False, time_ms=0, times=LONG_TTLS).words
+        for _ in range(100)
+    )
+    reads = [each for each in calls if each[:2] == ["XREADGROUP", "GROUP"] and "STREAMS" in each]
+    assert reads
+    assert any("NOACK" not in each for each in reads) is acknowledges

@@ -49,11 +49,12 @@ from harness.campaigns.shrinking.steps import (
 from harness.campaigns.stored_inputs import restore_inputs
 from harness.campaigns.unexpected import design_of, unexpected_violations, unjudged_violations
 from harness.campaigns.workers import pack, unpack
+from harness.checkers.health.global_invariants import OBSERVER_CHECK
 from harness.errors import UsageError
 from harness.history.record import PlannedFault, RunRecord
 from harness.history.results import Design, Results
 from harness.judging.checked_run import CheckedRun
-from harness.judging.failures import failures, internal_checks
+from harness.judging.failures import failures
 from harness.judging.headline import violation_headline
 from harness.judging.violations import Violation
 from harness.results import Run
@@ -144,8 +145,7 @@ def shrink(
         stack.callback(shutil.rmtree, inputs, ignore_errors=True)
         stored, password = restore_inputs(run, inputs, binary)
         gate = stored.applied.gate or stored.spec.gate
-        is_internal = violation.claim in internal_checks(checked.recorded)
-        if is_internal and not checked.results.claims[violation.claim].judged:
+        if violation.claim == OBSERVER_CHECK and not checked.results.claims[OBSERVER_CHECK].judged:
             gate = gate or (violation.claim,)  # otherwise the minimized run would pass
         spec = msgspec.structs.replace(stored.spec, gate=gate)
         record = msgspec.structs.replace(checked.record, spec=spec)

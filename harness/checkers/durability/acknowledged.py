@@ -89,6 +89,20 @@ def with_unconfirmed_violations(verdict: Verdict, complete: Verdict) -> Verdict:
     return replace(verdict, why=why, exemptions=verdict.exemptions + exemptions)
 
 
+def with_changes(recorded: Recorded, changes: Mapping[int, Op | None]) -> Recorded:
+    """Return a history in which entries are replaced by their index. None deletes an entry."""
+    changed = dict(changes)
+    # Without some replies, a run may seem to have had only one primary. The reads that were
+    # addressed to that node must not become subject to a check.
+    checked = {p.invoke.index for p in recorded.at_the_only_primary}
+    for p in recorded.pairs:
+        if p.done and p.done.role == "primary" and p.invoke.index not in checked:
+            changed[p.invoke.index] = changed[p.done.index] = None
+    remaining = (changed.get(op.index, op) for op in recorded.history)
+    history = History(op for op in remaining if op is not None)
+    return Recorded(history, recorded.record, fenced=recorded.fenced)
+
+
 class AcknowledgedOnly:
     """Runs a checker on a history without the replies that depend on an unconfirmed write.
 
@@ -131,15 +145,7 @@ class AcknowledgedOnly:
                 changed[done.index] = replace(done, type="info", value=p.invoke.value)
             else:
                 changed[p.invoke.index] = changed[done.index] = None
-        # Without the exposed replies, a run may seem to have had only one primary. The reads that
-        # were addressed to that node must not become subject to the check.
-        checked = {p.invoke.index for p in recorded.at_the_only_primary}
-        for p in recorded.pairs:
-            if p.done and p.done.role == "primary" and p.invoke.index not in checked:
-                changed[p.invoke.index] = changed[p.done.index] = None
-        remaining = (changed.get(op.index, op) for op in recorded.history)
-        history = History(op for op in remaining if op is not None)
-        verdict = self._checker.check(Recorded(history, recorded.record, fenced=recorded.fenced))
+        verdict = self._checker.check(with_changes(recorded, changed))
         exemptions = exempt(Excuse.WRITE_CONCERN, "unchecked", len(exposed), REPLY)
         is_evaluated = verdict.valid == UNKNOWN or (
             verdict.valid is True and self._evaluates_exposed

@@ -10,6 +10,7 @@ from harness.account.lost_writes import GrowOnlyWorkload
 from harness.checkers.durability.ledger import Effect, Ledger
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.values.keyed_values import membership_of
 
 
 def observed_lost_writes(recorded: Recorded, workload: GrowOnlyWorkload) -> Iterator[Pair]:
@@ -36,6 +37,10 @@ def observed_lost_writes(recorded: Recorded, workload: GrowOnlyWorkload) -> Iter
         if read.invoke.index >= recorded.final_index:
             final_keys.update(workload.keys_of(read.outcome))
             retained.update(shown)
+    for test in (p for p in recorded.primary_pairs if p.invoke.f == "contains" and p.type == "ok"):
+        if membership_of(test.outcome)[1]:  # it shows what the add of its element inserted
+            for effect in workload.effects(replace(test.invoke, f="add")):
+                first_node.setdefault(effect, test.outcome.node)
     for write in writes:
         invoke, effect = write.pair.invoke, write.effects[0]
         if effect in first_node and effect[1] in final_keys and effect not in retained:

@@ -33,7 +33,7 @@ _CONTENTS: Final = ("existence", "type", "value")
 class ReloadedFiles:
     """Checks the reloads that end a simulated run of real servers.
 
-    The result is a measurement, which only hunts and --gate act upon.
+    A run that has no file to compare is not unknown for that reason.
     """
 
     def check(self, recorded: Recorded, /) -> Verdict:
@@ -58,7 +58,7 @@ class ReloadedFiles:
         findings = Findings(recorded)
         for each in compared:
             if each.found is not None:
-                _report(findings, each.found, each.differences)
+                _report(findings, each.found, each.differences, each.known_bug)
         if findings:
             verdict = findings.verdict(evidence)
         else:
@@ -66,7 +66,7 @@ class ReloadedFiles:
         skips = [f"skipped {node}, because {_SKIPS[why]}" for node, why in skipped.items()]
         return replace(
             verdict,
-            judged=False,
+            judged=verdict.valid != UNKNOWN,
             why="; ".join([verdict.why, *skips]),
             exemptions=exempt(Excuse.KNOWN_BUG, "violated", known.total(), "known difference"),
         )
@@ -96,10 +96,11 @@ def _nodes_with_failed_syncs(recorded: Recorded) -> set[str]:
     }
 
 
-def _report(findings: Findings, found: MismatchFound, differences: int) -> None:
+def _report(findings: Findings, found: MismatchFound, differences: int, known_bug: str) -> None:
     mismatch, node = found.mismatch, found.nodes[0]
     what = f"{mismatch.type} {mismatch.aspect}".strip()
     notes = [f"the server logged {mismatch.logged}"] if mismatch.logged else []
+    notes += [f"this is the known bug {known_bug}"] if known_bug else []
     notes += [f"one of {differences:,} differences"] if differences > 1 else []
     findings.report(
         TYPES["saved-data-unloadable" if mismatch.failure else "reloaded-data-mismatch"],

@@ -23,7 +23,7 @@ from harness.history.fault_timeline import FaultSpan
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.results import StrictResult
-from harness.history.schema.exemptions import LOST_WRITE, Excuse, Exemption, exempt, with_exemptions
+from harness.history.schema.exemptions import Excuse, Exemption, exempt, with_exemptions
 from harness.history.values.keyed_values import elements_of, key_of, number_of, payload_of
 from harness.topology import Shard
 from harness.violations import TYPES, ViolationType
@@ -41,16 +41,17 @@ class WaitDurability:
     asynchronous replication, and at every node. A later read violates it by returning nothing, a
     value that the write had replaced, or a list without the element.
 
-    Replicas confirm writes in memory, so nothing is guaranteed if a fault stopped a process between
-    a write and a read. The same goes for a slot migration, because the replicas of the receiving
-    shard get a key later than its primary. WAIT confirms only the replicas of one shard. In
-    another shard, replicas and replaced primaries can lag for any time after a migration. So can a
-    replica that has left its shard, until it is seen to have caught up. Such reads are evaluated
-    too, but their violations count only if the user names the check.
+    The primary must have the write after any fault. Other nodes may be catching up. Replicas
+    confirm writes in memory, so they may lack one if a fault stopped a process between the write
+    and a read. The same goes for a slot migration, because the replicas of the receiving shard get
+    a key later than its primary. WAIT confirms only the replicas of one shard. In another shard,
+    replicas and replaced primaries can lag for any time after a migration. So can a replica that
+    has left its shard, until it is seen to have caught up. Such reads are evaluated too, but their
+    violations count only if the user names the check.
     """
 
     def __init__(self, stopping: Container[str], migrating: Container[str] = ()) -> None:
-        """Name the fault kinds across which WAIT guarantees nothing.
+        """Name the fault kinds after which a replica may lack a confirmed write.
 
         Args:
             stopping: The fault kinds that stop processes.
@@ -169,7 +170,7 @@ class _Absence(NamedTuple):
 
 
 class _Excuses:
-    """The process stops and slot migrations, across which WAIT guarantees nothing."""
+    """The process stops and slot migrations, after which nodes besides the primary may lag."""
 
     def __init__(
         self, recorded: Recorded, stopping: Container[str], migrating: Container[str]
@@ -188,19 +189,24 @@ class _Excuses:
                 stops.append((each.index, max(each.index, after - 1)))
         self._stops, self._migrations = _Spans(stops), _Spans(migrations)
         self._members = _ShardMembers(recorded)
+        self._at_primary = {
+            p.invoke.index for p in recorded.at_the_only_primary if p.outcome.role != "replica"
+        }
 
     def between(self, write: Pair, read: Pair) -> Excuse | None:
         """Return why a read need not show a confirmed write; None if it must."""
+        if read.invoke.index in self._at_primary:
+            return None
         if self._stops.lie_between(write, read):
             return Excuse.PROCESS_EXIT
-        if self._migrations.lie_between(write, read) or self.may_lag(write, read):
+        if self._migrations.lie_between(write, read) or self._may_lag(write, read):
             return Excuse.SLOT_MIGRATION
         absences = self._absences.get(read.outcome.node, ())
         if read.outcome.role == "replica" and any(each.explains(write, read) for each in absences):
             return Excuse.MOVED_REPLICA
         return None
 
-    def may_lag(self, write: Pair, read: Pair) -> bool:
+    def _may_lag(self, write: Pair, read: Pair) -> bool:
         """Return whether a read's node may have missed an earlier migration of the key."""
         reply = read.outcome
         return reply.index > self._migrations.first and self._members.may_lag(write.outcome, reply)
@@ -235,17 +241,15 @@ class _Comparison:
         self.findings, self.excused_findings = Findings(recorded), Findings(recorded)
         self.guaranteed_reads = 0
         self.excused_reads = Counter[Excuse]()
-        self._excused_losses, self._excused_stale_reads = Counter[Excuse](), Counter[Excuse]()
-        # Many reads may show one loss, so these hold the invocation indices of the reported writes.
+        self._excused_stale_reads = Counter[Excuse]()
+        # Many reads may show one loss, so this holds the invocation indices of the reported writes.
         self._lost: set[int] = set()
-        self._lost_with_excuse: set[int] = set()
 
     def exemptions(self) -> tuple[Exemption, ...]:
         found: tuple[Exemption, ...] = ()
         for excuse in (Excuse.PROCESS_EXIT, Excuse.SLOT_MIGRATION, Excuse.MOVED_REPLICA):
-            lost = exempt(excuse, "violated", self._excused_losses[excuse], LOST_WRITE)
             stale = exempt(excuse, "violated", self._excused_stale_reads[excuse], "stale read")
-            found += lost + stale or exempt(excuse, "held", self.excused_reads[excuse], "read")
+            found += stale or exempt(excuse, "held", self.excused_reads[excuse], "read")
         return found
 
     def check_key(self, ledger: Ledger, reads: list[Pair]) -> None:
@@ -289,21 +293,16 @@ class _Comparison:
             write, read = miss.write, miss.read
             excuse = self._excuses.between(write, read)
             last_read = last_seen().get(freeze(number_of(write.invoke)), -1)
-            is_stale = last_read > _completion_index(read)
-            if excuse and (read.outcome.role == "replica" or self._excuses.may_lag(write, read)):
-                is_stale = True  # that node may be catching up, so it proves no loss
-            findings = self.excused_findings if excuse else self.findings
-            lost = self._lost_with_excuse if excuse else self._lost
+            # A node that may be catching up proves no loss.
+            is_stale = excuse is not None or last_read > _completion_index(read)
             if is_stale and excuse not in reported_as_stale:
                 reported_as_stale.add(excuse)
-                _report(findings, STALE_READ, miss)
+                _report(self.excused_findings if excuse else self.findings, STALE_READ, miss)
                 if excuse:
                     self._excused_stale_reads[excuse] += 1
-            elif not is_stale and write.invoke.index not in lost:
-                lost.add(write.invoke.index)
-                _report(findings, REPLICATED_WRITE_LOST, miss)
-                if excuse:
-                    self._excused_losses[excuse] += 1
+            elif not is_stale and write.invoke.index not in self._lost:
+                self._lost.add(write.invoke.index)
+                _report(self.findings, REPLICATED_WRITE_LOST, miss)
 
 
 def _missing_elements(read: Pair, confirmed: Iterable[Pair]) -> Iterator[_Miss]:

@@ -37,7 +37,8 @@ GLOBAL_INVARIANT_BROKEN: Final = TYPES["global-invariant-broken"]
 class GlobalInvariants:
     """Checks that the observer found no violation of a rule that holds under the run's faults.
 
-    For real servers the result is a measurement, which only hunts and --gate act upon.
+    The rule `best-replica` has no proof. If only that rule is broken, the result is a measurement,
+    which hunts and --gate act upon.
     """
 
     def __init__(self, workload: DescribesWrites) -> None:
@@ -51,10 +52,10 @@ class GlobalInvariants:
             why = "not tested: no rule applied to the events of this run"
             evidence = {"evaluations": observed.evaluations}
             return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
-        verdict = self._check_observed(observed, recorded)
-        for finding in verdict.evidence.get("findings", ()):
-            finding["basis"] = "heuristic" if finding["cause"] == BEST_REPLICA else "proof"
-        return replace(verdict, judged=False)
+        proven = [each for each in observed.violations if each.rule != BEST_REPLICA]
+        if proven or not observed.violations:
+            return self._check_observed(replace(observed, violations=proven), recorded)
+        return replace(self._check_observed(observed, recorded), judged=False, basis="heuristic")
 
     def _evaluate_failovers(self, recorded: Recorded) -> InvariantsObserved:
         promises = FailoverPromises(recorded, self._workload)

@@ -20,6 +20,7 @@ class FileReloaded(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
         keys: The number of keys and function libraries that the node held.
         found: The failure to load the file, or the first difference without an excuse.
         differences: The number of differences without an excuse.
+        known_bug: The label of the known bug that explains `found`, if any.
         known_bugs: The number of excused differences, by the label of the bug.
     """
 
@@ -31,4 +32,5 @@ class FileReloaded(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     keys: int = 0
     found: MismatchFound | None = None
     differences: int = 0
+    known_bug: str = ""
     known_bugs: dict[str, int] = {}

@@ -101,6 +101,7 @@ class Blocking(UsesCommands):
     """
 
     name = "blocking"
+    needs_known_bugs = True  # its clients block in XREADGROUP
     principal: Mapping[str, str] = {
         "wakeups": "Wake-ups of waiting clients",
         "redirections": "Redirections",

@@ -98,15 +98,20 @@ class LinearizableCommands:
     """
 
     def __init__(
-        self, model: ServerModel, left_out: Callable[[Hashable], bool] = lambda group: False
+        self,
+        model: ServerModel,
+        left_out: Callable[[Hashable], bool] = lambda group: False,
+        avoided: Sequence[KnownBug] = (),
     ) -> None:
         """Create the checker.
 
         Args:
             left_out: Returns whether a key group is excluded, because its hash fields expire.
+            avoided: The bugs that the workload avoids besides those of the model, to list them.
         """
         self._model = model
         self._left_out = left_out
+        self._avoided = avoided
         # The operations with a type of reply that the model never returns. Computed only if the
         # first linearizability search fails.
         self.unexplained: list[Pair] = []
@@ -148,7 +153,7 @@ class LinearizableCommands:
         server = Version.parse(recorded.record.target.version if recorded.record else "")
         verdict.evidence["avoided_bugs"] = {
             bug.label: 1
-            for bug in self._model.avoided_bugs
+            for bug in (*self._model.avoided_bugs, *self._avoided)
             if bug.affects(server) or not bug.affects(server._replace(patch=0))
         }
         return verdict

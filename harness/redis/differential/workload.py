@@ -57,6 +57,7 @@ class Differential(UsesCommands):
     """
 
     name = "differential"
+    needs_known_bugs = True  # its own checks tell known differences from new bugs
     principal: Mapping[str, str] = {
         "replication": "Replication",
         "persistence": "Persistence",

@@ -13,6 +13,8 @@ from collections.abc import Sequence
 from itertools import takewhile
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from harness.environments.protocol import Environment
 from harness.history.event_types.differential import Mismatch, MismatchFound
 from harness.history.event_types.reloads import FileReloaded
@@ -24,6 +26,7 @@ from harness.history.server_logs.crash_reports import (
 from harness.history.server_logs.logged_errors import logged_errors
 from harness.redis.client.support import NotSent
 from harness.redis.info import parse_info_fields
+from harness.redis.known_bugs import KnownBug
 from harness.redis.probes.known_differences import AOF_PATHS, excuse
 from harness.redis.probes.replica_data import ConnectionFactory, NodeReader, Scope
 from harness.redis.probes.state import ServerState, StateDifference, differences
@@ -119,11 +122,15 @@ class _Reload:
         finally:
             with contextlib.suppress(CannotCompare):
                 await self._require(("CLIENT", "UNPAUSE"))
-        excuses = [self._excuse(each) for each in found]
-        unexcused = [each for each, label in zip(found, excuses, strict=True) if not label]
-        errors = logged_errors("\n".join(await self._log_of_reload())) if unexcused else []
-        mismatches = [_mismatch(each, errors[0] if errors else "") for each in unexcused]
-        return self._result(before, mismatches, Counter(filter(None, excuses)))
+        bugs = [(each, self._known_bug(each)) for each in found]
+        tolerated = Counter(bug.label for _, bug in bugs if bug and self._scope.tolerates(bug))
+        failed = [(each, bug) for each, bug in bugs if not self._scope.tolerates(bug)]
+        failed.sort(key=lambda each: each[1] is not None)  # a known bug must not hide a new one
+        errors = logged_errors("\n".join(await self._log_of_reload())) if failed else []
+        mismatches = [_mismatch(each, errors[0] if errors else "") for each, _ in failed]
+        first_bug = failed[0][1] if failed else None
+        result = self._result(before, mismatches, tolerated)
+        return replace(result, known_bug=first_bug.label if first_bug else "")
 
     async def _load(self) -> Mismatch | None:
         """Load the file, and return the failure if the server rejects it or exits."""
@@ -148,14 +155,13 @@ class _Reload:
         # A server caps delivery times at its clock, which a fault may have set back.
         return [each for each in differences(before, after) if each.aspect != "delivery-time"]
 
-    def _excuse(self, difference: StateDifference) -> str:
-        """Return the label of the known bug that explains a difference, or an empty string."""
+    def _known_bug(self, difference: StateDifference) -> KnownBug | None:
         known = (
             excuse(difference, version, path, self._scope.commands)
             for version in sorted(filter(None, self._scope.versions))
             for path in AOF_PATHS
         )
-        return next((each.label for each in known if each), "")
+        return next(filter(None, known), None)
 
     def _require_undisturbed(self, first: dict[str, str], last: dict[str, str]) -> None:
         """Raise `CannotCompare` if something other than the file may have changed the data."""

@@ -1,11 +1,12 @@
 """The differences between a server and its copies that released versions are known to have.
 
-A known bug excuses a difference only in the affected versions, only in the parts of a key that it
+A known bug explains a difference only in the affected versions, only in the parts of a key that it
 affects and, if the commands are known, only after the responsible command.
 """
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 import re
 from collections.abc import Callable, Mapping, Sequence, Set
@@ -17,11 +18,25 @@ from harness.redis import known_bugs
 from harness.redis.known_bugs import KNOWN_BUGS, RELATIVE_TTL, Comparison, KnownBug
 from harness.redis.probes.state import Part, StateDifference
 from harness.redis.probes.state_reader import as_text
+from harness.redis.track_record import HPERSIST_AFTER_EXPIRY
 from harness.redis.version import Version
 
 Commands = Sequence[Sequence[Any]]
 # Any earlier rewrite, with or without a preamble, may have written the start of an AOF.
 AOF_PATHS: Final[tuple[Comparison, ...]] = ("aof", "rdb", "aof-rewrite")
+# These follow from the design of Redis 6, so no choice of commands avoids them.
+VERSION_LIMITS: Final = (RELATIVE_TTL, known_bugs.ESTIMATED_COUNTERS)
+# The bugs of AOF rewrites, with the commands that create the states which they mishandle.
+_REWRITE_BUGS: Final = (
+    dataclasses.replace(known_bugs.XSETID_BELOW_DELETED_ID, commands=("XSETID",)),
+    dataclasses.replace(
+        known_bugs.DELETED_PENDING_ENTRY,
+        commands=("XREADGROUP", "XCLAIM"),
+        trigger=lambda command, _: (
+            "FORCE" in command or ("GROUP" in command and "NOACK" not in command)
+        ),
+    ),
+)
 
 
 def _explains(
@@ -160,6 +175,17 @@ def to_avoid(command: Sequence[Any], version: str) -> KnownBug | None:
         if name in known.commands and not known.aspects and known.is_triggered_by(_upper(command)):
             return known
     return None
+
+
+def avoidable_divergences(version: Version, *, has_preamble: bool = True) -> list[KnownBug]:
+    """Return the known bugs of a version by which some commands make parts of a copy differ.
+
+    Args:
+        has_preamble: Whether a rewritten AOF begins with a snapshot instead of commands.
+    """
+    bugs = [b for b in KNOWN_BUGS if b.commands and b.aspects and "replica" in b.comparisons]
+    bugs += [HPERSIST_AFTER_EXPIRY, *(() if has_preamble else _REWRITE_BUGS)]
+    return [bug for bug in bugs if bug.affects(version)]
 
 
 def reply_bugs(command: Sequence[Any], version: str) -> list[KnownBug]:

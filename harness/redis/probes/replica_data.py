@@ -3,8 +3,8 @@
 The comparison runs after the last write. It first waits until each replica has reached the
 primary's offset under the primary's current replication ID, which changes on a restart.
 
-The nodes must then have the same state (`state.py`), apart from the known differences of their
-versions (`known_differences.py`).
+The nodes must then have the same state (`state.py`). A difference that a known bug explains
+(`known_differences.py`) is reported with the bug's name, unless `Scope.tolerates` it.
 
 A difference counts only if it is unchanged in `STABLE_ROUNDS` rounds, `ROUND_INTERVAL_S` apart.
 Nodes that agree in any round have converged.
@@ -32,7 +32,7 @@ from harness.redis.client import ConnectFailed, RedisConnection, WrongReply, rep
 from harness.redis.client.support import NotSent
 from harness.redis.info import parse_info_fields, unique_run_id
 from harness.redis.known_bugs import RELATIVE_TTL, KnownBug
-from harness.redis.probes.known_differences import Commands, excuse, why_unverified
+from harness.redis.probes.known_differences import VERSION_LIMITS, Commands, excuse, why_unverified
 from harness.redis.probes.state import (
     FUNCTIONS_DB,
     KeyState,
@@ -66,12 +66,23 @@ class Scope:
     Attributes:
         functions: Whether to compare function libraries.
         commands: The forms of the commands that the workload sends, if they are known.
+        needs_known_bugs: The workload cannot avoid the triggers of known divergences.
         versions: The versions seen so far. A difference can outlast the upgrade of a server.
     """
 
     functions: bool = False
     commands: Commands | None = None
+    needs_known_bugs: bool = False
     versions: set[str] = field(default_factory=set)
+
+    def tolerates(self, bug: KnownBug | None) -> bool:
+        """Return whether a difference passes if this bug explains it."""
+        return bug is not None and (self.needs_known_bugs or bug in VERSION_LIMITS)
+
+    def label_of(self, difference: StateDifference) -> str:
+        """Return the label of the known bug that explains a replica's difference, if any."""
+        known = self.verified_excuse(difference)
+        return known.label if known else ""
 
     def classify(
         self, primary: ServerState, replica: ServerState
@@ -89,7 +100,7 @@ class Scope:
             is_verified = known is not None
             if not is_verified and "" in self.versions:
                 known = excuse(each, "", "replica", self.commands)
-            found.append((each, known, is_verified))
+            found.append((each, known if self.tolerates(known) else None, is_verified))
         return found
 
     def verified_excuse(self, difference: StateDifference) -> KnownBug | None:
@@ -287,9 +298,13 @@ def as_event(difference: StateDifference, primary: str, replica: str) -> Differe
 
 
 def differences_to_report(found: Sequence[Difference]) -> list[Difference]:
-    """Return as many differences as fit into a line of the history, distinct kinds first."""
+    """Return as many differences as fit into a line of the history, distinct kinds first.
+
+    Those of known bugs come last, so that they hide no new bug.
+    """
     first_of_kind = {(each.type, each.aspect): each for each in reversed(found)}
     ordered = sorted(found, key=lambda each: first_of_kind[each.type, each.aspect] is not each)
+    ordered.sort(key=lambda each: bool(each.known_bug))
     reported = ordered[:MAX_REPORTED_DIFFERENCES]
     while len(msgspec.json.encode(reported)) > MAX_REPORT_BYTES:
         reported.pop()
@@ -337,7 +352,7 @@ def _compare_states(
             if each.aspect == "consumers":
                 consumers.append(event)
             if known is None:
-                found.setdefault((name, event.key), event)
+                found.setdefault((name, event.key), replace(event, known_bug=scope.label_of(each)))
             elif not is_verified:
                 error = why_unverified(known.label)
             elif known is RELATIVE_TTL and each.original and each.copy:

@@ -268,7 +268,8 @@ class ReplicaMonitor:
                 if sightings[each.key, each.aspect] == CONFIRMATIONS and each.key not in confirmed:
                     confirmed.add(each.key)
                     event = as_event(each, primary.name, replica.name)
-                    results.add(replace(event, time=self._now()))
+                    known_bug = self._scope.label_of(each)
+                    results.add(replace(event, time=self._now(), known_bug=known_bug))
             suspects = [each for each in suspects if each.key not in confirmed]
         results.comparisons += not suspects and bool(self._keys)
 

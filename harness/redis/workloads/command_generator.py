@@ -17,6 +17,7 @@ from harness.redis.generation.arguments import Arguments
 from harness.redis.generation.docs import CommandDoc
 from harness.redis.generation.shapes import REPEATS, Shapes
 from harness.redis.generation.values import CONSUMERS, STRING_KINDS, chance, kinds_for, pick
+from harness.redis.known_bugs import KnownBug
 from harness.redis.workloads.command_values import (
     ADDING_COMMANDS,
     KEYS_PER_KIND,
@@ -177,17 +178,24 @@ class CommandGenerator:
         *,
         of_fields: bool = False,
         boundaries: bool = False,
+        avoided: Sequence[KnownBug] = (),
     ) -> None:
         """Create a generator for `commands`.
 
         Args:
             of_fields: Whether hash fields may get short TTLs too.
             boundaries: Whether some calls get boundary values, even if they then have no effect.
+            avoided: The bugs whose triggers are not generated, besides those of the model.
         """
         self._model = model
         self._expire_fields = of_fields
         self._boundaries = boundaries
-        commands = [each for each in commands if model.supports_name(each.words)]
+        self._avoided = avoided
+        # The prerequisites create pending entries, which only a read without NOACK does.
+        self._prerequisites = {} if self._avoids(("XREADGROUP", "GROUP")) else PREREQUISITES
+        commands = [
+            c for c in commands if model.supports_name(c.words) and not self._avoids(c.words)
+        ]
         self._commands = {
             writes: [c for c in commands if c.writes is writes] for writes in (False, True)
         }
@@ -224,7 +232,7 @@ class CommandGenerator:
                 if self._is_understood(args, context):
                     return GeneratedCommand(args, None if reads else self._model.keys_of(args)[0])
         candidate = self._find_effective_call(command, rng, context)
-        for prerequisite in map(self._by_name.get, PREREQUISITES.get(name_of(command), ())):
+        for prerequisite in map(self._by_name.get, self._prerequisites.get(name_of(command), ())):
             if prerequisite and candidate and not (candidate.effect or is_invalid):
                 command = _without_options(prerequisite)  # NOACK or MAXLEN would undo the state
                 candidate = self._find_effective_call(command, rng, context)
@@ -251,6 +259,16 @@ class CommandGenerator:
             args = self._invalid_call(args, len(command.words), rng, context)
             named_keys = self._model.keys_of(args) or named_keys  # an invalid call may name no key
         return GeneratedCommand(args, named_keys[0] if named_keys else None)
+
+    def _avoids(self, args: Sequence[Word]) -> bool:
+        return any(
+            bug.is_triggered_by(tuple(str(each).upper() for each in args))
+            for bug in self._avoided
+            if args[0] in bug.commands
+        )
+
+    def _may_send(self, args: Sequence[Word], names: Sequence[str]) -> bool:
+        return self._model.may_support(args, names) and not self._avoids(args)
 
     def _is_understood(self, args: Sequence[Word], context: GenerationContext) -> bool:
         """Return whether the model knows all options of a call, which an effect proves cheaply."""
@@ -318,7 +336,7 @@ class CommandGenerator:
                 return  # the command has few different calls
             if tried.count(call) == 1 and (values.boundary_count or not boundary_share):
                 args = list(map(to_word, call))
-                if self._model.may_support(args, context.keys.names):
+                if self._may_send(args, context.keys.names):
                     yield args, key_kind
 
     def _invalid_call(
@@ -370,7 +388,7 @@ class CommandGenerator:
                 # Blocking commands get no huge numbers, which as a timeout would block the client.
                 may_block = "BLOCK" in args or args[0][0] == "B"
                 corrupted[at] = pick(rng, INVALID_ARGUMENTS[:3] if may_block else INVALID_ARGUMENTS)
-            if corrupted != args and self._model.may_support(corrupted, keys.names):
+            if corrupted != args and self._may_send(corrupted, keys.names):
                 return corrupted
         return None
 
@@ -393,7 +411,8 @@ class CommandGenerator:
             if group.pending
             for consumer in dict.fromkeys(CONSUMERS)
         ]
-        return [self.read_back(known, key, time_ms), ["PTTL", key], *pending]
+        reads = [self.read_back(known, key, time_ms), ["PTTL", key], *pending]
+        return [args for args in reads if not self._avoids(args)]
 
     def effective_write(
         self, rng: random.Random, known: Any, names: Sequence[str], time_ms: int

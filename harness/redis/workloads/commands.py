@@ -50,6 +50,8 @@ from harness.redis.client import (
 from harness.redis.client.support import is_declared_definite, is_missing
 from harness.redis.command_table import blocking_wait_s, changed_data
 from harness.redis.generation.values import STRING_KINDS, chance, pick
+from harness.redis.known_bugs import KnownBug
+from harness.redis.probes.known_differences import avoidable_divergences
 from harness.redis.requirements import WATCHING, UsesCommands
 from harness.redis.workloads.command_generator import (
     DRAINING_STAGES,
@@ -68,6 +70,7 @@ from harness.redis.workloads.command_watch import (
 )
 from harness.redis.workloads.server_info import (
     expected_commands,
+    has_aof_preamble,
     loop_ms,
     model_of,
     query_server,
@@ -238,6 +241,7 @@ class CommandsWorkload(KeyedWorkload, UsesCommands):
         self._clock_offset_ms = 0.0  # the server's clock minus the event loop's
         self._scripts_percent = SCRIPTS_PERCENT
         self._allows_multi_slot_groups = False
+        self._has_aof_preamble = True
 
     async def prepare(self, connection: RedisConnection) -> None:
         """Read the server's version, its clock and the documentation of its commands."""
@@ -248,12 +252,21 @@ class CommandsWorkload(KeyedWorkload, UsesCommands):
         if clustered and "fenced" not in self.options.promises:
             self._scripts_percent = 0
         self._allows_multi_slot_groups = not clustered
-        create = partial(CommandGenerator, self._model, boundaries=True)
+        if self.options.owned and not self._model.is_engine:  # only then are files reloaded
+            self._has_aof_preamble = await has_aof_preamble(connection)
+        create = partial(CommandGenerator, self._model, boundaries=True, avoided=self._divergences)
         self._generator = create(commands)
         self._expiring_generator = create(
             [c for c in commands if c.words[0] not in TTL_COPYING_COMMANDS]
         )
         self._field_generator = create([c for c in commands if c.group == "hash"], of_fields=True)
+
+    @property
+    def _divergences(self) -> list[KnownBug]:
+        """The known bugs that would fail `copies` or `persistence`. The engine has none."""
+        if self._model.is_engine:
+            return []
+        return avoidable_divergences(self._model.version, has_preamble=self._has_aof_preamble)
 
     def other_commands(self) -> str:
         return expected_commands(self.options.target.answers_as)
@@ -492,7 +505,7 @@ class CommandsWorkload(KeyedWorkload, UsesCommands):
 
     def claims(self) -> dict[str, Checker]:
         self._model.by_arguments = SCRIPTS
-        linearizable = LinearizableCommands(self._model, self.has_field_ttls)
+        linearizable = LinearizableCommands(self._model, self.has_field_ttls, self._divergences)
         return {
             "linearizable": linearizable,
             "unlike-the-model": UnexplainedReplies(linearizable),

@@ -56,6 +56,16 @@ def expected_commands(version: str) -> str:
     return " ".join(each.words[0] for each in modelled_commands(model))
 
 
+async def has_aof_preamble(connection: RedisConnection) -> bool:
+    """Return whether the server's AOF rewrites write a snapshot, as they do by default."""
+    command = ("CONFIG", "GET", "aof-use-rdb-preamble")
+    if is_missing(command, missing_on(connection)):
+        return True
+    (reply,) = await connection.calls(command)
+    values = reply.values() if isinstance(reply, dict) else reply if isinstance(reply, list) else ()
+    return "no" not in values and b"no" not in values
+
+
 async def query_server(
     connection: RedisConnection, workload: str, answers_as: str = ""
 ) -> ServerInfo:

@@ -175,6 +175,7 @@ class Stream(RedisQueue):
         "claims by XAUTOCLAIM": "XAUTOCLAIM COMMAND|INFO",
         "blocking reads outside the group": LISTING_CLIENTS,
     }
+    needs_known_bugs = True  # in Redis 7.0, every delivery to a consumer makes replicas differ
     # The replica comparison excuses only the known differences that these commands can cause.
     command_forms = (
         *(("XREADGROUP", "GROUP", GROUP, c) for c in CONSUMERS if c not in NOACK_CONSUMERS),

@@ -61,7 +61,7 @@ _EXCLUDED_OPTIONS: Final = frozenset(
 def avoided_bugs(version: Version) -> list[KnownBug]:
     """Return the known bugs of a server version whose triggers are never generated.
 
-    A bug that only makes copies differ in some aspects is excused there, and need not be avoided.
+    A bug that only makes copies differ in some aspects does not affect the model's replies.
     """
     return [
         bug

@@ -31,7 +31,7 @@ CHECKS_VIOLATED_BY_FAILOVER = frozenset(
     {"linearizable", "set", "ttl", "queue", "fencing", "exclusive", "counter"}
 )
 # The properties that hold even if writes are lost.
-GUARANTEED_CHECKS = frozenset({"copies", "replies", "waited", "converged", "recovers", "coverage"})
+GUARANTEED_CHECKS = frozenset({"copies", "replies", "converged", "recovers", "coverage"})
 # The faults that terminate a node's process.
 TERMINATING_FAULTS = frozenset(
     {

@@ -60,5 +60,4 @@ def transactions_are_not_replayed(variant):
     options = {"appendonly": "yes", "acl": "yes", "user": user}
     binary = str(require_server_binary("redis-7.0"))
     fields = {"workload": "bank", "nodes": 1, "time_limit_s": 2, "rate": 50, "options": options}
-    gated = replace(variant, gate=("persistence",))  # a simulation only measures the check
-    return gated.run(environment="simulated", binary=binary, **fields)
+    return variant.run(environment="simulated", binary=binary, **fields)

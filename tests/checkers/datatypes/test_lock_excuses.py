@@ -3,6 +3,7 @@
 import pytest
 
 from harness.history.events import ClocksSeen
+from harness.judging.clock_exemptions import is_due_to_clock_fault
 from tests.support.history_builders import MS
 from tests.support.judged_runs import END_MS, INVALID, UNKNOWN, VALID
 from tests.support.short_runs import (
@@ -116,12 +117,13 @@ def test_the_clock_error_shortens_a_lease(steps, declared_ms, error_ms, offset, 
         "two jumps": ([jump(1020, 1030, 20), jump(1040, 1050, 10)], 60),
     },
 )
-@pytest.mark.parametrize(("offset", "expected"), [(0, VALID), (-1, HELD_TWICE)])
-def test_a_clock_fault_excuses_twice_its_offset_except_in_a_gate(
-    faults, error_ms, offset, expected
+@pytest.mark.parametrize(("offset", "is_explained"), [(0, True), (-1, False)])
+def test_two_owners_fail_although_a_clock_fault_explains_twice_its_offset(
+    faults, error_ms, offset, is_explained
 ):
     results = judge([*faults, FIRST, second(1150 - error_ms + offset), final(2)])
-    assert_check(results, "exclusive", expected, gated=HELD_TWICE)
+    assert_check(results, "exclusive", HELD_TWICE)
+    assert is_due_to_clock_fault(results.claims["exclusive"]) is is_explained
     assert_check(results, "true-time", NOT_REQUIRED, gated=HELD_TWICE, alone=False)
 
 

@@ -187,6 +187,11 @@ SEEN = read(1200, [7, 10])
         "sent at the limit": ([unacknowledged(1000), SEEN], {}, VALID),
         "sent earlier": ([unacknowledged(999), SEEN], {}, UNKNOWN),
         "only the read names the node": ([unacknowledged(1000, None), SEEN], {}, VALID),
+        "only a membership test saw it": (
+            [unacknowledged(999), call(1200, "contains", 7, [7, True])],
+            {},
+            UNKNOWN,
+        ),
         "never read": ([unacknowledged(999), read(1200, [10])], {}, VALID),
         "retained": ([unacknowledged(999), SEEN, final([7, 10, 2000], after=0)], {}, VALID),
         "a limit of zero": ([unacknowledged(1000), SEEN], {"max_loss_s": 0}, UNKNOWN),
@@ -200,7 +205,34 @@ SEEN = read(1200, [7, 10])
 )
 def test_an_unacknowledged_element_that_was_read_must_fit_into_the_window(steps, spec, expected):
     results = judge([kept(10), kept(2000, "n2")], [FAILOVER, *steps], **{"max_loss_s": 1} | spec)
-    assert_check(results, "loss", expected)
+    assert_check(results, "loss", expected, alone="promises" not in spec)
+
+
+# The element 7 is retained, but one membership test misses it after another has found it.
+FLICKER = [
+    call(100, "add", 7, type="info"),
+    call(200, "contains", 7, [7, True]),
+    call(300, "contains", 7, [7, False]),
+    final([7, 10, 2000], after=2),
+]
+
+
+@table(
+    "loses, steps, spec, expected",
+    {
+        "no loss": (False, [], {}, VALID),
+        "a read of the lost element": (True, [read(1200, [10, 1000])], {}, VALID),
+        "an anomaly without a loss": (False, FLICKER, {}, INVALID),
+        "an anomaly beside a loss": (True, FLICKER, {}, INVALID),
+        "a loss on a fenced target": (True, [], {"promises": ["fenced"]}, INVALID),
+        "a loss despite --consistency": (True, [], {"consistency": "linearizable"}, INVALID),
+    },
+)
+def test_a_limit_excuses_only_the_anomalies_of_lost_elements(loses, steps, spec, expected):
+    writes = [kept(10), *[lost(1000)] * loses, kept(2000, "n2")]
+    results = judge(writes, [FAILOVER, *steps], max_loss_s=1, **spec)
+    assert results.exit_codes()["linearizable"] == expected
+    assert results.with_gate(["linearizable"]).exit_codes()["linearizable"] == (loses or expected)
 
 
 @pytest.mark.parametrize(("acknowledged", "expected"), [(1000, UNKNOWN), (999, INVALID)])

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from harness.history.event_types.differential import Mismatch, MismatchFound
 from harness.history.event_types.reloads import FileReloaded
 from harness.history.results import Verdict
-from harness.judging.failures import failures, internal_checks, measured_failure_warnings
+from harness.judging.failures import failures
 from tests.support.health_runs import HealthRun, table
 from tests.support.judged_runs import INVALID, UNKNOWN, VALID
 from tests.support.replicated_runs import judge_with, returning
@@ -67,16 +67,18 @@ RELOADS = table(
 def test_a_gate_needs_a_comparison_of_each_node_that_is_not_skipped(events, code):
     check = gated(*events).assert_result(CHECK, code)
     assert check.why.startswith("not tested") == (code == UNKNOWN)
+    plain = HealthRun(events=events).finish().judge()
+    assert plain.exit_code == (INVALID if code == INVALID else VALID)
 
 
 @pytest.mark.parametrize(
     ("mismatch", "id"),
     [(BAD_FORMAT, "saved-data-unloadable"), (LOST_KEY, "reloaded-data-mismatch")],
 )
-def test_a_plain_run_passes_but_has_a_failure_for_hunts(mismatch, id):
+def test_a_failed_reload_fails_a_plain_run(mismatch, id):
     run = HealthRun(events=[failed(mismatch)]).finish()
     results = run.judge()
-    assert (results.exit_code, results.claims[CHECK].valid) == (VALID, False)
+    assert (results.exit_code, results.claims[CHECK].valid) == (INVALID, False)
     assert [(each.claim, each.id) for each in failures(results, run.recorded)] == [(CHECK, id)]
 
 
@@ -131,18 +133,9 @@ def test_the_message_has_only_the_details_that_apply():
     assert not re.search("library|database|logged|differences", why)
 
 
-def test_the_violation_of_the_verdict_precedes_a_failed_reload():
-    run = HealthRun(events=[failed(BAD_FORMAT)], max_p99_s=0.0001).finish()
-    assert [each.claim for each in failures(run.judge(), run.recorded)] == ["performance", CHECK]
-
-
-@pytest.mark.parametrize(
-    ("reload", "gate", "is_warned"),
-    [(failed(LOST_KEY), (), True), (failed(LOST_KEY), (CHECK,), False), (SAME, (), False)],
-)
-def test_a_violation_that_does_not_count_gives_a_warning(reload, gate, is_warned):
-    warnings = measured_failure_warnings(HealthRun(events=[reload], gate=gate).finish().judge())
-    assert [f"pass --gate {CHECK} " in each for each in warnings] == [True] * is_warned
+def test_a_known_bug_that_the_workload_did_not_avoid_fails_and_is_named():
+    run = HealthRun(events=[replace(failed(LOST_KEY), known_bug="history-read")]).finish()
+    assert "the known bug history-read" in run.assert_result(CHECK, INVALID).why
 
 
 @pytest.mark.parametrize(
@@ -167,5 +160,4 @@ def test_a_workloads_own_check_with_that_id_stays_an_ordinary_check():
     assert judge_with(run, own).claims[CHECK].why == "mine"
     run = HealthRun().finish()
     results = judge_with(run, own | {"second": returning(Verdict(valid=False, why="also mine"))})
-    assert CHECK not in internal_checks(run.recorded)
     assert [each.claim for each in failures(results, run.recorded)] == [CHECK, "second"]

@@ -60,7 +60,15 @@ def assert_excused_by(excuse, steps, violation=LOST):
     },
 )
 def test_only_a_stop_or_a_migration_between_the_write_and_the_read_excuses(step, excuse):
-    assert_excused_by(excuse, [step, read(200, None, until=210)])
+    at_replica = read(200, None, until=210, node="n2", role="replica")
+    assert_excused_by(excuse, [step, at_replica], STALE if excuse else LOST)
+
+
+@pytest.mark.parametrize("kind", ["kill", "move-slots"])
+@pytest.mark.parametrize(("seen", "expected"), [(None, LOST), (1, VALID)])
+def test_no_fault_excuses_the_primary(kind, seen, expected):
+    steps = [write(100, 1), fault(kind, 150, 160, node="n1"), replied_by("n3", read(200, seen))]
+    assert_check(judge(steps), "waited", expected, alone=False)
 
 
 @table(
@@ -118,9 +126,9 @@ def test_a_skipped_kill_excuses_nothing():
         ),
     },
 )
-@pytest.mark.parametrize(("seen", "gated"), [(None, LOST), (1, UNKNOWN)])
+@pytest.mark.parametrize(("seen", "gated"), [(None, STALE), (1, UNKNOWN)])
 def test_the_check_is_not_required_if_every_read_is_excused(faults, excuse, seen, gated):
-    results = judge([write(100, 1, until=110), *faults, read(200, seen)])
+    results = judge([write(100, 1, until=110), *faults, read(200, seen, node="n2", role="replica")])
     assert_check(results, "waited", NOT_REQUIRED, gated=gated, alone=False)
     assert exemptions_of(results, "waited") == [(excuse, "held" if seen else "violated", 1)]
 

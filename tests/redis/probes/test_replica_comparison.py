@@ -32,11 +32,14 @@ def _at_once(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def compare_nodes(
-    one: FakeNode, other: FakeNode, waited: Callable[[], float] = lambda: 0.0
+    one: FakeNode,
+    other: FakeNode,
+    waited: Callable[[], float] = lambda: 0.0,
+    scope: replica_data.Scope | None = None,
 ) -> ReplicasCompared:
     nodes = {"n1": one, "n2": other}
     shard = Shard(nodes=["n1", "n2"], primary="n1")
-    return asyncio.run(compare(shard, KEYS, nodes.__getitem__, waited))  # type: ignore[arg-type]
+    return asyncio.run(compare(shard, KEYS, nodes.__getitem__, waited, scope=scope))  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("goes", [False, True])
@@ -117,11 +120,15 @@ def test_hyperloglogs_may_differ_only_in_their_cached_count(command: str, count:
 
 
 @pytest.mark.parametrize("versions", [("", ""), ("7.0.15", ""), ("7.0.15", "7.0.15")])
-def test_an_excuse_needs_a_known_version(versions: tuple[str, str]) -> None:
+def test_a_known_bug_fails_unless_the_workload_needs_it_and_the_version_has_it(
+    versions: tuple[str, str],
+) -> None:
     nodes = primary("XGROUP CREATECONSUMER x group idle"), replica()
     for node, version in zip(nodes, versions, strict=True):
         node.version_line = version and f"redis_version:{version}"
-    found = compare_nodes(*nodes)
+    (difference,) = compare_nodes(*nodes).differences
+    assert difference.known_bug.startswith("empty-read-consumer") == any(versions)
+    found = compare_nodes(*nodes, scope=replica_data.Scope(needs_known_bugs=True))
     assert (found.count, bool(found.excused)) == (0, any(versions))
     assert ("version is unknown" in (found.error or "")) != any(versions)
 

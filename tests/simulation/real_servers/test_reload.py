@@ -15,7 +15,6 @@ from harness.cli.commands import run_command
 from harness.judging.failures import failures
 from harness.redis.client import RedisConnection
 from harness.report.advice import advice
-from harness.report.run_summary import summarize
 from harness.results import Run
 from harness.running.execution.auditing import look_for_crashes, reload_files
 from harness.running.phases import PHASES, after
@@ -62,22 +61,18 @@ def test_a_server_that_exits_on_its_file_fails_only_this_check(nothing_left: Pat
     options = {**AOF, "appendfsync": "everysec", "save": "", "auto-aof-rewrite-min-size": "64mb"}
     fields = {"nodes": 1, "concurrency": 2, "value_size": 5000, "time_limit_s": 3}
     checked = run_on(binary_named(REDIS_7), nothing_left, *faults, options=options, **fields)
-    assert (checked.results.exit_code, failed_checks(checked)) == (0, {CHECK})
+    assert (checked.results.exit_code, failed_checks(checked)) == (1, {CHECK})
     assert "Bad file format reading the append only file" in checked.results.claims[CHECK].why
     (failure,) = outcome_of(checked).failures
-    assert (failure.signature.id, failure.needs_gate) == ("saved-data-unloadable", True)
-
-    assert checked.results.warnings[0].startswith("persistence found a violation")
-    assert "--gate persistence" in summarize(checked.record, checked.results).next.command
+    assert (failure.signature.id, failure.needs_gate) == ("saved-data-unloadable", False)
     assert advice(checked.record, checked.results)[0].command == "harness shrink FOLDER"
 
     small = nothing_left / "small"
     assert run_command(["shrink", str(checked.run.path), "--results", str(small)]) == 0
     shrunk = pipeline.load_checked_run(Run(small / "latest"))
-    assert (shrunk.record.spec.gate, shrunk.results.exit_code) == ((CHECK,), 1)
+    assert (shrunk.record.spec.gate, shrunk.results.exit_code) == ((), 1)
     assert failures(shrunk.results, shrunk.recorded)[0].id == "saved-data-unloadable"
     assert replay(shrunk.run).identical
-    assert not any("found a violation" in each for each in shrunk.results.warnings)
 
     page = (shrunk.run.path / "reproduction.md").read_text()
     assert not re.search("MISSING|strace", page)
@@ -100,7 +95,7 @@ def test_each_server_reports_why_it_cannot_load_its_file(
     nothing_left: Path, binary: str, appended: bytes, reason: str
 ) -> None:
     checked = run_with(nothing_left, ("PING",), binary=binary, appended=appended)
-    assert (checked.results.exit_code, failed_checks(checked)) == (0, {CHECK})
+    assert (checked.results.exit_code, failed_checks(checked)) == (1, {CHECK})
     assert reason.lower() in checked.results.claims[CHECK].why.lower()
     assert outcome_of(checked).signature.id == "saved-data-unloadable"
 
@@ -121,7 +116,9 @@ def test_the_file_must_hold_the_data(nothing_left: Path, commands, difference) -
 
 
 @pytest.mark.parametrize("loses_group", [False, True])
-def test_a_known_bug_excuses_only_its_own_difference(nothing_left: Path, loses_group: bool) -> None:
+def test_a_known_bug_is_named_only_for_its_own_difference(
+    nothing_left: Path, loses_group: bool
+) -> None:
     """Redis does not log the consumer that an XREADGROUP without a result creates."""
     commands = [
         ("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM"),
@@ -129,8 +126,8 @@ def test_a_known_bug_excuses_only_its_own_difference(nothing_left: Path, loses_g
         *[unlogged("XGROUP", "CREATE", "s", "other", "$")] * loses_group,
     ]
     check = run_with(nothing_left, *commands).results.claims[CHECK]
-    assert check.valid is not loses_group
-    assert [bug.split()[0] for bug in check.evidence["known_bugs"]] == ["empty-read-consumer"]
+    assert check.valid is False
+    assert ("the known bug empty-read-consumer" in check.why) is not loses_group
 
 
 @pytest.mark.parametrize(

@@ -29,6 +29,7 @@ from harness.redis.application.checking.formatting import (
 from harness.redis.application.checking.kept_writes import clearest_loss
 from harness.violations import TYPES
 from harness.wording.sentences import format_count
+from harness.workloads.base import LINEARIZABLE_MODELS
 
 WRONG_REPLY: Final = TYPES["application-wrong-reply"]
 STALE_PRIMARY_READ: Final = TYPES["application-stale-primary"]
@@ -72,6 +73,9 @@ class LinearizableReplies:
         if findings:
             return findings.verdict(evidence)
         strict = self._with_lost_writes(analysis, recorded)
+        if strict and strict.valid is False and _loss_breaks_promise(analysis, recorded):
+            why = f"{strict.why}; the target promises linearizability, whatever --max-loss allows"
+            return Verdict(valid=False, why=why, evidence=evidence)
         why_unknown = why_unexplained(analysis) or (None if analysis.observed else NOTHING_READ)
         if why_unknown is not None:
             reasons = (Reason.BUDGET,) if analysis.found.undecided else ()
@@ -132,6 +136,13 @@ class LinearizableReplies:
             )
             return StrictResult(valid=UNKNOWN, why=why)
         return None
+
+
+def _loss_breaks_promise(analysis: Analysis, recorded: Recorded) -> bool:
+    """Return whether a loss within --max-loss contradicts the target's linearizability."""
+    claimed = recorded.record and recorded.record.target.consistency
+    is_promised = recorded.fenced or claimed in LINEARIZABLE_MODELS
+    return is_promised and any(each.is_contradicted for each in analysis.losses.within_limit)
 
 
 def keyless_commands(recorded: Recorded) -> Counter[str]:

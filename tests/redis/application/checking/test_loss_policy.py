@@ -49,6 +49,16 @@ def test_requested_linearizability_excuses_no_lost_write(run, options):
     assert (verdict.valid, verdict.as_required().valid) == (True, False)
 
 
+@pytest.mark.parametrize("fenced", [False, True])
+def test_max_loss_excuses_no_anomaly_if_the_target_promises_linearizability(run, fenced):
+    run.send("SET cache:1 page")
+    run.promote()
+    run.send("GET cache:1", NEW)
+    run.send("SET other 1", NEW)
+    verdicts = run.check(max_loss_s=60, fenced=fenced)
+    assert (verdicts["kept-writes"].valid, verdicts["linearizable"].valid) == (True, not fenced)
+
+
 def test_a_loss_that_no_reply_shows_does_not_refute_linearizability(run):
     run.send("SET cache:1 page")
     run.promote()
