@@ -252,7 +252,8 @@ class CommandsWorkload(KeyedWorkload, UsesCommands):
         if clustered and "fenced" not in self.options.promises:
             self._scripts_percent = 0
         self._allows_multi_slot_groups = not clustered
-        if self.options.owned and not self._model.is_engine:  # only then are files reloaded
+        is_original = not (self._model.is_engine or self.options.target.answers_as)
+        if self.options.owned and is_original:  # only then are files reloaded
             self._has_aof_preamble = await has_aof_preamble(connection)
         create = partial(CommandGenerator, self._model, boundaries=True, avoided=self._divergences)
         self._generator = create(commands)
