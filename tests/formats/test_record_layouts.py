@@ -224,9 +224,9 @@ def test_writes_without_values_are_rejected_and_a_write_only_history_is_unknown(
     assert (code, "no read returned a value" in printed) == (2, True)
 
 
-def test_a_counter_that_is_never_read_is_valid_with_a_warning(check):
+def test_a_counter_that_is_never_read_is_unknown(check):
     code, printed = check(csv_text("a,add,x,1,0,5"), model="counter", name="h.csv")
-    assert (code, "its value cannot be checked" in printed) == (0, True)
+    assert (code, "no read returned a value" in printed) == (2, True)
 
 
 @pytest.mark.parametrize(("remark", "code"), [("checked by hand", 1), ("timed out", 2)])

@@ -215,12 +215,6 @@ def _unknown_if_nothing_observed(subject: HistoryUnderCheck, verdict: Verdict) -
     reads = sum(p.type == "ok" and p.invoke.f.lower() in READS for p in subject.pairs)
     if verdict.valid is False and reads < 2:
         return None
-    if subject.how.model == "counter" and [*subject.names] == ["add"]:
-        # Jepsen's and elle-cli's counter checkers accept such a history.
-        subject.warnings.append(
-            f"{subject.file}: the history never reads the counter, so its value cannot be checked"
-        )
-        return None
     why = "not decided: no read returned a value, so there is nothing to check"
     if reads and not subject.how.nil_is_a_value:
         why += "; pass --nil-is-a-value if the reads really returned nil"

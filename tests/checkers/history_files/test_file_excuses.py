@@ -74,7 +74,8 @@ OBSERVATIONS = table(
         VALID,
     ),
     a_transaction_only_writes=("serializable", [txn(0, ["w", "x", 1])], [], UNKNOWN),
-    a_counter_without_reads=("counter", [(0, "ok", "add", 1)], [], VALID),
+    a_counter_without_reads=("counter", [(0, "ok", "add", 1)], [], UNKNOWN),
+    a_counter_with_a_read=("counter", [(0, "ok", "add", 1), (0, "ok", "read", 1)], [], VALID),
     a_counter_with_a_failed_read=(
         "counter",
         [(0, "ok", "add", 1), read(None, "fail")],
