@@ -9,15 +9,16 @@ from collections.abc import AsyncIterator, Callable, Sequence
 
 import msgspec
 
-from harness.checkers.deadlines import Deadline
+from harness.checkers.deadlines import OBSERVATION_MARGIN_S, Deadline
 from harness.environments.pods import ManagesPods
 from harness.environments.protocol import CanCutClients, CanPartition, CanStart
 from harness.errors import EnvironmentFailed, StepIncomplete
-from harness.generators import Generator, TimeLimit
+from harness.generators import Generator, TimeLimit, seconds
 from harness.history.event_types.observations import RECOVERY, BlindSpot
 from harness.history.events import FaultBegan, Healed, Settled
 from harness.history.events import encode_invocation as invocation_of
 from harness.history.record import PlannedFault
+from harness.history.server_logs.crash_reports import reports_resource_shortage
 from harness.nemesis.schedule import FaultSchedule
 from harness.running.building.request_plan import traffic_after_s
 from harness.running.context import RunContext
@@ -26,6 +27,8 @@ from harness.wording.sentences import format_count
 
 HEAL_ATTEMPTS = 3
 POLL_S = 0.02
+FIRST_RETRY_PAUSE_S = 0.25  # doubles, so that a long limit causes few restarts
+NOT_EXECUTABLE = (126, 127)  # the exit codes of a shell that cannot run the program
 
 
 class PlannedDuration(msgspec.Struct, frozen=True):
@@ -92,6 +95,8 @@ class ConcurrentHealing:
     def state(self) -> HealingState:
         run = self._run
         deadline = 0 if self._is_futile else run.recovery_deadline
+        if deadline:  # clients must outlast --max-unavailable to show that an outage exceeds it
+            deadline += max(0, seconds(_required_wait_s(run)) - recovery_limit(run).ns)
         has_faults = not self._is_plan_done or bool(run.nemesis.faults_to_heal())
         return HealingState(
             has_faults=self._needs_traffic or (has_faults and deadline is None),
@@ -120,6 +125,12 @@ def recovery_limit(run: RunContext) -> Deadline:
     return Deadline.for_recovery(run.spec.max_recovery_s, run.target.features.relinks_ms)
 
 
+def _required_wait_s(run: RunContext) -> float:
+    """Return how long after healing a failure must last to miss the user's limits; 0 without."""
+    outage_s = run.spec.max_unavailable_s
+    return max(run.spec.max_recovery_s or 0, outage_s + OBSERVATION_MARGIN_S if outage_s else 0)
+
+
 async def watch_redundancy(run: RunContext) -> None:
     """Count the replicas from now on, if a provider will replace one of them."""
     is_requested = any(fault.traits.requested for fault in run.faults)
@@ -132,7 +143,8 @@ async def watch_redundancy(run: RunContext) -> None:
 
 async def _await_redundancy(run: RunContext, watch: RedundancyWatch) -> None:
     """Record the redundancy, and keep the final checks away from nodes that are being replaced."""
-    limit_s = None if run.recovery_failed else run.spec.max_degraded_s
+    # A failed recovery already fails the run, unless a gate has replaced that check.
+    limit_s = None if run.recovery_failed and not run.spec.gate else run.spec.max_degraded_s
     limit = f" (--max-degraded {limit_s:g}s)" if limit_s else ""
     run.begin("heal", f"waiting for redundancy to be restored{limit}")
     seen = await watch.finish(limit_s, origin=-run.since_begin(0))
@@ -180,9 +192,7 @@ async def heal_once(run: RunContext) -> None:
     run.note(Healed())
     run.recovery_deadline = run.now() + recovery_limit(run).ns
     if run.faults or run.spec.max_recovery_s is not None:
-        settled, error = await _recover(run)
-        if error is not None and await _stopped_damaged_nodes(run):  # they stopped meanwhile
-            settled, error = await _recover(run)
+        settled, error = await _recover_within_limits(run)
         run.note(settled, error)
         run.recovery_failed = error is not None
     run.is_healed = True
@@ -211,7 +221,46 @@ async def exclude_stopped_nodes(run: RunContext) -> None:
             run.note(BlindSpot(observation=RECOVERY, what=what, where=node))
 
 
-async def _recover(run: RunContext) -> tuple[Settled, str | None]:
+async def _recover_within_limits(run: RunContext) -> tuple[Settled, str | None]:
+    """Recover the database, and keep trying for as long as the user's limits allow.
+
+    An attempt ends as soon as a server exits. That proves no missed limit, because a later start
+    may succeed.
+    """
+    timeout_s = recovery_limit(run).seconds
+    settled, error = await _recover(run, timeout_s)
+    if error is not None and await _stopped_damaged_nodes(run):  # they stopped meanwhile
+        settled, error = await _recover(run, timeout_s)
+    began_at = run.env.now() - settled.waited_ms * 10**6
+    stalled_before_ns = run.stalls.total_ns - settled.stalled_ms * 10**6
+    until, pause_s = began_at + seconds(_required_wait_s(run)), FIRST_RETRY_PAUSE_S
+    while error is not None and not settled.unfinished and run.env.now() < until:
+        if settled.waited_ms < timeout_s * 1000 and not await _has_failed_process(run, error):
+            break
+        await asyncio.sleep(max(0, min(pause_s, (until - run.env.now()) / 1e9)))
+        if (left_s := (until - run.env.now()) / 1e9) > 0:
+            settled, error = await _recover(run, left_s)
+        pause_s, ms = 2 * pause_s, round((run.env.now() - began_at) / 1e6)
+        settled = msgspec.structs.replace(
+            settled,
+            ms=None if error else ms,
+            waited_ms=ms,
+            stalled_ms=round((run.stalls.total_ns - stalled_before_ns) / 1e6),
+        )
+    return settled, error
+
+
+async def _has_failed_process(run: RunContext, error: str) -> bool:
+    """Return whether a process is down because it exited, and the machine does not explain that."""
+    last_exits = {each.process: each for each in run.env.exits}.values()
+    failed = [e.process for e in last_exits if not e.expected and e.code not in NOT_EXECUTABLE]
+    with contextlib.suppress(EnvironmentFailed):
+        is_down = "dead" in [await run.env.state(process) for process in failed]
+        return is_down and not reports_resource_shortage(error)
+    return False
+
+
+async def _recover(run: RunContext, timeout_s: float) -> tuple[Settled, str | None]:
     """Heal the network, restart dead processes, and wait for the database to recover."""
     began_at, departing = run.env.now(), run.parts.system.departing
     damaged = {node: each for node, each in run.parts.system.damaged.items() if each.is_damaged}
@@ -231,7 +280,6 @@ async def _recover(run: RunContext) -> tuple[Settled, str | None]:
     if departing:  # the members are unknown, so waiting for them would prove nothing
         why = f"{min(departing)} did not rejoin the cluster: {run.nemesis.last_error}"
         return Settled(unfinished=True), why
-    timeout_s = recovery_limit(run).seconds
     if isinstance(run.env, ManagesPods):  # a target would not wait for a process that is down
         await run.env.await_processes(timeout_s)
     await run.nemesis.follow_restarts()

@@ -300,6 +300,11 @@ def _one_per_cause(
     return [*by_cause.values(), fatal]
 
 
+def reports_resource_shortage(text: str) -> bool:
+    """Return whether a message says that the machine lacks memory, or that a port is taken."""
+    return bool(_RESOURCE_SHORTAGE.search(text))
+
+
 def failed_start_reason(log: Sequence[str], code: int) -> str | None:
     """Return the reason that a process logged before it exited with an error.
 

@@ -25,7 +25,7 @@ def check_recovery(settled: Settled | None, error: str | None = None):
         (Settled(ms=9_000, waited_ms=9_000), None, True),
         (Settled(ms=11_000, waited_ms=11_000), None, False),
         (Settled(waited_ms=10_100), "n2 does not follow", False),
-        # If the harness stopped waiting early or was itself stalled, the database is not to blame.
+        # The harness stops waiting before a user's limit only if the database is not to blame.
         (Settled(waited_ms=100), "n2 ended", UNKNOWN),
         (Settled(), "the network could not be healed", UNKNOWN),
         (Settled(ms=11_000, waited_ms=11_000, stalled_ms=1_100), None, UNKNOWN),
