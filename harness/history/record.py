@@ -70,12 +70,14 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         operations: The client operations until the time limit; None if the workload generates them.
         written_victims: For a plan that a user wrote, the victim that each fault names, or "" if it
             names none. None for a plan that the harness generated.
+        is_final: The plan repeats a run, and gets no extra faults to provoke a failover.
     """
 
     faults: tuple[PlannedFault, ...] = ()
     no_room: tuple[str, ...] = ()
     operations: tuple[PlannedOperation, ...] | None = None
     written_victims: tuple[str, ...] | None = None
+    is_final: bool = False
 
     @property
     def kinds(self) -> list[str]:
@@ -379,7 +381,12 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     def whole_plan(self) -> Plan:
         """The run's faults and operations as a `Plan` that another run can execute."""
         operations = None if self.operations is None else tuple(self.operations)
-        return Plan(faults=tuple(self.plan), no_room=tuple(self.no_room), operations=operations)
+        return Plan(
+            faults=tuple(self.plan),
+            no_room=tuple(self.no_room),
+            operations=operations,
+            is_final=not self.overtime_faults,
+        )
 
     @property
     def omissions(self) -> list[str]:

@@ -173,10 +173,10 @@ def test_redirections_need_a_change_of_role(occurs, tmp_path):
         ([KILL_PRIMARY], [primaries((5001, "n2"))], UNKNOWN),  # only after the healing
         ([KILL_PRIMARY, ("failover", 2000, 4000)], [FAILOVER], UNKNOWN),  # on request
         ([KILL_REPLICA], [primaries()], UNKNOWN),
-        ([], [primaries()], VALID),
+        ([], [primaries()], UNKNOWN),
     ],
 )
-def test_the_gate_needs_an_automatic_failover_if_any_fault_was_planned(faults, events, code):
+def test_the_gate_needs_an_automatic_failover(faults, events, code):
     results = database(*events, faults=faults).judge()
     assert results.exit_codes()["fails-over"] == VALID
     gated = results.with_gate(["fails-over"])

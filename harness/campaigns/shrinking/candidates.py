@@ -50,7 +50,7 @@ class Candidate(msgspec.Struct, frozen=True):
 
     @property
     def plan(self) -> Plan:
-        return Plan(faults=self.faults, operations=self.operations)
+        return Plan(faults=self.faults, operations=self.operations, is_final=True)
 
 
 class OperationRanking(msgspec.Struct, frozen=True):

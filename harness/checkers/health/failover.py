@@ -19,11 +19,10 @@ from harness.checkers.deadlines import Deadline, max_recovery_of
 from harness.checkers.health.longest_outage import BLOCKED
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
-from harness.history.event_types.elections import FailoverAwaited
+from harness.history.event_types.elections import FailoverAwaited, FailoverTiming
 from harness.history.event_types.observations import ACCESS, BlindSpot
 from harness.history.faults import FaultFacts
 from harness.history.recorded import Recorded
-from harness.history.results import NOT_TESTED, StrictResult
 from harness.history.schema.exemptions import Excuse, exempt
 from harness.history.schema.reasons import Reason
 from harness.wording.sentences import format_count
@@ -89,35 +88,30 @@ class FailsOver:
             for each, excuse in outages
         ]
         is_untested = verdict.valid is True and not failovers
+        advice = _advice(recorded) if is_untested else ""
         return replace(
             verdict,
-            why="; ".join(filter(None, [verdict.why, *clauses])),
+            why="; ".join(filter(None, [advice, verdict.why, *clauses])),
             occasions=len(failovers),
-            strict=_result_of_gate(recorded, clauses) if is_untested else verdict.strict,
             evidence={**verdict.evidence, "outages": rows},
             exemptions=exempt(Excuse.NO_FAILOVER_REQUIRED, "unchecked", len(excused), "outage"),
         )
 
 
-def _result_of_gate(recorded: Recorded, outages: Sequence[str]) -> StrictResult | None:
-    """Return the result of `--gate fails-over` in a run that saw no automatic failover.
+def failover_deadline(timing: FailoverTiming, max_recovery_s: float | None) -> Deadline:
+    """Return how long a failover may take with its retries, if no permanent reason blocks it."""
+    retries_ms = OVERDUE_FACTOR * timing.expected_ms + RETRIES * timing.retry_ms
+    return Deadline.at_least(max(MIN_LIMIT_MS, retries_ms) / 1000, max_recovery_s)
 
-    A run without any planned fault asked for no failover, so it still passes.
-    """
-    if recorded.record is None or not recorded.record.faults:
-        return None
+
+def _advice(recorded: Recorded) -> str:
+    """Return the words that follow "not tested: the run saw no automatic failover"."""
     timings = [event.what.timing for event in recorded.events.of(FailoverAwaited)]
     hold_s = max((math.ceil(OVERDUE_FACTOR * t.expected_ms / 1000) for t in timings), default=0)
     remedy = "--nemesis kill:victim=primary" + (f" --hold {hold_s}s" if hold_s else "")
-    why = (
-        f"{NOT_TESTED}: the run saw no automatic failover; to cause one, keep the primary down "
-        f"while a replica and most monitors run, as with {remedy}"
-    )
-    return StrictResult(
-        valid=UNKNOWN,
-        why="; ".join([why, *outages]),
-        reasons=(Reason.INSUFFICIENT_EVIDENCE,),
-        headline=f"The check fails-over was {why}",
+    return (
+        "to cause one, keep the primary down while a replica and most monitors run, as with "
+        f"{remedy}"
     )
 
 
@@ -201,8 +195,8 @@ def _problem(
 ) -> Verdict | None:
     timing, status, waited_ms = wait.timing, wait.status, (wait.until - wait.since) / 1e6
     overdue_ms = OVERDUE_FACTOR * timing.expected_ms
-    retries_ms = max(MIN_LIMIT_MS, overdue_ms + RETRIES * timing.retry_ms)
-    deadline = Deadline.at_least(retries_ms / 1000, max_recovery_of(recorded))
+    retries_ms = failover_deadline(timing, None).ns / 1e6
+    deadline = failover_deadline(timing, max_recovery_of(recorded))
     limit_ms = round(deadline.seconds * 1000)
     own = (each for each in primary_outages(recorded) if each.node == wait.primary)
     outage = next(

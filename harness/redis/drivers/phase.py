@@ -32,6 +32,7 @@ from harness.redis.drivers.protocol import Driver
 from harness.running.building.assembly import key_prefix
 from harness.running.building.request_plan import traffic_after_s
 from harness.running.context import RunContext
+from harness.running.execution.failover_overtime import FailoverOvertime
 from harness.running.execution.request_schedule import RequestSchedule
 from harness.running.healing import await_recovery
 
@@ -175,7 +176,9 @@ async def _run_with_faults(run: RunContext, driver: Driver, callers: _Callers) -
                 await inject(run, RequestSchedule(run, "call"), stop)
                 await wait(traffic_after_s(run.spec), stop)
             else:
-                await inject(run, schedule_faults(run.parts.plan.faults), stop)
+                faults = FailoverOvertime(run, schedule_faults(run.parts.plan.faults))
+                await inject(run, faults, stop)
+                faults.record()
             await wait((ends_at - run.now()) / 1e9, stop)
             await callers.await_recovery()
         stop.set()

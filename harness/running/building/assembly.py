@@ -210,6 +210,8 @@ def build(
     if plan is not None and plan.operations is not None:
         check_operations(plan.operations, spec, where)
         full_plan = msgspec.structs.replace(full_plan, operations=plan.operations)
+    if plan is not None and plan.is_final:
+        full_plan = msgspec.structs.replace(full_plan, is_final=True)
     faults = [resolved.faults[kind] for kind in full_plan.kinds]
     rules.check_faults(spec, faults)
     _intercept_system_calls(env, faults)

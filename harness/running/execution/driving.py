@@ -34,7 +34,7 @@ from harness.random_streams import stream
 from harness.running.context import RunContext
 from harness.running.execution import every_shard, read_first
 from harness.running.execution.client_processes import run_client_processes
-from harness.running.execution.failover_overtime import needs_failover
+from harness.running.execution.failover_overtime import FailoverOvertime
 from harness.running.execution.interpreter import Interpreter
 from harness.running.execution.overtime import Overtime, OvertimeClients
 from harness.running.execution.planned_operations import replay_operations
@@ -95,14 +95,17 @@ async def drive(run: RunContext) -> None:
         if (operations := run.parts.plan.operations) is not None:
             clients = TimeLimit(replay_operations(operations, run.workload), limit)
             run.faults_left = await _run_generators(run, clients, faults=faults)
-        elif run.spec.overtime_s or needs_failover(run):
+        elif run.spec.overtime_s:
             await _drive_with_overtime(run, faults)
         elif processes is None:
             planned = PlannedDuration(run.now() + limit)
             await _drive_until_recovered(run, _client_generator(run), faults, planned)
         else:
+            extended = FailoverOvertime(run, faults)
             async with run_client_processes(run):
-                run.faults_left = await _run_generators(run, Nothing(), faults=faults)
+                await _run_generators(run, Nothing(), faults=extended)
+                run.faults_left = extended.planned
+            extended.record()
     if run.spec.requested_failovers:  # rates and shares of time must cover the failover
         run.folder.write_record(replace(run.folder.read_record(), extended_to_s=run.now() / 1e9))
 
@@ -113,12 +116,15 @@ async def _drive_until_recovered(
     healing = ConcurrentHealing(run, planned)
     outages = OpenOutages(run.workload, lambda: run.primaries.topology)
     clients = UntilRecovered(clients, outages, planned, healing.state, healing.start)
+    extended = FailoverOvertime(run, faults, faults.added if isinstance(faults, Overtime) else None)
 
-    def after_faults(left: Generator) -> None:
+    def after_faults(_: Generator) -> None:
+        left = extended.planned
         healing.end_plan(left.planned if isinstance(left, Overtime) else left)
 
     async with healing.running():
-        await _run_generators(run, clients, faults=faults, after_faults=after_faults)
+        await _run_generators(run, clients, faults=extended, after_faults=after_faults)
+    extended.record()
 
 
 async def _drive_with_overtime(run: RunContext, faults: Generator) -> None:

@@ -128,6 +128,10 @@ class FailoverWatch:
     def events(self) -> list[FailoverAwaited | FailoverBlocked | BlindSpot]:
         return [*self.waits, *self.excused, *self.blocked, *filter(None, [self._failure])]
 
+    @property
+    def saw_primary_down(self) -> bool:
+        return bool(self.waits) or any(each.excused != "unconfirmed" for each in self.excused)
+
     async def run(self) -> None:
         while self._failure is None:
             try:

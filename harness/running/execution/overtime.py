@@ -7,7 +7,6 @@ and making every run longer would waste time on the majority that is conclusive.
 In overtime, the clients continue while the nemesis repeats the kinds of fault that had no effect.
 A kind is first injected alone, because overlapping faults are the usual reason for skipping it.
 Every second attempt overlaps another kind, because some faults have an effect only then.
-With `--gate fails-over`, faults that outlast a failover follow, unless one has already occurred.
 """
 
 from __future__ import annotations
@@ -31,7 +30,6 @@ from harness.random_streams import stream
 from harness.running.building.fault_arguments import plan_arguments
 from harness.running.building.plan import incompatible
 from harness.running.context import RunContext
-from harness.running.execution.failover_overtime import FailoverGoal, needs_failover
 
 MIN_STEP_S: Final = 0.5  # the shortest fault, and the shortest fault-free period before it
 
@@ -58,16 +56,12 @@ class Overtime:
         self._ineffective = {fault.name: fault for fault in self._repeatable}
         self._effects: Counter[str] = Counter()  # the effective injections, by kind
         self._rng = stream(run.spec.seed, "overtime")
-        self._failover = FailoverGoal(run) if needs_failover(run) else None
-        self._is_provoking_failover = False
         self._stages = self._later_stages()
         self._stage: Generator | None = None  # None while the plan is being executed
 
     def needs_clients_at(self, time: int) -> bool:
         """Return whether the clients must still run at `time`, given the results so far."""
         if time < self._limit:
-            return True
-        if self._failover and (self._is_provoking_failover or not self._failover.is_reached):
             return True
         is_short = self.succeeded.total() < self._run.spec.require_ok or any(
             self.succeeded[f] < needed for f, needed in self._run.workload.minimum.items()
@@ -84,8 +78,6 @@ class Overtime:
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
         self._advance((self._stage or self.planned).update(ctx, op))
-        if self._failover:
-            self._failover.update(op)
         fault = events.fault_of(op)
         if fault is not None and op.value is not None and op.value.get("effective"):
             kind = fault[1]
@@ -108,24 +100,6 @@ class Overtime:
         for ended in run.nemesis.faults_to_heal():
             yield Once(*events.encode_invocation(ended))
         yield from self._repetitions()
-        if self._failover:
-            yield from self._failover_attempts(self._failover)
-            self._failover = None  # reached or given up, so that the clients stop
-
-    def _failover_attempts(self, goal: FailoverGoal) -> Iterator[Generator]:
-        run = self._run
-        for fault, arguments, rest_s, hold_s in goal.attempts(self._rng):
-            begins_s = round(math.ceil(max(run.now(), self._limit) / 1e6) / 1000 + rest_s, 3)
-            until_s = round(begins_s + hold_s, 3)
-            # Without --overtime, only the number of attempts is limited.
-            is_late = run.spec.overtime_s and seconds(until_s) > self._deadline
-            if is_late or run.nemesis.faults_to_heal():
-                return
-            self._is_provoking_failover = True
-            planned = PlannedFault(
-                at_s=begins_s, fault=fault.name, arguments=arguments, until_s=until_s
-            )
-            yield self._schedule([planned])
 
     def _repetitions(self) -> Iterator[Generator]:
         """Yield further injections of the kinds of fault that had no effect."""

@@ -1,12 +1,16 @@
-"""Overtime stops provoking a failover only after one that the check `fails-over` counts."""
+"""A run in which a primary was down continues until a failover occurs or is overdue."""
 
 from types import SimpleNamespace
 
 import pytest
 
+from harness.campaigns.replay import replay
+from harness.cli.commands import run_command
 from harness.history.events import FaultBegan, FaultEnded, operations
 from harness.nemesis import catalogue
+from harness.results import Run
 from harness.running.execution.failover_overtime import FailoverGoal
+from tests.support.exploration import soak
 from tests.support.history_builders import MS
 from tests.support.replicated_runs import change, replicated_run
 
@@ -38,3 +42,56 @@ def test_the_goal_and_the_check_count_the_same_failovers(faults, at, is_automati
                 goal.update(op)
     assert goal.is_reached == is_automatic
     assert run.judge().claims["fails-over"].occasions == int(is_automatic)
+
+
+def short_run(folder, options):
+    """Simulate real servers under faults that end long before a failover is due."""
+    command = "run --env simulated --workload set --rate 10 --seed 1 --time-limit 3 --hold 0.4"
+    command += f" --option appendonly=yes --option appendfsync=always {options}"
+    run_command([*command.split(), "--results", str(folder)])
+    return Run(folder / "latest")
+
+
+@pytest.mark.system
+@pytest.mark.simulated_servers
+@pytest.mark.parametrize(
+    ("target", "nemesis", "obstacle"),
+    [
+        ("sentinel", "kill:victim=primary", "replica-priority=0"),
+        ("sentinel", "power:victim=primary", "quorum=3"),
+        soak("sentinel", "partition-primary", "quorum=3"),
+        soak("cluster", "pause:victim=primary", "cluster-replica-no-failover=yes"),
+    ],
+)
+def test_a_blocked_failover_fails_a_plain_run(tmp_path, target, nemesis, obstacle):
+    options = f"--target {target} --nemesis {nemesis}"
+    blocked = short_run(tmp_path / "blocked", f"{options} --option {obstacle}")
+    results = blocked.read_results()
+    assert (results.exit_code, results.claims["fails-over"].valid) == (1, False)
+    assert len(blocked.read_record().overtime_faults) == 1
+
+    healthy = short_run(tmp_path / "healthy", options)
+    check = healthy.read_results().claims["fails-over"]
+    assert (check.valid, check.occasions) == (True, 1)
+    (added,) = healthy.read_record().overtime_faults
+    assert added.until_s - added.at_s < 9  # it ends soon after the failover
+
+
+@pytest.mark.system
+@pytest.mark.simulated_servers
+def test_an_extended_run_is_valid_and_replays(tmp_path):
+    run = short_run(tmp_path, "--target sentinel --nemesis kill:victim=primary")
+    assert run.read_record().overtime_faults
+    assert run.read_results().exit_code == 0
+    assert replay(run).identical
+
+
+@pytest.mark.system
+@pytest.mark.simulated_servers
+@pytest.mark.parametrize(
+    "faults",
+    ["kill:victim=replica", "kill:victim=all", "kill:victim=primary --hold 4 --time-limit 15"],
+)
+def test_a_run_that_needs_no_further_failover_gets_no_longer(tmp_path, faults):
+    run = short_run(tmp_path, f"--target sentinel --nemesis {faults}")
+    assert (run.read_results().exit_code, run.read_record().extended_to_s) == (0, None)

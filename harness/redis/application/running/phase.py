@@ -7,7 +7,7 @@ the whole time limit, and the faults after the application's end are skipped.
 
 The plan may leave the database little working time before --for ends, too little to prove that a
 client never recovered. An application that must pass therefore keeps running for a fault-free
-observation period.
+observation period. With --for, it also keeps running until a failover that is due has been tested.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from harness.checkers.deadlines import observation_s
 from harness.environments.docker.services import ApplicationServices
 from harness.environments.protocol import ServesApplications, TrafficCounts
 from harness.environments.real import RealTimeEnvironment
+from harness.generators import TimeLimit
 from harness.history.event_types.application import ApplicationEnded
 from harness.history.events import Doubt
 from harness.nemesis.schedule import schedule_faults
@@ -32,6 +33,7 @@ from harness.redis.application.running.variables import variables
 from harness.running.building.request_plan import traffic_after_s
 from harness.running.context import RunContext
 from harness.running.execution.endpoint import update_endpoint
+from harness.running.execution.failover_overtime import FailoverOvertime
 from harness.running.execution.request_schedule import RequestSchedule
 from harness.running.healing import heal_once
 from harness.spec import Spec
@@ -238,16 +240,18 @@ class _ApplicationRun:
                     until.reschedule(loop.time())
             return
         faults = schedule_faults(self._run.parts.plan.faults)
-        if not _client_checks_decide(spec) or spec.repeat_s is None:
+        if spec.repeat_s is None:
             until.reschedule(loop.time() + limit_s)
             await inject(self._run, faults, self._finished)
             return
         until.reschedule(None)
         timer = loop.call_later(limit_s, self._faults_over.set)
         try:
-            has_injected = await inject(self._run, faults, self._faults_over)
+            extended = FailoverOvertime(self._run, TimeLimit(faults, round(limit_s * SECOND_NS)))
+            has_injected = await inject(self._run, extended, self._finished)
+            extended.record()
             await self._faults_over.wait()
-            if has_injected and not self._finished.is_set():
+            if has_injected and _client_checks_decide(spec) and not self._finished.is_set():
                 await self._observe()
         finally:
             timer.cancel()
