@@ -76,7 +76,8 @@ def test_a_store_that_stays_down_misses_a_limit(tmp_path, limits, check):
 def test_a_store_that_starts_within_a_limit_has_recovered(tmp_path, limit, failed_restarts):
     checks = run_store(tmp_path, failed_restarts, **{limit: 5}).claims
     assert checks["recovers"].valid is True, checks["recovers"].why
-    assert checks["availability"].evidence["longest_outage_s"] < 1
+    assert checks["recovers"].evidence["ms"] < 1000
+    assert not [name for name in ("availability", "set") if checks[name].valid is False]
 
 
 def test_without_a_limit_the_harness_gives_up_at_once(tmp_path):
