@@ -16,15 +16,16 @@ from tests.measurements.answers import compare_with_known_answers
 from tests.support.runs.command_line import run_in_subprocess
 from tests.support.runs.demo import simulated_spec
 from tests.support.scripted_runs import AZS, fault, partition, simulate
+from tests.support.verdicts import assert_valid_unless_overloaded
 
 
-def test_the_main_job_finds_no_violation(nothing_left):
-    """The faults are random and the clock is real, so a busy machine may leave a check unknown."""
+def test_the_main_job_is_valid(nothing_left):
     command = "run --target memorydb --nemesis partition --time-limit 10 --rate 100 --seed 1"
     code, out, err = run_in_subprocess(nothing_left, *command.split(), "--overtime", "60")
-    assert code in (0, 2), out + err
+    run = Run(nothing_left / "results" / "latest")
+    assert code == (results := run.read_results()).exit_code, out + err
+    assert_valid_unless_overloaded(run.path)
     assert out.split(maxsplit=1)[1].startswith("memorydb register, faults partition")
-    results = Run(nothing_left / "results" / "latest").read_results()
     assert results.claims["linearizable"].valid is True
     assert results.tested.faults["partition"].effective > 0
 

@@ -10,9 +10,11 @@ import sys
 import pytest
 
 from harness.history.record import PlannedFault
+from harness.results import Run
 from tests.conftest import ROOT, skip_unless_available
 from tests.support.command_lines import resolve_command_line
 from tests.support.fault_plans import plan_file
+from tests.support.verdicts import assert_valid_unless_overloaded
 
 DEBIAN_PATH = f"/usr/bin:{os.environ['PATH']}"  # client libraries are installed for that Python
 # Only `make nightly` installs these servers.
@@ -70,12 +72,16 @@ def test_a_command_has_its_stated_verdict(
 
 
 @pytest.mark.real
-def test_a_cell_of_the_etcd_matrix_finds_no_violation(nothing_left):
+def test_a_cell_of_the_etcd_matrix_is_valid(nothing_left):
     skip_unless_available(shutil.which("etcd"), "etcd is not installed")
     cell = "--workload set --nemesis kill --runs 1 --time-limit 2 --overtime 60"
     done = run(nothing_left, f"harness matrix examples/etcd-faults.toml {cell}")
-    assert done.returncode in (0, 2), done.stdout + done.stderr
-    assert "etcd-set-kill" in done.stdout
+    assert "etcd-set-kill" in done.stdout, done.stdout + done.stderr
+    (folder,) = {each.resolve().parent for each in nothing_left.rglob("results.json")}
+    assert_valid_unless_overloaded(folder)
+    results = Run(folder).read_results()
+    assert done.returncode == results.exit_code, done.stdout + done.stderr
+    assert results.tested.faults["kill"].effective > 0
 
 
 @pytest.mark.slow

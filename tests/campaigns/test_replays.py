@@ -115,7 +115,7 @@ def run_from_command_line(tmp_path: Path, *options: str) -> Path:
             *options,
         ]
     )
-    assert code in (0, 2)
+    assert code == 0
     return tmp_path / "results" / "latest"
 
 

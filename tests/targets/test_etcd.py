@@ -33,6 +33,7 @@ from tests.environments.conftest import RunResult, harness
 from tests.environments.plans import PRIMARY, REPLICAS, partition_arguments, plan_options
 from tests.support.daemon import Daemon
 from tests.support.exploration import soak
+from tests.support.verdicts import assert_valid_unless_overloaded
 
 ISOLATE_LEADER = "partition-primary", partition_arguments("primary", "primary", REPLICAS)
 OVERTIME = "--overtime=60"  # the speed of the disk decides how many operations succeed
@@ -198,7 +199,8 @@ class TestCluster:
         """)
         options = "--workload=set", "--rate=50", "--time-limit=2", "--interval=0.7", OVERTIME
         result = harness(tmp_path, str(tmp_path / "own.toml"), *options)
-        assert result.code in (0, 2), result.out + result.err
+        assert result.folder is not None, result.out + result.err
+        assert_valid_unless_overloaded(result.folder)
         assert result.effects("own") >= 1
 
     def test_an_unknown_flag_is_named(self, tmp_path: Path) -> None:

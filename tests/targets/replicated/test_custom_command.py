@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shlex
 import shutil
@@ -14,7 +15,6 @@ from harness.results.listing import entries
 from targets.replicated.command import CommandTemplate
 from tests.environments.conftest import Refused, RunResult, harness
 from tests.environments.conftest import refused as refused
-from tests.environments.plans import OVERTIME
 from tests.support.exploration import soak
 
 NODE = {"host": "::1", "port": "7000", "dir": "/data", "node": "n2"}
@@ -96,7 +96,22 @@ set -- --bind "${at%:*}" --port "${at##*:}" --save "" --appendonly yes --appendf
 [ -z "$of" ] || set -- "$@" --replicaof "${of%:*}" "${of##*:}"
 exec SERVER "$@"
 """
-KILL_AND_FAILOVER = "--nemesis", "kill,failover", "--seed", "1", "--time-limit", "5s", *OVERTIME
+# A failover of Redis can lose the latest writes, so the clients write only long before it.
+FAULTS = [
+    {"at_s": 1.5, "until_s": 1.7, "fault": "failover"},
+    {"at_s": 2.2, "until_s": 2.5, "fault": "kill", "arguments": {"victim": "primary"}},
+]
+OPERATIONS = [
+    {"at_s": 0, "client": 0, "f": "write", "value": [0, 1]},
+    *({"at_s": step / 10, "client": 0, "f": "read", "value": [0, None]} for step in range(1, 30)),
+]
+
+
+def failover_and_kill(folder: Path) -> tuple[str, ...]:
+    """Write the plan to a folder, and return the options of a run that follows it."""
+    file = folder / "plan.json"
+    file.write_text(json.dumps({"format": 2, "plan": FAULTS, "operations": OPERATIONS}))
+    return "--plan", str(file), "--seed", "1", "--time-limit", "3.5"
 
 
 @pytest.fixture
@@ -108,12 +123,11 @@ def mydb(tmp_path: Path, redis_server: Path) -> Path:
 
 
 def assert_recovered_from_both_faults(result: RunResult) -> None:
-    """The run may be invalid, because a failover of Redis can lose acknowledged writes."""
-    assert result.code in (0, 1, 2), result.out + result.err
+    assert result.code == 0, result.out + result.err
     assert min(result.effects("kill"), result.effects("failover")) >= 1
     checks = result.results["claims"]
     for name in "node-values", "replies", "copies", "crashes", "recovers":
-        assert checks[name]["valid"] is not False, result.out
+        assert checks[name]["valid"] is True, result.out
 
 
 @pytest.mark.real
@@ -124,15 +138,17 @@ def test_custom_database_is_killed_and_fails_over(mydb: Path, follows: str) -> N
         mydb.parent,
         "--command",
         command,
-        *KILL_AND_FAILOVER,
+        *failover_and_kill(mydb.parent),
         "--password",
         "word",
     )
     assert_recovered_from_both_faults(result)
-    assert "  mydb register, faults kill,failover, seed 1, mydb " in result.out.splitlines()[0]
+    title = result.out.splitlines()[0]
+    assert title.startswith("valid  mydb register, faults failover,kill of ")
+    assert "plan.json, seed 1, mydb " in title
     assert shlex.join(["--command", command]) in result.out
     assert result.folder is not None
-    assert result.folder.parent.name == "mydb-register-kill,failover"
+    assert result.folder.parent.name == "mydb-register-plan"
     assert [each.target for each in entries(result.folder)] == ["mydb"]
 
 
@@ -147,7 +163,7 @@ def test_documented_custom_target_example_runs(mydb: Path) -> None:
         mydb.parent,
         "--target",
         "mine:MyServer",
-        *KILL_AND_FAILOVER,
+        *failover_and_kill(mydb.parent),
         env=path,
     )
     assert_recovered_from_both_faults(result)
