@@ -102,7 +102,7 @@ class Set(RelaxableWorkload):
         linearizable = Linearizable(GrowSet())
         measured = {"linearizable": Measurement(linearizable)}
         if bound is not None:
-            checks = {"set": SetAccounting(without=LOST_ELEMENT_TYPES), **loss}
+            checks: dict[str, Checker] = {"set": SetAccounting(without=LOST_ELEMENT_TYPES), **loss}
             if self.options.exposes:
                 return {**checks, **measured}
             if self.options.promises_linearizability:

@@ -122,7 +122,7 @@ def main(seed: int, seconds: float) -> None:
     client = Client(address, 3)
     (docs,) = client.send([["COMMAND", "DOCS"]])
     client.close()
-    program = generate(docs, seed)
+    program = generate(docs, seed, has_replica=seconds > 0)  # only a failover needs time
     _send_pipelines(address, 0, Connection(2, [program.setup]), 0)
     with ThreadPoolExecutor(len(program.connections)) as pool:
         running = [

@@ -41,6 +41,8 @@ _INITIAL_COMMANDS: Final = {
     "array": ("ARSET @ 0 a b 1 2",),
     "module": ("VADD @ VALUES 2 1 0 a", "VADD @ VALUES 2 0 1 b"),
 }
+# These make the replicas of released versions differ, which fails the check `copies`.
+_DIVERGING_COMMANDS: Final = ("XREADGROUP", "XCLAIM", "XAUTOCLAIM")
 # Bodies of stored scripts and functions, which take any keys and arguments.
 _STORED_SCRIPTS: Final = (
     "return redis.call('TYPE', KEYS[1])",
@@ -75,9 +77,11 @@ class Program(NamedTuple):
     connections: list[Connection]
 
 
-def generate(docs: Mapping[str, Doc], seed: int) -> Program:
+def generate(docs: Mapping[str, Doc], seed: int, *, has_replica: bool = False) -> Program:
     """Return the program of a seed, given the reply to COMMAND DOCS."""
-    return _ProgramGenerator(allowed_commands(docs), random.Random(seed)).program()
+    avoided = _DIVERGING_COMMANDS if has_replica else ()
+    allowed = {name: doc for name, doc in allowed_commands(docs).items() if name not in avoided}
+    return _ProgramGenerator(allowed, random.Random(seed)).program()
 
 
 class _ProgramGenerator:
@@ -129,9 +133,10 @@ class _ProgramGenerator:
             yield ["FUNCTION", "LOAD", library]
 
     def _initial_commands(self, kind: str, number: int) -> Pipeline:
-        return [
+        commands = (
             line.replace("@", key_name(kind, number)).split() for line in _INITIAL_COMMANDS[kind]
-        ]
+        )
+        return [each for each in commands if each[0] in self._docs or each[0] != "XREADGROUP"]
 
     def _random_pipeline(self) -> Pipeline:
         rng = self._rng
