@@ -45,6 +45,15 @@ SAMPLES_IN_CI = {
         *SAMPLES_SINCE_0_8,
     ),
 }
+# The results that a recheck changes on purpose, by sample; CHANGELOG.md lists the reasons.
+CHANGED_RESULTS = {
+    "gate-invariants": {"verdict": False},  # a proven rule decides the verdict
+    # The lost writes explain every anomaly.
+    **{
+        key: {"linearizable": True}
+        for key in ("max-loss-met", "max-loss-exceeded", "max-loss-restart")
+    },
+}
 CASES = [
     (release, name) if name in SAMPLES_IN_CI[release] else soak(release, name)
     for release, names in SAMPLES_BY_RELEASE.items()
@@ -65,9 +74,10 @@ def test_a_run_keeps_its_verdicts_and_exit_code(release: str, name: str, release
     samples, options = releases / release, SAMPLES_BY_RELEASE[release][name]
     run = Run(next(samples.glob(f"{name}/*/*Z")))
     stored, checked = run.read_results(), pipeline.recheck_run(run)
-    assert checked.results.valid == stored.valid
+    changed = CHANGED_RESULTS.get(name, {})
+    assert checked.results.valid == changed.get("verdict", stored.valid)
     for check, verdict in stored.claims.items():
-        assert checked.results.claims[check].valid == verdict.valid, check
+        assert checked.results.claims[check].valid == changed.get(check, verdict.valid), check
     # A recheck applies neither the run's --baseline nor its --allow-unknown.
     baseline = re.search(r"--baseline (\S+)", options)
     gate = Gate(
