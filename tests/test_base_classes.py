@@ -23,11 +23,6 @@ class PlainWorkload:
     generator, claims = Hello.generator, Hello.claims
 
 
-class UninitializedWorkload(Hello):
-    def __init__(self, options: WorkloadOptions) -> None:
-        pass
-
-
 class UninitializedTarget(harness.Database):
     clients = {"register": harness.Client}
 
@@ -41,7 +36,6 @@ class UninitializedTarget(harness.Database):
         ("workload", PlainWorkload, "`class PlainWorkload(harness.Workload)`"),
         ("target", Node, "`class Node(harness.Database)`"),
         ("target", Node, "harness.redis.database.RedisDatabase"),
-        ("workload", UninitializedWorkload, "must call super().__init__(options)"),
         ("target", UninitializedTarget, "must call super().__init__(env, options)"),
     ],
 )

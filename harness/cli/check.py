@@ -33,8 +33,8 @@ from harness.history.recorded import Recorded
 from harness.history.results import Results, Verdict
 from harness.inputs.files import create_folder_of
 from harness.printing import echo
-from harness.results.conclusion import conclude
 from harness.verdicts import UNKNOWN, worst_code
+from harness.wording.conclusion import conclude
 from harness.wording.sentences import format_count
 
 # The run and report modules are imported lazily: loading them takes longer than checking most

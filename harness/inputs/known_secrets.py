@@ -33,6 +33,7 @@ DIGEST: Final = r"\(redacted [0-9a-f]{10}\)"
 # Up to 15 characters that may be a name, such as `redis-server` or `sentinel1`, or a number or an
 # address.
 _ORDINARY_TEXT: Final = r"(?=.{0,15}$)(?:[A-Z]?[a-z_. -]+|sentinel\d+|[A-Z_]+|[^A-Za-z]+)"
+_NAME: Final = r"[A-Za-z_. -]+\d*"  # such as `shop2024`
 _MIN_DIFFERENT_CHARS: Final = 4  # a dummy such as `xxxxxxxx` also occurs as padding
 _DIGEST_KEY: Final = os.urandom(16)
 
@@ -74,9 +75,10 @@ def learn_environment() -> None:
 
 
 def keep_usable(folder: Path) -> None:
-    """Leave the paths below a folder intact, even if a password equals a part of its name.
+    """Leave the paths below a folder intact, even if a password such as `shop2024` is in its name.
 
-    That always holds for the current folder. Other commands and processes open the printed paths.
+    That holds for any secret in the current folder's name. Other commands and processes open the
+    printed paths.
     """
     _folders.update([os.path.abspath(folder), os.path.realpath(folder)])
     redactors.cache_clear()
@@ -112,7 +114,8 @@ def _is_distinctive(secret: str) -> bool:
         and re.fullmatch(_ORDINARY_TEXT, secret) is None
         # A variable such as SECRETS_HOME names the place of a secret.
         and not (os.path.isabs(secret) and os.path.exists(secret))
-        and not any(secret in folder for folder in (_current_folder(), *_folders.copy()))
+        and secret not in _current_folder()
+        and not (re.fullmatch(_NAME, secret) and any(secret in each for each in _folders.copy()))
     )
 
 

@@ -26,9 +26,9 @@ from harness.history.schema.requirements import AppliedRule
 from harness.inputs.fault_parameters import parse_nemesis
 from harness.inputs.files import read_toml
 from harness.judging.application_result import possible_of
-from harness.results.conclusion import deciding_check
 from harness.spec import Spec
 from harness.verdicts import UNKNOWN, worst_code
+from harness.wording.conclusion import deciding_check
 
 # The name of a documented bug. Its label adds a reference, which a later release may correct.
 _BUG_LABEL = re.compile(r"([\w.-]+)( \(.*\))?")

@@ -13,7 +13,7 @@ from harness.history.recorded import Recorded
 from harness.history.results import Results
 from harness.history.schema.requirements import AppliedRule
 from harness.judging.violations import Violation, violations
-from harness.results.conclusion import conclude
+from harness.wording.conclusion import conclude
 
 
 def failures(results: Results, recorded: Recorded) -> list[Violation]:

@@ -19,10 +19,10 @@ from harness.history.results import Results, Verdict
 from harness.history.schema.reasons import Reason
 from harness.inputs.suggestions import options_of
 from harness.judging.restarts import fsync_remedies
-from harness.results.conclusion import conclude
 from harness.spec import ALL, Spec
 from harness.verdicts import PASSED, UNKNOWN
 from harness.violations import type_of
+from harness.wording.conclusion import conclude
 from harness.wording.remedies import Purpose
 
 MIN_LONGER_RUN_S = 30.0

@@ -20,8 +20,8 @@ from harness.report.evidence import evidence_rows, evidence_tables
 from harness.report.explanations import explanations
 from harness.report.template import TEMPLATES, rendered
 from harness.results import write_whole
-from harness.results.conclusion import Conclusion
 from harness.verdicts import VERDICT_NAMES
+from harness.wording.conclusion import Conclusion
 
 WORST_FIRST: Final = ("error", "invalid", "unknown", "valid")
 

@@ -11,8 +11,8 @@ from harness.history.results import PrincipalResult, Results, Scope
 from harness.judging.limits import lack_of_failovers
 from harness.printing import command_line, display_path
 from harness.report.advice import Advice, failover_step, minimization_advice, next_step
-from harness.results.conclusion import Conclusion, conclude
 from harness.verdicts import FAILED
+from harness.wording.conclusion import Conclusion, conclude
 from harness.wording.sentences import format_count
 
 

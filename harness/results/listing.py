@@ -19,9 +19,9 @@ from harness.inputs.description import Description
 from harness.inputs.fault_parameters import format_nemesis
 from harness.inputs.files import to_utf8
 from harness.results import Run
-from harness.results.conclusion import conclude
 from harness.spec import system_name
 from harness.verdicts import FAILED, PASSED, UNKNOWN, VERDICT_NAMES, Valid, worst_code
+from harness.wording.conclusion import conclude
 from harness.wording.details import label_faults
 from harness.wording.sentences import rounded_share
 from harness.wording.simulation import name_simulation, simulated_versions

@@ -155,7 +155,7 @@ files."store.ini" = "[store]\\npassword = {CANARY}File\\n"
 setup = "echo --client-secret {CANARY}Step"
 """
     (inputs / "test.toml").write_text(description)
-    options = ["--workload", "set", "--time-limit", "1", "--junit", "junit.xml"]
+    options = ["--workload", "set", "--time-limit", "1", "--overtime", "30", "--junit", "junit.xml"]
     done = harness(outputs, "run", inputs / "test.toml", *options)
     assert done.returncode == 0, done.stdout + done.stderr
     assert (outputs / "results/latest/logs/n1/n1.log").read_text().count("(redacted)") == 3

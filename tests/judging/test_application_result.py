@@ -13,11 +13,11 @@ from harness.history.results import Results, Verdict
 from harness.judging.application_result import with_application_result
 from harness.judging.baseline import Gate, KnownFailure
 from harness.judging.headline import MAX_HEADLINE_CHARS, with_headlines
-from harness.results.conclusion import conclude
 from harness.running.resolution.resolving import check_fail_on
 from harness.spec import APPLICATION, Spec
 from harness.verdicts import UNKNOWN
 from harness.violations.checks import checks_that_warn
+from harness.wording.conclusion import conclude
 from tests.conftest import ROOT
 from tests.support.application_results import GUIDE, client_check, exit_check, results_of
 from tests.support.exploration import random_for, seeds

@@ -12,7 +12,7 @@ import pytest
 from harness import registry
 
 HARNESS = Path(__file__).resolve().parents[2] / "harness"
-PACKAGES = ("account", "checkers", "history", "judging")
+PACKAGES = ("account", "checkers", "history", "judging", "wording")
 # These interpret the histories and runs that only name their faults.
 READERS_OF_OLD_DATA = (
     "history/fault_table.py",
@@ -27,12 +27,11 @@ HOMONYMS = [
     ("checkers/health/crashes.py", "restart", "a CrashKind, mapped to its violation"),
     ("checkers/health/crashes.py", "restart", "a CrashKind, excused if the server had served"),
     ("checkers/health/crashes.py", "restart", "a CrashKind, excused after a reconfiguration"),
-    ("history/dialogues.py", "pause", "a step of a multi-connection scenario"),
     ("history/events.py", "restart", "the definition of CrashKind"),
     ("history/fault_timeline.py", "command", "a field of an injection's details"),
-    ("history/remedies.py", "failover", "the purpose of a follow-up run"),
-    ("history/remedies.py", "partition", "the purpose of a follow-up run"),
-    ("history/sentences.py", "command", "a field of an injection's details"),
+    ("wording/remedies.py", "failover", "the purpose of a follow-up run"),
+    ("wording/remedies.py", "partition", "the purpose of a follow-up run"),
+    ("wording/sentences.py", "command", "a field of an injection's details"),
     ("judging/long_computations.py", "damage", "the id of a check"),
     ("judging/occasions.py", "failover", "the name of an occasion"),
     ("judging/selection.py", "damage", "the id of a check"),

@@ -22,8 +22,8 @@ from harness.cli.output.screen import copyable_line, paragraph
 from harness.history.results import Results
 from harness.history.schema.requirements import AppliedRule
 from harness.printing import COLOUR, Styled, echo, echo_data, escape_unprintable
-from harness.results.conclusion import Conclusion, conclude
 from harness.verdicts import PASSED, USAGE, VERDICT_NAMES, worst_code
+from harness.wording.conclusion import Conclusion, conclude
 from harness.wording.sentences import format_count
 
 NUMERIC_COLUMNS: Final = (2, 4)  # indices of the right-aligned table columns

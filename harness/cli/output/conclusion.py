@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from harness.cli.output import screen
 from harness.printing import COLOUR, echo
-from harness.results.conclusion import Conclusion
 from harness.verdicts import FAILED, PASSED, UNDECIDED
+from harness.wording.conclusion import Conclusion
 
 
 def piped_lead(conclusion: Conclusion) -> str:

@@ -35,11 +35,11 @@ from harness.report.pass_rule import describe_requirements
 from harness.report.run_summary import Summary, summarize
 from harness.report.scope import lines as scope_lines
 from harness.results import Run
-from harness.results.conclusion import Conclusion
 from harness.spec import APPLICATION
 from harness.verdicts import FAILED, PASSED, VERDICT_NAMES, worst
 from harness.violations.harm import format_harm_counts, harm_order
 from harness.violations.titles import title
+from harness.wording.conclusion import Conclusion
 from harness.wording.details import label_faults
 from harness.wording.sentences import format_count, join_with_and
 from harness.wording.simulation import describe_servers
