@@ -43,6 +43,7 @@ from harness.report.transcript import with_transcripts
 from harness.results import Run, history_hash, plan_run
 from harness.results.fingerprint import PACKAGES, Fingerprint
 from harness.running.building.assembly import assemble, redacting_run
+from harness.running.building.named_checks import refuse_untestable
 from harness.running.events import Listener
 from harness.running.execution.progress import Notify
 from harness.running.execution.runner import Runner
@@ -123,6 +124,7 @@ def execute(
     trace: bool = False,
     listeners: Sequence[Listener] = (),
     phases: Sequence[Phase] | None = None,
+    refuses_untestable: bool = True,
 ) -> None:
     """Run a spec in a new event loop and store its files in `folder`.
 
@@ -132,10 +134,14 @@ def execute(
         trace: Whether to write each event of a simulation to trace.log.
         listeners: Receive each event of the run; see `harness.running.events`.
         phases: Replace the default phases; see `harness.running.phases`.
+        refuses_untestable: Whether to raise `UsageError` for an option that the run can never
+            test. A hunt leaves such an option to its other runs.
     """
     parts = assemble(
         spec, folder.path, password=password, plan=plan, trace=folder.trace if trace else None
     )
+    if plan is None and refuses_untestable:  # a replay or a minimization passes its plan
+        refuse_untestable(parts)
     runner = Runner(parts, folder, say=say, listeners=listeners, phases=phases)
     env = parts.env
     try:

@@ -19,6 +19,7 @@ from harness.campaigns.independent import (
     without_incidental_causes,
 )
 from harness.campaigns.load import cpu_time
+from harness.campaigns.named_options import named_options, without_missing_tests
 from harness.campaigns.unexpected import (
     count_judged_changes,
     requested_checks,
@@ -168,6 +169,7 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
         is_unjudged: The design may allow the run's violations, but their cause is unclear.
         rules: How often each global invariant was evaluated.
         unreached_limits: The limits, such as `--max-loss`, that the run could not have exceeded.
+        named_options: Whether the run tested each option with which the user required a check.
     """
 
     spec: Spec
@@ -196,6 +198,7 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     is_unjudged: bool = False
     rules: dict[str, int] = {}
     unreached_limits: list[str] = []
+    named_options: dict[str, bool] = {}
 
     @property
     def is_inconclusive(self) -> bool:
@@ -268,7 +271,11 @@ def run_one(
     with collect_marks() as reached:
         try:
             pipeline.execute(
-                spec, run, password=os.environ.get(PASSWORD_ENV_VAR), phases=watch.phases
+                spec,
+                run,
+                password=os.environ.get(PASSWORD_ENV_VAR),
+                phases=watch.phases,
+                refuses_untestable=False,
             )
             outcome = outcome_of(pipeline.judge(run), fixed, baseline)
         except UsageError:
@@ -300,7 +307,7 @@ def _summarize(
     *,
     is_detailed: bool,
 ) -> RunSummary:
-    results, record = judged.results, judged.record
+    results, record = without_missing_tests(judged.results), judged.record
     rules = results.claims.get(OBSERVER_CHECK)
     is_invalid = results.valid is False or (rules is not None and rules.valid is False)
     found = unexpected_violations(judged, fixed) if is_invalid else []
@@ -343,6 +350,7 @@ def _summarize(
         primary_changes=count_judged_changes(judged),
         is_unjudged=is_invalid and not fails_hunt and bool(unjudged_violations(judged)),
         rules={} if rules is None else rules.evidence.get("evaluations", {}),
+        named_options=named_options(judged.results, record.spec, fixed),
         unreached_limits=[each.option for each in results.unreached_limits],
         sweep=next((e.what.sweep for e in judged.recorded.events.of(RoundsCompared)), None),
     )

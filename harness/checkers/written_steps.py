@@ -1,8 +1,8 @@
 """Compares the steps of a plan that a user wrote with what the run did.
 
-A run that hit other nodes than its plan names has tested another scenario, so its verdict is
-unknown. A step that did nothing is only named, because `coverage` already requires an effect of
-each kind of fault.
+A run that hit other nodes than its plan names, or that left out a step, has tested another
+scenario, so its verdict is unknown. A step without a measured effect is only named, because
+`coverage` already requires an effect of each kind of fault.
 """
 
 from __future__ import annotations
@@ -45,17 +45,25 @@ def _steps(recorded: Recorded, record: RunRecord) -> list[_Step]:
 
 
 def misdirected_steps(recorded: Recorded, record: RunRecord) -> Iterator[str]:
-    """Describe each step that hit or promoted another node than it names."""
+    """Describe each step that was not carried out, or not on the node that it names."""
     steps = _steps(recorded, record)
     has_primaries = any(Primaries.of(recorded).terms.values())
     for step in steps:
-        if problem := _deviation(step, has_primaries=has_primaries):
+        if problem := _omission(step.span) or _deviation(step, has_primaries=has_primaries):
             yield f"{step} {problem}"
     replicas = [each for each in steps if each.node and each.victim.startswith("replica ")]
     for first, second in combinations(replicas, 2):
         is_concurrent = second.planned.at_s < first.planned.until_s
         if is_concurrent and first.node == second.node and first.victim != second.victim:
             yield f"{second} hit {second.node}, which was already {first.victim!r}"
+
+
+def _omission(span: FaultSpan | None) -> str:
+    if span is None:
+        return "did not begin before the run ended"
+    if span.skipped is not None:
+        return f"was skipped: {span.skipped}"
+    return "" if span.error is None else f"failed: {span.error}"
 
 
 def _deviation(step: _Step, *, has_primaries: bool) -> str:
@@ -78,13 +86,8 @@ def _deviation(step: _Step, *, has_primaries: bool) -> str:
 
 
 def idle_steps(recorded: Recorded, record: RunRecord) -> Iterator[str]:
-    """Describe each step that was skipped, failed, or had no effect."""
+    """Describe each step that was carried out, but had no effect."""
     for step in _steps(recorded, record):
-        if (span := step.span) is None:
-            yield f"{step} did not begin before the run ended"
-        elif span.skipped is not None:
-            yield f"{step} was skipped: {span.skipped}"
-        elif span.error is not None:
-            yield f"{step} failed: {span.error}"
-        elif span.healed is not None and not span.confirmed:
+        span = step.span
+        if span and not _omission(span) and span.healed is not None and not span.confirmed:
             yield f"{step} had no measured effect"

@@ -15,6 +15,7 @@ from harness.cli import run
 from harness.errors import UsageError
 from harness.inputs.deployment_options import Place
 from harness.running.building.assembly import assemble
+from harness.running.building.named_checks import refuse_untestable
 from harness.running.resolution.resolving import follows_limits, resolve
 from harness.spec import Spec
 
@@ -80,5 +81,7 @@ def _schedule(cell: Cell, *, is_remote: bool) -> _Schedule:
     if spec.environment not in OFFLINE_ENVIRONMENTS:
         resolve(spec, password)
         return schedule
-    faults = assemble(spec, DRY_RUN_FOLDER, password=password).plan.faults
+    parts = assemble(spec, DRY_RUN_FOLDER, password=password)
+    refuse_untestable(parts)
+    faults = parts.plan.faults
     return schedule._replace(durations_s=tuple(each.until_s - each.at_s for each in faults))

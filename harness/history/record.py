@@ -262,6 +262,8 @@ class ResolvedSpec(msgspec.Struct, frozen=True, kw_only=True):
         manual_failover: How the fault `failover` replaces the primary; see `Features`.
         failover_timeout_ms: When an automatic failover begins; see `Features`.
         reloads: Whether the run ends by reloading the files of its simulated real servers.
+        survives_node_loss: False if, by design, writes wait for a stopped primary to return.
+        configured_hold_s: How long a fault must last to outlast the configuration's timeouts.
     """
 
     classes: dict[str, str] = {}
@@ -280,6 +282,8 @@ class ResolvedSpec(msgspec.Struct, frozen=True, kw_only=True):
     manual_failover: str = ""
     failover_timeout_ms: int = 0
     reloads: bool = False
+    survives_node_loss: bool = True
+    configured_hold_s: float = 0
 
 
 class DiscoveredServers(msgspec.Struct, frozen=True, kw_only=True):
@@ -376,6 +380,11 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
             return self
         spec = msgspec.structs.replace(self.spec, application_variables=variables)
         return msgspec.structs.replace(self, spec=spec, command=spec.command())
+
+    @property
+    def survives_node_loss(self) -> bool:
+        """False if, by design, writes wait for a stopped primary to return."""
+        return len(self.nodes) != 1 and (self.asked is None or self.asked.survives_node_loss)
 
     @property
     def whole_plan(self) -> Plan:

@@ -50,11 +50,13 @@ class UnreachedLimit(msgspec.Struct, frozen=True, kw_only=True):
         option: The limit, such as `--max-loss`.
         why: What kept the run within the limit.
         remedy: An instruction that would test the limit, such as `pass --rest 10s`.
+        changes: The fields of the run's spec that would test the limit; empty if none are known.
     """
 
     option: str
     why: str
     remedy: str
+    changes: dict[str, Any] = {}
 
     @property
     def summary(self) -> str:

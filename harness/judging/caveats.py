@@ -25,7 +25,6 @@ from harness.history.record import Promise, RunRecord
 from harness.history.recorded import Recorded
 from harness.history.results import Results, Scope
 from harness.judging.overlaps import missed_overlaps
-from harness.judging.requirements import unchecked_model_warnings
 from harness.spec import Spec
 from harness.wording import remedies
 from harness.wording.sentences import describe_fault_effect, format_count, join_with_and
@@ -59,7 +58,6 @@ def scope_caveats(
     driver_errors = count_driver_errors(recorded)
     caveats = [
         *driver_errors.warnings(),
-        *unchecked_model_warnings(record.spec, checked),
         *barely_tested(scope, record),
         *unaffected_clocks(recorded),
         *EmptyShardFaults(recorded, workload.reads).warnings(),

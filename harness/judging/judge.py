@@ -42,6 +42,7 @@ from harness.judging.requirements import apply_requests, require_tests, resolve_
 from harness.judging.restarts import restart_explains, settings_allow_loss
 from harness.judging.selection import checkers_of_workload, common_checkers
 from harness.judging.unreached_limits import with_unreached_limits
+from harness.judging.untested_configuration import with_untested_configuration
 from harness.judging.violations import violations
 from harness.violations.checks import tolerates_data_loss
 from harness.violations.titles import title
@@ -113,6 +114,7 @@ def judge(
     observed = discount_repairs(observed, record.target.findings, own, recorded)
     claims = _apply_excuses_and_requests(observed, checkers, requirements, recorded, record)
     claims = with_unreached_limits(claims, checkers.all, workload, recorded, record)
+    claims = with_untested_configuration(claims, scope, recorded, record)
     decision = _decide(require_tests(claims, requirements), checkers, recorded, record)
 
     # Word. No later step changes the database's verdict.

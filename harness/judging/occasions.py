@@ -13,10 +13,12 @@ from msgspec.structs import replace
 
 from harness.account.faults import Faults
 from harness.account.primaries import Primaries
-from harness.checkers.verdict import Checker, Verdict
+from harness.checkers.verdict import UNKNOWN, Checker, Verdict
 from harness.history.events import ProcessEnded
 from harness.history.recorded import Recorded
-from harness.violations.checks import definition_of
+from harness.history.results import NOT_TESTED, StrictResult
+from harness.history.schema.reasons import Reason
+from harness.violations.checks import CheckDefinition, definition_of
 
 
 def with_occasions(
@@ -26,18 +28,36 @@ def with_occasions(
     found = dict(checks)
     for name, check in checks.items():
         definition = definition_of(checkers[name], name)
-        if definition is None or not definition.occasion:
+        if definition is None:
+            continue
+        check = found[name] = _unknown_if_gated(check, definition, recorded)
+        if not definition.occasion:
             continue
         count = check.occasions
         if count is None and definition.occasion in _COUNTERS:
             count = _COUNTERS[definition.occasion](recorded)
         if count == 0 and _has_finding(check):
             count = None  # the finding shows an event that the run did not record
+        if count == 0 and definition.occasion == "fault" and _has_limit(definition, recorded):
+            count = None  # without a fault, the limit applies to the run as it is
         check = replace(check, occasion=definition.occasion, occasions=count)
         if check.is_untested:
             check.why = "; ".join(filter(None, [check.untested_clause, check.why]))
         found[name] = check
     return found
+
+
+def _unknown_if_gated(check: Verdict, definition: CheckDefinition, recorded: Recorded) -> Verdict:
+    """Keep a gate that is applied after the run from passing on a check that cannot fail."""
+    reason = recorded.record and definition.why_never_fails(recorded.record.spec)
+    if not reason or check.valid is not True or check.strict is not None:
+        return check
+    why = f"{NOT_TESTED}: the check cannot fail, because {reason}"
+    return replace(check, strict=StrictResult(valid=UNKNOWN, why=why, reasons=(Reason.NOT_TESTED,)))
+
+
+def _has_limit(definition: CheckDefinition, recorded: Recorded) -> bool:
+    return recorded.record is not None and bool(definition.limits_set_in(recorded.record.spec))
 
 
 def _has_finding(check: Verdict) -> bool:

@@ -52,7 +52,7 @@ def resolve_requirements(spec: Spec, workload: Workload, promises: Collection[st
 
 def _requests(spec: Spec, own_checks: Collection[str]) -> Iterator[tuple[str, str]]:
     """Yield (check id, option) for each option that explicitly requires a check."""
-    if name := _check_of_model(spec.consistency, own_checks):
+    if name := check_of_model(spec.consistency, own_checks):
         yield name, f"--consistency {spec.consistency}"
     for field in LIMIT_FIELDS:
         if (seconds := getattr(spec, field)) is not None:
@@ -65,19 +65,10 @@ def _requests(spec: Spec, own_checks: Collection[str]) -> Iterator[tuple[str, st
         yield "coverage", f"--require-fault {fault}={count}"
 
 
-def _check_of_model(model: str | None, own_checks: Collection[str]) -> str | None:
+def check_of_model(model: str | None, own_checks: Collection[str]) -> str | None:
+    """Return the id of the check that decides a consistency model; None if there is none."""
     candidates = LINEARIZABILITY_CHECKS if model in LINEARIZABLE_MODELS else ("consistency",)
     return next((name for name in candidates if model and name in own_checks), None)
-
-
-def unchecked_model_warnings(spec: Spec, own_checks: Collection[str]) -> Iterator[str]:
-    """Yield a warning if --consistency cannot apply. A user's check may decide it under any id."""
-    is_built_in = all(name in CHECKS for name in own_checks)
-    if spec.consistency and is_built_in and not _check_of_model(spec.consistency, own_checks):
-        yield (
-            f"--consistency {spec.consistency} adds no requirement, because workload "
-            f"{spec.workload} does not check that model; use --workload register to check it"
-        )
 
 
 def under_write_concern(
@@ -118,12 +109,9 @@ def apply_requests(checks: Mapping[str, Verdict], requirements: Requirements) ->
 
 
 def require_tests(checks: Mapping[str, Verdict], requirements: Requirements) -> dict[str, Verdict]:
-    """Make each requested check unknown if the run has not tested it.
-
-    Without a fault, --max-recovery judges the run as it is.
-    """
+    """Make each requested check unknown if the run has not tested it."""
     return dict(checks) | {
         name: checks[name].as_required()
         for name in requirements.requested
-        if checks[name].is_untested and checks[name].occasion != "fault"
+        if checks[name].is_untested
     }

@@ -8,17 +8,17 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
-from harness.account.faults import Faults
+from harness.account.held_faults import ended_by_healing
 from harness.account.loss_exposures import Exposure, loss_exposures
 from harness.account.loss_windows import LossWindows
 from harness.account.lost_writes import known_lost_writes
 from harness.account.outages import MIN_OUTAGE_NS, RESOLUTION_NS, Outage
 from harness.account.primaries import Primaries, primary_at
-from harness.account.service import POLL_DELAY_NS, reconnects_at_once
+from harness.account.service import POLL_DELAY_NS
 from harness.checkers.health.availability import Availability
 from harness.checkers.verdict import Checker, Verdict
 from harness.history.fault_timeline import FaultSpan
@@ -27,7 +27,6 @@ from harness.history.operations import Pair
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
 from harness.history.results import UnreachedLimit
-from harness.spec import Spec
 from harness.violations.checks import check_limited_by
 from harness.wording.sentences import join_with_and
 from harness.workloads.base import Workload
@@ -39,6 +38,7 @@ _WITHOUT_OPTION: Final = {
     "rest": "let the primary run for {:g} s before a fault",
     "interval": "wait {:g} s between the partition and the failover",
 }
+_OF_PARTITIONS: Final = frozenset({"hold", "interval"})  # either one exposes an isolated primary
 _SHORT_EXPOSURES: Final = {
     "hold": "no partition that caused a failover lasted longer than {:.1f} s",
     "rest": "no primary had run for longer than {:.1f} s when it was restarted or replaced",
@@ -63,23 +63,27 @@ def with_unreached_limits(
         unreached["availability"] = _of_downtime(spec.max_unavailable_s, outages, recorded, record)
     name = check_limited_by("max_loss_s", spec)
     if spec.max_loss_s and name in checks and checks[name].valid is True:
-        unreached[name] = _of_loss(spec.max_loss_s, checks[name], workload, recorded, record)
+        own = checks[name].unreached_limit
+        unreached[name] = own or _of_loss(spec.max_loss_s, checks[name], workload, recorded, record)
     for name, limit in unreached.items():
         if limit is not None:
-            why = checks[name].why.removeprefix(f"{checks[name].untested_clause}; ")
-            check = found[name] = replace(checks[name], unreached_limit=limit)
-            check.why = f"{check.untested_clause}; {why}"
+            found[name] = as_unreached(checks[name], limit)
     return found
 
 
-def _ended_by_healing(recorded: Recorded) -> Faults:
-    """Select the faults that stay in effect until the harness heals them."""
+def as_unreached(check: Verdict, limit: UnreachedLimit) -> Verdict:
+    """Return a passed check whose reason begins with the limit that it did not test."""
+    why = check.why.removeprefix(f"{check.untested_clause}; ")
+    check = replace(check, unreached_limit=limit)
+    return replace(check, why=f"{check.untested_clause}; {why}")
 
-    def lasts(fault: FaultSpan) -> bool:
-        is_brief = fault.facts.has("momentary", "replaced") or reconnects_at_once(fault)
-        return fault.healing is not None and not is_brief and not fault.is_request
 
-    return Faults.of(recorded).injected().where(lasts)
+def needs_failover(fault: FaultSpan, record: RunRecord) -> bool:
+    """Return whether a database may be expected to end a fault's outage before the healing."""
+    facts = fault.facts
+    disables = facts.has("down", "paused", "network-partition", "stops-or-blocks")
+    stops_all = bool(record.nodes) and fault.victims >= set(record.nodes)
+    return (disables or facts.is_opaque) and not facts.has("blocks-clients") and not stops_all
 
 
 def _duration(fault: FaultSpan) -> int:
@@ -89,36 +93,42 @@ def _duration(fault: FaultSpan) -> int:
 def _of_downtime(
     limit_s: float, outages: Sequence[Outage], recorded: Recorded, record: RunRecord
 ) -> UnreachedLimit | None:
-    faults, failovers = _ended_by_healing(recorded), Primaries.of(recorded).failovers
-    if not faults:
-        return None
+    lasting, failovers = ended_by_healing(recorded), Primaries.of(recorded).failovers
+    faults = lasting.where(lambda each: needs_failover(each, record))
+    if not faults or not record.survives_node_loss:
+        return None  # longer faults would only show that the harness kept the database down
     delays = []  # from each fault that ended an outage to the start of that outage
     for outage in outages:
         since, until = outage.window
-        healed = [f for f in faults.possibly_active(since, until) if (f.healing or 0) <= until]
+        healed = [f for f in lasting.possibly_active(since, until) if (f.healing or 0) <= until]
         if healed and outage.observed >= RESOLUTION_NS:
-            delays.append(max(0, since - max(each.injected for each in healed)))
+            if all(needs_failover(each, record) for each in healed):
+                delays.append(max(0, since - max(each.injected for each in healed)))
         elif not healed and (
             outage.observed >= MIN_OUTAGE_NS
             or any(since <= each.time <= until + POLL_DELAY_NS for each in failovers)
         ):
             return None  # the database ended this outage by itself
-    on_primary = faults.where(lambda each: _hits_primary(each, recorded))
+    on_primary = faults.where(lambda each: _hits_primary(each, recorded) or _is_aimed(each, record))
     long = on_primary.where(lambda each: _duration(each) > limit_s * 1e9)
     if not delays and long.names() == faults.names():
         return None  # the database kept working under each kind of fault
     hold_s = math.ceil(MARGIN * limit_s + math.floor(max(delays, default=0) / 1e9))
-    remedy = _remedy("hold", hold_s, record.spec)
-    if delays:
-        why = "every outage ended when the harness healed a fault"
-    else:
+    why = "every outage ended when the harness healed a fault"
+    if not delays:
         kinds = join_with_and(sorted(faults.names() - long.names()))
         why = f"{kinds} never affected a primary for longer than the limit"
         if not on_primary and max(map(_duration, faults)) > limit_s * 1e9:
             remedy = "aim the fault at a primary, as with --nemesis kill:victim=primary"
-    if not _may_survive(faults, record):
-        remedy = f"choose a database and a fault that allow a failover, and {remedy}"
-    return UnreachedLimit(option="--max-unavailable", why=why, remedy=remedy)
+            return UnreachedLimit(option="--max-unavailable", why=why, remedy=remedy)
+    return schedule_remedy("--max-unavailable", why, "hold", hold_s, record)
+
+
+def _is_aimed(fault: FaultSpan, record: RunRecord) -> bool:
+    """Return whether the user chose a fault's victim, and so asked only about that process."""
+    spec = record.spec
+    is_chosen = spec.plan is not None or spec.is_background
+    return is_chosen or "victim" in spec.fault_parameters.get(fault.fault, {})
 
 
 def _hits_primary(fault: FaultSpan, recorded: Recorded) -> bool:
@@ -128,31 +138,26 @@ def _hits_primary(fault: FaultSpan, recorded: Recorded) -> bool:
     return not (named and known and named.isdisjoint(known))
 
 
-def _may_survive(faults: Faults, record: RunRecord) -> bool:
-    """Return False if longer faults would only show that the harness kept the database down."""
-    fails_over = record.asked is not None and bool(
-        record.asked.fails_over or record.asked.failover_timeout_ms
-    )
-    stops_all = any(each.victims >= set(record.nodes) for each in faults)
-    return fails_over and len(record.nodes) > 1 and not stops_all
-
-
 def _of_loss(
     limit_s: float, check: Verdict, workload: Workload, recorded: Recorded, record: RunRecord
 ) -> UnreachedLimit | None:
-    spec, needed = record.spec, LimitDurations.of(limit_s, None)
+    needed = LimitDurations.of(limit_s, None)
     if check.is_untested:  # the run saw no failover or restart
         failover_s = record.asked.failover_timeout_ms / 1000 if record.asked else 0
-        partitions = _ended_by_healing(recorded).tagged("network-partition")
+        partitions = ended_by_healing(recorded).tagged("network-partition")
         hold_s = math.ceil(max(needed.hold_s, 3 * failover_s))
         is_short = partitions and max(map(_duration, partitions)) < hold_s * 1e9
-        remedy = "add a fault that restarts or replaces the primary"
-        if failover_s and is_short:
-            remedy = _remedy("hold", hold_s, spec)
         why = f"the run saw no {check.occasion}"
+        if failover_s and is_short:
+            return schedule_remedy("--max-loss", why, "hold", hold_s, record)
+        remedy = "add a fault that restarts or replaces the primary"
         return UnreachedLimit(option="--max-loss", why=why, remedy=remedy)
     exposures = loss_exposures(recorded)
-    reached = {each.set_by for each in exposures if each.until - each.since > limit_s * 1e9}
+    reached: set[str] = {
+        each.set_by for each in exposures if each.until - each.since > limit_s * 1e9
+    }
+    if reached & _OF_PARTITIONS:
+        reached |= _OF_PARTITIONS
     short = [each for each in exposures if each.set_by not in reached]
     lost = known_lost_writes(recorded, workload) if short else None
     unlimited = [
@@ -167,11 +172,8 @@ def _of_loss(
     option = max(cut_short or unlimited, key=lambda each: each.until - each.since).set_by
     length_s = max(each.until - each.since for each in short if each.set_by == option) / 1e9
     seconds = needed.hold_s if option == "hold" else needed.rest_s
-    return UnreachedLimit(
-        option="--max-loss",
-        why=_SHORT_EXPOSURES[option].format(length_s),
-        remedy=_remedy(option, math.ceil(seconds), spec),
-    )
+    why = _SHORT_EXPOSURES[option].format(length_s)
+    return schedule_remedy("--max-loss", why, option, math.ceil(seconds), record)
 
 
 def _lost_in(exposure: Exposure, lost: Sequence[Pair], recorded: Recorded) -> list[Pair]:
@@ -202,10 +204,16 @@ def _database_limited(
     return window.is_complete and end < until - POLL_DELAY_NS
 
 
-def _remedy(option: str, seconds: float, spec: Spec) -> str:
-    """Return the change that would reach a limit, as an instruction."""
-    if spec.plan is not None or spec.is_background or spec.storm:
-        return _WITHOUT_OPTION[option].format(seconds)
+def schedule_remedy(
+    limit: str,
+    why: str,
+    option: str,
+    seconds: float,
+    record: RunRecord,
+    cycles: int = ADVISED_CYCLES,
+) -> UnreachedLimit:
+    """Return an unreached limit that the `option` hold, rest or interval would reach."""
+    spec = record.spec
     rest_s, hold_s = spec.rest_s or 0, spec.hold_s or 0
     if option == "hold":
         hold_s = seconds
@@ -213,8 +221,15 @@ def _remedy(option: str, seconds: float, spec: Spec) -> str:
         rest_s = seconds
     else:  # the partition and the failover each follow one interval
         rest_s = (seconds if spec.rest_s is None else rest_s) + seconds
-    length_s = ADVISED_CYCLES * math.ceil(longest_cycle_s(rest_s=rest_s, hold_s=hold_s))
-    text = f"pass --{option} {seconds:g}s"
-    if length_s > (spec.repeat_s or spec.time_limit_s):
-        text += f" --{'time-limit' if spec.application is None else 'for'} {length_s}s"
-    return text
+    length_s = cycles * math.ceil(longest_cycle_s(rest_s=rest_s, hold_s=hold_s))
+    remedy = f"pass --{option} {seconds:g}s"
+    changes: dict[str, Any] = {f"{option}_s": float(seconds)}
+    runs_once = spec.application is not None and spec.repeat_s is None
+    if runs_once or length_s > spec.time_limit_s:
+        remedy += f" --{'time-limit' if spec.application is None else 'for'} {length_s}s"
+        changes |= spec.lasting(float(length_s))
+    if spec.plan is not None or spec.is_background or spec.storm:
+        remedy = _WITHOUT_OPTION[option].format(seconds)
+        changes |= {"storm": False, "plan": None, "nemesis": ",".join(record.faults)}
+    changes = {} if spec.is_background else changes
+    return UnreachedLimit(option=limit, why=why, remedy=remedy, changes=changes)

@@ -14,13 +14,14 @@ import msgspec
 from harness.account.blocked_failovers import LOSS_WARNING
 from harness.checkers.coverage import AlwaysFailed
 from harness.checkers.health.longest_outage import blocked_failover_of
+from harness.history.limit_durations import LimitDurations
 from harness.history.record import RunRecord
 from harness.history.results import Results, Verdict
 from harness.history.schema.reasons import Reason
 from harness.inputs.suggestions import options_of
 from harness.judging.restarts import fsync_remedies
 from harness.spec import ALL, Spec
-from harness.verdicts import PASSED, UNKNOWN
+from harness.verdicts import PASSED, UNDECIDED, UNKNOWN
 from harness.violations import type_of
 from harness.wording.conclusion import conclude
 from harness.wording.remedies import Purpose
@@ -81,6 +82,7 @@ def advice(record: RunRecord, results: Results) -> list[Advice]:
         text = "Try another seed, which changes the operations and the timing of faults."
         another_seed = _suggest(record, text, seed=record.spec.seed + 1)
         steps = [*_untested_advice(record, results), *another_seed, repeat]
+    steps = [*(each for each in _requirement_advice(record, results) if each not in steps), *steps]
     failover = [*_failover_advice(record, results)]
     steps = failover + steps if failover_step(record, results) else steps + failover
     for_application = [*_application_advice(record, results)]
@@ -95,8 +97,10 @@ def next_step(record: RunRecord, results: Results) -> Advice | None:
     """Return the most important thing that a valid run did not test or an unknown run lacks."""
     if record.deployment and record.deployment.repair:
         return None
-    if results.valid == UNKNOWN:
-        return next(_missing_evidence_advice(record, results), None)
+    if results.valid == UNKNOWN and (step := next(_missing_evidence_advice(record, results), None)):
+        return step
+    if step := next(_requirement_advice(record, results), None):
+        return step
     if results.valid is True and _passed_besides_verdict(results):
         return next(_untested_advice(record, results), None)
     return None
@@ -170,6 +174,36 @@ def _untested_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
     yield from _follow_up(record, Purpose.PARTITION, "No partition was injected. Add partitions.")
 
 
+def _requirement_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
+    """Yield the run that would test each option for whose lack of a test the run did not pass."""
+    if results.exit_code != UNDECIDED or record.spec.is_background:
+        return
+    for name, check in results.deciding_checks.items():
+        if check.valid != UNKNOWN or not (check.occasions == 0 or check.unreached_limit):
+            continue
+        limit = check.unreached_limit
+        subject = limit.option if limit else f"the check {name}"
+        changes = (limit.changes if limit else {}) or _changes_for_occasion(record, check)
+        if limit is not None and (limit.option == "--must-keep" or not changes):
+            yield Advice(text=f"To test {subject}, {limit.remedy}.")
+        else:
+            yield from _suggest(record, f"Test {subject}.", gate=results.gate, **changes)
+
+
+def _changes_for_occasion(record: RunRecord, check: Verdict) -> dict[str, Any]:
+    """Return the changes that give a check its occasion, with the default schedule."""
+    spec, occasion = record.spec, check.occasion or "failover"
+    length_s = max(MIN_LONGER_RUN_S, LimitDurations.of(spec.max_loss_s, None).rest_s * 4)
+    runs_once = spec.application is not None and spec.repeat_s is None
+    changes = spec.lasting(max(length_s, 0 if runs_once else 2 * spec.time_limit_s))
+    changes |= {"storm": False, "hold_s": None, "rest_s": None, "interval_s": None}
+    if "failover" not in occasion:
+        return changes | ({} if record.faults else record.follow_ups.get(Purpose.CRASH, {}))
+    purposes = [Purpose.FAILOVER, *([Purpose.CRASH] if "restart" in occasion else [])]
+    faults = next((record.follow_ups[each] for each in purposes if each in record.follow_ups), {})
+    return faults | changes
+
+
 def _missing_evidence_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
     """Yield the remedies for the reasons of an unknown verdict, causes before symptoms."""
     if record.spec.is_background:
@@ -183,6 +217,8 @@ def _missing_evidence_advice(record: RunRecord, results: Results) -> Iterator[Ad
         yield Advice(text="The request was not retried. Resolve its error before the next run.")
     else:
         yield from _setup_advice(record, reasons)
+        if reasons == {Reason.NOT_TESTED}:
+            return  # see `_requirement_advice`
         yield from _coverage_advice(record, results, reasons)
 
 

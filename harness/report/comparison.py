@@ -16,6 +16,7 @@ from harness.history.record import RunRecord
 from harness.history.results import PrincipalResult, Results, Scope, Verdict
 from harness.history.schema.reasons import Reason
 from harness.judging.principal import LOSS_WINDOW, loss_window
+from harness.judging.untested_configuration import missing_hazard
 from harness.report.run_labels import label_of, label_with_verdict, tone_of
 from harness.report.variant_versions import Subject, variants_with_versions
 from harness.results import Run
@@ -74,25 +75,10 @@ class Column(NamedTuple):
 
     @property
     def missing_hazard(self) -> str:
-        """Why a run without a loss shows nothing about its scenario; "" if it does.
-
-        A fault that takes a primary away from its replicas loses writes only through a failover.
-        An instant restart is the opposite: a failover hides the data that the primary returns with.
-        """
-        check, record, tested = self.checks.get("loss"), self.record, self.tested
-        if check is None or check.valid is not True or self.lost_writes or not record or not tested:
+        """Why a run without a loss shows nothing about its scenario; "" if it does."""
+        if self.lost_writes or not self.record or not self.tested:
             return ""
-        if not any(each.effective for each in tested.faults.values()):
-            return "no fault had an effect" if record.faults else "no fault was injected"
-        facts = [facts_of(kind, record) for kind in record.faults]
-        only_restarts = all(each.built_in == "restart" for each in facts)
-        if only_restarts and tested.failovers and record.spec.config and record.volatile:
-            return "a failover replaced the restarted primary"
-        needs_failover = record.spec.node_count > 1 and any(
-            each.has("network-partition", "down", "paused") and not each.has("cuts-power")
-            for each in facts
-        )
-        return "no failover occurred" if needs_failover and tested.failovers == [] else ""
+        return missing_hazard(self.checks.get("loss"), self.tested, self.record)
 
     @property
     def was_evicted(self) -> bool:

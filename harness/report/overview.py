@@ -258,12 +258,19 @@ def differences(old: Test, new: Test) -> tuple[list[str], bool]:
         # A count of valid runs would include those whose gate failed.
         others = [each for each in changed if not each.startswith("valid ")]
         changed = [*dict.fromkeys((*rule_changes, *others))] or ["the gate still fails"]
-    changed += [f"{check} is no longer tested" for check in _no_longer_tested(old, new)]
+    required = _never_tested(new) - _never_tested(old)
+    untested = sorted({*required, *_no_longer_tested(old, new)})
+    changed += [f"{check} is no longer tested" for check in untested]
     for label, figure, form in FIGURES:
         one, other = getattr(old, figure), getattr(new, figure)
         if one is not None and other is not None and form.format(one) != form.format(other):
             changed.append(f"{label} {form.format(one)} -> {form.format(other)}")
-    return changed, worse or worse_by_rule
+    return changed, worse or worse_by_rule or bool(required)
+
+
+def _never_tested(test: Test) -> set[str]:
+    """Return the checks that the options of a test name, and that none of its runs tested."""
+    return set.intersection(*(set(run.untested_requirements) for run in test.runs))
 
 
 def _no_longer_tested(old: Test, new: Test) -> list[str]:

@@ -14,6 +14,7 @@ from harness.errors import HarnessError
 from harness.history.record import FORMAT, EnvironmentInfo
 from harness.history.results import ApplicationResult, Results, Scope
 from harness.history.schema.config_findings import ConfigFinding, Effect
+from harness.history.schema.reasons import Reason
 from harness.history.schema.requirements import AppliedRule
 from harness.inputs.description import Description
 from harness.inputs.fault_parameters import format_nemesis
@@ -62,6 +63,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
         failed_by_rule: The checks that fail the run under the pass rule.
         untested_checks: The checks whose occasion never arose.
         tested_checks: The checks whose occasion did.
+        untested_requirements: The checks that an option names, and that the run did not test.
         label, tone, outcome, has_failed_gate: See `Conclusion`. They are empty without results.
         simulated_versions: The real servers that ran in the simulator, if any.
         findings: What the harness noticed, supplied or repaired in the configuration.
@@ -98,6 +100,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
     failed_by_rule: list[str] = []
     untested_checks: list[str] = []
     tested_checks: list[str] = []
+    untested_requirements: list[str] = []
     label: str = ""
     tone: str = ""
     outcome: str = ""
@@ -338,6 +341,11 @@ def _with_pass_rule(summary: Entry, results: Results, applied: AppliedRule) -> E
             name
             for name, check in results.claims.items()
             if check.occasions and not check.is_untested
+        ],
+        untested_requirements=[
+            name
+            for name, check in results.deciding_checks.items()
+            if Reason.NOT_TESTED in check.reasons
         ],
         label=conclusion.label,
         tone=conclusion.tone,

@@ -67,16 +67,16 @@ def test_a_step_must_hit_the_node_that_it_names(steps, code):
 
 
 @pytest.mark.parametrize(
-    ("did", "warning"),
+    ("did", "code", "text"),
     [
-        ({"skipped": "it is down"}, "was skipped: it is down"),
-        ({"effective": False}, "had no measured effect"),
+        ({"skipped": "it is down"}, UNKNOWN, "was skipped: it is down"),
+        ({"effective": False}, VALID, "had no measured effect"),
     ],
 )
-def test_a_step_that_did_nothing_is_named(did, warning):
+def test_a_step_that_did_nothing_is_named(did, code, text):
     results = judge(("pause", "n2", REPLICA), ("pause", "n2", {**REPLICA, **did}, 3000, 4000))
-    assert results.exit_code == VALID
-    assert f"the plan's step at 3 s (pause n2) {warning}" in results.warnings
+    assert results.exit_code == code
+    assert f"the plan's step at 3 s (pause n2) {text}" in " ".join([results.why, *results.warnings])
 
 
 def pause_helpers(numbers, folder, **fields):

@@ -1,5 +1,6 @@
 """A check about an event counts its occasions, and every output says when it had none."""
 
+import shlex
 import xml.etree.ElementTree as ET
 
 import pytest
@@ -10,7 +11,9 @@ from harness.history.event_types.client_activity import QueueActivity
 from harness.history.event_types.redundancy import RedundancySeen
 from harness.history.event_types.session_continuity import SessionContinuity
 from harness.history.events import StalePrimaryProbes
+from harness.report.advice import next_step
 from harness.report.pass_rule import describe_gate
+from harness.results import Run
 from harness.violations.checks import CHECKS
 from tests.support.application.judged_runs import ApplicationRun, ClientRun, ns
 from tests.support.health_runs import HealthRun, primaries
@@ -214,7 +217,7 @@ def test_overtime_provokes_the_failover_of_a_gate(options, code, tmp_path):
 
 @pytest.mark.system
 def test_every_output_says_that_a_check_was_not_tested(tmp_path, capsys):
-    def run(folder, nemesis):
+    def run(folder, nemesis, code):
         arguments = ["run", "--target", "redis-model", "--env", "simulated", "--workload", "set"]
         arguments += ["--nemesis", nemesis, "--time-limit", "3", "--rate", "100", "--seed", "1"]
         arguments += ["--gate", "loss", "--results", str(tmp_path / folder), *DURABLE]
@@ -224,16 +227,20 @@ def test_every_output_says_that_a_check_was_not_tested(tmp_path, capsys):
             "--summary",
             str(tmp_path / folder) + ".md",
         ]
-        assert run_command([*arguments, *outputs]) == 0
+        assert run_command([*arguments, *outputs]) == code
         return capsys.readouterr().out
 
-    assert "not tested: the run" not in run("before", "kill:victim=primary")
-    log, clause = run("after", "slow"), "not tested: the run saw no failover or restart"
+    assert "not tested: the run" not in run("before", "kill:victim=primary", 0)
+    log, clause = run("after", "slow", 2), "not tested: the run saw no failover or restart"
     assert f"loss was {clause}" in log
     assert f"loss: {clause}" in log
     assert "Not tested: loss" in (tmp_path / "after.md").read_text()
     assert clause in (tmp_path / "after/latest/report.html").read_text()
-    skipped = ET.parse(tmp_path / "junit.xml").find(".//testcase[@name='loss']/skipped")
-    assert skipped.get("message").startswith(clause)
-    assert run_command(["compare", str(tmp_path / "before"), str(tmp_path / "after")]) == 0
+    (unknown,) = ET.parse(tmp_path / "junit.xml").findall(".//testcase[@name='loss']/*[@message]")
+    assert clause in unknown.get("message")
+    assert run_command(["compare", str(tmp_path / "before"), str(tmp_path / "after")]) == 1
     assert "loss is no longer tested" in capsys.readouterr().out
+    after = Run(tmp_path / "after/latest")
+    command = shlex.split(next_step(after.read_record(), after.read_results()).command)
+    run_command([*command[1:], "--time-limit", "3", "--results", str(tmp_path / "advised")])
+    assert Run(tmp_path / "advised/latest").read_results().claims["loss"].occasions != 0

@@ -5,11 +5,13 @@ from msgspec.structs import replace
 
 from harness.account.loss_exposures import Exposure
 from harness.checkers.health.availability import Availability
+from harness.history.record import PlannedFault
 from harness.history.results import Verdict
 from harness.judging.unreached_limits import _lost_in, with_unreached_limits
 from harness.report.run_summary import summarize
 from harness.running.resolution.resolving import workload_of
 from harness.spec import APPLICATION
+from harness.verdicts import UNKNOWN
 from harness.violations.checks import check_limited_by
 from tests.support.health_runs import HealthRun, primaries, roles, table
 from tests.support.history_builders import MS
@@ -24,11 +26,10 @@ ISOLATED = {"grudge": {"n1": ["n2", "n3"], "n2": ["n1"], "n3": ["n1"]}}
 
 
 def assert_unreached(run, check, remedy):
-    """Assert that the check passes and names `remedy`, or tests the limit if that is None."""
+    """Assert that the check is unknown and names `remedy`, or tests the limit if that is None."""
     results = run.finish().judge()
     verdict = results.claims[check]
-    assert verdict.valid is True, verdict.why
-    assert verdict.is_untested is (remedy is not None), verdict.why
+    assert verdict.valid == (True if remedy is None else UNKNOWN), verdict.why
     if remedy is not None:
         assert verdict.why.startswith("not tested: ")
         assert verdict.unreached_limit.remedy.startswith(remedy)
@@ -53,8 +54,14 @@ def assert_unreached(run, check, remedy):
         nothing_survives_the_fault=(
             [("power-all", 1000, 4000, {"nodes": ["n1", "n2", "n3"]})],
             (1000, 4100),
-            "choose a database and a fault that allow a failover",
+            None,
         ),
+        no_failover_helps_partitioned_clients=(
+            [("partition-client", 1000, 4000, {})],
+            (1000, 4100),
+            None,
+        ),
+        a_short_delay_needs_no_failover=([("slow", 1000, 4000, N1)], None, None),
         a_harmless_long_fault_tests_no_outage=(
             [("kill", 1000, 4000, N1), ("kill", 5000, 19000)],
             (1000, 4100),
@@ -70,7 +77,7 @@ def assert_unreached(run, check, remedy):
         one_of_two_faults_stops_all=(
             [("power-all", 1000, 4000, {"nodes": ["n1", "n2", "n3"]}), ("kill", 5000, 6000)],
             (1000, 4100),
-            "choose a database and a fault that allow a failover",
+            "pass --hold 15s",
         ),
         no_fault=([], None, None),
     ),
@@ -85,9 +92,10 @@ def test_downtime(faults, outage, remedy):
         a_failover_ends_a_brief_outage=({"changes": [(1250, "n2"), (9000, "n1")]}, None),
         an_earlier_failover=({"changes": [(200, "n2"), (400, "n1")]}, "pass --hold 15s"),
         a_later_failover=({"changes": [(9000, "n2")]}, "pass --hold 15s"),
-        no_automatic_failover=({"asked": {}}, "choose a database"),
+        no_automatic_failover=({"asked": {"survives_node_loss": False}}, None),
+        an_unknown_way_to_fail_over=({"asked": {}}, "pass --hold 15s"),
         a_failover_without_a_known_timeout=({"asked": {"fails_over": True}}, "pass --hold 15s"),
-        a_single_node=({"nodes": ["n2"]}, "choose a database"),
+        a_single_node=({"nodes": ["n2"]}, None),
         a_storm_has_no_options=({"storm": True}, "keep a fault in effect for 15 s"),
     ),
 )
@@ -111,6 +119,40 @@ def test_the_reason_why_downtime_was_not_tested(outage, why):
 def test_an_exceeded_limit_was_tested():
     results = run_with_outage([("kill", 1000, 15_000, N1)], (1000, 15_100)).finish().judge()
     assert (results.claims["availability"].valid, results.unreached_limits) == (False, [])
+
+
+@pytest.mark.parametrize(
+    ("options", "outage_until", "valid"),
+    **table(
+        a_quick_restart=({}, 6100, True),
+        a_slow_restart=({}, 16_500, False),
+        a_long_wait_and_a_timely_restart=({}, 15_500, True),
+        the_user_chose_the_wait=({"hold_s": 5}, 15_500, False),
+    ),
+)
+def test_the_limit_of_a_single_server_applies_from_the_healing(options, outage_until, valid):
+    options = {"nemesis": "kill", "nodes": ["n1"], **options}
+    run = run_with_outage([("kill", 1000, 6000, N1)], (1000, outage_until), **options)
+    assert run.finish().judge().claims["availability"].valid is valid
+
+
+def test_a_victim_that_the_user_chose_tests_the_limit():
+    aimed = {"nemesis": "kill:victim=replica"}
+    assert_unreached(run_with_outage([("kill", 1000, 11_100)], None, **aimed), "availability", None)
+
+
+@pytest.mark.parametrize(
+    ("until", "changes", "valid"),
+    [(4000, [], UNKNOWN), (4000, [(3000, "n2")], True), (9000, [], True)],
+)
+def test_a_fault_must_outlast_the_timeouts_of_a_configuration(until, changes, valid):
+    options = {"config": "redis.conf", "asked": {"configured_hold_s": 8}}
+    run = HealthRun(faults=[("kill", 1000, until, N1)], events=[primaries(*changes)], **options)
+    planned = PlannedFault(fault="kill", at_s=1, until_s=until / 1000, arguments={})
+    run.record = replace(run.record, plan=[planned])
+    coverage = run.finish().judge().claims["coverage"]
+    assert coverage.valid == valid
+    assert ("to test --config, pass --hold 8s" in coverage.why) is (valid == UNKNOWN)
 
 
 def run_with_outage(faults, outage, changes=(), nodes=("n1", "n2", "n3"), **options):
@@ -345,7 +387,7 @@ def test_a_run_without_faults_has_no_unreached_limit_on_downtime():
 def unreached_after(run, *, checks=None, checkers=None, workload=None, **fields):
     """Return the unreached limits of a run whose checks, workload or record were replaced."""
     results = run.finish().judge()
-    passed = {name: replace(each, unreached_limit=None) for name, each in results.claims.items()}
+    passed = {n: replace(c, valid=True, unreached_limit=None) for n, c in results.claims.items()}
     record = replace(run.recorded.record, **fields)
     found = with_unreached_limits(
         passed if checks is None else checks,
@@ -362,12 +404,12 @@ def unreached_after(run, *, checks=None, checkers=None, workload=None, **fields)
     **table(
         a_check_is_absent=({"checks": {}}, []),
         a_user_replaced_the_check=({"checkers": {"availability": object()}}, []),
-        an_old_record_names_no_failover=({"asked": None}, ["choose a database"]),
+        an_old_record_names_no_failover=({"asked": None}, ["pass --hold 15s"]),
     ),
 )
 def test_downtime_of_an_unusual_run(options, remedies):
     run = run_with_outage([("kill", 1000, 4000, N1)], (1000, 4100))
-    assert [each.remedy[:17] for each in unreached_after(run, **options)] == remedies
+    assert [each.remedy[:15] for each in unreached_after(run, **options)] == remedies
 
 
 def test_a_loss_check_may_be_absent():

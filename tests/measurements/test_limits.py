@@ -144,6 +144,8 @@ def test_a_limit_measures_the_server_and_not_the_workload(scenario, workload, tm
         check = checks["kept-writes" if is_recorded_loss else LIMITS[name].check]
         if scenario.faults:
             assert check.valid is not True, check.why
+        elif name == "max_loss_s":  # only a fault can test it
+            assert check.valid == "unknown", check.why
         elif spec.environment == "simulated":
             assert check.valid is True, check.why
         else:  # an overloaded machine makes a limit unknown

@@ -130,6 +130,8 @@ class HuntState(msgspec.Struct, kw_only=True):
         primary_changes: The number of promotions that were judged by the target's design.
         unjudged: The number of invalid runs with a loss whose cause could not be established.
         unreached_limits: The number of runs that could not have exceeded each limit, by option.
+        named_options: The number of runs that tested each option with which the user required a
+            check.
         rules: How often each rule of the check `global-invariants` applied.
         unused_entries: The bug or check of each baseline entry that accepted nothing, by reason.
     """
@@ -163,6 +165,7 @@ class HuntState(msgspec.Struct, kw_only=True):
     primary_changes: int = 0
     unjudged: int = 0
     unreached_limits: dict[str, int] = {}
+    named_options: dict[str, int] = {}
     rules: dict[str, int] = {}
     unused_entries: dict[str, list[str]] = {}
 
@@ -260,13 +263,17 @@ class HuntState(msgspec.Struct, kw_only=True):
 
     @property
     def lack_of_evidence(self) -> str:
-        """Why the runs cannot show the absence of violations; empty if at least half can."""
+        """Why the runs cannot show the absence of violations; empty if they can.
+
+        At least half of them must be conclusive, and one must test each option that names a check.
+        """
         if not self.conclusive_runs:
             return "No run was conclusive"
         inconclusive = self.runs - self.conclusive_runs
         if inconclusive > self.conclusive_runs:
             return f"{inconclusive:,} of {self.runs:,} runs were inconclusive"
-        return ""
+        untested = [option for option, runs in self.named_options.items() if not runs]
+        return f"No run tested {join_with_and(untested)}" if untested else ""
 
     @property
     def commonest_cause(self) -> str:
@@ -643,6 +650,8 @@ class Hunt:
         state.unreached_limits = dict(
             Counter(state.unreached_limits) + Counter(outcome.unreached_limits)
         )
+        for option, is_tested in outcome.named_options.items():
+            state.named_options[option] = state.named_options.get(option, 0) + is_tested
         if outcome.is_inconclusive:
             reason = unknown_reason(outcome)
             if outcome.unknown_cause:

@@ -48,6 +48,7 @@ from harness.nemesis.protocol import Fault
 from harness.random_streams import stream
 from harness.registry import load
 from harness.running.building.assembly import RunParts, assemble
+from harness.running.building.named_checks import refuse_missing_faults, refuse_unchecked_model
 from harness.running.building.plan import incompatible
 from harness.running.resolution.rules import has_short_timeout
 from harness.simulation.lockstep.process import library_path
@@ -183,7 +184,11 @@ class SpecGenerator:
                 if not self._space.unsupported.isdisjoint(choices):
                     continue
                 spec, parts = self._with_time_for_all_faults(spec)
-                if not self._space.fixed.keys() & {"nemesis", "plan"} and _has_futile_fault(parts):
+                if "workload" in self._space.fixed:
+                    refuse_unchecked_model(parts)
+                if self._space.fixed.keys() & {"nemesis", "plan"}:
+                    refuse_missing_faults(parts)
+                elif _has_futile_fault(parts):
                     continue
                 if "timeout_s" not in self._space.fixed and has_short_timeout(spec, parts.concern):
                     continue

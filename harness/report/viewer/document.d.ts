@@ -592,6 +592,8 @@ declare namespace data {
    *     manual_failover: How the fault `failover` replaces the primary; see `Features`.
    *     failover_timeout_ms: When an automatic failover begins; see `Features`.
    *     reloads: Whether the run ends by reloading the files of its simulated real servers.
+   *     survives_node_loss: False if, by design, writes wait for a stopped primary to return.
+   *     configured_hold_s: How long a fault must last to outlast the configuration's timeouts.
    */
   interface ResolvedSpec {
     classes: Record<string, string>;
@@ -608,6 +610,8 @@ declare namespace data {
     manual_failover: string;
     failover_timeout_ms: number;
     reloads: boolean;
+    survives_node_loss: boolean;
+    configured_hold_s: number;
   }
 
   /**

@@ -12,8 +12,8 @@ from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from harness.environments.protocol import CanStart
 from harness.running.building.assembly import RunParts, validate_variant
+from harness.running.building.named_checks import promotes_only_on_request
 from harness.spec import ALL, NONE, Spec
 from harness.wording.remedies import LOSS_LIMIT, Purpose
 from harness.workloads.base import Scripted
@@ -51,7 +51,8 @@ def failover_hint(parts: RunParts, valid_changes: Mapping[str, Changes]) -> str 
         valid_changes: The result of `follow_ups`.
     """
     changes = valid_changes.get(Purpose.FAILOVER)
-    if not parts.faults or changes is None or not _promotes_only_on_request(parts):
+    is_manual = promotes_only_on_request(parts.spec, parts.system)
+    if not parts.faults or changes is None or not is_manual:
         return None
     if any(
         fault.traits.moves_primary or "roles" in fault.traits.disturbs for fault in parts.faults
@@ -64,17 +65,6 @@ def failover_hint(parts: RunParts, valid_changes: Mapping[str, Changes]) -> str 
         f"these faults cannot cause a failover, because {spec.system} never promotes a replica by "
         f"itself; to test one, run: {spec.command()}"
     )
-
-
-def _promotes_only_on_request(parts: RunParts) -> bool:
-    """Return whether it is certain that nothing but a fault promotes a replica.
-
-    An operator may manage servers that the harness did not start, and a user's program may hold
-    elections that the harness knows nothing about.
-    """
-    if not isinstance(parts.env, CanStart) or parts.spec.program is not None:
-        return False
-    return not parts.target.elects
 
 
 def _candidates(parts: RunParts) -> Iterator[tuple[str, Changes]]:

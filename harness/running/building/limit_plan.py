@@ -4,6 +4,9 @@ The run opens with one long fault of each kind that the database should survive.
 and on a healthy database, because only then does the topology say what should happen. The usual
 cycles follow, with rests that outlast --max-loss. Holding every cycle instead was rejected: it
 would keep a single server down, and leave time for few faults.
+
+A check that the user named may need a failover or a restart of the primary. If the random victims
+would cause neither, one fault is aimed at the primary.
 """
 
 from __future__ import annotations
@@ -26,12 +29,13 @@ from harness.history.limit_durations import (
 )
 from harness.history.record import Plan, PlannedFault
 from harness.inputs.fault_parameters import is_failover_request, parse_nemesis
-from harness.nemesis.definition import variant_of
+from harness.nemesis.definition import declared_facts, variant_of
 from harness.nemesis.protocol import Arguments, DrawContext, Fault
 from harness.nemesis.selection import select_available_faults
 from harness.nemesis.system import System
 from harness.random_streams import stream
 from harness.running.building.fault_arguments import plan_arguments
+from harness.running.building.named_checks import named_occasions
 from harness.running.building.survivable_faults import Survival, only_disables
 from harness.running.resolution.resolving import (
     Resolved,
@@ -76,14 +80,26 @@ def plan_for_limits(
     Args:
         generate: Returns the usual plan for a spec. Raises `UsageError`.
     """
+    survival = Survival(system, resolved.concern.replicas if resolved.concern else 0)
+    plan = _with_durations(resolved, system, survival, generate)
+    return _with_occasion(plan, resolved, system)
+
+
+def _with_durations(
+    resolved: Resolved,
+    system: System[Any, Any],
+    survival: Survival,
+    generate: Callable[[Spec], Plan],
+) -> Plan:
     spec, named = resolved.spec, list(resolved.faults.values())
     if not follows_limits(asdict(spec)) or spec.requested_failovers:
         return generate(spec)
     usual = generate(_with_configured_hold(spec))
     faults = select_available_faults(spec.nemesis, named, system.target, system.env)
     kinds = [variant_of(each, system.target) for each in faults if each.name in usual.kinds]
-    survival = Survival(system, resolved.concern.replicas if resolved.concern else 0)
-    long = list(_long_faults(spec, system, kinds, survival)) if spec.hold_s is None else []
+    long: list[PlannedFault] = []
+    if spec.hold_s is None:
+        long = _late_failover(spec, system, kinds) or [*_long_faults(spec, system, kinds, survival)]
     # A user's time limit may leave no room for all of this. Every requested fault comes first.
     for count in reversed(range(len(long) + 1)):
         with contextlib.suppress(UsageError):
@@ -92,6 +108,74 @@ def plan_for_limits(
                 no_room = (name for name in usual.no_room if name not in plan.kinds)
                 return replace(plan, no_room=tuple(no_room))
     return usual
+
+
+def _with_occasion(plan: Plan, resolved: Resolved, system: System[Any, Any]) -> Plan:
+    """Aim one fault at a primary if an option needs a failover or restart that the plan lacks."""
+    spec = resolved.spec
+    occasions = [each for each in named_occasions(spec).values() if "failover" in each]
+    # With --interval, as in a hunt, faults are too short for the durations of these options.
+    if spec.interval_s is None and (spec.max_unavailable_s or spec.config or spec.sentinel_config):
+        occasions.append("failover")
+    if not occasions:
+        return plan
+    survival, allows_restart = Survival(system, 0), all("restart" in each for each in occasions)
+
+    def has_occasion(fault: Fault, arguments: Arguments) -> bool:
+        if fault.traits.moves_primary:
+            return "automatic failover" not in occasions
+        if only_disables(fault) and survival.failovers(fault, arguments):
+            return True
+        hits_primary = "victim" not in arguments or _names_primary(arguments, system)
+        return allows_restart and hits_primary and not declared_facts(fault).keeps_memory
+
+    kinds = {name: variant_of(resolved.faults[name], system.target) for name in plan.kinds}
+    if any(has_occasion(kinds[each.fault], each.arguments) for each in plan.faults):
+        return plan
+    for index, planned in enumerate(plan.faults):
+        fault = kinds[planned.fault]
+        for arguments in _sampled_arguments(fault, spec, system):
+            if has_occasion(fault, arguments):
+                aimed = replace(planned, arguments=arguments)
+                return replace(
+                    plan, faults=(*plan.faults[:index], aimed, *plan.faults[index + 1 :])
+                )
+    return plan
+
+
+def _names_primary(arguments: Arguments, system: System[Any, Any]) -> bool:
+    victim = str(arguments.get("victim", arguments.get("kind")))
+    is_named = system.target.topology().with_primary("").is_primary(victim)
+    return is_named or victim.startswith(("primary", "all")) or len(system.env.nodes) == 1
+
+
+def _sampled_arguments(fault: Fault, spec: Spec, system: System[Any, Any]) -> Iterator[Arguments]:
+    context = DrawContext(rng=stream(spec.seed, f"faults/long/{fault.name}"), together=[fault])
+    return (plan_arguments(fault, spec, context, system) for _ in range(MAX_SAMPLES))
+
+
+def _late_failover(
+    spec: Spec, system: System[Any, Any], kinds: Sequence[Fault]
+) -> list[PlannedFault]:
+    """Return a partition that outlasts --max-loss before a fault has to promote a replica."""
+    cuts = [f for f in kinds if only_disables(f) and declared_facts(f).has("network-partition")]
+    promotions = [each for each in kinds if each.traits.moves_primary]
+    if not (spec.max_loss_s and cuts and promotions) or system.target.elects:
+        return []
+    at_s = spec.fault_interval_s if spec.rest_s is None else spec.rest_s
+    promoted_s = round(at_s + max(MARGIN * spec.max_loss_s, spec.fault_interval_s), 3)
+    until_s = round(promoted_s + spec.fault_interval_s, 3)
+    if until_s > spec.time_limit_s:
+        return []
+    sampled = list(_sampled_arguments(cuts[0], spec, system))
+    isolating = next((each for each in sampled if each.get("kind") == "primary"), sampled[0])
+    successor = next(_sampled_arguments(promotions[0], spec, system))
+    return [
+        PlannedFault(at_s=at_s, fault=cuts[0].name, arguments=isolating, until_s=until_s),
+        PlannedFault(
+            at_s=promoted_s, fault=promotions[0].name, arguments=successor, until_s=until_s
+        ),
+    ]
 
 
 def _with_configured_hold(spec: Spec) -> Spec:
@@ -107,7 +191,9 @@ def _long_faults(
     if hold_s < spec.fault_interval_s / 2:  # every usual fault lasts longer
         return
     # A partition loses writes only through a failover.
-    failover_s = _with_configured_hold(spec).hold_s or system.target.features.failover_ms / 1000
+    features = system.target.features
+    failover_ms = max(features.failover_ms, MARGIN * features.takeover_ms)
+    failover_s = _with_configured_hold(spec).hold_s or failover_ms / 1000
     hold_s = max(hold_s, failover_s)
     at_s = spec.rest_s
     if at_s is None:
@@ -131,10 +217,8 @@ def _survivable_arguments(
     fault: Fault, spec: Spec, system: System[Any, Any], survival: Survival
 ) -> Arguments | None:
     """Choose arguments that the database should survive, if possible with a failover."""
-    context = DrawContext(rng=stream(spec.seed, f"faults/long/{fault.name}"), together=[fault])
     chosen = None
-    for _ in range(MAX_SAMPLES):
-        arguments = plan_arguments(fault, spec, context, system)
+    for arguments in _sampled_arguments(fault, spec, system):
         failovers = survival.failovers(fault, arguments)
         if failovers:
             return arguments
@@ -150,7 +234,7 @@ def _followed_by_cycles(
     left_s = round(spec.time_limit_s - start_s, 3)
     if long and left_s < MIN_CYCLES_S:
         return Plan(faults=tuple(long))
-    remainder = replace(spec, time_limit_s=left_s, rest_s=_rest_s(spec, left_s))
+    remainder = replace(spec, **spec.lasting(left_s), rest_s=_rest_s(spec, left_s))
     shifted = (
         replace(each, at_s=round(each.at_s + start_s, 3), until_s=round(each.until_s + start_s, 3))
         for each in generate(_with_configured_hold(remainder)).faults

@@ -28,6 +28,7 @@ from harness.nemesis.protocol import Arguments, DrawContext
 from harness.nemesis.schedule import FaultSchedule, schedule_faults
 from harness.random_streams import stream
 from harness.running.building.fault_arguments import plan_arguments
+from harness.running.building.named_checks import named_occasions
 from harness.running.context import RunContext
 from harness.running.execution.failover_watch import POLL_S, FailoverWatch
 
@@ -156,7 +157,8 @@ class FailoverOvertime:
         if watch is None or not is_random or spec.requested_failovers or self._goal.is_reached:
             return
         may_be_blocked = watch.saw_primary_down and not self._goal.has_unrequested_failover
-        if not may_be_blocked and "fails-over" not in spec.gate:
+        is_named = any(each.endswith("failover") for each in named_occasions(spec).values())
+        if not may_be_blocked and not is_named:
             return
         policies = map(run.target.failover_policy, run.target.topology().shards)
         timing = next((each.timing for each in policies if each is not None), None)

@@ -16,9 +16,10 @@ from harness.judging.requirements import resolve_requirements
 from harness.nemesis.definition import declared_facts
 from harness.nemesis.protocol import Fault
 from harness.running.building.assembly import key_prefix
+from harness.running.building.named_checks import survives_node_loss
 from harness.running.context import RunContext
 from harness.running.execution.compatibility import compatibility_of
-from harness.running.resolution.resolving import AROUND_HOLD_S, configured_hold_s
+from harness.running.resolution.resolving import configured_hold_s
 from harness.running.resolution.rules import has_short_timeout
 from harness.workloads.base import Scripted
 
@@ -37,7 +38,7 @@ def build_run_record(run: RunContext, *, started: bool = False) -> RunRecord:
     sooner = target.features.sooner
     loss_warning = data_loss_warning(run)
     info, servers = target.describe(), compatibility_of(run)
-    for warning in filter(None, (_short_faults_warning(run), _short_timeout_warning(run))):
+    if warning := _short_timeout_warning(run):
         info = msgspec.structs.replace(info, warnings=[*info.warnings, warning])
     return RunRecord(
         spec=msgspec.structs.replace(spec, disposable=False),  # a repetition needs new consent
@@ -80,20 +81,6 @@ def start_history_clock(run: RunContext) -> None:
     run.folder.write_record(record)
 
 
-def _short_faults_warning(run: RunContext) -> str | None:
-    """Return a warning if the faults end before the timeouts of the configuration files."""
-    if run.spec.hold_s is not None:
-        return None
-    needed_s = configured_hold_s(msgspec.structs.asdict(run.spec))
-    durations_s = [each.until_s - each.at_s for each in run.parts.plan.faults if needed_s]
-    if not durations_s or max(durations_s) >= needed_s:
-        return None
-    return (
-        "the faults may end before the configured timeouts expire; pass "
-        f"--hold {needed_s:g} --time-limit {needed_s + AROUND_HOLD_S:g}"
-    )
-
-
 def _short_timeout_warning(run: RunContext) -> str | None:
     """Return a warning if --timeout may end the wait for a write concern before the next fsync."""
     if not run.concern or run.spec.is_recorded or not has_short_timeout(run.spec, run.concern):
@@ -126,6 +113,8 @@ def _resolved_spec(run: RunContext) -> ResolvedSpec:
         manual_failover=run.target.features.manual_failover or usual_failover,
         failover_timeout_ms=features.failover_timeout_ms or features.takeover_ms,
         reloads=isinstance(run.env, SimulatesBinaries),
+        survives_node_loss=survives_node_loss(run.parts),
+        configured_hold_s=configured_hold_s(msgspec.structs.asdict(run.spec)),
     )
 
 

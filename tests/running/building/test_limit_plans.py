@@ -96,6 +96,19 @@ def test_explicit_durations_win(tmp_path, options):
     assert limited == plan(tmp_path, nemesis="kill", **options)
 
 
+def test_a_forced_failover_waits_until_the_partition_outlasts_the_loss_limit(tmp_path):
+    cut, failover, *_ = plan(tmp_path, "redis", nemesis="partition,failover", max_loss_s=10)
+    assert (subject(cut), failover.fault) == ("primary", "failover")
+    assert cut.at_s + 10 < failover.at_s < cut.until_s
+
+
+@pytest.mark.parametrize("named", [{"gate": ("loss",)}, {"max_loss_s": 1}])
+def test_a_named_check_gets_a_fault_on_the_primary(tmp_path, named):
+    for seed in seeds(4):
+        faults = plan(tmp_path, "redis", 5, nemesis="restart", seed=seed, **named)
+        assert "primary" in map(subject, faults)
+
+
 def test_an_explicit_rest_wins_but_leaves_the_long_fault(tmp_path):
     faults = plan(tmp_path, nemesis="kill", max_loss_s=10, rest_s=1)
     assert (faults[0].at_s, faults[0].until_s) == (1, 16)

@@ -1,9 +1,12 @@
 """A database that breaks a limit fails with the default schedule, and with the printed remedy."""
 
 import json
+import shlex
 
 import pytest
 
+from harness.report.advice import next_step
+from harness.results import Run
 from tests.support.exploration import soak
 from tests.support.runs.command_line import run_in_subprocess
 
@@ -40,10 +43,17 @@ def test_the_remedy_for_a_short_schedule_tests_the_limit(tmp_path, options, shor
     code, out, err = run(tmp_path, f"{options} {short}")
     results = json.loads((tmp_path / "results/latest/results.json").read_text())
     limit = results["claims"][check]["unreached_limit"]
-    assert code == 0, out
+    assert code == 2, out
     page, junit = tmp_path / "results/latest/report.html", tmp_path / "junit.xml"
     for output in (out, err.splitlines()[-1], page.read_text(), junit.read_text()):
         assert "not tested" in output
         assert limit["remedy"] in output
-    code, out, _ = run(tmp_path, f"{options} {limit['remedy'].removeprefix('pass')}")
+    command = next_step(*stored(tmp_path)).command
+    assert command in " ".join(out.replace("\\\n", " ").split())
+    code, out, _ = run_in_subprocess(tmp_path, *shlex.split(command)[1:])
     assert code == 1, out
+
+
+def stored(folder):
+    latest = Run(folder / "results/latest")
+    return latest.read_record(), latest.read_results()

@@ -73,6 +73,7 @@ class Analysis(msgspec.Struct):
         evictions: Clauses that describe the keys which vanished under a memory limit.
         has_all_positions: Whether there are writes, and positions show which of them survived.
         warnings: The options of the policy that had less effect than the user may expect.
+        unmatched: The patterns of --must-keep that match no written key.
     """
 
     found: SearchViolations
@@ -90,6 +91,7 @@ class Analysis(msgspec.Struct):
     evictions: list[str] = []
     has_all_positions: bool = False
     warnings: list[str] = []
+    unmatched: list[str] = []
 
     @property
     def written_keys(self) -> int:
@@ -165,6 +167,8 @@ class Analyzer:
         )
         model.budget = budget_for([op for ops, _ in databases for op in ops])
         analysis.warnings = [*policy.warnings(op for ops, _ in databases for op in ops)]
+        everything = (op for ops, _ in databases for op in ops)
+        analysis.unmatched = policy.unmatched(policy.spec.must_keep, everything)
         while databases:
             operations, unknown = databases.pop(0)
             # Servers that were already running may have replicas that the run does not know.

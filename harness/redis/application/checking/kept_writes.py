@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable
 from typing import Any, Final
 
@@ -18,6 +19,7 @@ from harness.checkers.ranking import Priority, Ranking
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.results import UnreachedLimit
 from harness.history.schema.exemptions import LOST_WRITE, Excuse, Exemption, exempt
 from harness.history.schema.reasons import Reason
 from harness.redis.application.checking.analysis import (
@@ -57,7 +59,14 @@ class AcknowledgedWritesChecker:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         exemptions = _excused_losses(self._analyzer.of(recorded))
-        return replace(self._check_required_writes(recorded), exemptions=exemptions)
+        verdict = replace(self._check_required_writes(recorded), exemptions=exemptions)
+        if verdict.valid is True and (unmatched := self._analyzer.of(recorded).unmatched):
+            verdict.unreached_limit = UnreachedLimit(
+                option="--must-keep",
+                why=f"no key that the application wrote matches {shlex.join(unmatched)}",
+                remedy="correct the pattern, which must match the whole key",
+            )
+        return verdict
 
     def _check_required_writes(self, recorded: Recorded) -> Verdict:
         analysis = self._analyzer.of(recorded)

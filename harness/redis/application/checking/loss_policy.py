@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import shlex
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import cached_property
 from typing import Literal
 
@@ -126,21 +126,25 @@ class LossPolicy:
         )
         return None if write.whole or is_untraced or not keys else keys
 
+    def unmatched(self, patterns: Sequence[str], operations: Iterable[AppOperation]) -> list[str]:
+        """Return the patterns of --may-lose or --must-keep that match no written key."""
+        if not patterns:
+            return []
+        written = {key for op in operations if op.f != "read" for key in op.keys}
+        matched = {pattern for each in self._traffic for pattern in each.verified_patterns}
+        matched.update(matching_patterns(self.spec, self._model, written))
+        return [each for each in patterns if each not in matched]
+
     def warnings(self, operations: Iterable[AppOperation]) -> Iterator[str]:
         """Yield the options that had less effect on a history than the user may expect."""
         spec = self.spec
         has_patterns = spec.may_lose or spec.must_keep
         writes = [op for op in operations if op.f != "read"] if has_patterns else []
-        written = {key for op in writes for key in op.keys}
-        matched = {pattern for each in self._traffic for pattern in each.verified_patterns}
-        matched.update(matching_patterns(spec, self._model, written))
-        for flag, patterns in (("--may-lose", spec.may_lose), ("--must-keep", spec.must_keep)):
-            for pattern in patterns:
-                if pattern not in matched:
-                    yield (
-                        f"{flag} {shlex.quote(pattern)} matches no key that the application "
-                        "wrote: check the pattern, which must match the whole key"
-                    )
+        for pattern in self.unmatched(spec.may_lose, writes):
+            yield (
+                f"--may-lose {shlex.quote(pattern)} matches no key that the application "
+                "wrote: check the pattern, which must match the whole key"
+            )
         if spec.write_concern != "none":
             expendable = sum(op.is_unwaited and self.is_exempt(op) for op in writes)
             yield from self._write_concern_warnings(expendable)

@@ -294,8 +294,16 @@ def test_a_pattern_that_matches_no_written_key_gets_a_warning(tmp_path, streamed
     )
     assert [each.split(" matches")[0] for each in verdicts["kept-writes"].evidence["warnings"]] == [
         "--may-lose rare",
-        "--must-keep 'x*'",
     ]
+
+
+@pytest.mark.parametrize("streamed", [False, True])
+@pytest.mark.parametrize(("pattern", "valid"), [("order:*", False), ("orders:*", "unknown")])
+def test_a_mistyped_pattern_does_not_let_a_loss_pass(run, streamed, pattern, valid):
+    run.send("SET order:1 paid")
+    run.promote()
+    verdict = run.check(streamed=streamed, may_lose=("*",), must_keep=(pattern,))["kept-writes"]
+    assert verdict.as_required().valid == valid
 
 
 # --- loss windows
