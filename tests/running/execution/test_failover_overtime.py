@@ -14,6 +14,7 @@ from tests.support.exploration import soak
 from tests.support.history_builders import MS
 from tests.support.replicated_runs import change, replicated_run
 
+APPLICATION = """sh -c 'redis-cli -u "$REDIS_URL" set k v; sleep 0.2'"""
 KILL = ("kill", 1000, 5000)
 
 
@@ -95,3 +96,23 @@ def test_an_extended_run_is_valid_and_replays(tmp_path):
 def test_a_run_that_needs_no_further_failover_gets_no_longer(tmp_path, faults):
     run = short_run(tmp_path, f"--target sentinel --nemesis {faults}")
     assert (run.read_results().exit_code, run.read_record().extended_to_s) == (0, None)
+
+
+@pytest.mark.soak
+@pytest.mark.real
+@pytest.mark.parametrize(("priority", "valid"), [(0, False), (100, True)])
+@pytest.mark.parametrize(
+    "clients",
+    [
+        ["--application", APPLICATION, "--for", "3s"],
+        ["--driver", "redis-py", "--workload", "cache", "--time-limit", "3"],
+        ["--client-processes", "2", "--workload", "set", "--rate", "50", "--time-limit", "3"],
+    ],
+    ids=lambda options: options[0],
+)
+def test_other_kinds_of_clients_are_extended_too(tmp_path, clients, priority, valid):
+    command = "run --target sentinel --nemesis kill:victim=primary --hold 0.4 --seed 1"
+    command += f" --option replica-priority={priority} --results {tmp_path}"
+    run_command([*command.split(), *clients])
+    check = Run(tmp_path / "latest").read_results().claims["fails-over"]
+    assert (check.valid, check.occasions) == (valid, int(valid)), check.why
