@@ -14,8 +14,8 @@ GATE_OPTION = click.option(
     multiple=True,
     metavar="IDS",
     callback=lambda _context, _option, given: parse_gate(given),
-    help="Let these checks, such as linearizable,crashes, decide the exit code in place of the "
-    "default checks. Your limits still apply, and other failures are still shown; see "
+    help="Let these checks, such as linearizable,crashes, replace the defaults. "
+    "Your limits still decide the exit code too, and other failures are still shown; see "
     "`harness list checks`.  [default: every required check]",
 )
 BASELINE_OPTION = click.option(

@@ -12,13 +12,13 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from harness.account.held_faults import ended_by_healing
+from harness.account.faults import Faults
 from harness.account.loss_exposures import Exposure, loss_exposures
 from harness.account.loss_windows import LossWindows
 from harness.account.lost_writes import known_lost_writes
 from harness.account.outages import MIN_OUTAGE_NS, RESOLUTION_NS, Outage
 from harness.account.primaries import Primaries, primary_at
-from harness.account.service import POLL_DELAY_NS
+from harness.account.service import POLL_DELAY_NS, reconnects_at_once
 from harness.checkers.health.availability import Availability
 from harness.checkers.verdict import Checker, Verdict
 from harness.history.fault_timeline import FaultSpan
@@ -39,6 +39,7 @@ _WITHOUT_OPTION: Final = {
     "interval": "wait {:g} s between the partition and the failover",
 }
 _OF_PARTITIONS: Final = frozenset({"hold", "interval"})  # either one exposes an isolated primary
+_ADD_FAULT: Final = "add a fault that restarts or replaces the primary"
 _SHORT_EXPOSURES: Final = {
     "hold": "no partition that caused a failover lasted longer than {:.1f} s",
     "rest": "no primary had run for longer than {:.1f} s when it was restarted or replaced",
@@ -65,6 +66,10 @@ def with_unreached_limits(
     if spec.max_loss_s and name in checks and checks[name].valid is True:
         own = checks[name].unreached_limit
         unreached[name] = own or _of_loss(spec.max_loss_s, checks[name], workload, recorded, record)
+    elif spec.must_keep and (kept := checks.get("kept-writes")) and kept.is_untested:
+        unreached["kept-writes"] = kept.unreached_limit or UnreachedLimit(
+            option="--must-keep", why=f"the run saw no {kept.occasion}", remedy=_ADD_FAULT
+        )
     for name, limit in unreached.items():
         if limit is not None:
             found[name] = as_unreached(checks[name], limit)
@@ -76,6 +81,16 @@ def as_unreached(check: Verdict, limit: UnreachedLimit) -> Verdict:
     why = check.why.removeprefix(f"{check.untested_clause}; ")
     check = replace(check, unreached_limit=limit)
     return replace(check, why=f"{check.untested_clause}; {why}")
+
+
+def ended_by_healing(recorded: Recorded) -> Faults:
+    """Select the faults that stay in effect until the harness heals them."""
+
+    def lasts(fault: FaultSpan) -> bool:
+        is_brief = fault.facts.has("momentary", "replaced") or reconnects_at_once(fault)
+        return fault.healing is not None and not is_brief and not fault.is_request
+
+    return Faults.of(recorded).injected().where(lasts)
 
 
 def needs_failover(fault: FaultSpan, record: RunRecord) -> bool:
@@ -150,8 +165,7 @@ def _of_loss(
         why = f"the run saw no {check.occasion}"
         if failover_s and is_short:
             return schedule_remedy("--max-loss", why, "hold", hold_s, record)
-        remedy = "add a fault that restarts or replaces the primary"
-        return UnreachedLimit(option="--max-loss", why=why, remedy=remedy)
+        return UnreachedLimit(option="--max-loss", why=why, remedy=_ADD_FAULT)
     exposures = loss_exposures(recorded)
     reached: set[str] = {
         each.set_by for each in exposures if each.until - each.since > limit_s * 1e9

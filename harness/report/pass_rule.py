@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from harness.history.results import EXIT_CODE_CHECK, Results
+from harness.history.results import EXIT_CODE_CHECK, EXPECTED_INVALID, Results
 from harness.history.schema.reasons import Reason
 from harness.verdicts import FAILED, PASSED, worst_code
 from harness.violations.checks import CHECKS
@@ -39,6 +39,8 @@ def describe_gate(results: Results, code: int) -> str:
         return ""
     own = worst_code([PASSED, *results.gate_codes.values()])
     result = {PASSED: "passed", FAILED: "failed"}.get(own, "is unknown")
+    if results.gate_codes.get(EXPECTED_INVALID) == FAILED:
+        result = "did not find the expected violation"
     if code == PASSED != own:
         option = "--baseline" if own == FAILED else "--allow-unknown"
         result += f", which {option} accepts"

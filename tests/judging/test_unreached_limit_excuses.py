@@ -126,11 +126,11 @@ def test_an_exceeded_limit_was_tested():
     **table(
         a_quick_restart=({}, 6100, True),
         a_slow_restart=({}, 16_500, False),
-        a_long_wait_and_a_timely_restart=({}, 15_500, True),
+        a_long_wait_and_a_timely_restart=({}, 15_500, False),
         the_user_chose_the_wait=({"hold_s": 5}, 15_500, False),
     ),
 )
-def test_the_limit_of_a_single_server_applies_from_the_healing(options, outage_until, valid):
+def test_the_limit_of_a_single_server_covers_the_whole_outage(options, outage_until, valid):
     options = {"nemesis": "kill", "nodes": ["n1"], **options}
     run = run_with_outage([("kill", 1000, 6000, N1)], (1000, outage_until), **options)
     assert run.finish().judge().claims["availability"].valid is valid

@@ -16,8 +16,17 @@ from harness.history import History
 from harness.history.events import Ended, FinalBegan, Healed, Primaries, Settled
 from harness.history.recorded import Recorded
 from harness.running.resolution.resolving import complete_record
+from harness.verdicts import worst_code
 from tests.support.history_builders import MS
-from tests.support.judged_runs import END_MS, FINAL_MS, HEALED_MS, INVALID, VALID, HandMadeRun
+from tests.support.judged_runs import (
+    END_MS,
+    FINAL_MS,
+    HEALED_MS,
+    INVALID,
+    UNKNOWN,
+    VALID,
+    HandMadeRun,
+)
 from tests.support.verdicts import violation_ids
 
 NOT_REQUIRED = None  # instead of an exit code, for a check that decides only under --gate
@@ -127,7 +136,11 @@ def assert_check(results, check, expected, *, gated=None, alone=True):
     gate = results.with_gate([check])
     verdict = gate.gated_claims[check]
     assert results.exit_codes().get(check) == _exit_code(expected), verdict.why
-    assert gate.exit_codes()[check] == gate.exit_code == _exit_code(gated), gate.deciding_checks
+    if gated == VALID and "not-tested" in verdict.reasons:  # a gate needs the check's occasion
+        gated = UNKNOWN
+    assert gate.exit_codes()[check] == _exit_code(gated), gate.deciding_checks
+    requested = [results.exit_codes()[name] for name in results.requirements.requested]
+    assert gate.exit_code == worst_code([_exit_code(gated), *requested]), gate.deciding_checks
     if alone:
         assert results.exit_code == (_exit_code(expected) or VALID), results.why
     if isinstance(gated, str):

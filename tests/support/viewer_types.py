@@ -41,6 +41,8 @@ def _typescript_type(type: types.Type, found: dict[str, str]) -> str:
             return "null"
         case types.LiteralType(values=values):
             return " | ".join(msgspec.json.encode(each).decode() for each in values)
+        case types.EnumType(cls=members):
+            return " | ".join(msgspec.json.encode(each).decode() for each in members)
         case types.ListType(item_type=item) | types.VarTupleType(item_type=item):
             return f"Array<{_typescript_type(item, found)}>"
         case types.TupleType(item_types=items):

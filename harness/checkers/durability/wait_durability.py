@@ -114,12 +114,18 @@ class _ShardMembers:
         shards: Sequence[Shard] = found.shards if found else ()
         self._shard_of: dict[str | None, str] = {n: s.name for s in shards for n in s.nodes}
         first_primary = {shard.name: shard.primary for shard in shards}
+        routes = Primaries.of(recorded).routes
+        self._last_primaries = first_primary | {e.shard: e.node for e in routes if e.node}
         # The time of a failover is ignored, because clients learn of it after an unknown delay.
         self._permanent_primaries = set(first_primary.values()) - {
             first_primary.get(route.shard)
-            for route in Primaries.of(recorded).routes
+            for route in routes
             if route.node not in (None, first_primary.get(route.shard))
         }
+
+    def was_replaced(self, node: str | None) -> bool:
+        """Return whether the shards are known, and none of them ended with this primary."""
+        return bool(self._shard_of) and node not in self._last_primaries.values()
 
     def may_lag(self, write: Op, read: Op) -> bool:
         """Return whether the read's node may be a replica or stale primary of another shard.
@@ -195,7 +201,9 @@ class _Excuses:
 
     def between(self, write: Pair, read: Pair) -> Excuse | None:
         """Return why a read need not show a confirmed write; None if it must."""
-        if read.invoke.index in self._at_primary:
+        # A replaced primary of another shard may still claim its role.
+        may_be_stale = self._members.was_replaced(read.outcome.node) and self._may_lag(write, read)
+        if read.invoke.index in self._at_primary and not may_be_stale:
             return None
         if self._stops.lie_between(write, read):
             return Excuse.PROCESS_EXIT

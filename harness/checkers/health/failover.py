@@ -25,6 +25,7 @@ from harness.history.faults import FaultFacts
 from harness.history.recorded import Recorded
 from harness.history.schema.exemptions import Excuse, exempt
 from harness.history.schema.reasons import Reason
+from harness.spec import NONE
 from harness.wording.sentences import format_count
 
 OVERDUE_FACTOR: Final = 3  # times the expected failover time
@@ -88,6 +89,8 @@ class FailsOver:
             for each, excuse in outages
         ]
         is_untested = verdict.valid is True and not failovers
+        if is_untested and (blocked := _blocked_by_setting(recorded)):
+            verdict, is_untested = _undecided(blocked), False
         advice = _advice(recorded) if is_untested else ""
         return replace(
             verdict,
@@ -96,6 +99,30 @@ class FailsOver:
             evidence={**verdict.evidence, "outages": rows},
             exemptions=exempt(Excuse.NO_FAILOVER_REQUIRED, "unchecked", len(excused), "outage"),
         )
+
+
+def _blocked_by_setting(recorded: Recorded) -> BlockedFailover | None:
+    """Return a failover that a setting blocked, in a run whose random faults were too short.
+
+    Such a run could not be extended, for example because its application had exited.
+    """
+    spec = recorded.record.spec if recorded.record else None
+    if spec is None or spec.plan is not None or spec.nemesis == NONE:
+        return None
+    outages = primary_outages(recorded)
+    if any(each.replaced_by for each in outages):
+        return None
+    found = (_blocked(each, recorded) for each in outages if _required_waits(each.waits, recorded))
+    return next((each for each in found if each and each.blocks and each.options), None)
+
+
+def _undecided(blocked: BlockedFailover) -> Verdict:
+    why = (
+        f"{blocked.explanation}, but the run ended before the failover was overdue; remove "
+        "--overtime, or run an application with --for"
+    )
+    evidence = {BLOCKED: msgspec.to_builtins(blocked)}
+    return Verdict(valid=UNKNOWN, why=why, evidence=evidence, reasons=(Reason.NOT_TESTED,))
 
 
 def failover_deadline(timing: FailoverTiming, max_recovery_s: float | None) -> Deadline:

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from typing import Any
 
 from harness.account.attempts import Attempts
-from harness.account.held_faults import after_healing, held_windows
 from harness.account.outages import MIN_OUTAGE_NS, Outage
 from harness.account.shards import Shards
 from harness.account.write_outages import WriteOutages
@@ -26,19 +25,15 @@ def check_limit(
     limit_ns = round(limit_s * 1e9)
     allowed = f"the {limit_s:g} s that --max-unavailable allows"
     why, evidence = describe_longest(writes, limit_ns) or NO_OUTAGE, _observed_lengths(writes)
-    held = held_windows(recorded)
-    outages = [after_healing(each, held) for _, each in writes.of_database()]
-    of_clients = [after_healing(each, held) for _, each in writes.of_clients()]
-    if any(each.observed > limit_ns for each in outages) and held:
-        allowed += " after a fault is healed"
-        why += " (this database cannot fail over, so only the time after a healing counts)"
+    outages = [each for _, each in writes.of_database()]
+    of_clients = [each for _, each in writes.of_clients()]
 
     def unknown(clause: str, reason: Reason = Reason.INSUFFICIENT_EVIDENCE) -> Verdict:
         return Verdict(valid=UNKNOWN, why=f"{why}; {clause}", evidence=evidence, reasons=(reason,))
 
     if too_long := [each for each in (*outages, *of_clients) if each.proven > limit_ns]:
         longest = max(too_long, key=lambda each: each.observed)
-        if longest.window in (each.window for each in writes.overall):
+        if longest in writes.overall:
             evidence["longest_outage_at_s"] = round(longest.since / 1e9, 3)
         failed = Verdict(valid=False, why=f"{why}, more than {allowed}", evidence=evidence)
         stalls = Stalls(recorded)

@@ -517,10 +517,10 @@ declare namespace data {
    *     origin: The cause, as in `Setting.origin`, or a file if the cause is an omitted line.
    */
   interface ConfigFinding {
-    kind: any;
+    kind: "renamed-command" | "replication-login" | "sentinel-login" | "restricted-user" | "bound-address" | "protected-mode" | "never-promoted" | "evicts-any-key" | "evicts-expiring-keys" | "unsupported-setting" | "missing-file" | "memory-disk" | "shared-directory" | "needs-replicas" | "assumption" | "unfiltered-include" | "known-bug" | "unread-part" | "unread-sentinel" | "topology" | "role-settings" | "cannot-start" | "cut-command";
     origin: string;
     text: string;
-    effect: any;
+    effect: "remark" | "repair" | "no-failover" | "undecided";
   }
 
   /**
@@ -788,7 +788,7 @@ declare namespace data {
   interface PrincipalResult {
     label: string;
     text: string;
-    valid: boolean | any;
+    valid: boolean | "unknown";
     checks: Array<string>;
     brief: string;
   }
@@ -1327,7 +1327,7 @@ declare namespace data {
    *     possible: The findings without proof. They do not affect the result.
    */
   interface ApplicationResult {
-    valid: boolean | any;
+    valid: boolean | "unknown";
     result: string;
     subject: string;
     headline: string;

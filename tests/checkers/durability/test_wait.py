@@ -113,12 +113,13 @@ def test_only_another_shards_replica_or_stale_primary_may_lag_after_a_migration(
 @pytest.mark.parametrize(
     ("seen", "role", "holds", "clause"),
     [
-        (1, "primary", True, "correct, although not guaranteed after process exits: 2 reads"),
-        (None, "primary", False, "not guaranteed after process exits: 1 lost write"),
+        (1, "replica", True, "correct, although not guaranteed after process exits: 2 reads"),
         (None, "replica", False, "not guaranteed after process exits: 2 stale reads"),
     ],
 )
-def test_reads_after_a_process_exit_count_only_on_request(seen, role, holds, clause) -> None:
+def test_replica_reads_after_a_process_exit_count_only_on_request(
+    seen, role, holds, clause
+) -> None:
     ops = [
         Op(0, 0, "invoke", 0, "write", [0, 1]),
         Op(0, MS, "ok", 0, "write", [0, 1], everywhere=True),
@@ -156,8 +157,8 @@ def test_each_append_that_a_process_exit_lost_is_counted(seen: list[int], lost: 
     ]
     history = History(replace(op, index=i) for i, op in enumerate(ops))
     verdict = WaitDurability(["kill"]).check(Recorded(history, None))
-    assert (verdict.valid, verdict.as_required().valid) == (True, not lost)
-    assert sum(each.count for each in verdict.exemptions) == lost
+    assert verdict.valid is (not lost)
+    assert len(verdict.evidence.get("lost_writes", ())) == lost
 
 
 @pytest.mark.parametrize(("written_ms", "valid"), [(2, "unknown"), (6, False)])
@@ -169,7 +170,7 @@ def test_a_process_may_confirm_a_write_while_it_is_being_killed(written_ms, vali
         Op(0, written_ms * MS, "invoke", 0, "write", [0, 1]),
         Op(0, (written_ms + 1) * MS, "ok", 0, "write", [0, 1], everywhere=True),
         Op(0, 8 * MS, "invoke", 0, "read", [0, None]),
-        Op(0, 9 * MS, "ok", 0, "read", [0, None]),
+        Op(0, 9 * MS, "ok", 0, "read", [0, None], role="replica"),
     ]
     ops.sort(key=lambda op: op.time)
     history = History(replace(op, index=i) for i, op in enumerate(ops))
@@ -177,11 +178,11 @@ def test_a_process_may_confirm_a_write_while_it_is_being_killed(written_ms, vali
     assert (verdict.valid, verdict.as_required().valid) == (valid, False)
 
 
-def test_nothing_is_guaranteed_across_a_slot_migration() -> None:
+def test_a_replica_may_lag_across_a_slot_migration() -> None:
     began = FaultBegan(fault="move-slots", did={"first": 0})
     ended = FaultEnded(fault="move-slots", effective=True)
 
-    def check_write_and_read(write_at: int, read_at: int) -> Verdict:
+    def check_write_and_read(write_at: int, read_at: int, role: str = "replica") -> Verdict:
         """Check a write and a later read that misses it. Slots migrate from 10 to 20 ms."""
         ops = []
         rows = [(write_at, "write", 1, True), (read_at, "read", None, False)]
@@ -190,6 +191,7 @@ def test_nothing_is_guaranteed_across_a_slot_migration() -> None:
                 Op(0, at * MS, "invoke", at, f, [0, value]),
                 Op(0, (at + 1) * MS, "ok", at, f, [0, value], everywhere=everywhere),
             ]
+        ops[-1].role = role
         ops += [*operations(began, None, 0, 10 * MS), *operations(ended, None, 0, 20 * MS)]
         ops.sort(key=lambda op: op.time)
         history = History(replace(op, index=i) for i, op in enumerate(ops))
@@ -199,3 +201,4 @@ def test_nothing_is_guaranteed_across_a_slot_migration() -> None:
     assert check_write_and_read(25, 30).valid is False
     for write_at, read_at in ((1, 15), (1, 30), (12, 15), (12, 30)):
         assert check_write_and_read(write_at, read_at).valid == "unknown"
+        assert check_write_and_read(write_at, read_at, "primary").valid is False

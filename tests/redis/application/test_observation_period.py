@@ -64,7 +64,11 @@ def run_service(monkeypatch, spec, *, injects=True, heal_error=None):
     ):
         monkeypatch.setattr(phase, name, value)
     run = SimpleNamespace(
-        spec=spec, now=time.monotonic_ns, begin=lambda *_: None, parts=SimpleNamespace(plan=Plan())
+        spec=spec,
+        faults=(),
+        now=time.monotonic_ns,
+        begin=lambda *_: None,
+        parts=SimpleNamespace(plan=Plan()),
     )
     env, service = SimpleNamespace(heard=heard), SimpleNamespace(run=program)
     asyncio.run(phase._ApplicationRun(run, env, service).run())

@@ -80,6 +80,15 @@ def test_a_blocked_failover_fails_a_plain_run(tmp_path, target, nemesis, obstacl
 
 @pytest.mark.system
 @pytest.mark.simulated_servers
+@pytest.mark.parametrize(("priority", "code"), [(0, 2), (100, 0)])
+def test_a_blocked_failover_does_not_pass_without_the_extra_fault(tmp_path, priority, code):
+    options = "--target sentinel --nemesis kill:victim=primary --overtime 0.1 --time-limit 6"
+    run = short_run(tmp_path, f"{options} --hold 3 --rate 30 --option replica-priority={priority}")
+    assert run.read_results().exit_code == code
+
+
+@pytest.mark.system
+@pytest.mark.simulated_servers
 def test_an_extended_run_is_valid_and_replays(tmp_path):
     run = short_run(tmp_path, "--target sentinel --nemesis kill:victim=primary")
     assert run.read_record().overtime_faults

@@ -46,7 +46,7 @@ def assert_exit_code(results, check, expected, *, gated=None):
     reasons = results.claims[check].why, results.why
     assert (results.exit_code, results.exit_codes().get(check, 0)) == (expected, expected), reasons
     gated = expected if gated is None else gated
-    if gated == 0 and results.claims[check].is_untested:
+    if gated == 0 and "not-tested" in results.claims[check].as_required().reasons:
         gated = 2
     assert results.with_gate([check]).exit_codes()[check] == gated, reasons
 

@@ -36,7 +36,7 @@ BOTH_KEYS = "MSET cache:1 page order:1 paid"
         "a pattern for one of two keys": ({"command": BOTH_KEYS, **CACHE}, None),
         "a pattern for both keys": ({"command": BOTH_KEYS, "may_lose": ("*:1",)}, OPTION),
         "a protected key": ({**CACHE, "must_keep": ("*:1",)}, None),
-        "another protected key": ({**CACHE, "must_keep": ("*:2",)}, OPTION),
+        "another protected key": ({**CACHE, "must_keep": ("anchor",)}, OPTION),
         "one protected key of two": (
             {"command": BOTH_KEYS, "may_lose": ("*",), "must_keep": ("order:*",)},
             None,
