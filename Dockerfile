@@ -4,11 +4,11 @@
 #     docker run --rm --volume "$PWD/results:/work/results" harness run --nemesis partition
 #
 # and for containers of an engine in a virtual machine, whose links nft and tc cut, see docs/reference/environments.md.
-FROM python:3.11-bookworm AS build
+FROM python:3.15-bookworm AS build
 COPY . /harness
 RUN pip wheel --no-deps --wheel-dir /wheels /harness
 
-FROM python:3.11-slim-bookworm
+FROM python:3.15-slim-bookworm
 RUN apt-get update \
  && apt-get install --yes --no-install-recommends redis-server nftables iproute2 \
  && rm -rf /var/lib/apt/lists/*

@@ -77,8 +77,8 @@ check: $(VENV)/installed-test node_modules/installed
 
 # Each check says in one sentence what is missing.
 $(VENV)/installed: pyproject.toml constraints.txt CMakeLists.txt $(NATIVE)
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || { \
-	  echo "$(PYTHON) is not Python 3.11 or newer: install one, or give make PYTHON=python3.12" >&2; exit 1; }
+	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 14))' 2>/dev/null || { \
+	  echo "$(PYTHON) is not Python 3.14 or newer: install one, or give make PYTHON=python3.15" >&2; exit 1; }
 	@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || { \
 	  echo "$(PYTHON) can not make virtual environments: apt install python3-venv" >&2; exit 1; }
 	@$(PYTHON) -c 'import os, sysconfig; os.stat(sysconfig.get_path("include") + "/Python.h")' 2>/dev/null || { \
@@ -92,7 +92,7 @@ $(VENV)/installed-test: $(VENV)/installed
 	@touch $@
 
 node_modules/installed: package.json package-lock.json
-	@command -v npm >/dev/null || { echo "npm is missing: apt install npm" >&2; exit 1; }
+	@command -v npm >/dev/null || { echo "npm is missing: install Node.js 26" >&2; exit 1; }
 	npm ci --loglevel=error --no-audit --no-fund
 	@touch $@
 
@@ -101,7 +101,7 @@ node_modules/installed: package.json package-lock.json
 lock:
 	$(BIN)/python tools/install.py list >$(VENV)/requirements.in
 	$(BIN)/uv pip compile $(VENV)/requirements.in --quiet --upgrade --universal --no-annotate \
-	  --python-version 3.11 --custom-compile-command 'make lock' --output-file constraints.txt
+	  --python-version 3.14 --custom-compile-command 'make lock' --output-file constraints.txt
 	npm update --package-lock-only --no-audit --no-fund
 
 .PHONY: run test test-all test-simulated test-real check lock nightly coverage

@@ -170,7 +170,7 @@ def generate_container_history(
     value = np.where(kind == INSERT, rng.permutation(n), NO_VALUE)
     values, kinds = value.tolist(), kind.tolist()
     contents: Any = deque() if goes_next == "first" else []
-    for i in np.argsort(effect, kind="stable").tolist():
+    for i in map(int, np.argsort(effect, kind="stable")):
         if kinds[i] == INSERT:
             heappush(contents, values[i]) if goes_next == "least" else contents.append(values[i])
         elif contents:

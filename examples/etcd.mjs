@@ -1,4 +1,4 @@
-// A client for etcd's JSON gateway. It needs Node.js 18 or newer, and no packages.
+// A client for etcd's JSON gateway. It needs Node.js 26 or newer, and no packages.
 import { createInterface } from "node:readline";
 
 let settings; // the value of the latest `open` request

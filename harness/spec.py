@@ -664,7 +664,7 @@ class Spec(msgspec.Struct, metaclass=_TakesOptionNames, kw_only=True, frozen=Tru
             changes["world"] = world if is_random else None
         try:
             spec = msgspec.convert(msgspec.structs.asdict(self) | changes, Spec)
-        except (UsageError, msgspec.ValidationError):
+        except UsageError, msgspec.ValidationError:
             return None
         return None if spec.command() == self.command() else spec
 

@@ -7,7 +7,7 @@ import contextlib
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import redis.exceptions as rx
 
@@ -21,7 +21,6 @@ from targets.polling_connections import PollingConnections
 POLL_S = 0.02
 # Real servers can take many seconds to converge, and each poll costs CPU time on both sides.
 POLL_BACKOFF, MAX_POLL_S = 1.2, 0.2
-T = TypeVar("T")
 
 
 class ControlPath:
@@ -121,7 +120,7 @@ class ControlPath:
                 self._count(node, commands)
                 received = await connection.calls(*commands)
                 _raise_error_reply(received)
-        except (ConnectFailed, rx.RedisError, OSError, TimeoutError):
+        except ConnectFailed, rx.RedisError, OSError, TimeoutError:
             if connection is not None:
                 await connection.close()
             raise
@@ -261,7 +260,7 @@ def _raise_error_reply(received: Sequence[Any]) -> None:
         raise error
 
 
-class PolledValue(Generic[T]):
+class PolledValue[T]:
     """The result of polling nodes, refreshed in the background when it is stale.
 
     Only one poll runs at a time, so a poll that waited for a dead node cannot overwrite a newer

@@ -54,7 +54,7 @@ class PollingConnections:
             if (idle := self._idle.pop(process, None)) is not None and idle.is_open:
                 try:
                     return await self._send(process, idle, commands)
-                except (rx.ConnectionError, ConnectionError):
+                except rx.ConnectionError, ConnectionError:
                     pass  # a restart or CLIENT KILL has ended it, but the server may be up
             return await self._send(process, connect(), commands)
 

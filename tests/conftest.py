@@ -45,7 +45,6 @@ pytest_plugins = (
     "tests.support.failed_runs",
     "tests.support.nightly",
     "tests.support.nightly_only",
-    "tests.support.protocol_cache",
     "tests.support.skip_summary",
     "tests.support.temporary_folder",
     "tests.support.tiers",

@@ -49,7 +49,7 @@ LUPA_BUILD = re.compile(r"Building lupa==")
 LUPA_WARNING = (
     "warning: lupa has no wheel for this Python and platform, so it will be compiled, which takes "
     "many minutes. To avoid that, press Ctrl-C, delete the virtual environment and choose another "
-    "Python, as in `make PYTHON=python3.13`."
+    "Python, as in `make PYTHON=python3.15`."
 )
 
 

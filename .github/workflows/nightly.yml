@@ -10,10 +10,12 @@ jobs:
   nightly:
     runs-on: ubuntu-latest
     timeout-minutes: 350
-    container: {image: "python:3.11-bookworm", options: --privileged}
+    container: {image: "python:3.14-bookworm", options: --privileged}
     env: {CI: "1", FOR: 3h, SEED: "${{ inputs.seed }}"}
     steps:
       - uses: actions/checkout@v4
+      - uses: actions/setup-node@v4
+        with: {node-version: 26}
       - uses: mamba-org/setup-micromamba@v2  # for servers that Debian lacks
         with: {micromamba-version: 2.9.0-0, init-shell: none}
       - uses: actions/cache/restore@v4

@@ -8,12 +8,14 @@ jobs:
   tests:
     runs-on: ubuntu-latest
     timeout-minutes: 90
-    container: {image: "python:3.11-bookworm", options: --privileged}
+    container: {image: "python:3.14-bookworm", options: --privileged}
     env: {CI: "1"}
     steps:
       - uses: actions/checkout@v4
       - uses: mamba-org/setup-micromamba@v2  # for servers that Debian lacks
         with: {micromamba-version: 2.9.0-0, init-shell: none}
+      - uses: actions/setup-node@v4
+        with: {node-version: 26}
       - run: .ci/run
       - uses: actions/upload-artifact@v4
         if: always()
@@ -22,7 +24,7 @@ jobs:
   newest-python:
     runs-on: ubuntu-latest
     timeout-minutes: 20
-    container: {image: "python:3.14-bookworm"}
+    container: {image: "python:3.15-bookworm"}
     env: {CI: "1"}
     steps:
       - uses: actions/checkout@v4

@@ -11,12 +11,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from harness.history.event_types.application import Epoch
 
 WHOLE: Final = math.inf  # an offset beyond every write of an epoch
-E = TypeVar("E", bound=Epoch)
 
 
 class Fork(NamedTuple):
@@ -26,7 +25,7 @@ class Fork(NamedTuple):
     offset: float | None
 
 
-class EpochTree(Generic[E]):
+class EpochTree[E: Epoch]:
     """Epochs and their forks. An epoch's number is its index in `epochs`.
 
     Attributes:

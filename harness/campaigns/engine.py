@@ -9,13 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from dataclasses import dataclass
-from typing import Any, Final, Generic, TypeVar
-
-Key = TypeVar("Key")
+from typing import Any, Final
 
 
 @dataclass(frozen=True)
-class Job(Generic[Key]):
+class Job[Key]:
     """A unit of work, usually one run.
 
     Attributes:
@@ -54,7 +52,7 @@ def _call_now(call: Callable[[], Any]) -> Future[Any]:
 IN_PROCESS: Final = Executor(_call_now, lambda: 1)
 
 
-def execute(
+def execute[Key](
     jobs: Iterator[Job[Key] | None],
     executor: Executor,
     *,

@@ -12,7 +12,7 @@ import shlex
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 import msgspec
 
@@ -29,12 +29,8 @@ class Versioned(Protocol):
     format: int
 
 
-T = TypeVar("T")
-S = TypeVar("S", bound=Versioned)
-
-
 @dataclass(frozen=True, kw_only=True)
-class StateFile(Generic[S]):
+class StateFile[S: Versioned]:
     """The file `<command>.json`, with the options of a campaign and its results so far.
 
     Attributes:
@@ -95,7 +91,7 @@ def append_entry(log: Path, entry: msgspec.Struct) -> None:
         file.write(conceal_json(msgspec.json.encode(entry)) + b"\n")
 
 
-def read_entries(log: Path, entry_type: type[T]) -> list[T]:
+def read_entries[T](log: Path, entry_type: type[T]) -> list[T]:
     """Return the entries of a journal's log.
 
     Torn and malformed lines are removed from the file, so that the next entry starts on its own

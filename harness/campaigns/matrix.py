@@ -407,7 +407,7 @@ def _run_cell(
     code, stdout, stderr = run_process(cell.argv(folder), env, on_stderr)
     try:
         report = Path(json.loads(stdout)["report"])
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         if code < 0:
             return CellResult(CRASH, None, f"the run was killed by {signal.Signals(-code).name}")
         last = stderr.strip().splitlines()[-1:] or ["the run exited without any output"]

@@ -5,14 +5,12 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import TypeVar
 
 from harness.campaigns.engine import IN_PROCESS, Job, execute
 from harness.history.results import Results
 from harness.history.schema.reasons import Reason
 from harness.spec import Spec
 
-T = TypeVar("T")
 SERIES_STOPPED = "the remaining runs were skipped, because a requested failover was not observed"
 
 
@@ -23,7 +21,7 @@ def has_unmet_request(spec: Spec, results: Results) -> bool:
     return bool(spec.requested_failovers) and Reason.INEFFECTIVE_FAULTS in reasons
 
 
-def run_seeds(run: Callable[[int], T], first_seed: int, count: int | None) -> Iterator[T]:
+def run_seeds[T](run: Callable[[int], T], first_seed: int, count: int | None) -> Iterator[T]:
     """Call `run` with `count` seeds, or without end if it is None, and yield the results.
 
     The runs happen in this process, so that each can show its progress and handle Ctrl-C. They need

@@ -170,7 +170,7 @@ def _dask_executor(client: Any, at_once: int | None) -> Executor:
     return Executor(submit, capacity, is_remote=True)
 
 
-def _run_on_dask_worker(call: Callable[[], T]) -> T:
+def _run_on_dask_worker[T](call: Callable[[], T]) -> T:
     """Execute a job, and interrupt it if the command that submitted it exits.
 
     The scheduler cancels the tasks of a client that has disconnected. A Dask worker cannot stop a
@@ -221,7 +221,7 @@ def unpack(files: bytes, folder: Path) -> None:
         archive.extractall(folder)
 
 
-def collect_files(function: Callable[..., T], *args: Any) -> tuple[T, bytes]:
+def collect_files[T](function: Callable[..., T], *args: Any) -> tuple[T, bytes]:
     """Call `function(*args, folder)` with a temporary folder. Return the result and an archive of
     the folder."""
     with tempfile.TemporaryDirectory(prefix="harness-job-") as name:
@@ -268,7 +268,7 @@ def run_process(
         return process.returncode, stdout.read(), "".join(lines)
 
 
-def isolated(function: Callable[..., T], *args: Any) -> T:
+def isolated[T](function: Callable[..., T], *args: Any) -> T:
     """Call a function in a reusable worker process, and retry if that process dies.
 
     The function, its arguments and its result must be picklable. Raises the same exceptions as
@@ -280,7 +280,7 @@ def isolated(function: Callable[..., T], *args: Any) -> T:
     return _call_worker(function, *args)
 
 
-def _call_worker(function: Callable[..., T], *args: Any) -> T:
+def _call_worker[T](function: Callable[..., T], *args: Any) -> T:
     try:
         worker = _idle_workers.pop()
     except IndexError:

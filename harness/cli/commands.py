@@ -163,7 +163,7 @@ def run_command(args: list[str], *, after_imports: Callable[[], None] | None = N
         return _report_error(USAGE, " ".join(e.format_message().split()) + where)
     except Interrupted as e:
         return _report_error(INTERRUPTED, str(e))
-    except (click.Abort, KeyboardInterrupt):
+    except click.Abort, KeyboardInterrupt:
         return _report_error(INTERRUPTED, "interrupted")
     except HarnessError as e:
         return _report_error(users_code.exit_code_of(e), str(e))

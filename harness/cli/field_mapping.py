@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 
@@ -11,7 +11,6 @@ from harness.formats.field_names import IGNORE, ROLES
 from harness.formats.fields import parse_role, role_display_name
 from harness.formats.layout import FieldOptions
 
-_Command = TypeVar("_Command", bound=Callable[..., Any])
 _ROLES: Final = ", ".join(map(role_display_name, (*ROLES, IGNORE)))
 _OUTCOMES: Final = ("ok", "fail", "info", "invoke")
 
@@ -32,7 +31,7 @@ def _parse_mappings(
     return tuple(pairs)
 
 
-def mapping_options(command: _Command) -> _Command:
+def mapping_options[Command: Callable[..., Any]](command: Command) -> Command:
     """Add --field, --operation and --outcome to a command; `field_options` collects them."""
     for flag, name, metavar, about in (
         (

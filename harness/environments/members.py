@@ -92,7 +92,7 @@ class Identified(NamedTuple):
     monitors: Mapping[str, Listener]
 
 
-def probe_all(members: Sequence[Member], probe: Callable[[Member], T]) -> list[T]:
+def probe_all[T](members: Sequence[Member], probe: Callable[[Member], T]) -> list[T]:
     """Poll the members in parallel, because an unreachable member takes seconds to time out."""
     with ThreadPoolExecutor() as pool:
         return list(pool.map(lambda member: member.poll(probe), members))

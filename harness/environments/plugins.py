@@ -201,5 +201,5 @@ def rewriters() -> list[Rewriter]:
     return [kind() for kind in _load_all(_REWRITERS).values()]
 
 
-def _load_all(group: registry.Group[registry.T_co]) -> dict[str, registry.T_co]:
+def _load_all[T](group: registry.Group[T]) -> dict[str, T]:
     return {name: registry.load(group, name) for name in registry.names(group)}

@@ -101,7 +101,7 @@ def _ephemeral_range() -> tuple[int, int]:
     try:
         low, high = _EPHEMERAL_RANGE_FILE.read_text().split()
         return int(low), int(high)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return DEFAULT_EPHEMERAL_RANGE
 
 
@@ -110,7 +110,7 @@ async def accepts_connections(port: int) -> bool:
     try:
         async with asyncio.timeout(CONNECT_TIMEOUT_S):
             _, writer = await asyncio.open_connection(LOOPBACK, port)
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         return False
     writer.close()
     with contextlib.suppress(OSError):

@@ -178,7 +178,7 @@ def status(pid: int) -> Status | None:
             # The command name is in parentheses, and may itself contain spaces and parentheses.
             fields = file.read(MAX_STAT_BYTES).rpartition(b")")[2].split()
         state, threads = fields[0].decode(), int(fields[17])
-    except (OSError, IndexError):  # it exited before or during the read
+    except OSError, IndexError:  # it exited before or during the read
         return None
     # A zombie main thread counts as alive while other threads still hold the files and ports.
     if state in ("Z", "X") and threads <= 1:

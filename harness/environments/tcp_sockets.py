@@ -63,7 +63,7 @@ def inode_of(local: Address, remote: Address) -> int | None:
     socket_id = _SOCKET_ID.pack(local[1], remote[1], *ips, _ANY_COOKIE)
     try:
         (reply,) = _query(socket.AF_INET, _ANY_STATE, socket_id)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     _, kind = _HEADER.unpack_from(reply)
     return int(_INODE.unpack_from(reply)[0]) if kind == _BY_FAMILY else None

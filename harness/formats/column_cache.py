@@ -120,7 +120,7 @@ def load(history: Path, how: list[Any]) -> tuple[Columns, Layout] | None:
             [*how, _parser_hash()],
         ) or stored.of != checksum:
             return None
-    except (OSError, RuntimeError, msgspec.MsgspecError):
+    except OSError, RuntimeError, msgspec.MsgspecError:
         return None
     columns = Columns()
     for name, kind in _COLUMN_TYPE_CODES.items():

@@ -66,7 +66,7 @@ def agrees(pattern: Any, value: Any) -> bool:
             any(agrees(part, each) for each in value) for part in pattern if part != _UNORDERED
         )
     if isinstance(pattern, list):
-        return isinstance(value, list) and all(map(agrees, pattern, value))
+        return isinstance(value, list) and all(map(agrees, pattern, value, strict=False))
     if isinstance(pattern, dict):
         return isinstance(value, dict)
     prefix = pattern.partition(ANY)[0]

@@ -196,7 +196,7 @@ def translate_edn_operation(text: bytes, used: Collection[str] = ()) -> tuple[st
                     return None
                 members[name] = _exact_json(str(scalars.to_value(contents)))
         return msgspec.json.encode(members).decode(), len(decoded[:end].encode())
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 
@@ -235,7 +235,7 @@ def _parse_edn_natively(data: bytes) -> list[tuple[int, Any]] | None:
         return None
     try:
         maps = _json.decode_lines(translated)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     lines = [number for number, line in enumerate(translated.split(b"\n"), 1) if line]
     return list(zip(lines, maps, strict=True))

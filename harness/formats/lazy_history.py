@@ -36,7 +36,7 @@ from harness.history.values.strict_bool import with_strict_bools
 from harness.native import _core
 
 if TYPE_CHECKING:
-    from typing_extensions import Buffer
+    from collections.abc import Buffer
 
 _NUMBERS: Final = {"call": "q", "ret": "q"}  # Array type codes; all other columns use `i`.
 # A large history is sampled in this many runs of consecutive operations, from its start to its end.
@@ -276,7 +276,7 @@ def decode_columns(parse: Callable[[], dict[str, Any]]) -> Columns | None:
         found = parse()
         columns = Columns(names=found["names"], keys=_decode_values(found["keys"])[1:])
         columns.values = _decode_values(found["values"])
-    except (_core.Unusual, msgspec.DecodeError):
+    except _core.Unusual, msgspec.DecodeError:
         return None
     for name in ("call", "ret", "key", "f", "shape", "a", "b", "c"):
         getattr(columns, name).frombytes(found.pop(name))

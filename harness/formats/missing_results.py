@@ -113,5 +113,5 @@ def _has_blank(value: Any) -> bool:
 def _completes(full: Any, value: Any) -> bool:
     """Return whether `full` differs from `value` only where `value` is blank."""
     if type(full) is type(value) is list and len(full) == len(value):
-        return all(map(_completes, full, value))
+        return all(map(_completes, full, value, strict=False))
     return _is_blank(value) or full == value

@@ -30,7 +30,7 @@ def is_foreign_json(text: str) -> bool:
     first = text.lstrip().split("\n", 1)[0]
     try:
         _op_decoder.decode(first)
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return re.match(r'#|//|\[|\{\s*("|$)', first) is not None
     return False
 

@@ -104,7 +104,7 @@ def _events_on_own_lines(lines: Iterable[bytes], syntax: str) -> list[Record]:
                 edn.read(line.decode()) if syntax == "edn" else [(0, msgspec.json.decode(line))]
             )
             ((_, record),) = parsed
-        except (ValueError, edn.EdnError):
+        except ValueError, edn.EdnError:
             return []
         if type(record) is dict and is_nemesis(record):
             events.append(_in_nanoseconds(record))

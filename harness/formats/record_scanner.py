@@ -74,7 +74,7 @@ def scan_records(
     try:
         with gc_disabled():
             return LazyRecordHistory(*_translate(path, how, rename, suffix, is_own=is_own))
-    except (HistoryError, ValueError, RecursionError):
+    except HistoryError, ValueError, RecursionError:
         return None
 
 

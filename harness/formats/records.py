@@ -138,7 +138,7 @@ def _completion_matches(invocation: Op, value: Any, keyed: bool) -> bool:
                 return True
         elif not keyed and value[0][0] in _STEP_NAMES and _steps_match(argument, value):
             return True
-    except (TypeError, LookupError):
+    except TypeError, LookupError:
         pass  # Not a common shape: use the general comparison.
     found = match_completion(invocation.f, argument, value, keyed=keyed)
     return found.value is value and found.wrong is None and found.differs is None

@@ -41,7 +41,7 @@ def read_run_history(
         is_large = path.stat().st_size >= MIN_MAPPED_BYTES
         data, mapped = map_or_read(path) if is_large else (path.read_bytes(), False)
         return ScannedRun(ScannedRows(_core.RunText(data, mapped)), record, fenced=fenced), []
-    except (OSError, ValueError, HistoryError):
+    except OSError, ValueError, HistoryError:
         history, warnings = read_history(path)
         return Recorded(history, record, fenced=fenced), warnings
 

@@ -48,7 +48,7 @@ def parse_cell(cell: str) -> Any:
         return text
     try:
         return with_strict_bools(_json.decode(text))
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return _parse_collection_literal(text)
 
 
@@ -65,7 +65,7 @@ def _parse_collection_literal(text: str) -> Any:
         return text
     try:
         forms = [form for _, form in edn.read(text)]
-    except (edn.EdnError, RecursionError):
+    except edn.EdnError, RecursionError:
         return text
     return with_strict_bools(forms[0]) if len(forms) == 1 else text
 

@@ -8,7 +8,7 @@ and `encode_completion` encode an event, and `read` decodes all events of a hist
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, ClassVar, Generic, Literal, TypeVar, get_args
+from typing import Any, ClassVar, Literal, TypeVar, get_args
 
 import msgspec
 from msgspec.structs import replace
@@ -597,10 +597,9 @@ _EVENT_TYPES_BY_NAME: dict[str, type[RunEventPayload]] = {
     kind.NAME: kind for kind in get_args(RunEventPayload)
 }
 T_co = TypeVar("T_co", bound=EventPayload, covariant=True)
-T = TypeVar("T")
 
 
-class Event(msgspec.Struct, Generic[T_co], frozen=True, kw_only=True):
+class Event[T_co: EventPayload](msgspec.Struct, frozen=True, kw_only=True):
     """An event with its position in the history.
 
     Attributes:
@@ -803,7 +802,7 @@ def _decode_event(p: Pair) -> EventPayload | None:
     return _to_struct(p, fields, event_type)
 
 
-def _to_struct(p: Pair, value: Any, kind: type[T]) -> T:
+def _to_struct[T](p: Pair, value: Any, kind: type[T]) -> T:
     """Convert a value to a struct; a non-dict counts as empty. Raises `HistoryError`."""
     try:
         return msgspec.convert(value if isinstance(value, dict) else {}, kind)

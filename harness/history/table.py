@@ -25,13 +25,12 @@ Number = Literal["call", "ret", "began", "ended"]
 # Operations share a `key` only if their values are [key, a number, null or a flat list of those].
 Aspect = Literal["kind", "process", "key", "row"]
 Label = TypeVar("Label", bound=Hashable)
-Function = TypeVar("Function")
 
 _INDIVIDUAL_FIELDS: Final = ("index", "time", "process", "value", "position")
 _kind_of: Final = attrgetter(*(f for f in Op.__struct_fields__ if f not in _INDIVIDUAL_FIELDS))
 
 
-def depends_only_on_key(function: Function) -> Function:
+def depends_only_on_key[Function](function: Function) -> Function:
     """Mark a function of an operation as needing only one call for each key; see `aspect_of`.
 
     The mark is on the function instead of its class, so that an override does not inherit it.

@@ -190,7 +190,7 @@ def restore(text: str, secrets: Mapping[str, str]) -> str:
     return re.sub(PLACEHOLDER, lambda found: secrets.get(found[1], found[0]), text)
 
 
-def with_secrets(value: T) -> T:
+def with_secrets[T](value: T) -> T:
     """Replace the placeholders in a text, or in the texts of a list, a dict or a struct.
 
     Raises `UsageError` if the environment lacks one of their variables.

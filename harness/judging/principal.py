@@ -212,7 +212,7 @@ def loss_window(check: Verdict) -> PrincipalResult | None:
     """Return the longest window that the check `loss` measured; None if it found no loss."""
     try:
         ms = 1000 * max(each["seconds"] for each in check.evidence["losses"])
-    except (LookupError, TypeError, ValueError):
+    except LookupError, TypeError, ValueError:
         return None
     if check.evidence.get("window_may_be_longer"):
         length = format_ms(ms, math.floor)

@@ -1,10 +1,8 @@
 import asyncio
 import random
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Buffer, Callable, Hashable, Sequence
 from contextvars import Context, ContextVar
 from typing import Any, overload
-
-from typing_extensions import Buffer
 
 from harness.checkers.isolation.analysis import Transaction
 from harness.history.operations import Pair

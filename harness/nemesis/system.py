@@ -30,7 +30,7 @@ class DamageState(Protocol):
 
 
 @dataclass
-class System(Generic[E_co, T_co]):
+class System(Generic[E_co, T_co]):  # noqa: UP046 (mypy infers no covariance for a dataclass)
     """What a fault acts on: the database, its environment, and the state of the active faults.
 
     The type parameters are the kinds of environment and database that the fault requires.

@@ -112,7 +112,7 @@ class KeySpec(msgspec.Struct, frozen=True, omit_defaults=True):
         if self.count_at >= 0:
             try:
                 count = int(_upper(args[begin + self.count_at]))
-            except (IndexError, ValueError):
+            except IndexError, ValueError:
                 return range(0)
             begin += self.first
             end = begin + (count - 1) * self.step
@@ -207,7 +207,7 @@ def blocking_time_ns(args: Sequence[Any]) -> float:
         return 0
     try:
         timeout_ns = float(args[at]) * (1e9 if name in BLOCKING_POPS else 1e6)
-    except (TypeError, ValueError):  # a server refuses such a timeout
+    except TypeError, ValueError:  # a server refuses such a timeout
         return 0
     return math.inf if timeout_ns == 0 else timeout_ns if timeout_ns > 0 else 0
 

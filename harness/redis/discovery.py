@@ -227,7 +227,7 @@ def _probe(member: Member, port: int, route: Address, credentials: Credentials) 
                 info = client.info("server")
         except rx.AuthenticationError:
             continue
-        except (rx.ResponseError, rx.BusyLoadingError):
+        except rx.ResponseError, rx.BusyLoadingError:
             info = {}  # an error such as NOPERM also identifies Redis
         except _NO_REPLY_ERRORS:
             return None
@@ -242,7 +242,7 @@ def _speaks_resp(route: Address, credentials: Credentials) -> bool:
     try:
         with _create_client(route, replace(credentials, username=None, password=None)) as client:
             client.ping()
-    except (rx.AuthenticationError, rx.ResponseError, rx.BusyLoadingError):
+    except rx.AuthenticationError, rx.ResponseError, rx.BusyLoadingError:
         return True
     except _NO_REPLY_ERRORS:
         return False
@@ -269,7 +269,7 @@ def announced_hosts(address: Address, credentials: Credentials) -> list[str]:
     for login in dict.fromkeys((credentials, *credentials.sentinel_logins())):
         try:
             nodes, *settings = _query_announced_addresses(address, login)
-        except (redis.RedisError, OSError):
+        except redis.RedisError, OSError:
             continue
         hosts = _parse_own_hosts(nodes) if isinstance(nodes, str) else []
         hosts += [each[1] for each in settings if isinstance(each, list) and len(each) == 2]

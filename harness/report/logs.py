@@ -172,7 +172,7 @@ def _parse_timestamp(text: str) -> datetime | None:
             return datetime.fromtimestamp(float(match[0]), UTC)
         if match := _ISO_TIMESTAMP.match(text):
             return datetime.fromisoformat(match[1])
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         pass
     return None
 

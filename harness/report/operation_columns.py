@@ -171,7 +171,7 @@ def _joined_keys(invoke: Op, keys_of: Callable[[Op], Sequence[str]]) -> str:
         keys = keys_of(invoke)
         return keys[0] if len(keys) == 1 else "\n".join(dict.fromkeys(keys))
     # A recorded application may send malformed commands, whose keys cannot be extracted.
-    except (TypeError, ValueError, LookupError, AttributeError):
+    except TypeError, ValueError, LookupError, AttributeError:
         return ""
 
 

@@ -277,7 +277,7 @@ def entry(path: Path, root: Path) -> Entry | None:
             if run.results.exists()
             else None
         )
-    except (OSError, HarnessError, msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except OSError, HarnessError, msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         return None
     spec = record.spec
     nemesis = format_nemesis(spec.nemesis, spec.fault_parameters)
@@ -301,7 +301,7 @@ def entry(path: Path, root: Path) -> Entry | None:
     summary = _with_application(_with_results(summary, results), results.application)
     try:
         complete = run.read_results()
-    except (HarnessError, RecursionError):  # the verdict is readable, but some details are not
+    except HarnessError, RecursionError:  # the verdict is readable, but some details are not
         return None if spec.gate else summary
     summary = _with_application(summary, complete.application)
     summary = _with_pass_rule(summary, complete, record.applied)

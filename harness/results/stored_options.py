@@ -67,7 +67,7 @@ def read_options(run: Run) -> StoredOptions | None:
     try:
         data = msgspec.json.decode(to_utf8(run.test.read_bytes()), type=dict[str, Any])
         record = msgspec.convert(upgrade_run_record(data, run.test, History), RunRecord)
-    except (OSError, HarnessError, msgspec.MsgspecError):
+    except OSError, HarnessError, msgspec.MsgspecError:
         return None
     spec = record.spec
     fields: dict[str, Any] = msgspec.to_builtins(spec)

@@ -64,7 +64,7 @@ class RunFiles(StaticFiles):
         """Return a generated page for the run at `path`; None to serve its report.html."""
         try:
             folder, found = self.lookup_path(path)
-        except (OSError, ValueError):  # not a valid file name
+        except OSError, ValueError:  # not a valid file name
             return None
         return self._reports.page(Path(folder)) if found else None
 

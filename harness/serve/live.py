@@ -110,7 +110,7 @@ def progress(path: Path) -> Progress | None:
         last = _header_decoder.decode(last_line)
         silent_s = datetime.now(UTC).timestamp() - history.stat().st_mtime
         return Progress((last.index + 1) // 2, last.time / 1e9, silent_s)
-    except (OSError, msgspec.MsgspecError):
+    except OSError, msgspec.MsgspecError:
         return None
 
 

@@ -252,6 +252,7 @@ class SimulatedLoop(asyncio.BaseEventLoop):
             context = Context() if process is None else process.context
             # A `finally` block that awaits suspends the coroutine again. The garbage collector
             # would run the remaining blocks at any later time, and print their errors.
+            assert coroutine is not None  # only a task that has finished eagerly has none
             for _ in range(MAX_CLOSE_ATTEMPTS):
                 # the task's `finally` blocks may fail after the simulation has ended
                 with contextlib.suppress(BaseException):

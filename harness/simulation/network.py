@@ -64,6 +64,12 @@ class SimulatedServer(asyncio.AbstractServer):
         if self._forever is not None and not self._forever.done():
             self._forever.cancel()
 
+    def close_clients(self) -> None:
+        raise NotImplementedError("a simulated server does not track its connections")
+
+    def abort_clients(self) -> None:
+        self.close_clients()
+
     async def wait_closed(self) -> None:
         return None
 

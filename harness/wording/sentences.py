@@ -65,7 +65,7 @@ def describe_fault_effect(details: Mapping[str, Any]) -> str:
         if name in _EFFECT_FORMATTERS:
             try:
                 known.append(_EFFECT_FORMATTERS[name](value))
-            except (TypeError, ValueError):  # a user's fault may store any type under the name
+            except TypeError, ValueError:  # a user's fault may store any type under the name
                 others[name] = value
         elif name not in _ALREADY_DESCRIBED:
             others[name] = value

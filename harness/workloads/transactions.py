@@ -241,7 +241,7 @@ class TransactionWorkload(Workload):
     def malformed(self, op: Op, value: Any) -> str | None:
         group, steps = op.value
         has_steps = is_list(value, 2) and value[0] == group and is_list(value[1], len(steps))
-        if has_steps and all(map(self._is_completion_of, steps, value[1])):
+        if has_steps and all(map(self._is_completion_of, steps, value[1], strict=False)):
             return None
         result = "a list of integers" if self.writes == "append" else "an integer or None"
         return f"[{group}, steps] with {result} in each read"

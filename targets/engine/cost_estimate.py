@@ -79,7 +79,7 @@ def _visiting_work(request: Request) -> int:
     rule = RULES.get(request.spec.name)
     try:
         return 1 if rule is None else 1 + rule(request)
-    except (Error, IndexError, ValueError):
+    except Error, IndexError, ValueError:
         return 1  # an argument is missing or malformed, so the command will fail
 
 

@@ -39,7 +39,7 @@ def floating(word: bytes, error: str = NOT_A_FLOAT) -> float:
             raise ValueError
         lower = text.lower().lstrip("+-")
         value = float.fromhex(text) if lower.startswith("0x") else float(text)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise Error(error) from None
     mantissa = lower.removeprefix("0x").split("p" if "x" in lower else "e")[0]
     underflow = value == 0 and any(digit in "123456789abcdef" for digit in mantissa)

@@ -9,12 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from harness.redis.resp import Command, Error
 from targets.engine.parsing import integer, quote_for_error
 
-R = TypeVar("R", bound=Callable[..., object])
 KeyPositions = tuple[int, int, int]
 FindKeys = Callable[[Command], Sequence[bytes]]
 
@@ -31,7 +30,7 @@ WRONG_NUMBER_IN_SCRIPT = Error("ERR Wrong number of args calling Redis command f
 
 
 @dataclass(frozen=True, slots=True)
-class CommandSpec(Generic[R]):
+class CommandSpec[R: Callable[..., object]]:
     """The definition of a command.
 
     Attributes:
@@ -79,7 +78,7 @@ class CommandSpec(Generic[R]):
         return command[first : last + 1 if last >= 0 else len(command) + last + 1 : step]
 
 
-class Table(dict[bytes, CommandSpec[R]], Generic[R]):
+class Table[R: Callable[..., object]](dict[bytes, CommandSpec[R]]):
     """Commands by upper-case name, and subcommands by `NAME|SUBCOMMAND`."""
 
     def command(
@@ -135,7 +134,7 @@ class Table(dict[bytes, CommandSpec[R]], Generic[R]):
         )
 
 
-def merged(tables: Iterable[Mapping[bytes, CommandSpec[R]]]) -> Table[R]:
+def merged[R: Callable[..., object]](tables: Iterable[Mapping[bytes, CommandSpec[R]]]) -> Table[R]:
     """Merge tables. Raises ValueError if a command is defined twice."""
     combined: Table[R] = Table()
     for table in tables:
@@ -146,7 +145,9 @@ def merged(tables: Iterable[Mapping[bytes, CommandSpec[R]]]) -> Table[R]:
     return combined
 
 
-def find(table: Mapping[bytes, CommandSpec[R]], command: Command) -> CommandSpec[R] | None:
+def find[R: Callable[..., object]](
+    table: Mapping[bytes, CommandSpec[R]], command: Command
+) -> CommandSpec[R] | None:
     """Return the spec of a command or subcommand; None if it is not in the table."""
     name = command[0]
     # A client must not reach a subcommand by sending its table name, such as `OBJECT|FREQ`.
@@ -156,7 +157,9 @@ def find(table: Mapping[bytes, CommandSpec[R]], command: Command) -> CommandSpec
     return found
 
 
-def unknown_command_error(table: Mapping[bytes, CommandSpec[R]], command: Command) -> Error:
+def unknown_command_error[R: Callable[..., object]](
+    table: Mapping[bytes, CommandSpec[R]], command: Command
+) -> Error:
     """Return the error for a command that is not in the table."""
     found = table.get(command[0].upper())
     if found is not None and found.container and len(command) > 1:

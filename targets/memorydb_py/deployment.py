@@ -302,7 +302,7 @@ async def query_log_position(control: ControlPath, node: str) -> int | None:
     try:
         info = parse_info_fields(await control.ask(node, "INFO", "replication", timeout_s=1.0))
         return int(info["master_repl_offset"])
-    except (EnvironmentFailed, KeyError, ValueError):
+    except EnvironmentFailed, KeyError, ValueError:
         return None
 
 

@@ -166,7 +166,7 @@ class AttachedServers:
         """Return how long a replica waits for a silent primary before it reconnects."""
         try:
             _, seconds = await self._control.ask(node, "CONFIG", "GET", "repl-timeout")
-        except (EnvironmentFailed, ValueError):
+        except EnvironmentFailed, ValueError:
             # the default of Redis
             return 60.0
         return float(seconds)

@@ -116,7 +116,7 @@ class SentinelDiscovery:
             async with asyncio.timeout(QUERY_TIMEOUT_S):
                 await connection.open()
                 found = await connection.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", self._name)
-        except (ConnectFailed, rx.RedisError, OSError, TimeoutError):
+        except ConnectFailed, rx.RedisError, OSError, TimeoutError:
             return None
         finally:
             await connection.close()
@@ -196,7 +196,7 @@ class ClusterDiscovery:
             async with asyncio.timeout(self._timeout_s):
                 await connection.open()
                 return await connection.call("CLUSTER", "SLOTS")
-        except (ConnectFailed, rx.RedisError, OSError, TimeoutError):
+        except ConnectFailed, rx.RedisError, OSError, TimeoutError:
             return None
         finally:
             await connection.close()

@@ -480,7 +480,7 @@ class Sentinel(Vanilla):
             book.observe()
             reached = (each for each in replies if each and each["flags"] == "master")
             named = {(each["ip"], int(each["port"])): each["runid"] for each in reached}
-            await asyncio.gather(*map(book.learn, named, named.values()))
+            await asyncio.gather(*map(book.learn, named, named.values(), strict=False))
 
         def apply_reports() -> None:
             for sentinel, reply in zip(self.sentinels, replies, strict=True):

@@ -40,7 +40,7 @@ async def permits(control: ControlPath, nodes: Sequence[str], *commands: str) ->
                     arguments = _INVALID_ARGUMENTS.get(name, ())
                     if await connection.call(*name.split(), *arguments) != "QUEUED":
                         return False
-        except (ConnectFailed, rx.RedisError, OSError):
+        except ConnectFailed, rx.RedisError, OSError:
             return False
         finally:
             await connection.close()

@@ -17,7 +17,7 @@ from targets.engine.protocol import Outcome
 
 # A unit of work. It yields each engine call's result, possibly an awaitable, and is sent the
 # resolved `Outcome`.
-EngineSteps = Generator[Outcome | Awaitable[Outcome], Outcome, None]
+EngineSteps = Generator[Outcome | Awaitable[Outcome], Outcome]
 
 
 class EngineWorkQueue:

@@ -130,7 +130,7 @@ class Node:
                 writer.write(json.dumps(request).encode() + b"\n")
                 replies.put_nowait(json.loads(await reader.readuntil(b"\n")))
             idle.append((reader, writer))
-        except (OSError, EOFError):
+        except OSError, EOFError:
             replies.put_nowait({})
             if writer is not None:
                 writer.close()

@@ -37,7 +37,7 @@ def read_and_scan(path: Path, *, drops_nil: bool) -> tuple[History, LazyHistory]
             return None
         scanned = scan(path, form.dialect, drops_nil=drops_nil, keyed=False)
         return None if scanned is None else (form.read(path, not drops_nil, False)[0], scanned)
-    except (HistoryError, UsageError):
+    except HistoryError, UsageError:
         return None
 
 

@@ -33,7 +33,7 @@ from harness.redis.faults import restore_config
 from targets.replicated.discovery import make_query_function
 from tests.conftest import require_server_binary
 from tests.support.daemon import redis_process
-from tests.support.private_ca import PrivateCa, use_strict_defaults
+from tests.support.private_ca import PrivateCa
 
 # The server's certificate, the CA that the client trusts, and the reason for a refusal.
 CASES = [
@@ -52,7 +52,6 @@ def ca(tmp_path_factory: pytest.TempPathFactory) -> PrivateCa:
 
 @pytest.fixture(autouse=True)
 def strict_defaults(monkeypatch: pytest.MonkeyPatch) -> None:
-    use_strict_defaults(monkeypatch)
 
 
 @pytest.fixture(scope="module")

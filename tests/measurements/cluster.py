@@ -35,8 +35,8 @@ class Request:
     error: str | None = None
     lost_in: Incident | None = None
     backwards: bool = False
-    missed: list["Request"] | None = None
-    missed_lost: tuple["Request", ...] = ()
+    missed: list[Request] | None = None
+    missed_lost: tuple[Request, ...] = ()
 
     @property
     def span(self):

@@ -22,7 +22,7 @@ exec {python} "$@"
 @pytest.mark.parametrize(
     ("word", "said"),
     [
-        ("version_info", "is not Python 3.11 or newer: install one, or give make PYTHON="),
+        ("version_info", "is not Python 3.14 or newer: install one, or give make PYTHON="),
         ("ensurepip", "can not make virtual environments: apt install python3-venv"),
         ("Python.h", "are missing: apt install python3-dev"),
     ],

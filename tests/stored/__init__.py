@@ -10,9 +10,6 @@ LARGE_SAMPLES = Path(
 )
 NO_LARGE_SAMPLES = f"no larger samples in {LARGE_SAMPLES}: set HARNESS_STORED_SAMPLES"
 
-# Arguments for `extractall`. Debian 12's Python 3.11.2 has no extraction filters.
-SAFE_EXTRACT_OPTIONS = {"filter": "data"} if hasattr(tarfile, "data_filter") else {}
-
 
 def strip_owner_and_mtime(info: tarfile.TarInfo) -> tarfile.TarInfo:
     """Remove the owner and the time from a member of an archive."""

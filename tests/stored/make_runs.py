@@ -17,7 +17,7 @@ import tempfile
 from collections.abc import Iterable
 from pathlib import Path
 
-from tests.stored import SAFE_EXTRACT_OPTIONS, strip_owner_and_mtime
+from tests.stored import strip_owner_and_mtime
 
 ARCHIVE = Path(__file__).with_name("runs.tar.xz")
 ARCHIVED_FILES = ("test.json", "history.jsonl", "results.json", "hashes.json")
@@ -202,7 +202,7 @@ def make_runs(commit: str, harness: str) -> None:
         root = Path(folder)
         with tarfile.open(ARCHIVE) as archive:
             others = [each for each in archive if not each.name.startswith(commit)]
-            archive.extractall(root, others, **SAFE_EXTRACT_OPTIONS)
+            archive.extractall(root, others)
         for run_arguments in sample_run_arguments(commit):
             execute(root, harness, "run", *SMALL_RUN_OPTIONS, *run_arguments, "--results", commit)
         write_archive(

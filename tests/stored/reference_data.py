@@ -30,7 +30,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from harness.environments.ports import PortReservations
-from tests.stored import SAFE_EXTRACT_OPTIONS, strip_owner_and_mtime
+from tests.stored import strip_owner_and_mtime
 
 HERE = Path(__file__).parent
 RELEASES = (
@@ -62,7 +62,7 @@ READS: dict[bytes, tuple[str, ...]] = {
 def unpack_release_data(release: str, to: Path) -> Path:
     """Unpack the data of a release into a folder; return it."""
     with tarfile.open(HERE / f"reference-{release}.tar.xz") as archive:
-        archive.extractall(to, **SAFE_EXTRACT_OPTIONS)
+        archive.extractall(to)
     return to
 
 

@@ -14,7 +14,6 @@ import pytest
 from harness.campaigns.hunt.campaign import STATE
 from harness.cli import run_command
 from harness.results import Run
-from tests.stored import SAFE_EXTRACT_OPTIONS
 from tests.support.exploration import soak
 
 pytestmark = pytest.mark.system
@@ -28,7 +27,7 @@ pytestmark = pytest.mark.system
 )
 def hunt(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     with tarfile.open(Path(__file__).with_name(f"hunt-{request.param}.tar.xz")) as archive:
-        archive.extractall(tmp_path, **SAFE_EXTRACT_OPTIONS)
+        archive.extractall(tmp_path)
     monkeypatch.chdir(tmp_path)
     (folder,) = tmp_path.glob("results/hunt/*Z")
     for run in folder.glob("*/*/test.json"):  # the archive omits the reports, which are large

@@ -20,7 +20,7 @@ from targets.memorydb_py.log.format_upgrade import upgrade_data_directory
 from targets.memorydb_py.log.scoped_host import LogScopedHost
 from targets.memorydb_py.log.store import Meta, Store
 from targets.memorydb_py.snapshots.object_store import ShardObjectStore
-from tests.stored import LARGE_SAMPLES, NO_LARGE_SAMPLES, SAFE_EXTRACT_OPTIONS
+from tests.stored import LARGE_SAMPLES, NO_LARGE_SAMPLES
 from tests.stored.reference_data import AZS, RELEASES, digests, unpack_release_data
 from tests.support.exploration import seeds, soak, soak_except
 from tests.support.memorydb.crashing_disk import Crash, CrashingDisk, write_files_durably
@@ -270,7 +270,7 @@ async def read_value(client: Redis, key: bytes, kind: str) -> Any:
 def test_large_database_of_the_first_release_loads_completely(tmp_path: Path) -> None:
     """The database has 4,361 keys of all types. Its log is trimmed, so it needs the snapshots."""
     with tarfile.open(LARGE_ARCHIVE) as packed:
-        packed.extractall(tmp_path, **SAFE_EXTRACT_OPTIONS)
+        packed.extractall(tmp_path)
     expected = json.loads((tmp_path / "data" / "digest-old.json").read_text())
 
     async def scenario(shards: PreloadedShard) -> None:

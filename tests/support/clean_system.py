@@ -12,15 +12,16 @@ import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-PYTHON = "3.11"  # the Python version of Debian 12
+# Debian 12 has an older Python, so the system gets a copy of this one, and the libraries for it.
+PYTHON_LIBRARIES = ("libssl3", "libsqlite3-0", "libffi8", "libreadline8", "libexpat1")
 
 
 def unavailable_reason() -> str | None:
     """Return why this machine cannot create a fresh Debian system, or None if it can."""
     if sys.platform != "linux" or os.geteuid() != 0:
         return "a fresh system needs root on Linux"
-    if f"{sys.version_info[0]}.{sys.version_info[1]}" != PYTHON:
-        return f"wheels are built by this Python, and the fresh system has {PYTHON}"
+    if sys.base_prefix == "/usr":
+        return "the system's own Python cannot be copied into a fresh system"
     for tool in ("mmdebstrap", "unshare"):
         if shutil.which(tool) is None:
             return f"{tool} is missing"
@@ -37,7 +38,7 @@ class CleanSystem:
     def __init__(self, root: Path, packages: Sequence[str] = ()) -> None:
         self._root = root
         self.home = root / "root"
-        package_list = ",".join(("python3-venv", "ca-certificates", *packages))
+        package_list = ",".join((*PYTHON_LIBRARIES, "ca-certificates", *packages))
         subprocess.run(
             [
                 "mmdebstrap",
@@ -49,6 +50,9 @@ class CleanSystem:
             ],
             check=True,
         )
+        shutil.copytree(
+            sys.base_prefix, f"{root}{sys.base_prefix}", symlinks=True, dirs_exist_ok=True
+        )
         (root / "wheels").mkdir()
         for name in ("resolv.conf", "hosts"):  # for apt
             shutil.copy(f"/etc/{name}", root / "etc" / name)
@@ -56,12 +60,7 @@ class CleanSystem:
     def provide(self, wheel: Path) -> None:
         """Download a wheel and its dependencies to `/wheels`, where `pip install` finds them."""
         command = [sys.executable, "-m", "pip", "download", "--quiet", "--only-binary", ":all:"]
-        # redis-py needs this package on Debian's Python 3.11.2, but not on a newer 3.11, so pip on
-        # the host may not download it.
-        backport = "async-timeout"
-        subprocess.run(
-            [*command, "--dest", str(self._root / "wheels"), str(wheel), backport], check=True
-        )
+        subprocess.run([*command, "--dest", str(self._root / "wheels"), str(wheel)], check=True)
 
     def run(
         self, script: str, *, env: Mapping[str, str] | None = None
@@ -73,7 +72,7 @@ class CleanSystem:
         environment = {
             "HOME": "/root",
             "LANG": "C.UTF-8",
-            "PATH": "/root/.venv/bin:/usr/bin:/bin:/usr/sbin",
+            "PATH": f"/root/.venv/bin:{sys.base_prefix}/bin:/usr/bin:/bin:/usr/sbin",
             "PIP_NO_INDEX": "1",
             "PIP_FIND_LINKS": "/wheels",
             **(env or {}),

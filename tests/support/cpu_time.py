@@ -29,7 +29,7 @@ def _running_descendants_seconds():
     try:
         os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
         pids = [name for name in os.listdir("/proc") if name.isdigit()]
-    except (ChildProcessError, FileNotFoundError, AttributeError):  # no children, or not Linux
+    except ChildProcessError, FileNotFoundError, AttributeError:  # no children, or not Linux
         return 0.0
     children, ticks = defaultdict(list), {}
     for pid in pids:

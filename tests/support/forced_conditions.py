@@ -96,7 +96,7 @@ class _Wrapper(ast.NodeTransformer):
                 self._values.setdefault(condition, values)
 
     def visit(self, node: ast.AST) -> ast.AST:
-        # An assertion decides nothing. In an f-string, Python 3.11 cannot nest a wrapper's quotes.
+        # An assertion decides nothing, and an f-string only words a message.
         if isinstance(node, ast.Assert | ast.JoinedStr):
             return node
         if not isinstance(node, ast.expr) or node.lineno not in self._lines:

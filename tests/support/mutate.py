@@ -60,7 +60,7 @@ def mutants(source: bytes) -> Iterator[Mutant]:
 
 def _executable_nodes(tree: ast.AST) -> Iterator[ast.AST]:
     """Yield the nodes that matter at run time, skipping annotations and type-checking blocks.
-    F-strings are skipped because Python 3.11 lacks the positions of their parts.
+    F-strings are skipped because they only word messages.
     """
     if isinstance(tree, ast.JoinedStr):
         return

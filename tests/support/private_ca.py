@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import datetime
-import ssl
 from ipaddress import ip_address
 from pathlib import Path
-from typing import Any
 
-import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
@@ -72,15 +69,3 @@ class PrivateCa:
         self.expired = Certificate(folder / "old.pem", self.intermediate, LOOPBACK, expired=True)
         self.other_host = Certificate(folder / "other-host.pem", self.intermediate, "192.0.2.1")
         self.unrelated = Certificate(folder / "unrelated.pem")
-
-
-def use_strict_defaults(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Add the strict verification of Python 3.13 to the default context of any version."""
-    original = ssl.create_default_context
-
-    def create_strict_context(*arguments: Any, **options: Any) -> ssl.SSLContext:
-        context = original(*arguments, **options)
-        context.verify_flags |= ssl.VERIFY_X509_STRICT
-        return context
-
-    monkeypatch.setattr(ssl, "create_default_context", create_strict_context)

@@ -98,7 +98,7 @@ def test_the_history_has_complete_faults_that_do_not_overlap(system: Any, seed: 
                     await database.inject(f"pause n{rng.randint(1, 3)}", {}, for_s)
                 else:
                     await database.heal(rng.choice([None, 1, 2, 3]))
-        except (HarnessError, TimeoutError):
+        except HarnessError, TimeoutError:
             pass
 
     async def scenario() -> None:

@@ -24,7 +24,7 @@ def retry_until_success(call: Callable[[], Any]) -> Any:
     while True:
         try:
             return call()
-        except (rx.RedisError, OSError):
+        except rx.RedisError, OSError:
             if time.monotonic() > deadline:
                 raise
             time.sleep(0.1)

@@ -23,7 +23,7 @@ import json
 import math
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -34,8 +34,6 @@ from harness.history.record import PlannedFault, PlannedOperation
 from harness.spec import NONE, Spec
 from harness.topology import Shard
 from harness.violations.checks import CHECKS, LIMIT_FIELDS
-
-T = TypeVar("T")
 
 TIME_AFTER_LAST_EVENT_S = 0.5  # from the last planned fault or operation to the end of the run
 # each attempt to reproduce the failure keeps this many times more operations
@@ -137,7 +135,7 @@ def _minimize_generated(trials: CandidateRunner, candidate: Candidate) -> Candid
     return _with_defaults(trials, candidate)
 
 
-def ddmin(items: Sequence[T], fails: Callable[[Sequence[T]], bool]) -> Sequence[T]:
+def ddmin[T](items: Sequence[T], fails: Callable[[Sequence[T]], bool]) -> Sequence[T]:
     """Return a failing subsequence of `items` from which no single item can be removed.
 
     This is delta debugging (Zeller & Hildebrandt 2002). Large chunks are removed first, starting at

@@ -211,7 +211,7 @@ class _CausalPasts:
                 past[self._process[node]] = node
             for after in graph.successors[node]:
                 other = pasts.get(after)
-                pasts[after] = past if other is None else list(map(max, other, past))
+                pasts[after] = past if other is None else list(map(max, other, past, strict=False))
 
     def _is_in_past(self, one: int, past: Clock) -> bool:
         return past[self._process[one]] >= one
@@ -255,5 +255,5 @@ class _CausalPasts:
             if self._is_in_past(append, before):
                 later = next(a for a in appends if self._is_in_past(append, self._past_of_write[a]))
                 yield append, later, seen
-            before = list(map(max, before, self._past_of_write[append]))
+            before = list(map(max, before, self._past_of_write[append], strict=False))
         self._checked_appends[seen.key] = appends, before

@@ -12,7 +12,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Container, Hashable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import wraps
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -44,7 +44,6 @@ MIGRATED_TTL_NOTE: Final = (
     "MIGRATE sends a relative TTL, so each slot migration postpones a key's expiry by the time in "
     "transit, which the history does not record"
 )
-C = TypeVar("C")
 
 
 class ClockErrors:
@@ -119,7 +118,7 @@ def _first_relative_migration(recorded: Recorded) -> int | None:
     return min((each.began for each in Faults.of(recorded).tagged("reshards")), default=None)
 
 
-def unknown_if_migrations_explain(
+def unknown_if_migrations_explain[C](
     check: Callable[[C, Recorded], Verdict],
 ) -> Callable[[C, Recorded], Verdict]:
     """Decorate a checker's `check`, so that an expiry postponed by MIGRATE is no violation.

@@ -212,7 +212,7 @@ class HistoryUnderCheck:
         """Return the files' last lines that are, or may be, incomplete. Raises `HistoryError`."""
         if self.ours or not self.can_be_read_again:
             return []  # the reader of a run's history drops such a line itself
-        found = map(last_lines.find_incomplete, self._files, self._formats)
+        found = map(last_lines.find_incomplete, self._files, self._formats, strict=False)
         return [line for line in found if line is not None]
 
     @property

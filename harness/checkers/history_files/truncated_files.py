@@ -94,7 +94,7 @@ def recheck_multiline_rows(result: FileCheckResult, run: Check) -> FileCheckResu
             copy = HistoryUnderCheck(first, dataclasses.replace(subject.how, merge=others))
             if check(copy, copy.incomplete_last_lines(), run).verdict.valid is False:
                 return result
-    except (UsageError, HistoryError, OSError):
+    except UsageError, HistoryError, OSError:
         pass  # the violation is unproven
     return _unknown(
         result,

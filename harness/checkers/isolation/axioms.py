@@ -236,7 +236,7 @@ class AxiomChecker:
         for node in TopologicalSorter(before).static_order():
             clock = [0] * processes
             for other in before[node]:
-                clock = list(map(max, clock, clocks[other]))
+                clock = list(map(max, clock, clocks[other], strict=False))
                 dependents[other] -= 1
                 if not dependents[other]:
                     del clocks[other]

@@ -1,9 +1,7 @@
 """Reduces a counterexample to the parts that it needs."""
 
 from collections.abc import Callable, Sequence
-from typing import Final, TypeVar
-
-Part = TypeVar("Part")
+from typing import Final
 
 # Work limit of `minimize`: the sizes of all subsets that it tries may add up to BASE_MINIMIZE_WORK,
 # plus MINIMIZE_WORK_PER_PART times the size of the input. Without a limit, a long cycle, in which
@@ -12,7 +10,7 @@ BASE_MINIMIZE_WORK: Final = 200_000
 MINIMIZE_WORK_PER_PART: Final = 8
 
 
-def minimize(
+def minimize[Part](
     parts: Sequence[Part], suffice: Callable[[Sequence[Part]], bool], *, limited: bool = True
 ) -> Sequence[Part]:
     """Return a non-empty subset of `parts` that still satisfies `suffice`, by delta debugging.

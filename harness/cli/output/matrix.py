@@ -138,7 +138,7 @@ def _print_variants(variants: VariantTables | None) -> None:
     for title, (head, *rows) in tables:
         echo()
         echo(Styled(title, bold=True))
-        padded = [[*map(str.ljust, head, widths)], *rows]
+        padded = [[*map(str.ljust, head, widths, strict=False)], *rows]
         for line in screen.table_lines(padded, screen.MAX_WIDTH, MIN_CELL_WIDTH, wraps_names=False):
             echo(line)
     echo()

@@ -55,7 +55,7 @@ def terminal_size(stream: TextIO | None = None) -> os.terminal_size:
     """Return the size of a stream's terminal. COLUMNS and LINES override it."""
     try:
         columns, lines = os.get_terminal_size((stream or sys.stdout).fileno())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         columns = lines = 0
     return os.terminal_size(
         (_int_from_env("COLUMNS") or columns or 80, _int_from_env("LINES") or lines or 24)
@@ -155,9 +155,9 @@ def table_lines(
     for name, *cells in rows:
         has_own_line = not wraps_names and len(name.rstrip()) > widths[0]
         lines += [name.rstrip()] if has_own_line else []
-        wrapped = map(textwrap.wrap, ["" if has_own_line else name, *cells], widths)
+        wrapped = map(textwrap.wrap, ["" if has_own_line else name, *cells], widths, strict=False)
         for line in zip_longest(*wrapped, fillvalue=""):
-            lines.append("  ".join(map(str.ljust, line, widths)).rstrip())
+            lines.append("  ".join(map(str.ljust, line, widths, strict=False)).rstrip())
     return lines
 
 

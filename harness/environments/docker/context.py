@@ -45,7 +45,7 @@ def current_engine() -> EngineChoice:
     file = folder / "contexts/meta" / hashlib.sha256(os.fsencode(name)).hexdigest() / "meta.json"
     try:
         address = json.loads(file.read_bytes())["Endpoints"]["docker"]["Host"]
-    except (OSError, ValueError, LookupError, TypeError):
+    except OSError, ValueError, LookupError, TypeError:
         address = None
     if not address or not isinstance(address, str):
         raise UsageError(
@@ -76,7 +76,7 @@ def _configured_context(file: Path) -> str:
     try:
         settings, _ = json.JSONDecoder().raw_decode(file.read_text("utf-8", "replace").lstrip())
         name = {key.lower(): value for key, value in settings.items()}.get("currentcontext")
-    except (OSError, ValueError, AttributeError):
+    except OSError, ValueError, AttributeError:
         name = None
     return str(name or DEFAULT_CONTEXT)
 

@@ -10,15 +10,13 @@ import socket
 import sys
 import threading
 from collections.abc import Callable, Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 from harness.environments.docker.context import EngineChoice, current_engine
 from harness.environments.guard import journal_directory
 from harness.environments.shell import LocalShell, NamespaceGone, require_programs, root_prefix
 from harness.errors import USE_LINUX, EnvironmentFailed, UsageError
 from harness.inputs.search_path import python_command
-
-T = TypeVar("T")
 
 RUN_LABEL = "harness.run"  # the Docker label that holds the run's id
 PROCESS_LABEL = "harness.process"  # the Docker label that holds the process's name
@@ -117,7 +115,7 @@ def require_tools() -> None:
         ) from e
 
 
-async def in_thread(call: Callable[..., T], *args: Any, **kwargs: Any) -> T:
+async def in_thread[T](call: Callable[..., T], *args: Any, **kwargs: Any) -> T:
     """Run a blocking Docker SDK call in a thread. Raises `EnvironmentFailed`."""
     from docker.errors import DockerException
 

@@ -251,7 +251,7 @@ def _reason(response: Any) -> str:
         status = response.json()
         causes = [each["message"] for each in status.get("details", {}).get("causes", ())]
         return " ".join([status["message"], *(c for c in causes if c not in status["message"])])
-    except (RuntimeError, ValueError, LookupError):  # a refused WebSocket has no readable body
+    except RuntimeError, ValueError, LookupError:  # a refused WebSocket has no readable body
         return f"the API server returned {response.status_code} for {response.url.path}"
 
 
@@ -262,7 +262,7 @@ def _retry_after_s(response: Any) -> int:
     return 0
 
 
-def query(selection: Selection, login: Login, function: Callable[[Api], Awaitable[T]]) -> T:
+def query[T](selection: Selection, login: Login, function: Callable[[Api], Awaitable[T]]) -> T:
     """Run `function` from synchronous code. Raises `UsageError` or `Unreachable`."""
 
     async def main() -> T:

@@ -215,7 +215,7 @@ def _read_document(file: str) -> Any:
         if e.context_mark and e.context_mark.line != e.problem_mark.line:
             problem += f" (in the item that begins on line {e.context_mark.line + 1})"
         raise UsageError(f"{file}, line {e.problem_mark.line + 1}: {problem}") from None
-    except (yaml.YAMLError, ValueError):
+    except yaml.YAMLError, ValueError:
         raise UsageError(f"{file} is not a YAML file; correct it, or set KUBECONFIG") from None
 
 

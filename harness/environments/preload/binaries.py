@@ -30,7 +30,7 @@ def bypasses_libc(content: bytes | mmap.mmap) -> bool:
     try:
         first, size, count = struct.unpack_from("<32xQ14xHH", head)
         segments = [struct.unpack_from("<I", head, first + i * size)[0] for i in range(count)]
-    except (struct.error, OverflowError):
+    except struct.error, OverflowError:
         return False
     is_static = _PT_INTERP not in segments
     return is_static or _GO_BUILD_ID_NOTE in head or content.find(_GO_BUILD_INFO) >= 0
@@ -41,7 +41,7 @@ def local_program_bypasses_libc(program: str, search_path: str | None = None) ->
     path = shutil.which(program, path=search_path)
     try:
         return path is not None and _inspect_file(path, os.stat(path).st_ctime_ns)
-    except (OSError, ValueError):  # ValueError: an empty file cannot be mapped
+    except OSError, ValueError:  # ValueError: an empty file cannot be mapped
         return False
 
 

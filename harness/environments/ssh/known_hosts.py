@@ -92,7 +92,7 @@ class KnownHost:
             line = b"%b %b" % (blob.key_type.encode(), base64.b64encode(blob.key_blob))
             certificate: Any = formats.load_ssh_public_identity(line)
             certificate.verify_cert_signature()
-        except (ValueError, InvalidSignature, UnsupportedAlgorithm):
+        except ValueError, InvalidSignature, UnsupportedAlgorithm:
             return "certificate has an invalid or unsupported signature; sign the host key again"
         line = certificate.signature_key().public_bytes(
             formats.Encoding.OpenSSH, formats.PublicFormat.OpenSSH

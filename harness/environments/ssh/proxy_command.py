@@ -30,7 +30,7 @@ class ProxyCommand:
                     stdout=child_end.fileno(),
                     stderr=self._stderr,
                 )
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 self.socket.close()
                 self._stderr.close()
                 raise

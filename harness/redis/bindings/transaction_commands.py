@@ -216,7 +216,7 @@ async def send_in_pipeline(
     is_correct = (
         surrounding_replies == expected
         if is_durable
-        else all(map(_has_expected_type, surrounding_replies, expected))
+        else all(map(_has_expected_type, surrounding_replies, expected, strict=False))
     )
     if not refused and not is_correct:
         raise WrongReply("a pipeline", surrounding_replies, f"{expected}")

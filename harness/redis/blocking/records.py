@@ -7,7 +7,7 @@ are in ms on the server's clock, so that a slow client or network cannot cause a
 
 from __future__ import annotations
 
-from typing import Any, Final, Literal, NamedTuple, TypeVar
+from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
@@ -22,8 +22,6 @@ TIMEOUT_SLACK_MS: Final = 10
 # A client is stuck after this many consecutive polls. Servers inspect each client once a second.
 LONG_COMMAND: Final = "ECHO padding"  # is too long for the server to receive in one read
 STUCK_POLLS, POLL_S = 25, 0.1
-S = TypeVar("S")
-R = TypeVar("R")
 
 
 class Numbered(NamedTuple):
@@ -33,7 +31,7 @@ class Numbered(NamedTuple):
     record: object
 
 
-def decode(pair: Pair, scenario: type[S], result: type[R]) -> tuple[S, R]:
+def decode[S, R](pair: Pair, scenario: type[S], result: type[R]) -> tuple[S, R]:
     """Return the scenario and the result of a successful operation."""
     request, reply = Numbered(*pair.invoke.value), Numbered(*pair.value)
     return msgspec.convert(request.record, scenario), msgspec.convert(reply.record, result)

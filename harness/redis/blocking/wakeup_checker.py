@@ -209,9 +209,12 @@ def wait_problem(command: str, seen: WaitResult) -> str | None:
         return f"and then {seen.recounted}; expected {format_count(len(required), 'integer')}"
     if counts[-1] > seen.max_acks:
         return f"although at most {format_count(seen.max_acks, 'replica')} had the write"
-    if any(map(operator.gt, counts, recounted)):
+    if any(map(operator.gt, counts, recounted, strict=False)):
         return f"but only {seen.recounted} for the same write directly afterwards"
-    if any(map(operator.lt, counts, required)) and seen.took_ms < timeout_ms - TIMEOUT_SLACK_MS:
+    if (
+        any(map(operator.lt, counts, required, strict=False))
+        and seen.took_ms < timeout_ms - TIMEOUT_SLACK_MS
+    ):
         return f"fewer than required, after only {seen.took_ms} ms"
     return None
 

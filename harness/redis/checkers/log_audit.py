@@ -20,7 +20,6 @@ from harness.history.columns import OPEN, freeze
 from harness.history.events import DifferentKey, Digests, LogEntry, LogRead
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
-from harness.history.table import Function
 from harness.history.values.keyed_values import key_of
 from harness.models.transactions import in_group
 from harness.redis.checkers.commit_time import VISIBLE_BEFORE_DURABLE, SlowFsyncIntervals
@@ -51,7 +50,7 @@ class HasAccompanyingEffects(Protocol):
         ...
 
 
-def auditable_from_columns(method: Function) -> Function:
+def auditable_from_columns[Function](method: Function) -> Function:
     """Mark `effects` or `shown` as reading only `f` and a value [key, payload].
 
     The payload may be a tuple instead of a list. `f` alone must decide whether an invocation has

@@ -177,7 +177,7 @@ class ReplyRules:
             shared = [name for name in one if name in other and name not in _LOCAL_FIELDS]
             found = [self._in_fields(one[name], other[name], name.decode()) for name in shared]
         elif any(map(_fields, parts := parts_of(expected))) and len(parts) == len(parts_of(actual)):
-            found = list(map(self._in_fields, parts, parts_of(actual)))
+            found = list(map(self._in_fields, parts, parts_of(actual), strict=False))
         elif field == "lag" and not (expected[1] and actual[1]):
             return None  # a server may decline to compute the lag
         elif self._equal(_without_times(expected), _without_times(actual)):

@@ -359,4 +359,4 @@ def _split(replies: bytes, messages: bytes) -> list[Transcript]:
     received = messages.split(_PUBLISHED)[1::2] or [b""] * (len(parts) // 4)
     if len(parts) != 4 * len(received) + 1:
         raise Interrupted("a command changed the state of the connection that compares binaries")
-    return list(map(Transcript, parts[1::4], parts[2::4], parts[3::4], received))
+    return list(map(Transcript, parts[1::4], parts[2::4], parts[3::4], received, strict=False))

@@ -357,7 +357,7 @@ class _SlowSave:
         """Query the node. This must not raise, because healing may leave it without a caller."""
         try:
             return await _query_status(self._delay.system, self._delay.node)
-        except (EnvironmentFailed, Skipped):
+        except EnvironmentFailed, Skipped:
             return None
 
     async def heal(self) -> Effect:

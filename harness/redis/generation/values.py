@@ -15,7 +15,7 @@ StreamId = tuple[int, int]
 Part = Literal["elements", "scores", "ends", "pending"]
 
 
-def pick(rng: random.Random, choices: Sequence[T]) -> T:
+def pick[T](rng: random.Random, choices: Sequence[T]) -> T:
     """Choose an element. Unlike `rng.choice`, this always consumes exactly one random number."""
     return choices[int(rng.random() * len(choices))]
 

@@ -6,17 +6,17 @@ The value of an operation is [key group, [arguments, reply, request time, reply 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from harness.history.columns import freeze
 from harness.history.operations import Op, Pair
 
 # Text, [text] with one character per byte, or a list that the recorder has added, as in an EXEC.
-Argument: TypeAlias = str | Sequence["Argument"]
-Arguments: TypeAlias = Sequence[Argument]
-Reply: TypeAlias = str | int | Sequence["Reply"] | None
+type Argument = str | Sequence["Argument"]
+type Arguments = Sequence[Argument]
+type Reply = str | int | Sequence["Reply"] | None
 # The name of a group of keys that were used together; [database, name] outside database 0.
-KeyGroup: TypeAlias = str | Sequence[int | str]
+type KeyGroup = str | Sequence[int | str]
 
 
 class RecordedCommand(NamedTuple):

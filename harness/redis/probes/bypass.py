@@ -200,7 +200,7 @@ class BypassProbe:
                     self._connects[node] += 1
                     await connection.open()
                 return list(await connection.calls(*commands))
-        except (ConnectFailed, rx.RedisError, OSError, TimeoutError):
+        except ConnectFailed, rx.RedisError, OSError, TimeoutError:
             if connection is not None:
                 await connection.close()
             return []

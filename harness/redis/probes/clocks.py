@@ -65,7 +65,7 @@ class ClockProbe:
                     await asyncio.sleep(POLL_INTERVAL_S)
             except rx.ResponseError:
                 return  # TIME is not permitted
-            except (ConnectFailed, rx.RedisError, OSError, TimeoutError, WrongReply, ValueError):
+            except ConnectFailed, rx.RedisError, OSError, TimeoutError, WrongReply, ValueError:
                 await asyncio.sleep(POLL_INTERVAL_S)
             finally:
                 await connection.close()

@@ -153,9 +153,9 @@ async def _query_node(connection: RedisConnection, keys: Sequence[str]) -> _Node
         }
         addresses = list(_parse_node_addresses(slots))
         members = _parse_members(nodes)
-    except (ConnectFailed, rx.RedisError, OSError, EOFError, TimeoutError, WrongReply):
+    except ConnectFailed, rx.RedisError, OSError, EOFError, TimeoutError, WrongReply:
         return None
-    except (ValueError, TypeError, LookupError):  # a malformed reply
+    except ValueError, TypeError, LookupError:  # a malformed reply
         return None
     finally:
         await connection.close()

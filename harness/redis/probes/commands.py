@@ -215,11 +215,11 @@ class CommandProbe:
             async with asyncio.timeout(self._timeout_s):
                 (reply,) = await self._connection.calls(command)
             self._has_replied = True
-        except (rx.AuthenticationError, rx.BusyLoadingError):
+        except rx.AuthenticationError, rx.BusyLoadingError:
             raise  # these are connection errors to redis-py
         except TimeoutError:
             reply, self._timeout_s = _NO_REPLY, SHORT_TIMEOUT_S
-        except (rx.ConnectionError, OSError):
+        except rx.ConnectionError, OSError:
             reply = _NO_REPLY
         if reply is _NO_REPLY or command[0] in _CHANGE_THE_CONNECTION:
             await self._disconnect()

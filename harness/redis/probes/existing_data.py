@@ -236,6 +236,6 @@ async def setting(connection: RedisConnection, name: str) -> str | None:
     """Return a value of CONFIG GET; None if the server does not show it."""
     try:
         _, value = await connection.call("CONFIG", "GET", name)
-    except (rx.ResponseError, TypeError, ValueError):
+    except rx.ResponseError, TypeError, ValueError:
         return None
     return str(value)

@@ -112,7 +112,7 @@ class StalePrimaryProbe:
             async with asyncio.timeout(TIMEOUT_S):
                 await connection.open()
                 replies = await connection.calls(*([w.format(key) for w in c] for c in commands))
-        except (ConnectFailed, rx.RedisError, OSError, TimeoutError):
+        except ConnectFailed, rx.RedisError, OSError, TimeoutError:
             return False
         finally:
             await connection.close()

@@ -69,7 +69,7 @@ def write_requests(pair: Pair) -> list[Pair]:
                 end = end.completed("info", error="no reply")
             elif any(error_in(reply) == REFUSED for reply in replies):
                 end = end.completed("fail", error="the write was refused")
-            elif any(map(changed_data, commands, replies)):
+            elif any(map(changed_data, commands, replies, strict=False)):
                 end = replace(end, how=WROTE)
             requests.append(Pair(replace(invoke, time=origin + due_us * 1000), end))
     return requests

@@ -73,7 +73,7 @@ class Subscriber:
                 await self._send_subscription_commands("", self._subscriptions)
                 while not self._handle_reply(await self._receive()):
                     pass
-        except (rx.RedisError, OSError, EOFError, TimeoutError):
+        except rx.RedisError, OSError, EOFError, TimeoutError:
             await self._connection.close()
             if not self._results:
                 raise

@@ -265,7 +265,7 @@ def _replica_offsets(role: Any) -> dict[tuple[str, str], int]:
     """Return the replicas' offsets from a primary's reply to ROLE. Raises `WrongReply`."""
     try:
         return {(str(host), str(port)): int(n) for host, port, n in role[2]}
-    except (LookupError, TypeError, ValueError):
+    except LookupError, TypeError, ValueError:
         raise WrongReply("ROLE", role, "host, port and offset of each replica") from None
 
 

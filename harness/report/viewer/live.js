@@ -22,7 +22,7 @@ function pause(ms) {
 
 views.set("live", async (place, shown) => {
   const run = location.pathname.replace(/^\/runs\//, "/live/").replace(/\/[^/]*$/, "");
-  for (let live = true; live; ) {
+  for (let live = true; live;) {
     await pause(FOLLOW_MS);
     if (document.hidden) continue;
     const all = await shown.operations();
@@ -149,7 +149,7 @@ function joined(all, kept, more) {
 /** Refreshes the list of runs, preserving expanded rows and selected checkboxes. */
 views.set("runs", async (place) => {
   if (!(place instanceof HTMLTableElement)) return;
-  for (let live = true; live; ) {
+  for (let live = true; live;) {
     await pause(2 * FOLLOW_MS);
     if (document.hidden) continue;
     const answer = await fetch(location.href).catch(() => undefined);

@@ -9,7 +9,7 @@ from __future__ import annotations
 import itertools
 import random
 from collections.abc import Iterator, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -20,8 +20,6 @@ from harness.nemesis.system import System
 from harness.random_streams import stream
 from harness.running.building.timing import TAKEOVER_RACE_ODDS, jittered, takeover_race_ms
 from harness.spec import Spec
-
-T = TypeVar("T")
 
 # How long a partition outlasts the takeover time if it must cause a failover. This allows for
 # connection timeouts, an election in the transaction log, and a busy machine.
@@ -93,7 +91,7 @@ def _short_cycles(
         )
 
 
-def _shuffled(items: Sequence[T], rng: random.Random) -> Iterator[T]:
+def _shuffled[T](items: Sequence[T], rng: random.Random) -> Iterator[T]:
     """Yield one random permutation of the items after another."""
     while items:
         yield from rng.sample(items, len(items))

@@ -59,7 +59,7 @@ class Survival:
             takes_host = declared_facts(fault).has("cuts-power", "stops-or-blocks")
             out = system.on(system.env.processes[victim]) if takes_host else [victim]
             return Connectivity(set(out), set())
-        except (Skipped, LookupError):  # a group of victims, or a user's fault with other arguments
+        except Skipped, LookupError:  # a group of victims, or a user's fault with other arguments
             return None
 
     def _process(self, victim: str) -> str:

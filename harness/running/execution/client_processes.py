@@ -179,7 +179,7 @@ async def _supervise(run: RunContext, child: _ClientProcess, healing: Concurrent
                 sent = update
             await asyncio.wait([received], timeout=TOPOLOGY_POLL_S)
         report = msgspec.json.decode(received.result(), type=_FinalReport)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         report = _FinalReport(error="the process was killed")
     finally:
         received.cancel()

@@ -286,5 +286,5 @@ def _is_interactive() -> bool:
     """Return whether the user can answer. Reading the terminal would suspend a background job."""
     try:
         return sys.stderr.isatty() and os.tcgetpgrp(sys.stdin.fileno()) == os.getpgrp()
-    except (AttributeError, OSError, ValueError):
+    except AttributeError, OSError, ValueError:
         return False

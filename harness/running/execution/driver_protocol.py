@@ -104,7 +104,7 @@ class DriverPipes:
                     self._receive(line)
                 line = b""
             self.error = DRIVER_EXITED
-        except (msgspec.MsgspecError, ValueError, KeyError, RecursionError):
+        except msgspec.MsgspecError, ValueError, KeyError, RecursionError:
             self.error = (
                 f"the driver program printed {self._quote(line)!r}, which is not a reply to "
                 "a pending call"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from harness.redis.resp import OK, BadSyntax, Command, Error, Map, Pairs
 from targets.engine.datatypes.strings import add_long_double, parse_long_double
@@ -13,7 +13,6 @@ from targets.engine.table import ONE
 from targets.engine.values import Hash, Set
 
 COMMANDS: Commands = Commands()
-T = TypeVar("T")
 
 
 def lookup_hash(call: Call, key: bytes) -> Hash:
@@ -191,7 +190,7 @@ def random_names(call: Call, value: Hash | Set, count: int) -> list[bytes]:
     return random_members(call, value.scan_order() if is_large else list(value), count)
 
 
-def random_members(call: Call, members: Sequence[T], count: int) -> list[T]:
+def random_members[T](call: Call, members: Sequence[T], count: int) -> list[T]:
     """Return up to `count` distinct random members or, if it is negative, -count with repeats."""
     if not members:
         return []

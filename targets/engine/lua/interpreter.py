@@ -277,7 +277,7 @@ class Interpreter:
             found = self._libraries[library.decode()][name.decode()](*args)
         except Error as e:
             return False, str(e).encode()
-        except (TypeError, ValueError, OverflowError, RecursionError, struct.error):
+        except TypeError, ValueError, OverflowError, RecursionError, struct.error:
             return False, b"bad argument to '%s'" % name
         return (True, *found) if isinstance(found, tuple) else (True, found)
 

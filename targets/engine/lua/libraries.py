@@ -252,7 +252,7 @@ def _json_decode(tables: TableOperations, text: Any) -> Any:
         value = json.loads(
             data.decode("utf-8", "surrogateescape"), object_pairs_hook=_JsonObject, strict=False
         )
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise Error("Expected value but found invalid token at character 1") from None
     return _json_to_lua(tables, value, 1)
 
@@ -292,7 +292,7 @@ def _to_uint32(value: Any, name: str = "tobit") -> int:
     try:
         number = float(value)
         return round(number) & 0xFFFFFFFF
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         raise Error(f"bad argument #1 to '{name}' (number expected)") from None
 
 
@@ -549,7 +549,7 @@ def _msgpack_decode_values(
         while at < len(data) and (not limit or len(found) < limit):
             value, at = _msgpack_decode(tables, data, at, 0, size)
             found.append(value)
-    except (IndexError, struct.error):
+    except IndexError, struct.error:
         raise Error("Missing bytes in input.") from None
     return at if at < len(data) else -1, *found
 

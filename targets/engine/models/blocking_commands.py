@@ -62,7 +62,7 @@ def single_key_variants(words: Sequence[Any]) -> Mapping[str, Words]:
         return {}
     try:
         found = split(tuple(words))
-    except (LookupError, ValueError):  # malformed arguments, which the server has refused
+    except LookupError, ValueError:  # malformed arguments, which the server has refused
         return {}
     if [each for _, each in found] == [tuple(words)]:  # it names only one key
         return {}
@@ -105,6 +105,6 @@ def is_woken_by_deleted_entry(
                 return stream.last_id > parse_stream_id(argument_bytes(variant[-1]))
             group = stream.groups[argument_bytes(words[2])]
             return bool(variant[-1] == ">") and stream.last_id > group.last_id
-    except (Error, LookupError, ValueError):  # malformed arguments, or the id `$`
+    except Error, LookupError, ValueError:  # malformed arguments, or the id `$`
         pass
     return False

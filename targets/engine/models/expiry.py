@@ -175,7 +175,7 @@ def _check_field_ttls(keyspace: Keyspace, sent: SentCommand) -> bool:
     def matches(expected: Any, seen: Any) -> bool:
         if type(seen) is not tuple or len(seen) != len(expected):
             return False
-        return all(map(field_ttl_matches, sent.command[4:], expected, seen))
+        return all(map(field_ttl_matches, sent.command[4:], expected, seen, strict=False))
 
     return keyspace.check(sent, matches)
 

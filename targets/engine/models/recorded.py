@@ -206,7 +206,7 @@ class RecordedCommands(EngineModel):
     def reply_to(self, f: str, args: Sequence[Any], reply: Any) -> Any:
         """Return the reply to an operation in the form that histories have."""
         if f == "exec":
-            return reply and tuple(map(_normalize_reply_leniently, args[2], reply))
+            return reply and tuple(map(_normalize_reply_leniently, args[2], reply, strict=False))
         return _normalize_reply_leniently(args, reply)
 
     # --- operations
@@ -478,7 +478,7 @@ def _normalize_reply_leniently(args: Sequence[Any], reply: Any) -> Any:
     """Normalize a reply, skipping command-specific rules if it has an unexpected shape."""
     try:
         return reply_of(args, reply)
-    except (LookupError, TypeError, ValueError):
+    except LookupError, TypeError, ValueError:
         return reply_of(("GET",), reply)
 
 

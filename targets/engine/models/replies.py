@@ -82,7 +82,7 @@ def renormalize_reply(args: Sequence[Any], observed: Any) -> Any:
     """Normalize a stored reply again, because an earlier release may have written the history."""
     try:
         return reply_of(args, observed)
-    except (TypeError, ValueError):  # the reply does not have the command's usual shape
+    except TypeError, ValueError:  # the reply does not have the command's usual shape
         return observed
 
 
@@ -113,7 +113,7 @@ def _equal_scores(expected: Any, observed: Any) -> bool:
     if expected == observed:
         return True
     if type(expected) is type(observed) is tuple and len(expected) == len(observed):
-        return all(map(_equal_scores, expected, observed))
+        return all(map(_equal_scores, expected, observed, strict=False))
     return all(
         type(text) is str and (text in ("0", "-0") or _LONG_DOUBLE_TEXT.fullmatch(text))
         for text in (expected, observed)

@@ -947,7 +947,9 @@ def _check_xpending(keyspace: Keyspace, sent: SentCommand) -> bool:
         )
 
     return _check_with_placeholders(
-        keyspace, sent, lambda a, b: len(a) == len(_reply_array(b)) and all(map(same_entry, a, b))
+        keyspace,
+        sent,
+        lambda a, b: len(a) == len(_reply_array(b)) and all(map(same_entry, a, b, strict=False)),
     )
 
 

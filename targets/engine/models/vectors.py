@@ -174,7 +174,7 @@ def _vectors_are_close(expected: Any, seen: Any) -> bool:
         return bool(expected == seen)
     try:
         pairs = [(float(a), float(b)) for a, b in zip(expected, seen, strict=True)]
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
     tolerance = _TOLERANCE * max(abs(a) for a, _ in pairs)
     return all(math.isclose(a, b, abs_tol=tolerance) for a, b in pairs)

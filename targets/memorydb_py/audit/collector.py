@@ -110,7 +110,7 @@ class Collector:
             await asyncio.sleep(COLLECT_INTERVAL_S)
             try:
                 await self._read_replica(name, self._read_upto[name], COLLECT_TIMEOUT_S)
-            except (Unreachable, ValueError):
+            except Unreachable, ValueError:
                 # Another replica may have the entries. If none has, `read_all` reports the gap.
                 continue
 

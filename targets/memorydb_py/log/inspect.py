@@ -226,7 +226,7 @@ class LogCreator:
         for az, log in list(self._pending_creations):
             try:
                 await create_log(az, self._address(az), self._secret, log)
-            except (OSError, TimeoutError, asyncio.IncompleteReadError):
+            except OSError, TimeoutError, asyncio.IncompleteReadError:
                 continue
             if (az, log) in self._pending_creations:  # a concurrent task may have removed it
                 self._pending_creations.remove((az, log))

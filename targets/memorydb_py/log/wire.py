@@ -161,7 +161,7 @@ class Connection(asyncio.Protocol):
                     self.receiver.on_message(self, message)
                 else:
                     self._handle_auth_message(message)
-        except (msgspec.DecodeError, msgspec.ValidationError):
+        except msgspec.DecodeError, msgspec.ValidationError:
             self.abort()
         except SystemExit as e:  # uvloop swallows SystemExit in a callback, but not in a task
             self.abort()
@@ -252,7 +252,7 @@ async def keep_connected(
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 await loop.create_connection(lambda made=connection: made, *host.address(name))  # type: ignore[misc]
-        except (OSError, TimeoutError):
+        except OSError, TimeoutError:
             connection.clean_up_failed_connect()
         margin_s, now = silence_s / 4, loop.time()
         while connection.open:

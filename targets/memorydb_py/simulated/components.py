@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from harness.simulation.process import PROCESS, Process
 
-T = TypeVar("T")
 
-
-class _Started(NamedTuple, Generic[T]):
+class _Started[T](NamedTuple):
     process: Process
     component: T
 
 
-class Components(Generic[T]):
+class Components[T]:
     """The components of one kind. A restarted process replaces its earlier components."""
 
     def __init__(self) -> None:

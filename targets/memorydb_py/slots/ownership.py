@@ -5,7 +5,6 @@ from __future__ import annotations
 import itertools
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Generic, TypeVar
 
 from harness.topology import SLOTS, slot_of
 
@@ -16,7 +15,6 @@ def crosses_slots(keys: Sequence[bytes]) -> bool:
     return any(slot_of(key) != slot for key in keys)
 
 
-T = TypeVar("T")
 Range = tuple[int, int, int]  # first slot, last slot, how often these slots have migrated
 NEVER_SEEN = -1  # the migration count of a slot that the shard has never seen
 EVERY_SLOT: Sequence[Range] = ((0, SLOTS - 1, 0),)
@@ -43,7 +41,7 @@ def parse_slot_ranges(text: str) -> list[Range]:
     return ranges
 
 
-def equal_value_runs(values: Iterable[T]) -> Iterator[tuple[int, int, T]]:
+def equal_value_runs[T](values: Iterable[T]) -> Iterator[tuple[int, int, T]]:
     """Yield (first index, last index, value) for each run of equal values."""
     first = 0
     for value, slots in itertools.groupby(values):
@@ -52,7 +50,7 @@ def equal_value_runs(values: Iterable[T]) -> Iterator[tuple[int, int, T]]:
         first += count
 
 
-class SlotMap(Generic[T]):
+class SlotMap[T]:
     """A value for each slot. It is stored by range, because most slots are like their neighbours.
 
     Attributes:

@@ -355,7 +355,7 @@ class Cluster(Vanilla):
         reports = await asyncio.gather(
             *(self._view.query_self_report(each.node) for each in node_roles)
         )
-        return list(map(self._with_report, node_roles, reports))
+        return list(map(self._with_report, node_roles, reports, strict=False))
 
     def _with_report(self, seen: NodeRole, report: ClusterMember | None) -> NodeRole:
         """Complete the role from INFO with the node's own line of CLUSTER NODES."""

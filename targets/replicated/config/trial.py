@@ -61,7 +61,7 @@ def _refusal(binary: Path, directives: Sequence[Directive]) -> _Refusal | None:
                 timeout=TIMEOUT_S,
                 check=False,
             )
-        except (OSError, subprocess.SubprocessError):
+        except OSError, subprocess.SubprocessError:
             return None  # the run's own start reports such a binary
     output = ended.stdout.decode(errors="replace")
     if "Failed to configure LOCALE" in output:

@@ -43,7 +43,9 @@ def is_possible(pairs: list[Pair]) -> bool:
     if not all(any(delivers(add, take) for add in adds) for take in takes if take.type == "ok"):
         return False
     due = [add for add in adds if add.type == "ok" and add.done.index < last.invoke.index]
-    return any(all(map(delivers, due, order)) for order in permutations(takes, len(due)))
+    return any(
+        all(map(delivers, due, order, strict=False)) for order in permutations(takes, len(due))
+    )
 
 
 def test_violations_agree_with_brute_force() -> None:

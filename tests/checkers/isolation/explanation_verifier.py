@@ -137,7 +137,9 @@ class ExplanationVerifier:
             if (m := _compile_template(f).fullmatch(clause))
         )
         kinds = re.findall("[TVK]", form)
-        assert CLAUSE_TEMPLATES[form](self, *map(self._parse_field, kinds, fields)), clause
+        assert CLAUSE_TEMPLATES[form](self, *map(self._parse_field, kinds, fields, strict=False)), (
+            clause
+        )
 
     def _reason_holds(
         self, one: RecordedTransaction, other: RecordedTransaction, reason: str

@@ -36,7 +36,7 @@ REPLICATION_LOG = re.compile(
     r"|sync: Finished with success|Successful partial resynchronization"
 )
 
-Script = Generator[list[tuple], list, None]  # yields pipelines, and receives their replies
+Script = Generator[list[tuple], list]  # yields pipelines, and receives their replies
 
 
 class Sample(msgspec.Struct):

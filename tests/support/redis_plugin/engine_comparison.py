@@ -132,7 +132,9 @@ def same_effects(one: list[tuple[bytes, ...]], other: list[tuple[bytes, ...]]) -
         )
 
     return len(one) == len(other) and all(
-        len(a) == len(b) and a[0].upper() == b[0].upper() and all(map(is_close, a[1:], b[1:]))
+        len(a) == len(b)
+        and a[0].upper() == b[0].upper()
+        and all(map(is_close, a[1:], b[1:], strict=False))
         for a, b in zip(one, other, strict=True)
     )
 

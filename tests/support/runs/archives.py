@@ -5,7 +5,6 @@ from __future__ import annotations
 import tarfile
 from pathlib import Path
 
-from tests.stored import SAFE_EXTRACT_OPTIONS
 from tests.stored.make_runs import ARCHIVE
 
 
@@ -20,5 +19,5 @@ SAMPLES = archived_run_names(ARCHIVE)
 
 def unpack_archive(archive: Path, into: Path) -> Path:
     with tarfile.open(archive) as packed:
-        packed.extractall(into, **SAFE_EXTRACT_OPTIONS)
+        packed.extractall(into)
     return into

@@ -101,7 +101,7 @@ class ScenarioDriver:
                 value = max(self.acknowledged, self.seen) + 1
                 await connection.call("SET", "A", value)
                 self.acknowledged, count = value, count + 1
-            except (ConnectFailed, rx.RedisError, OSError, TimeoutError):
+            except ConnectFailed, rx.RedisError, OSError, TimeoutError:
                 connection = None
                 await asyncio.sleep(0.01)
         return count

@@ -36,7 +36,7 @@ class Client:
                 if self._node not in self._connections:
                     async with asyncio.timeout(self._timeout_s):
                         self._connections[self._node] = await self._cluster.connect(self._node)
-            except (OSError, TimeoutError):
+            except OSError, TimeoutError:
                 await self._switch_to_next_node()
                 continue
             reply = await self._connections[self._node].ask(command, self._timeout_s)

@@ -40,7 +40,7 @@ def test_acknowledged_writes_survive_killing_all_processes(nothing_left: Path, s
                     sent.append(value)
                     await connection.call("RPUSH", "all", value)
                     acknowledged.append(value)
-            except (ConnectFailed, rx.RedisError, OSError, TimeoutError):
+            except ConnectFailed, rx.RedisError, OSError, TimeoutError:
                 await connection.close()
                 await asyncio.sleep(0.02)
 

@@ -28,7 +28,7 @@ def test_acknowledged_writes_survive_a_total_power_loss(seed: int) -> None:
         while True:
             try:
                 connection = await shards.to_primary()
-            except (OSError, ValueError):  # there is no primary, or it has died
+            except OSError, ValueError:  # there is no primary, or it has died
                 await asyncio.sleep(0.01)
                 continue
             while True:

@@ -88,5 +88,5 @@ def preconditions(f: str, args: Words, reply: Any) -> list[Precondition]:
         return []
     try:
         return rule(args, reply)
-    except (TypeError, ValueError, LookupError):  # an invalid argument, which the server refused
+    except TypeError, ValueError, LookupError:  # an invalid argument, which the server refused
         return []

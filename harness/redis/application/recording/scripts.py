@@ -74,7 +74,7 @@ def parse_function_list(reply: Any) -> tuple[str, ...] | None:
         pairs = [
             (each[b"library_name"].decode(), _sha1_hex(each[b"library_code"])) for each in libraries
         ]
-    except (AttributeError, LookupError, TypeError, ValueError):
+    except AttributeError, LookupError, TypeError, ValueError:
         return None
     return tuple(text for pair in sorted(pairs) for text in pair)
 

@@ -120,7 +120,7 @@ class AncestrySampler:
                 await connection.open()
                 sent = time.monotonic_ns()
                 (info,) = await connection.calls(("INFO",))
-        except (ConnectFailed, rx.RedisError, OSError, WrongReply):
+        except ConnectFailed, rx.RedisError, OSError, WrongReply:
             return None
         finally:
             await connection.close()

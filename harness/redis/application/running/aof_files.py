@@ -76,5 +76,5 @@ class AofFiles:
         try:
             checksum, length = (await env.shell_of(node).run(script)).split()
             return _Content(int(checksum), int(length))
-        except (EnvironmentFailed, ValueError):
+        except EnvironmentFailed, ValueError:
             return None

@@ -149,7 +149,7 @@ async def track_foreign_activity(
             await connection.open()
             if existing is not None and not await collect_existing_keys(connection, existing):
                 existing = None
-        except (ConnectFailed, rx.RedisError, OSError, WrongReply):
+        except ConnectFailed, rx.RedisError, OSError, WrongReply:
             existing = None
         finally:
             await connection.close()

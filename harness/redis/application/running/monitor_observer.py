@@ -99,7 +99,7 @@ class _NodeObserver(threading.Thread):
                     self._copy_monitor_output(server)
             except ConnectionRefusedError:
                 self._no_successor_ns = attempt_ns
-            except (OSError, EnvironmentFailed):
+            except OSError, EnvironmentFailed:
                 pass
             # Set even after a failure, so that the start of the run does not wait for this node.
             self.attached.set()

@@ -33,7 +33,7 @@ async def measure_snapshot(env: OwnsDataFiles, node: str, snapshots: Snapshots) 
         printed = await env.shell_of(node).run(f"cd {quote(path)} || exit 1\n{_PRINT_TIMES}")
         modified, now = map(_nanoseconds, printed.split())
         written = Period(began - (now - modified), time.monotonic_ns() - (now - modified))
-    except (EnvironmentFailed, ValueError):
+    except EnvironmentFailed, ValueError:
         pass  # the replies must then show what the node loaded
     snapshots.files.append(SnapshotFile(node, time.monotonic_ns(), written))
 

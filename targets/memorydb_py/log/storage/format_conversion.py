@@ -45,7 +45,7 @@ async def convert_segments(host: Host, file: MetaFile, segments: Sequence[str]) 
     if file.now.format != STORAGE_FORMAT:
         try:
             await _write_converted_segments(host, segments)
-        except (DamagedData, OSError):
+        except DamagedData, OSError:
             for name in filter(is_converted_segment, disk.names()):
                 disk.remove(name)
             raise

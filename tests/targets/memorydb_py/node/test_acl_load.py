@@ -114,7 +114,7 @@ def reply_prefix(connection, *command):
     """Send a command; return the first word of its raw reply, or CLOSED."""
     try:
         return connection.call(*command).split()[0]
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return CLOSED
 
 

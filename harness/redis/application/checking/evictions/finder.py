@@ -9,7 +9,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import combinations, islice
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -326,4 +326,4 @@ def independent_parts(model: ServerModel, op: AppOperation) -> Iterator[AppOpera
             yield from parts
 
 
-NewFinder: TypeAlias = Callable[[Sequence[AppOperation], Keyspace], EvictionFinder]
+type NewFinder = Callable[[Sequence[AppOperation], Keyspace], EvictionFinder]

@@ -5,7 +5,6 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
-from typing import TypeAlias
 
 from harness.history.columns import OPEN
 from harness.history.events import Evicted, EvictionPeriod
@@ -13,7 +12,7 @@ from harness.history.recorded import Recorded
 from harness.redis.application.checking.lineage import Lineage
 from harness.redis.application.checking.operations import AppOperation
 
-Options: TypeAlias = tuple[int, ...]  # the numbers of the periods that may have evicted a key
+type Options = tuple[int, ...]  # the numbers of the periods that may have evicted a key
 
 
 class Periods:

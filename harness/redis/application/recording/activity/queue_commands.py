@@ -150,5 +150,5 @@ def timeout_ns(name: bytes, words: Command) -> int:
     try:
         seconds = float(words[at]) / (1 if name.decode() in BLOCKING_POPS else 1000)
         return max(0, min(int(seconds * 1e9), 1 << 62))
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0
