@@ -161,11 +161,10 @@ def generate_container_history(
     per_client = n // clients + 1
     duration = rng.exponential(1.0, (clients, per_client)) + 0.05
     step = duration + 1e-6 * (0.1 + rng.random((clients, per_client)))
-    call = np.cumsum(step, axis=1) - step + rng.random((clients, 1))
-    effect = call + duration * rng.random((clients, per_client))
-    ret = call + duration
-    order = np.argsort(call, axis=None, kind="stable")[:n]
-    call, ret, effect = (x.reshape(-1)[order] for x in (call, ret, effect))
+    starts = np.cumsum(step, axis=1) - step + rng.random((clients, 1))
+    times = starts, starts + duration, starts + duration * rng.random((clients, per_client))
+    order = np.argsort(starts, axis=None, kind="stable")[:n]
+    call, ret, effect = (x.reshape(-1)[order] for x in times)
     kind = (rng.random(n) < 0.5).astype(np.int32)
     value = np.where(kind == INSERT, rng.permutation(n), NO_VALUE)
     values, kinds = value.tolist(), kind.tolist()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterator
 from typing import Final
 
@@ -132,19 +131,19 @@ def _stale_read_warning(violation: ViolationRecord, record: RunRecord) -> str:
 
 
 def _loss_limit_advice(results: Results, record: RunRecord) -> str:
-    """Return the options that make the run tolerate a loss, followed by "or"; "" without any."""
+    """Return the options that make the run tolerate a loss, followed by "or"; "" without any.
+
+    They name no limit, because the length of a fault may have set the measured window.
+    """
     spec = record.spec
     tolerant = spec.changed(**record.follow_ups.get(Purpose.LOSS_LIMIT, LOSS_LIMIT))
     if tolerant is None or tolerant.max_loss_s is None:
         return ""
     workload = "" if tolerant.workload == spec.workload else f"--workload {tolerant.workload} "
     losses = results.claims["loss"].evidence.get("losses") if "loss" in results.claims else None
-    limit = ""  # only a measured window can justify a number
-    if losses:
-        if not all(each["successor"] for each in losses):
-            return ""  # the window may have no known end, and then passes no limit
-        limit = f" {math.floor(max(each['seconds'] for each in losses)) + 1}s"
+    if not all(each["successor"] for each in losses or ()):
+        return ""  # the window may have no known end, and then passes no limit
     found = results.claims["set"].evidence if "set" in results.claims else {}
     if _STALE_READS.intersection(found.get("violations_by_id", ())):
-        return f"--max-loss{limit} --gate loss to tolerate a limited loss and stale reads, or "
-    return f"{workload}--max-loss{limit} to tolerate a limited loss, or "
+        return "--max-loss TIME --gate loss to tolerate a limited loss and stale reads, or "
+    return f"{workload}--max-loss TIME to tolerate a limited loss, or "

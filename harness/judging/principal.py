@@ -33,6 +33,7 @@ from harness.checkers.replication.staleness import (
 from harness.history.recorded import Recorded
 from harness.history.results import PrincipalResult, Results, Verdict
 from harness.history.schema.exemptions import exemption_clauses
+from harness.history.schema.reasons import Reason
 from harness.history.table import OperationTable
 from harness.verdicts import UNKNOWN, Valid, worst
 from harness.violations.titles import title
@@ -156,6 +157,8 @@ def _describe(name: str, check: Verdict, *, alone: bool, scope: str) -> str:
 
 
 def _describe_result(name: str, check: Verdict, topic: str) -> str:
+    if Reason.NOT_TESTED in check.reasons and (check.occasions == 0 or check.unreached_limit):
+        check = replace(check, valid=True)  # its figures still hold
     if check.valid == UNKNOWN:
         return f"{topic}unknown"
     if name in _PHRASES:

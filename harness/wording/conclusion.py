@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 
-from harness.history.results import EXPECTED_INVALID, Results
+from harness.history.results import EXIT_CODE_CHECK, EXPECTED_INVALID, Results
 from harness.history.schema.requirements import AppliedRule
 from harness.verdicts import (
     CODES,
@@ -181,7 +181,9 @@ def _headline(results: Results, cause: str, check: str) -> str:
     if subject == (results.violations[0].claim if results.violations else "verdict"):
         return of_run
     result = checks[subject]
-    if result.of_application and application is not None and subject in application.checks[:1]:
+    # The application's headline begins with a symptom, but also states the exit code.
+    stated = [*application.checks[:1], EXIT_CODE_CHECK] if application is not None else []
+    if result.of_application and application is not None and subject in stated:
         return of_run if results.valid is True else application.headline
     if results.valid == result.valid == UNKNOWN and not results.gate and not results.error_code:
         return of_run

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from harness.spec import Spec
 
-# Tests whether a spec accepts --max-loss. Advice takes its limit from the measured loss instead.
+# Tests whether a spec accepts --max-loss.
 LOSS_LIMIT: Final = {"max_loss_s": 2.0}
 
 

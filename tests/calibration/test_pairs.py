@@ -100,7 +100,9 @@ def verify(pair: Pair, folder: Path) -> Results:
             pytest.skip(OVERLOADED)
         else:
             assert twin.claims[name].valid is True, name
-            assert not twin.exit_codes().get(name), name  # some checks decide only if they fail
+            # Some checks decide only if they fail, and a gate also needs their occasion.
+            is_untested = name in twin.gate and twin.claims[name].is_untested
+            assert twin.exit_codes().get(name, 0) == (2 if is_untested else 0), name
     return twin
 
 

@@ -31,6 +31,7 @@ FAILED = {
     "stalled": client_check(False, "7 jobs waited in <queue>"),
     "application": exit_check(code=1, runs=1, failed=1, output=["1 test failed"]),
 }
+STALLED = {**FAILED, "application": exit_check(code=0, runs=1)}
 PASSED = {"stalled": client_check(True), "application": exit_check(code=0, runs=1)}
 POSSIBLE = {**PASSED, "sent-again": client_check(True, "1 retry", "possible: INCR ran twice")}
 
@@ -82,24 +83,23 @@ def run(store, monkeypatch, capsys):
 
 @pytest.mark.parametrize("required", [False, True])
 @pytest.mark.parametrize("form", ["", "--quiet"])
-def test_failed_application_is_shown_everywhere_but_fails_ci_only_on_request(run, form, required):
+def test_failed_application_is_shown_everywhere(run, form, required):
     code, out, (checked,) = run(
         f"{form} --junit j.xml --summary s.md {MUST_PASS * required}", FAILED
     )
-    assert code == required
-    assert out.startswith("valid (but the application failed)  " if required else "valid  ")
+    assert code == 1
+    assert out.startswith("valid (but the application failed)  ")
     assert "application failed" in out.splitlines()[0]
     for text in (out, Path("s.md").read_text(), checked.run.report.read_text()):
         assert "application failed: 7 jobs waited" in text
         assert "exit code 1" in text
         assert (GUIDE in text) != (text is out and form == "--quiet")
-    assert ("| passed: valid, " in Path("s.md").read_text()) != required
+    assert "| passed: valid, " not in Path("s.md").read_text()
     suite = ET.parse("j.xml").find("testsuite")
     problems = {case.get("name"): case[0] for case in suite.iter("testcase") if len(case)}
-    assert {name: each.tag for name, each in problems.items()} == dict.fromkeys(
-        FAILED, "failure" if required else "skipped"
-    )
-    assert suite.get("failures") == str(2 * required)
+    tags = {"application": "failure", "stalled": "failure" if required else "skipped"}
+    assert {name: each.tag for name, each in problems.items()} == tags
+    assert suite.get("failures") == str(1 + required)
     assert GUIDE in problems["stalled"].text
     page = checked.run.report.read_text()
     assert "<queue>" not in page
@@ -109,13 +109,13 @@ def test_failed_application_is_shown_everywhere_but_fails_ci_only_on_request(run
 
 @pytest.mark.parametrize("form", ["", "--quiet"])
 def test_failure_precedes_the_valid_database_in_the_headline_and_report(run, form):
-    _, out, (checked,) = run(form, FAILED)
+    _, out, (checked,) = run(form, STALLED)
     assert out.index("7 jobs waited") < out.index("The database is valid: no violations")
     assert out.splitlines()[0].count("application failed") == 1
     page = checked.run.report.read_text()
     header = page[page.index('<header class="head"') : page.index("</header>")]
     assert header.index(">passed<") < header.index("application failed")
-    assert "not required to pass. The application failed" in header
+    assert "failure is not proven. The application failed" in header
     assert "<title>passed" in page
 
 
@@ -174,7 +174,7 @@ def test_possible_finding_is_a_warning_that_fails_nothing(run):
 
 @pytest.mark.parametrize(("option", "runs", "code"), [("", 3, 0), (MUST_PASS, 2, 1)])
 def test_series_stops_at_a_failed_application_only_if_it_must_pass(run, option, runs, code):
-    found, out, stored = run(f"--until-invalid --runs 3 --quiet {option}", PASSED, FAILED, PASSED)
+    found, out, stored = run(f"--until-invalid --runs 3 --quiet {option}", PASSED, STALLED, PASSED)
     assert (found, len(stored)) == (code, runs)
     assert out.splitlines()[-1] == (
         f"{runs} runs: {runs} valid; application failed in 1, passed in {runs - 1}"
@@ -183,7 +183,9 @@ def test_series_stops_at_a_failed_application_only_if_it_must_pass(run, option, 
 
 @pytest.mark.parametrize("required", [False, True])
 def test_listings_and_hunts_show_a_failed_application(run, required):
-    _, _, (passed, failed) = run(f"--runs 2 {MUST_PASS * required}", PASSED, FAILED)
+    _, _, (passed, failed) = run(
+        f"--runs 2 {MUST_PASS * required}", PASSED, FAILED if required else STALLED
+    )
     found = entries(Path("results"))
     assert "1 failed, 1 passed" in table(found)[1]
     write_overview(Path("index.html"), found, title="2 runs")

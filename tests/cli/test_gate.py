@@ -53,7 +53,7 @@ def in_own_folder(tmp_path, monkeypatch):
         ("--consistency linearizable --workload set --max-loss 60", 1, "invalid"),
         ("--gate linearizable", 1, "valid"),
         ("--gate linearizable --expect invalid", 0, "valid"),
-        ("--gate acknowledged,crashes --max-p99 0.001ms", 0, "invalid"),
+        ("--gate acknowledged,crashes --max-p99 0.001ms", 1, "invalid"),
         ("--gate acknowledged --require-ok 100000", 2, "unknown"),
         ("--gate acknowledged --gate set", 2, "valid"),
         ("--gate set --allow-unknown", 0, "valid"),

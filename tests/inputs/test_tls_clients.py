@@ -50,10 +50,6 @@ def ca(tmp_path_factory: pytest.TempPathFactory) -> PrivateCa:
     return PrivateCa(tmp_path_factory.mktemp("ca"))
 
 
-@pytest.fixture(autouse=True)
-def strict_defaults(monkeypatch: pytest.MonkeyPatch) -> None:
-
-
 @pytest.fixture(scope="module")
 def servers(
     ca: PrivateCa, tmp_path_factory: pytest.TempPathFactory

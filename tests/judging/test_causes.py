@@ -123,16 +123,17 @@ def test_persistence_is_blamed_if_and_only_if_it_prevents_the_loss(name, seed, t
 
 @pytest.mark.system
 @pytest.mark.parametrize("seed", range(5))
-def test_a_run_passes_the_limits_that_it_advises(seed: int, tmp_path) -> None:
+def test_a_window_that_the_faults_set_is_no_limit_to_advise(seed: int, tmp_path) -> None:
     at_s = 1.5 + random.Random(seed).uniform(0, 7)
     faults = isolate(1, at_s + 1), fault("failover", at_s, at_s + 0.1)
     options = {**SMALL_RUN, "time_limit_s": at_s + 2, "seed": seed}
     run = simulate(tmp_path, *faults, **options)
     texts = [*run.results.warnings, *map(str, advice(run.record, run.results))]
-    advised = re.findall(r"--max-(\w+) ([\d.]+)s", "\n".join(texts))
-    limits = {f"max_{name}_s": float(seconds) for name, seconds in advised}
-    assert "max_loss_s" in limits
-    assert simulate(tmp_path, *faults, **options, **limits).results.valid is True
+    assert "--max-loss TIME to tolerate" in "\n".join(texts)
+    window_s = max(each["seconds"] for each in run.results.claims["loss"].evidence["losses"])
+    limited = simulate(tmp_path, *faults, **options, max_loss_s=window_s + 1).results
+    assert (limited.exit_code, limited.claims["loss"].reasons) == (2, ("not-tested",))
+    assert "acknowledged" in limited.principal[0].text
 
 
 @pytest.mark.system
@@ -150,7 +151,7 @@ def test_fsync_is_advised_only_if_a_power_failure_lost_the_writes(by_power, tmp_
 @pytest.mark.parametrize(
     ("options", "advised"),
     [
-        ({}, r"--max-loss \d+s --gate loss"),
+        ({}, "--max-loss TIME --gate loss"),
         ({"max_loss_s": 9}, "n1 served reads after .*: pass --gate loss"),
         ({"write_concern": "wait=1"}, "n1 served reads after .*: pass --max-loss 0s --gate loss"),
     ],

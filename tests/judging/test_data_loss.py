@@ -65,7 +65,7 @@ def test_an_expected_loss_names_the_options_that_accept_it(lossy: Results) -> No
 
 def test_tolerated_loss_is_still_reported(tmp_path: Path) -> None:
     results = run_with_failover(tmp_path, max_loss_s=5)
-    assert results.valid is True
+    assert results.claims["loss"].reasons == ("not-tested",)  # the partition is too short
     assert lines(results.tested, results)[-1].endswith("writes made around 1 failover")
 
 

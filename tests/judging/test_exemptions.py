@@ -82,7 +82,7 @@ def test_a_tolerated_loss_is_reported_and_passes_the_gate(tmp_path: Path, loses:
     ).results
     lost = results.claims["loss"].evidence["lost"]
     assert bool(lost) is loses
-    assert under_gate(results, ["set"]).exit_code == 0
+    assert under_gate(results, ["set"]).exit_codes()["set"] == 0
     expected = f"left to the check of lost writes: {lost} lost writes; no other violations"
     assert principal_of(results, "set") == (True, expected if loses else "no violations")
 

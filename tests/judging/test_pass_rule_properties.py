@@ -102,5 +102,5 @@ def test_an_unknown_verdict_is_false_however_it_was_made():
     made = Results(valid="unknown", why="", expect="valid", claims={})
     read = msgspec.json.decode(msgspec.json.encode(made), type=Results)
     for each in made, read, Verdict(valid="unknown", why=""):
-        assert not each.valid
+        assert [*filter(None, [each.valid])] == []
         assert each.valid == "unknown"

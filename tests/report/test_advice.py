@@ -294,7 +294,7 @@ def test_advice_omits_the_settings_that_a_run_already_has() -> None:
 def test_a_loss_limit_is_suggested_with_a_workload_that_supports_it() -> None:
     record = record_of("--workload list-append --plan plan.json")
     (warning,) = expected_loss_warnings(results_of(False, FAILOVER), record, fenced=False)
-    assert "pass --workload set --max-loss to tolerate" in warning
+    assert "pass --workload set --max-loss TIME to tolerate" in warning
     assert "--nemesis" not in record.command
 
 

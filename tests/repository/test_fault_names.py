@@ -34,6 +34,7 @@ HOMONYMS = [
     ("wording/sentences.py", "command", "a field of an injection's details"),
     ("judging/long_computations.py", "damage", "the id of a check"),
     ("judging/occasions.py", "failover", "the name of an occasion"),
+    ("judging/untested_configuration.py", "restart", "the only fault that restarts at once"),
     ("judging/selection.py", "damage", "the id of a check"),
 ]
 

@@ -1,4 +1,4 @@
-"""A verdict is compared explicitly, because the verdict "unknown" is a true value in Python."""
+"""A verdict is compared explicitly, because "unknown" and invalid are both false in Python."""
 
 from __future__ import annotations
 

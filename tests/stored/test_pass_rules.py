@@ -56,6 +56,8 @@ CHANGED_RESULTS = {
         for key in ("max-loss-met", "max-loss-restart")
     },
 }
+# The exit codes that the pass rule changes, even for the stored results.
+CHANGED_CODES = {"application-fails": 1}
 CASES = [
     (release, name) if name in SAMPLES_IN_CI[release] else soak(release, name)
     for release, names in SAMPLES_BY_RELEASE.items()
@@ -86,7 +88,7 @@ def test_a_run_keeps_its_verdicts_and_exit_code(release: str, name: str, release
         baseline=read_baseline(samples / baseline[1]) if baseline else (),
         allow_unknown="--allow-unknown" in options,
     )
-    expected = int((samples / name / "exit-code").read_text())
+    expected = CHANGED_CODES.get(name, int((samples / name / "exit-code").read_text()))
     assert gate.outcome(checked.record.spec, stored).code == expected
     expected = 2 if changed.get("verdict") == "unknown" else expected
     assert gate.outcome(checked.record.spec, checked.results).code == expected
@@ -98,5 +100,5 @@ def test_a_stored_pass_rule_gives_the_summary_its_exit_code(release: str, releas
     samples = releases / release
     for name in SAMPLES_BY_RELEASE[release]:
         run = Run(next(samples.glob(f"{name}/*/*Z")))
-        expected = int((samples / name / "exit-code").read_text())
-        assert summarize(run.read_record(), run.read_results()).code == expected, name
+        expected = CHANGED_CODES.get(name, int((samples / name / "exit-code").read_text()))
+        assert summarize(run.read_record(), run.read_original_results()).code == expected, name

@@ -94,6 +94,9 @@ def recheck_and_compare_verdicts(
     for name in ("windows", "write_outages"):
         if claims.get("availability", {}).get("evidence", {}).get(name) == []:
             fields = {each for each in fields if f"availability.evidence.{name}." not in each}
+    # `strict` is null if naming the check changes no more than its need for an occasion.
+    if claims.get("fails-over", {}).get("strict") is None:
+        fields = {each for each in fields if not each.startswith(".fails-over.strict.")}
     # Runs of d120ed1 have no format number, and some of their fields no longer exist.
     if json.loads(run.test.read_text()).get("format"):
         assert fields - set(json_key_paths("", claims)) == set(), "released fields of the evidence"

@@ -265,7 +265,8 @@ class CommandsWorkload(KeyedWorkload, UsesCommands):
     @property
     def _divergences(self) -> list[KnownBug]:
         """The known bugs that would fail `copies` or `persistence`. The engine has none."""
-        if self._model.is_engine:
+        has_copies = self.options.owned or len(self.options.nodes) > 1
+        if self._model.is_engine or not has_copies:
             return []
         return avoidable_divergences(self._model.version, has_preamble=self._has_aof_preamble)
 

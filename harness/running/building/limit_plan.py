@@ -35,7 +35,7 @@ from harness.nemesis.selection import select_available_faults
 from harness.nemesis.system import System
 from harness.random_streams import stream
 from harness.running.building.fault_arguments import plan_arguments
-from harness.running.building.named_checks import named_occasions
+from harness.running.building.named_occasions import named_occasions
 from harness.running.building.survivable_faults import Survival, only_disables
 from harness.running.resolution.resolving import (
     Resolved,

@@ -6,8 +6,8 @@ case the run starts, and is unknown if it has not tested the option.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any
+from collections.abc import Sequence
+from typing import Any
 
 from harness.environments.protocol import CanStart
 from harness.errors import UsageError
@@ -16,28 +16,10 @@ from harness.judging.requirements import check_of_model
 from harness.nemesis.definition import declared_facts
 from harness.nemesis.protocol import Fault
 from harness.nemesis.system import System
+from harness.running.building.assembly import RunParts
+from harness.running.building.named_occasions import named_occasions
 from harness.spec import ALL, Spec
-from harness.violations.checks import CHECKS, check_limited_by
-
-if TYPE_CHECKING:
-    from harness.running.building.assembly import RunParts
-
-
-def named_occasions(spec: Spec) -> dict[str, str]:
-    """Return the kind of event without which each option is not tested, by option."""
-    named = {name: CHECKS[check].occasion for name, check in _named(spec) if check in CHECKS}
-    return {option: occasion for option, occasion in named.items() if occasion}
-
-
-def _named(spec: Spec) -> Iterator[tuple[str, str]]:
-    if spec.max_loss_s is not None:
-        yield "--max-loss", check_limited_by("max_loss_s", spec)
-    if spec.must_keep:
-        yield "--must-keep", "kept-writes"
-    for flag, names in (("--gate", spec.gate), ("--fail-on", spec.fail_on)):
-        # With its limit, `recovers` checks a run without faults as it is.
-        is_limited = spec.max_recovery_s is not None
-        yield from ((f"{flag} {n}", n) for n in names if n != "recovers" or not is_limited)
+from harness.violations.checks import CHECKS
 
 
 def promotes_only_on_request(spec: Spec, system: System[Any, Any]) -> bool:

@@ -28,7 +28,7 @@ from harness.nemesis.protocol import Arguments, DrawContext
 from harness.nemesis.schedule import FaultSchedule, schedule_faults
 from harness.random_streams import stream
 from harness.running.building.fault_arguments import plan_arguments
-from harness.running.building.named_checks import named_occasions
+from harness.running.building.named_occasions import named_occasions
 from harness.running.context import RunContext
 from harness.running.execution.failover_watch import POLL_S, FailoverWatch
 

@@ -18,7 +18,7 @@ from tests.simulation.real_servers.runs import fault, spec_for
 pytestmark = pytest.mark.simulated_servers
 
 
-async def fail_to_recover(run):
+async def fail_to_recover(run, timeout_s):
     await run.env.kill("n1")
     return Settled(), "n1 exited"
 
