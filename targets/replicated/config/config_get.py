@@ -135,7 +135,8 @@ def read_output(path: str, content: bytes) -> list[Directive] | None:
         more = f" and {len(missing) - 3} more" if len(missing) > 3 else ""
         raise UsageError(
             f"{path}: this output of CONFIG GET is incomplete, because it lacks "
-            f"{', '.join(missing[:3])}{more}; {_SAVE_AGAIN}"
+            f"{', '.join(missing[:3])}{more}; {_SAVE_AGAIN}, or pass the redis.conf of a server "
+            "that is older than Redis 4 and lacks these settings"
         )
     return settings
 

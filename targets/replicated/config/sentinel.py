@@ -20,6 +20,7 @@ from targets.replicated.config.directives import (
     canonical_name,
     require_well_formed,
 )
+from targets.replicated.config.other_kinds import refuse_other_kind
 from targets.replicated.config.syntax import ConfigReader, Directive, is_compose_file
 
 if TYPE_CHECKING:
@@ -161,6 +162,9 @@ def read_sentinel_config(
     `servers` is the file of --config. Raises `UsageError`.
     """
     if not is_compose_file(file := path or servers):
+        if path is not None:
+            content = ConfigReader().content(path, "--sentinel-config")
+            refuse_other_kind(path, content.decode(errors="replace"))
         return SentinelConfig(path, defaults, given)
     from targets.replicated.config.compose.deployment import read_deployment
 

@@ -27,6 +27,7 @@ from targets.replicated.config.directives import (
     require_well_formed,
     without_passwords,
 )
+from targets.replicated.config.other_kinds import refuse_other_kind
 from targets.replicated.config.syntax import ConfigReader, Directive, is_compose_file
 from targets.replicated.config.trial import refused_directives
 
@@ -170,7 +171,9 @@ class ServerConfig(Config):
             self.member = self.deployment.primary
         listed = None
         if self.member is None:
-            listed = config_get.read_output(path, ConfigReader().content(path, "--config"))
+            content = ConfigReader().content(path, "--config")
+            refuse_other_kind(path, content.decode(errors="replace"))
+            listed = config_get.read_output(path, content)
         directives = listed or self._directives_of(path, "--config", reader)
         self.is_for_valkey = (
             (reader.service is not None and reader.service.is_valkey)

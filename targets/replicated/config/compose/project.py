@@ -19,6 +19,7 @@ from harness.errors import UsageError
 from harness.inputs.files import to_utf8
 from targets.replicated.config.compose.env_files import FileValue, parse_env_file
 from targets.replicated.config.compose.variables import interpolate, without_unset
+from targets.replicated.config.other_kinds import refuse_other_kind
 
 MAX_BYTES: Final = 2**18  # the YAML parser is slow
 MAX_FILES: Final = 50
@@ -120,7 +121,7 @@ class Project:
     container, and `env_file` is a list of `EnvFile`. Its keys are `Text`.
 
     Attributes:
-        files: The files that were merged, and `.env` if it exists.
+        files: The files that were merged, and those that define variables, such as `.env`.
         variables: The values that the files' variables have.
         top: The merged top-level keys, apart from the services.
     """
@@ -132,11 +133,10 @@ class Project:
         self._budget = _Budget()
         self._texts: dict[str, str] = {}
         self.variables: dict[str, str] = dict(os.environ)
-        env_path = os.path.join(self.folder, ".env")
-        has_env_file = os.path.isfile(env_path)
-        if has_env_file:
-            values = parse_env_file(env_path, read_text(env_path), os.environ)
-            self.variables = _as_texts(values) | self.variables
+        env_paths, values = self._env_files(), dict[str, str]()
+        for each in env_paths:
+            values |= _as_texts(parse_env_file(each, read_text(each), os.environ, values))
+        self.variables = values | self.variables
         roots = {each: self._roots(each) for each in (path, *self._override_file())}
         if not self.variables.get("COMPOSE_PROJECT_NAME"):
             self.variables["COMPOSE_PROJECT_NAME"] = self._name(roots)
@@ -154,7 +154,7 @@ class Project:
                 }
                 self.services = _merge(self.services, resolved)
                 self.top = _merge(self.top, {k: v for k, v in document.items() if k != "services"})
-        self.files += [env_path] if has_env_file else []
+        self.files += env_paths
 
     def environment(self, service: Mapping[str, Any]) -> tuple[dict[str, Text], list[EnvFile]]:
         """Return a container's variables, and its required files of variables that are missing."""
@@ -200,6 +200,19 @@ class Project:
                 for document in map(mapping, converter.all_values(_parse(path, read_text(path)))):
                     if keys := mapping(mapping(document.get("services")).get(service)):
                         yield path, keys
+
+    def _env_files(self) -> list[str]:
+        """Return the files of variables. As in Compose, named files replace `.env`."""
+        if named := [*filter(None, os.environ.get("COMPOSE_ENV_FILES", "").split(","))]:
+            if missing := [each for each in named if not os.path.isfile(each)]:
+                raise UsageError(
+                    f"COMPOSE_ENV_FILES names {missing[0]}, which does not exist; correct or unset "
+                    "that variable"
+                )
+            return named
+        default = os.path.join(self.folder, ".env")
+        is_off = os.environ.get("COMPOSE_DISABLE_ENV_FILE", "").lower() in ("1", "t", "true")
+        return [default] if os.path.isfile(default) and not is_off else []
 
     def _override_file(self) -> list[str]:
         paths = (os.path.join(self.folder, name) for name in OVERRIDE_NAMES)
@@ -344,6 +357,7 @@ def host_path(folder: str, path: str) -> str:
 
 
 def _parse(path: str, text: str) -> list[yaml.Node]:
+    refuse_other_kind(path, text, is_yaml=True)
     with _refusing_invalid_yaml(path):
         return list(yaml.compose_all(text, Loader=yaml.SafeLoader))
 
