@@ -38,7 +38,7 @@ def mapping_options[Command: Callable[..., Any]](command: Command) -> Command:
             "--outcome",
             "outcomes",
             "WORD=OUTCOME",
-            "Map a status or event type in the file to ok, fail, info or invoke, such as 200=ok.",
+            "Map a status, error or event type to ok, fail, info or invoke, such as 200=ok.",
         ),
         (
             "--operation",

@@ -157,7 +157,10 @@ def read_files(paths: Sequence[Path], forms: Sequence[Format], how: ReaderOption
                     f"{path}: this format has no named fields, so --field and --outcome do not "
                     "apply"
                 )
-            return form.parse(path, how)
+            parsed = form.parse(path, how)
+            if how.options.operations:
+                parsed.layout.warnings.append(f"{path}: --operation has no effect on this format")
+            return parsed
         sources = []
         for path, form in zip(paths, forms, strict=True):
             if form.source is None:

@@ -6,7 +6,7 @@ A field's *role* is its meaning in the history, such as `process`, `key` or `sta
 from __future__ import annotations
 
 import re
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 from harness.history.operations import OpType
 from harness.models.signatures import CONVENTIONAL
@@ -22,6 +22,7 @@ ROLES: Final = {
     "key": ("key", "k", "object", "keyname"),
     "value": ("value", "v", "argument", "input", "val", "arg", "new", "newvalue"),
     "expected": ("expected", "old", "expectedvalue"),
+    "version": (),  # assigned only for a model with versions; see `version_kind`
     "result": ("result", "output", "returned", "reply", "returnvalue"),
     "steps": ("steps", "ops", "operations", "events"),
     "time": ("time", "timestamp", "ts", "eventtime"),
@@ -82,7 +83,8 @@ _IN_RESPONSE: Final = {
     "error": "error",
 }
 
-# Fields that describe where or how an operation ran, and cannot affect the verdict.
+# Fields that describe where or how an operation ran. They cannot affect the verdict, except for a
+# version in the request of a write.
 METADATA: Final = frozenset({
     "index", "opindex", "node", "host", "server", "replica", "role", "everywhere", "redirected",
     "how", "createdstate", "framing", "debug", "opid", "operationid", "requestid",
@@ -123,6 +125,12 @@ ERROR_TEXT: Final = re.compile(
 ERROR_STEMS: Final = (
     *("time", "err", "fail", "refus", "reset", "abort", "denied", "reject"),
     *("unavailable", "unknown", "exception"),
+)
+# The operations that are a compare-and-set if they have an expected value.
+DELETES: Final = frozenset({"del", "delete"})
+REPLACING_WRITES: Final = frozenset({"write", "w", "put", "set", "update", *DELETES})
+_VERSION_NAME: Final = re.compile(
+    r"(?P<condition>expected|expect|if|ifmatch|match|prev|cas)?(mod)?(version|ver|revision|rev)"
 )
 READS: Final = frozenset(f for f, each in CONVENTIONAL.items() if each.kind == "read")
 STEPS: Final = {
@@ -175,6 +183,19 @@ def recognize_role(name: str) -> RoleMatch | None:
 def is_metadata(name: str) -> bool:
     """Return whether a field is known to have no bearing on a verdict."""
     return "".join(split_name(name)) in METADATA
+
+
+def version_kind(name: str) -> Literal["request", "reply", "either"] | None:
+    """Return where a field's name places a version; None if it is not the name of a version."""
+    outer, _, inner = name.rpartition(".")
+    found = _VERSION_NAME.fullmatch("".join(split_name(inner)))
+    if found is None:
+        return None
+    if outer.lower() in RESPONSES:
+        return "reply"
+    if outer.lower() in REQUESTS or found["condition"] not in (None, "prev"):
+        return "request"
+    return None if outer else "either"
 
 
 def suggested_role(name: str) -> str | None:

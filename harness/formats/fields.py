@@ -20,7 +20,7 @@ from harness.formats.field_names import IGNORE, ROLES, normalize_word
 from harness.formats.layout import FieldOptions, Record, RecordSource
 from harness.formats.scalars import parse_timestamp
 from harness.history.operations import NEMESIS
-from harness.models.signatures import Signatures
+from harness.models.signatures import VERSIONED, Signatures
 
 JEPSEN_FIELDS: Final = frozenset({"type", "process", "f", "value", "time", "error"})
 JEPSEN_EXCEPTION: Final = "exception"  # the stack trace of an operation whose client threw
@@ -41,6 +41,8 @@ class FieldMap:
         given: The roles that the user assigned.
         ignored_by_user: The fields that have the role `ignore`.
         signatures: The arguments and results of the operations, from the constructor's `models`.
+        is_versioned: Whether the model has versions, so that `expected` holds a version.
+        unchecked_conditions: Describes the fields with conditions that the model cannot check.
         depends_on_all_records: Whether a role was decided by comparing records, so that one record
             of each shape does not establish it.
     """
@@ -88,6 +90,13 @@ class FieldMap:
             self._drop_guessed_roles("time")
         else:
             self._drop_guessed_roles("duration")
+        self.is_versioned = list(models) == [VERSIONED]
+        self.unchecked_conditions: list[str] = []
+        if self.is_versioned:
+            self._assign_version_roles()
+        else:
+            self._find_unchecked_versions()
+            self._correct_expected_role()
 
     # --- properties of the file
 
@@ -372,6 +381,60 @@ class FieldMap:
                 if not competes and (others or name.lower() != "id"):
                     self.roles[role] = (*others, name)
 
+    def _version_fields(self, *kinds: str) -> list[str]:
+        unused = (name for name in self.ignored if name not in self.ignored_by_user)
+        return [name for name in unused if field_names.version_kind(name) in kinds]
+
+    def _assign_version_roles(self) -> None:
+        for role, kinds in (("expected", ["request"]), ("version", ["reply", "either"])):
+            if names := self._version_fields(*kinds):
+                self.roles.setdefault(role, (names[0],))
+
+    def _updates_with(self, name: str) -> set[str]:
+        """Return the operations other than reads whose request has a value in a field."""
+        records = self._sample_events("invoke") if self.has_events else self.source.records
+        having = (r for r in records if r.get(name) not in (None, "") and self._is_set(r, name))
+        return set(map(self.operation_name, having)) - field_names.READS
+
+    def _find_unchecked_versions(self) -> None:
+        """Record the versions in the requests of writes, which this model cannot check.
+
+        In a row for a whole operation, a plain `version` is taken for metadata of the reply.
+        """
+        names = self._version_fields("request", *(["either"] if self.has_events else []))
+        names += self.roles.pop("version", ())
+        if any(map(field_names.version_kind, self.roles.get("expected", ()))):
+            names += self.roles.pop("expected")
+        self.unchecked_conditions += [
+            f"the version that a write expects in the field {name} (pass --model "
+            f"versioned-register, or --field {name}={IGNORE} if it is not a condition)"
+            for name in names
+            if self._updates_with(name)
+        ]
+
+    def _correct_expected_role(self) -> None:
+        """Ignore `expected` if no operation uses it, and record the conditions that are lost."""
+        if "expected" not in self.roles:
+            return
+        found = {f: name for name in self.roles["expected"] for f in self._updates_with(name)}
+        self.unchecked_conditions += [
+            f"the condition of {f or 'txn'} in the field {name} (pass --field {name}={IGNORE} if "
+            "it is not a condition)"
+            for f, name in found.items()
+            if f != "cas" and f not in field_names.REPLACING_WRITES
+        ]
+        if field_names.REPLACING_WRITES.isdisjoint(found) and "cas" not in self.operation_names:
+            del self.roles["expected"]
+
+    def mentions(self, word: str, *roles: str) -> bool:
+        """Return whether a word of --outcome or --operation occurs in a field of some roles."""
+        for role in roles:
+            for value in self.sample(role):
+                text = error_word(value) if role == "error" else normalize_word(value)
+                if word == text or (role == "steps" and word in text):
+                    return True
+        return False
+
     def _has_keyed_polls(self) -> bool:
         values = (r.get("value") for r in self._sample_events("invoke") if r.get("f") == "poll")
         return any(type(value) is list for value in values)
@@ -560,6 +623,11 @@ class FieldMap:
             f"names {', '.join(ROLES[role][:5])}, or pass --field "
             f"NAME={role_display_name(role)}{ignored}"
         )
+
+
+def error_word(error: Any) -> str:
+    """Return the word by which --outcome names an error, which may be a list [code, details]."""
+    return normalize_word(error[0] if type(error) is list and error else error)
 
 
 def parse_role(word: str) -> str | None:

@@ -204,6 +204,8 @@ class LazyEventHistory(LazyHistory):
         others = [name for name in others if not field_names.is_metadata(name)]
         if not self or (others and self._fields is None):
             return None
+        if any(map(field_names.version_kind, found)):
+            return None  # any write may have a version as its condition
         events: dict[int, bytes] = {}
         windows = sample_windows(len(self) if others else 1)
         for at in chain.from_iterable(windows):

@@ -8,8 +8,9 @@ from typing import Any, Final, NamedTuple, cast
 
 from harness.errors import HistoryError
 from harness.formats import field_names, log_records, scalars
+from harness.formats.error_replies import possible_meaning
 from harness.formats.field_names import normalize_word
-from harness.formats.fields import FieldMap
+from harness.formats.fields import FieldMap, error_word
 from harness.formats.history_builder import (
     HistoryBuilder,
     parse_process,
@@ -25,6 +26,7 @@ _SQL_OPERATIONS: Final = {"select": "read", "update": "write"}
 _NO_ERROR_WORDS: Final = ("ok", "false", "0", "none", "null", "nil", "<nil>", "no", "-", "n/a")
 _NUMBERED_BOOLEANS: Final = {"1": True, "0": False, "t": True, "f": False}
 _BOOLEAN_FIELDS: Final = ("success", "succeeded", "ok", "committed", "acknowledged", "acked")
+_VERSION_ROLES: Final = ("expected", "version")
 _STEP_FIELDS: Final = {"t": "f", "variable": "key"}
 
 
@@ -105,7 +107,22 @@ class Row:
 
     @property
     def f(self) -> str | None:
-        """The operation's name; None if the record has none."""
+        """The operation, which is `cas` for a write with an expected value; None if unnamed."""
+        return "cas" if self.is_conditional else self.name
+
+    @property
+    def is_conditional(self) -> bool:
+        """Whether the row is a write, under a name other than `cas`, with an expected value."""
+        if "expected" not in self.fields.roles or self.fields.is_versioned:
+            return False
+        if normalize_word(self.name) not in field_names.REPLACING_WRITES:
+            return False
+        # A test's log may have the expected reply in this field.
+        return normalize_word(self.value("expected")) not in ("", "ok")
+
+    @property
+    def name(self) -> str | None:
+        """The operation's name in the file, after --operation; None if the record has none."""
         raw = self.value("f")
         word, fields = normalize_word(raw), self.fields
         if word in fields.operations:
@@ -123,12 +140,53 @@ class Row:
         return None if not error or normalize_word(error) in _NO_ERROR_WORDS else str(error)
 
     @property
+    def _error_outcome(self) -> OpType | None:
+        """The outcome that --outcome assigns to the row's error, or None."""
+        if not self.fields.outcomes or not self.error:
+            return None
+        word = error_word(self.value("error"))
+        outcome = self.fields.outcomes.get(word)
+        if outcome == "ok" and self.is_update and possible_meaning(word) == "absent":
+            return "fail"  # the reply that a read observes is a refusal for a write
+        return None if outcome == "invoke" else cast(OpType | None, outcome)
+
+    @property
+    def _found_no_key(self) -> bool:
+        """Whether --outcome accepts the row's error as the reply that the key is absent."""
+        is_reply = self._error_outcome == "ok"
+        return is_reply and possible_meaning(error_word(self.value("error"))) == "absent"
+
+    @property
+    def doubtful_error(self) -> tuple[str, OpType] | None:
+        """The row's error and the outcome that it may imply, if it may be a definite reply."""
+        fields = self.fields
+        if not self.error or self._error_outcome:
+            return None
+        word = error_word(self.value("error"))
+        meaning = possible_meaning(word)
+        if meaning is None:
+            return None
+        is_jepsen_event = fields.has_events and not fields.source.is_table
+        if is_jepsen_event and fields.event_type(self.record) in ("fail", "info"):
+            return None  # a Jepsen client has already classified its error
+        outcome = self.event_type if fields.has_events else self.outcome
+        is_read = self.signature.kind == "read"
+        if meaning == "rejected":
+            return (word, "fail") if outcome == "info" and not is_read else None
+        if self.f in (None, "txn") or fields.is_log or fields.is_kafka:
+            return None  # the error does not identify a key
+        is_dropped = outcome == "info" or (outcome == "fail" and is_read)
+        return (word, "ok") if is_dropped else None
+
+    @property
     def is_final(self) -> bool:
         return normalize_word(self.value("final")) in ("true", "1", "yes")
 
     @property
     def event_type(self) -> OpType:
         kind = self.fields.event_type(self.record)
+        if kind in ("ok", "fail", "info") and (mapped := self._error_outcome):
+            return mapped
         if kind in ("invoke", "fail", "info"):
             return cast(OpType, kind)
         if kind in field_names.COMPLETIONS:
@@ -152,8 +210,11 @@ class Row:
     def outcome(self) -> OpType | None:
         """The outcome (ok, fail or info); None if no field states it.
 
-        An error without a stated outcome makes the operation indeterminate (info).
+        An error without a stated outcome makes the operation indeterminate (info), unless
+        --outcome maps the error.
         """
+        if mapped := self._error_outcome:
+            return mapped
         stated = self._stated_outcome()
         overrules = "error" in self.fields.given and "status" not in self.fields.given
         return "info" if self.error and (not stated or (overrules and stated == "ok")) else stated
@@ -302,6 +363,8 @@ class Row:
                 return steps
             return [self._parse_step(step) for step in steps]
         value = self.value("value")
+        if self.fields.is_versioned:
+            return self._versioned_argument(value, invocation)
         if "expected" not in self.fields.roles:
             return value
         repeats_value = invocation is not None and value == invocation.value("value")
@@ -309,11 +372,26 @@ class Row:
             return invocation.argument()
         if normalize_word(self.f) != "cas":
             return value
+        if normalize_word(self.name) in field_names.DELETES and not _is_pair(value):
+            value = None
         if type(value) is list and not self.fields.has_expected_values:
             return value  # [old, new]
         if self.fields.has_keys_in_values and _is_pair(value):
             return [value[0], [self.value("expected"), value[1]]]
         return [self.value("expected"), value]
+
+    def _versioned_argument(self, value: Any, invocation: Row | None) -> Any:
+        """Return [expected version, value] for a write, if the file has a field for versions."""
+        role = "expected" if "expected" in self.fields.roles else "version"
+        if role not in self.fields.roles or self.signature.kind != "write":
+            return value
+        if invocation is not None:
+            return invocation.argument()  # the version of a completion is the new one
+        source = role == "version" and field_names.version_kind(self.fields.roles[role][0])
+        expected = None if source == "reply" else self.value(role)
+        if self.fields.has_keys_in_values and _is_pair(value):
+            return [value[0], [expected, value[1]]]
+        return [expected, value]
 
     def values(self, f: str, process: int | str, invocation: Row | None = None) -> tuple[Any, Any]:
         """Return the values of the operation's invocation and completion, as models expect them.
@@ -381,8 +459,18 @@ class Row:
             invoked, completed = log_records.log_values(f, argument, parts.result)
         else:
             invoked, completed = signature.values(argument, parts.result)
+        if signature.kind == "read":
+            completed = self._observed(completed)
         # A file of events records the invocation's value itself.
         return argument if fields.has_events else invoked, completed
+
+    def _observed(self, value: Any) -> Any:
+        """Return what a read observed, given the value that it returned."""
+        if not value and self._found_no_key:
+            return None  # Go returns "" or 0 with an error
+        if self.fields.is_versioned and not self.fields.roles.keys().isdisjoint(_VERSION_ROLES):
+            return [value, self.value("version")]
+        return value
 
     def _has_own_argument(self, is_paired: bool) -> bool:
         value = self.argument()
@@ -493,6 +581,26 @@ def report_unclear_outcomes(
     )
     outcomes = tuple((word, "fail") for _, word in of_updates)
     return [AlternativeMapping(FieldOptions(outcomes=outcomes), reason)]
+
+
+def doubtful_errors(rows: Sequence[Row]) -> list[AlternativeMapping]:
+    """Return the reading in which every error that may be a definite reply is one.
+
+    Each such error only adds a constraint, so one reading covers all combinations.
+    """
+    if "error" not in rows[0].fields.roles:
+        return []
+    found = dict(each for row in rows if (each := row.doubtful_error))
+    if not found:
+        return []
+    choices = [
+        f"the error {word!r} may be a definite reply; pass --outcome {quote(f'{word}={outcome}')} "
+        f"if it means that {'the key was absent' if outcome == 'ok' else 'nothing was written'}, "
+        f"or --outcome {quote(f'{word}=info')} if the outcome is unknown"
+        for word, outcome in list(found.items())[:3]
+    ]
+    options = FieldOptions(outcomes=tuple(found.items()))
+    return [AlternativeMapping(options, "; also, ".join(choices))]
 
 
 def _report_ignored_positions(builder: HistoryBuilder, rows: Sequence[Row]) -> None:

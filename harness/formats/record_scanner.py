@@ -23,10 +23,15 @@ from harness.formats.events import (
 from harness.formats.history_builder import HistoryBuilder, distinguish_booleans, index_operations
 from harness.formats.layout import Layout, ParsedHistory, ReaderOptions
 from harness.formats.lazy_history import LazyEventHistory
-from harness.formats.record_fields import Row, report_unclear_outcomes
+from harness.formats.record_fields import Row, doubtful_errors, report_unclear_outcomes
 from harness.formats.record_shapes import ShapedFile
 from harness.formats.record_templates import Example, ShapedRow, Template, row_template
-from harness.formats.records import JepsenEvent, add_fields_to_layout, new_builder
+from harness.formats.records import (
+    JepsenEvent,
+    add_fields_to_layout,
+    new_builder,
+    unmatched_options,
+)
 from harness.history import NEMESIS, History, Op
 from harness.history.files import gc_disabled
 from harness.native import _core
@@ -96,7 +101,7 @@ def _translate(
     _arrange(translation, builder, rows)
     _report_warnings(translation, builder, templates.derived)
     builder.nil_reads = translation.nil_reads
-    alternatives = report_unclear_outcomes(builder, rows)
+    alternatives = report_unclear_outcomes(builder, rows) + doubtful_errors(rows)
     layout = builder.build().layout
     layout.alternatives, layout.final_reads = alternatives, frozenset(translation.final_reads)
     layout.unproven = next(
@@ -104,6 +109,7 @@ def _translate(
     )
     layout.notes += templates.renamer.notes
     add_fields_to_layout(fields, layout)
+    layout.warnings += unmatched_options([fields], how.options)
     return translation, layout
 
 

@@ -76,7 +76,7 @@ class Use(enum.IntEnum):
 
 
 _USE_BY_ROLE: Final = {
-    **dict.fromkeys(("value", "expected", "result", "steps"), Use.DATA),
+    **dict.fromkeys(("value", "expected", "version", "result", "steps"), Use.DATA),
     **dict.fromkeys(field_names.TIMES, Use.TIME),
     "duration": Use.DURATION,
     "key": Use.KEY,

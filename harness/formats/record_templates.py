@@ -41,7 +41,7 @@ from harness.native import _core
 _LINE: Final = -1  # the field number that stands for a row's line
 _FIRST_MARKER: Final = 7_391_582_046 * 10**8
 _LONG_LIST: Final = 4  # a shape does not distinguish lengths from here on
-_COMPARED_ROLES: Final = ("key", "value", "expected", "result", "steps")
+_COMPARED_ROLES: Final = ("key", "value", "expected", "version", "result", "steps")
 _encoder = msgspec.json.Encoder(decimal_format="number")
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from shlex import quote
 from typing import Any
 
 import msgspec
@@ -16,6 +17,8 @@ from msgspec.structs import replace
 from harness.errors import HistoryError
 from harness.formats import ignored_fields
 from harness.formats.completions import WRITE_OPERATIONS, match_completion
+from harness.formats.error_replies import possible_meaning
+from harness.formats.field_names import normalize_word
 from harness.formats.fields import FieldMap
 from harness.formats.history_builder import (
     LOCK_OPERATIONS,
@@ -25,10 +28,12 @@ from harness.formats.history_builder import (
 )
 from harness.formats.layout import FieldOptions, Layout, ParsedHistory, ReaderOptions, RecordSource
 from harness.formats.log_records import select_signatures
-from harness.formats.record_fields import Row, report_unclear_outcomes
+from harness.formats.record_fields import Row, doubtful_errors, report_unclear_outcomes
 from harness.history import NEMESIS, History, Op
 from harness.history.files import gc_disabled
 from harness.history.operations import OpType
+
+_OUTCOME_ROLES = ("status", "error", "type", "result")
 
 # A fast path for Jepsen histories that need no special handling. It returns the same result as
 # `events` and `HistoryBuilder`, and falls back to them for unusual or invalid input, so that errors
@@ -169,7 +174,25 @@ def read_records(sources: Sequence[RecordSource], how: ReaderOptions) -> ParsedH
         raise HistoryError(f"{e}{mapping_hint(maps[0].unrecognized)}") from e
     for fields in reversed(maps):
         add_fields_to_layout(fields, layout)
+    layout.warnings += unmatched_options(maps, how.options)
     return ParsedHistory(history, layout)
+
+
+def unmatched_options(maps: Sequence[FieldMap], options: FieldOptions) -> list[str]:
+    """Return a warning for each --outcome and --operation whose word is in none of the files.
+
+    It is not an error, because the same options may serve runs in which the word does occur.
+    """
+    return [
+        f"{maps[0].source.path}: {option} {quote(f'{word}={meaning}')} has no effect, because no "
+        f"{what} is {word!r}"
+        for option, pairs, what, roles in (
+            ("--outcome", options.outcomes, "status or error", _OUTCOME_ROLES),
+            ("--operation", options.operations, "operation", ("f", "steps")),
+        )
+        for word, meaning in pairs
+        if not any(fields.mentions(normalize_word(word), *roles) for fields in maps)
+    ]
 
 
 def map_fields(sources: Sequence[RecordSource], how: ReaderOptions) -> list[FieldMap]:
@@ -204,7 +227,7 @@ def add_fields_to_layout(fields: FieldMap, layout: Layout) -> None:
     layout.implies_nil_reads = source.is_table or not fields.has_events
     layout.notes[:0] = [f"{source.path}: {note}" for note in (fields.summary(), *source.notes)]
     layout.warnings[:0] = [f"{source.path}: {why}" for why in warnings]
-    layout.unchecked = sorted({*layout.unchecked, *source.unchecked})
+    layout.unchecked = sorted({*layout.unchecked, *source.unchecked, *fields.unchecked_conditions})
     layout.unrecognized = list(dict.fromkeys((*fields.unrecognized, *layout.unrecognized)))
     layout.alternatives = list(dict.fromkeys((*alternatives, *layout.alternatives)))
 
@@ -222,6 +245,10 @@ def new_builder(maps: Sequence[FieldMap], how: ReaderOptions) -> HistoryBuilder:
     # Knossos ignores a read of nil. Such reads are kept in a table or a list of whole operations,
     # which records what the database returned: there a lost write looks like a read of nil.
     keeps_nil = how.nil_is_a_value or first.source.is_table or not first.has_events
+    keeps_nil |= any(
+        outcome == "ok" and possible_meaning(word) == "absent"
+        for word, outcome in first.outcomes.items()
+    )
     return HistoryBuilder(
         first.source.path,
         nil_is_a_value=keeps_nil,
@@ -250,6 +277,7 @@ def _build_history(maps: Sequence[FieldMap], how: ReaderOptions) -> ParsedHistor
     elif files:
         add_operations(builder, files)
     alternatives = [each for rows in files for each in report_unclear_outcomes(builder, rows)]
+    alternatives += [each for rows in files for each in doubtful_errors(rows)]
     parsed = builder.build()
     parsed.layout.alternatives += alternatives
     if merged:

@@ -83,6 +83,8 @@ RETURNS: Final = Signature()
 STORES: Final = Signature(1, kind="write")
 LOOKS_UP: Final = Signature(1, (object,))
 LOCKS: Final = Signature(1, kind="lock")
+# The readers add a file's version fields to the values of a model with these signatures.
+VERSIONED: Final[Signatures] = {"write": Signature(2, kind="write"), "read": OBSERVES}
 
 # For the operations that a model does not declare, and for files that are read without a model.
 CONVENTIONAL: Final[Signatures] = {

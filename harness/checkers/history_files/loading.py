@@ -154,7 +154,7 @@ class _Parser:
     def operation_renames(self, names: Collection[str], *, has_lists: bool) -> Mapping[str, str]:
         """Return the model's operation for each of `names` that is a synonym."""
         model = self._how.model
-        if model in (*ISOLATION_LEVELS, *CONSISTENCY_MODELS, "cas-register"):
+        if model in (*ISOLATION_LEVELS, *CONSISTENCY_MODELS, "cas-register", "versioned-register"):
             model = "register"
         return {} if self._ours else synonyms.translations(names, model, has_lists=has_lists)
 

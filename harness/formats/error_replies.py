@@ -1,0 +1,37 @@
+"""Recognizes the errors that may be definite replies: "no such key" and "request rejected".
+
+Only the user knows what a client's errors guarantee, so a match never decides an outcome. It makes
+the checker try that reading too.
+"""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache
+from typing import Final, Literal
+
+# The patterns apply to lower-case text without separators, so that `ErrNoKey` and `no such key`
+# need no separate spellings.
+_INDETERMINATE: Final = re.compile(
+    r"timeout|timedout|deadline|connect|econn|brokenpipe|socket|network|unreachable|host|maybe"
+    r"|indeterminate|ambiguous|(leader|master|primary|node|server|route)notfound"
+)
+_ABSENT: Final = re.compile(
+    r"^(redis|redigo|valkey)?(err)?nil(returned|reply|message)?$|no(such)?(key|node|rows?|documents?"
+    r"|entry|item|value|record|object|element)|notfound|(not|nt|non)exist|missing|absent|cachemiss"
+    r"|keyerror|unknownkey|enoent|notpresent|^(http|status)?404"
+)
+_REJECTED: Final = re.compile(
+    r"version|revision|conflict|mismatch|condition|reject|denied|abort|rollback|rolledback|stale"
+    r"|exists|duplicate|casfail|comparefail|txfail|transactionfail|watch|serializ|deadlock|readonly"
+    r"|notstored|wrongtype|^oom|^noreplicas|^(http|status)?(409|412)"
+)
+
+
+@lru_cache(maxsize=1024)
+def possible_meaning(error: str) -> Literal["absent", "rejected"] | None:
+    """Return the definite reply that an error may be; None for a timeout or any other error."""
+    text = re.sub(r"[^a-z0-9]", "", error.lower())
+    if _INDETERMINATE.search(text):
+        return None
+    return "absent" if _ABSENT.search(text) else "rejected" if _REJECTED.search(text) else None

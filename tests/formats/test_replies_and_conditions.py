@@ -1,0 +1,90 @@
+"""Errors that are definite replies, and writes with a condition."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from harness.checkers.history_files import loading
+from harness.checkers.history_files.check import HistoryFileOptions, check_file
+from harness.checkers.verdict import UNKNOWN
+from harness.formats.layout import FieldOptions
+
+
+@pytest.fixture(params=["table", "rows", "events", "scanned table", "scanned events"])
+def check(request, tmp_path, monkeypatch):
+    """Return a function that checks sequential operations, each a (request, reply) of fields."""
+    if "scanned" in request.param:
+        monkeypatch.setattr(loading, "MIN_SCANNED_RECORD_BYTES", 0)
+
+    def run(operations, model="register", /, **options):
+        records = []
+        for i, (key, (call, reply)) in enumerate((k, op) for k in "abc" for op in operations):
+            both = {"client": 1, "key": key, "op": call["op"]}
+            if "events" in request.param:
+                records.append({"type": "call", "time": 10 * i, **both, **call})
+                records.append({"type": "return", "time": 10 * i + 5, **both, **reply})
+            else:
+                records.append({"start": 10 * i, "end": 10 * i + 5, **both, **call, **reply})
+        path, lines = tmp_path / "history.json", map(json.dumps, records)
+        if "table" in request.param:
+            path, names = tmp_path / "history.csv", sorted({n for r in records for n in r})
+            rows = [names, *([str(r.get(n, "")) for n in names] for r in records)]
+            lines = map(",".join, rows)
+        path.write_text("\n".join(lines) + "\n")
+        return check_file(path, HistoryFileOptions(model=model, options=FieldOptions(**options)))
+
+    return run
+
+
+def put(value, reply=(), **fields):
+    return {"op": "put", "value": value, **fields}, dict(reply)
+
+
+def get(**reply):
+    return {"op": "get"}, reply
+
+
+@pytest.mark.parametrize("error", ["redis: nil", "ErrNoKey", "key not found"])
+def test_an_absent_key_is_a_doubtful_reading(check, error):
+    lost = [put(7), get(value=7), get(error=error)]
+    assert check(lost).verdict.valid == UNKNOWN
+    assert check(lost, outcomes=((error, "ok"),)).verdict.valid is False
+    assert check(lost, outcomes=((error, "info"),)).verdict.valid is True
+    assert check([get(error=error), put(7), get(value=7)]).verdict.valid is True
+
+
+def test_a_rejected_write_is_a_doubtful_reading(check):
+    writes = [put(7), put(8, {"error": "ErrVersion"})]
+    assert check([*writes, get(value=7)]).verdict.valid is True
+    assert check([*writes, get(value=8)]).verdict.valid == UNKNOWN
+    assert check([*writes, get(value=8)], outcomes=(("ErrVersion", "fail"),)).verdict.valid is False
+
+
+def test_a_timeout_stays_indeterminate(check):
+    operations = [put(7), put(8, {"error": "connection aborted"}), get(value=8)]
+    assert check([*operations, get(error="i/o timeout")]).verdict.valid is True
+
+
+def test_options_that_match_nothing_are_reported(check):
+    options = {"outcomes": (("nope", "ok"),), "operations": (("put", "write"), ("x", "read"))}
+    warnings = check([put(7), get(value=7)], **options).warnings
+    assert sum("has no effect" in each for each in warnings) == 2
+
+
+@pytest.mark.parametrize(("expected", "valid"), [(9, True), (10, False)])
+def test_a_put_with_an_expected_value_is_a_cas(check, expected, valid):
+    operations = [put(10), put(9, expected=10), put(8, expected=expected), get(value=8)]
+    assert check(operations, "cas-register").verdict.valid is valid
+
+
+@pytest.mark.parametrize(("second", "seen", "valid"), [(1, 2, True), (0, 2, False), (1, 3, False)])
+def test_a_put_needs_the_current_version(check, second, seen, valid):
+    operations = [put(7, if_version=0), put(8, if_version=second), get(value=8, version=seen)]
+    assert check(operations, "versioned-register").verdict.valid is valid
+    assert check(operations).verdict.valid == UNKNOWN
+
+
+def test_the_version_of_a_reply_is_metadata(check):
+    assert check([put(7, {"version": 4}), get(value=7, version=4)]).verdict.valid is True
