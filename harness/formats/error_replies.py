@@ -6,6 +6,7 @@ the checker try that reading too.
 
 from __future__ import annotations
 
+import mmap
 import re
 from functools import lru_cache
 from typing import Final, Literal
@@ -13,8 +14,8 @@ from typing import Final, Literal
 # The patterns apply to lower-case text without separators, so that `ErrNoKey` and `no such key`
 # need no separate spellings.
 _INDETERMINATE: Final = re.compile(
-    r"timeout|timedout|deadline|connect|econn|brokenpipe|socket|network|unreachable|host|maybe"
-    r"|indeterminate|ambiguous|(leader|master|primary|node|server|route)notfound"
+    r"timeout|timedout|deadline|connect|econn|brokenpipe|socket|network|unreachable|maybe"
+    r"|indeterminate|ambiguous|(leader|master|primary|server|route|host)notfound"
 )
 _ABSENT: Final = re.compile(
     r"^(redis|redigo|valkey)?(err)?nil(returned|reply|message)?$|no(such)?(key|node|rows?|documents?"
@@ -26,6 +27,10 @@ _REJECTED: Final = re.compile(
     r"|exists|duplicate|casfail|comparefail|txfail|transactionfail|watch|serializ|deadlock|readonly"
     r"|notstored|wrongtype|^oom|^noreplicas|^(http|status)?(409|412)"
 )
+# The value of a field `error` in JSON or EDN, after the field's name; of a list, the first element.
+_ERROR_VALUE: Final = re.compile(rb'"?\s*:?\s*\[?\s*("(?:[^"\\]|\\.)*|\{[^}]*|[^\s,\]}]*)')
+_CHUNK_BYTES: Final = 1 << 20
+_MAX_ERROR_BYTES: Final = 1 << 12
 
 
 @lru_cache(maxsize=1024)
@@ -35,3 +40,15 @@ def possible_meaning(error: str) -> Literal["absent", "rejected"] | None:
     if _INDETERMINATE.search(text):
         return None
     return "absent" if _ABSENT.search(text) else "rejected" if _REJECTED.search(text) else None
+
+
+def mentions_absent_key(data: bytes | mmap.mmap) -> bool:
+    """Return whether an `error` in the text of a JSON or EDN file may report an absent key."""
+    for start in range(0, len(data), _CHUNK_BYTES):
+        chunk = data[start : start + _CHUNK_BYTES + _MAX_ERROR_BYTES]
+        if isinstance(data, mmap.mmap):
+            data.madvise(mmap.MADV_DONTNEED, start, _CHUNK_BYTES)
+        errors = {found[1] for found in map(_ERROR_VALUE.match, chunk.split(b"error")[1:]) if found}
+        if any(possible_meaning(each.decode(errors="replace")) == "absent" for each in errors):
+            return True
+    return False

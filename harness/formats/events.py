@@ -409,8 +409,8 @@ def _events_with_values(events: Sequence[_Event]) -> Iterator[tuple[_Event, str 
             yield event, f, row.values(f or "txn", process)[0]
         else:
             invocation = invocations.pop(process, None)
-            if invocation and invocation.is_conditional and row.name == invocation.name:
-                f = invocation.f  # a completion need not repeat the condition
+            if invocation and f != invocation.f and row.name == invocation.name:
+                f = invocation.f  # only the invocation decides whether a write is conditional
             name = f or (invocation.f if invocation else None) or "txn"
             invoked, value = row.values(name, process, invocation)
             yield event, f, invoked if event.kind != "ok" and row.fields.is_log else value

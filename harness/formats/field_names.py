@@ -21,7 +21,7 @@ ROLES: Final = {
     "type": ("type", "event", "kind", "phase", "eventtype"),
     "key": ("key", "k", "object", "keyname"),
     "value": ("value", "v", "argument", "input", "val", "arg", "new", "newvalue"),
-    "expected": ("expected", "old", "expectedvalue"),
+    "expected": ("expected", "old", "expectedvalue", "oldvalue", "expect", "ifvalue"),
     "version": (),  # assigned only for a model with versions; see `version_kind`
     "result": ("result", "output", "returned", "reply", "returnvalue"),
     "steps": ("steps", "ops", "operations", "events"),
@@ -132,6 +132,10 @@ REPLACING_WRITES: Final = frozenset({"write", "w", "put", "set", "update", *DELE
 _VERSION_NAME: Final = re.compile(
     r"(?P<condition>expected|expect|if|ifmatch|match|prev|cas)?(mod)?(version|ver|revision|rev)"
 )
+# Conditions that no model checks.
+_CONDITION_NAME: Final = re.compile(
+    r"(pre)?condition|compare|if(none)?match|if(not)?(absent|exists?|present)|prevexist|nx|xx"
+)
 READS: Final = frozenset(f for f, each in CONVENTIONAL.items() if each.kind == "read")
 STEPS: Final = {
     **dict.fromkeys(READS, "r"),
@@ -196,6 +200,11 @@ def version_kind(name: str) -> Literal["request", "reply", "either"] | None:
     if outer.lower() in REQUESTS or found["condition"] not in (None, "prev"):
         return "request"
     return None if outer else "either"
+
+
+def is_condition(name: str) -> bool:
+    """Return whether a field's name, such as `if_match` or `nx`, denotes a write's condition."""
+    return _CONDITION_NAME.fullmatch("".join(split_name(name.rpartition(".")[2]))) is not None
 
 
 def suggested_role(name: str) -> str | None:

@@ -8,8 +8,9 @@ phase of writes alone. `ignored_fields` examines the fields that are left over.
 
 from __future__ import annotations
 
+import contextlib
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property
 from typing import Any, Final
 
@@ -17,7 +18,7 @@ from harness.errors import HistoryError
 from harness.formats import field_names, kafka, log_records
 from harness.formats.completions import WRITE_OPERATIONS, is_transaction
 from harness.formats.field_names import IGNORE, ROLES, normalize_word
-from harness.formats.layout import FieldOptions, Record, RecordSource
+from harness.formats.layout import AlternativeMapping, FieldOptions, Record, RecordSource
 from harness.formats.scalars import parse_timestamp
 from harness.history.operations import NEMESIS
 from harness.models.signatures import VERSIONED, Signatures
@@ -43,6 +44,7 @@ class FieldMap:
         signatures: The arguments and results of the operations, from the constructor's `models`.
         is_versioned: Whether the model has versions, so that `expected` holds a version.
         unchecked_conditions: Describes the fields with conditions that the model cannot check.
+        doubtful_conditions: The reading in which `expected` is not a condition, if it is plausible.
         depends_on_all_records: Whether a role was decided by comparing records, so that one record
             of each shape does not establish it.
     """
@@ -92,10 +94,13 @@ class FieldMap:
             self._drop_guessed_roles("duration")
         self.is_versioned = list(models) == [VERSIONED]
         self.unchecked_conditions: list[str] = []
+        self.doubtful_conditions: list[AlternativeMapping] = []
+        # Go writes every member of a struct, so next to a `cas`, a plain write may "expect" 0.
+        self._has_zero_placeholders = False
         if self.is_versioned:
             self._assign_version_roles()
         else:
-            self._find_unchecked_versions()
+            self._find_unchecked_conditions()
             self._correct_expected_role()
 
     # --- properties of the file
@@ -381,50 +386,85 @@ class FieldMap:
                 if not competes and (others or name.lower() != "id"):
                     self.roles[role] = (*others, name)
 
-    def _version_fields(self, *kinds: str) -> list[str]:
+    def version_fields(self, *kinds: str) -> list[str]:
+        """Return the unused fields whose `field_names.version_kind` is one of `kinds`."""
         unused = (name for name in self.ignored if name not in self.ignored_by_user)
         return [name for name in unused if field_names.version_kind(name) in kinds]
 
     def _assign_version_roles(self) -> None:
         for role, kinds in (("expected", ["request"]), ("version", ["reply", "either"])):
-            if names := self._version_fields(*kinds):
+            if names := self.version_fields(*kinds):
                 self.roles.setdefault(role, (names[0],))
 
-    def _updates_with(self, name: str) -> set[str]:
-        """Return the operations other than reads whose request has a value in a field."""
-        records = self._sample_events("invoke") if self.has_events else self.source.records
-        having = (r for r in records if r.get(name) not in (None, "") and self._is_set(r, name))
-        return set(map(self.operation_name, having)) - field_names.READS
+    def _updates_with(
+        self, name: str, counts: Callable[[Any], object] = normalize_word
+    ) -> set[str]:
+        """Return the operations other than reads whose request has a value in a field.
 
-    def _find_unchecked_versions(self) -> None:
-        """Record the versions in the requests of writes, which this model cannot check.
-
-        In a row for a whole operation, a plain `version` is taken for metadata of the reply.
+        Args:
+            counts: Selects the values. By default, all but nil and the empty string count.
         """
-        names = self._version_fields("request", *(["either"] if self.has_events else []))
+        found = set()
+        for record in self._sample_events("invoke") if self.has_events else self.source.records:
+            with contextlib.suppress(ValueError):  # a malformed value is reported later, if used
+                if counts(self.value(record, name)):
+                    found.add(self.operation_name(record))
+        return found - field_names.READS
+
+    def _find_unchecked_conditions(self) -> None:
+        """Record the versions and other conditions of writes that this model cannot check.
+
+        For a plain `version` in a row for a whole operation, see `unchecked_versions`.
+        """
+        names = self.version_fields("request", *(["either"] if self.has_events else []))
         names += self.roles.pop("version", ())
         if any(map(field_names.version_kind, self.roles.get("expected", ()))):
             names += self.roles.pop("expected")
+        self.unchecked_conditions += map(
+            describe_unchecked_version, filter(self._updates_with, names)
+        )
         self.unchecked_conditions += [
-            f"the version that a write expects in the field {name} (pass --model "
-            f"versioned-register, or --field {name}={IGNORE} if it is not a condition)"
-            for name in names
-            if self._updates_with(name)
+            _describe_unchecked_condition("a write", name)
+            for name in filter(field_names.is_condition, self.unrecognized)
+            if self._updates_with(name, _is_nonzero)
         ]
 
     def _correct_expected_role(self) -> None:
         """Ignore `expected` if no operation uses it, and record the conditions that are lost."""
         if "expected" not in self.roles:
             return
-        found = {f: name for name in self.roles["expected"] for f in self._updates_with(name)}
+        names = self.roles["expected"]
+        if "cas" in self.operation_names:
+            others = {f for name in names for f in self._updates_with(name, _is_nonzero)} - {"cas"}
+            self._has_zero_placeholders = not others
+        found = {f: name for name in names for f in self._updates_with(name, self.is_condition)}
         self.unchecked_conditions += [
-            f"the condition of {f or 'txn'} in the field {name} (pass --field {name}={IGNORE} if "
-            "it is not a condition)"
-            for f, name in found.items()
+            _describe_unchecked_condition(f or "txn", name)
+            for f, name in sorted(found.items())
             if f != "cas" and f not in field_names.REPLACING_WRITES
         ]
-        if field_names.REPLACING_WRITES.isdisjoint(found) and "cas" not in self.operation_names:
+        if not field_names.REPLACING_WRITES.isdisjoint(found):
+            self._doubt_conditions(names[0])
+        elif "cas" not in self.operation_names:
             del self.roles["expected"]
+
+    def _doubt_conditions(self, name: str) -> None:
+        """If reads have an expected value too, it may be a test's assertion and not a condition."""
+        reads = (r for r in self.source.records if self.operation_name(r) in field_names.READS)
+        if self._is_guessed("expected") and any(self.read_or_none(r, "expected") for r in reads):
+            reason = (
+                f"reads have the field {name} too, so it may not be the condition of a write; pass "
+                f"--field {name}=expected if it is, or --field {name}={IGNORE}"
+            )
+            options = FieldOptions(fields=((name, IGNORE),))
+            self.doubtful_conditions.append(AlternativeMapping(options, reason))
+
+    def is_condition(self, expected: Any) -> bool:
+        """Return whether an expected value makes a write, other than a `cas`, conditional."""
+        if self._has_zero_placeholders and not expected:
+            return False
+        # A test's log may have the expected reply, OK, in this field.
+        return normalize_word(expected) not in ("", "ok")
 
     def mentions(self, word: str, *roles: str) -> bool:
         """Return whether a word of --outcome or --operation occurs in a field of some roles."""
@@ -623,6 +663,25 @@ class FieldMap:
             f"names {', '.join(ROLES[role][:5])}, or pass --field "
             f"NAME={role_display_name(role)}{ignored}"
         )
+
+
+def _is_nonzero(value: Any) -> bool:
+    return normalize_word(value) not in ("", "0", "false")
+
+
+def _describe_unchecked_condition(operation: str, name: str) -> str:
+    return (
+        f"the condition of {operation} in the field {name} (pass --field {name}={IGNORE} if it is "
+        "not a condition)"
+    )
+
+
+def describe_unchecked_version(name: str) -> str:
+    """Return the entry of `Layout.unchecked` for a field with the versions that writes expect."""
+    return (
+        f"the version that a write expects in the field {name} (pass --model versioned-register, "
+        f"or --field {name}={IGNORE} if it is not a condition)"
+    )
 
 
 def error_word(error: Any) -> str:

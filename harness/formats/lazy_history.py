@@ -22,6 +22,7 @@ import msgspec
 from harness.errors import HistoryError
 from harness.formats import field_names
 from harness.formats.completions import WRITE_OPERATIONS
+from harness.formats.error_replies import mentions_absent_key
 from harness.formats.fields import JEPSEN_EXCEPTION, JEPSEN_FIELDS, FieldMap
 from harness.formats.history_builder import SORTED_BY_TIME_NOTE, nil_reads_note, parse_process
 from harness.formats.layout import FieldOptions, Layout, RecordSource
@@ -335,7 +336,11 @@ def scan(
         if dialect.sessions:
             return LazySessionHistory(data)
         rules = ScanRules(dialect.own, dialect.edn, drops_nil, keyed, is_plain_function)
-        return LazyEventHistory(_core.Text(data, mapped, rules), own=dialect.own)
+        text = _core.Text(data, mapped, rules)
+        has_reads = not field_names.READS.isdisjoint(map(str.lower, text.names))
+        if not dialect.own and has_reads and "error" in text.fields and mentions_absent_key(data):
+            return None  # a failed read may have observed the absence
+        return LazyEventHistory(text, own=dialect.own)
     except _core.Unusual:
         return None
 

@@ -10,7 +10,7 @@ from harness.errors import HistoryError
 from harness.formats import field_names, log_records, scalars
 from harness.formats.error_replies import possible_meaning
 from harness.formats.field_names import normalize_word
-from harness.formats.fields import FieldMap, error_word
+from harness.formats.fields import FieldMap, describe_unchecked_version, error_word
 from harness.formats.history_builder import (
     HistoryBuilder,
     parse_process,
@@ -115,10 +115,8 @@ class Row:
         """Whether the row is a write, under a name other than `cas`, with an expected value."""
         if "expected" not in self.fields.roles or self.fields.is_versioned:
             return False
-        if normalize_word(self.name) not in field_names.REPLACING_WRITES:
-            return False
-        # A test's log may have the expected reply in this field.
-        return normalize_word(self.value("expected")) not in ("", "ok")
+        is_write = normalize_word(self.name) in field_names.REPLACING_WRITES
+        return is_write and self.fields.is_condition(self.value("expected"))
 
     @property
     def name(self) -> str | None:
@@ -140,37 +138,39 @@ class Row:
         return None if not error or normalize_word(error) in _NO_ERROR_WORDS else str(error)
 
     @property
+    def _error_word(self) -> str | None:
+        """The row's error as --outcome names it. A read may have its error in the result field."""
+        if self.error:
+            return error_word(self.value("error"))
+        result = self.value("result")
+        if type(result) is not str or self.signature.kind != "read" or self.is_export:
+            return None
+        word = normalize_word(result)
+        is_error = field_names.ERROR_TEXT.search(result) or word in self.fields.outcomes
+        is_absent = is_error and possible_meaning(word) == "absent"
+        return word if is_absent and self._is_result_a_status else None
+
+    @property
     def _error_outcome(self) -> OpType | None:
         """The outcome that --outcome assigns to the row's error, or None."""
-        if not self.fields.outcomes or not self.error:
+        if not self.fields.outcomes or (word := self._error_word) is None:
             return None
-        word = error_word(self.value("error"))
         outcome = self.fields.outcomes.get(word)
         if outcome == "ok" and self.is_update and possible_meaning(word) == "absent":
             return "fail"  # the reply that a read observes is a refusal for a write
         return None if outcome == "invoke" else cast(OpType | None, outcome)
 
     @property
-    def _found_no_key(self) -> bool:
-        """Whether --outcome accepts the row's error as the reply that the key is absent."""
-        is_reply = self._error_outcome == "ok"
-        return is_reply and possible_meaning(error_word(self.value("error"))) == "absent"
-
-    @property
     def doubtful_error(self) -> tuple[str, OpType] | None:
         """The row's error and the outcome that it may imply, if it may be a definite reply."""
-        fields = self.fields
-        if not self.error or self._error_outcome:
+        fields, word = self.fields, self._error_word
+        if word is None or self._error_outcome or (meaning := possible_meaning(word)) is None:
             return None
-        word = error_word(self.value("error"))
-        meaning = possible_meaning(word)
-        if meaning is None:
-            return None
-        is_jepsen_event = fields.has_events and not fields.source.is_table
-        if is_jepsen_event and fields.event_type(self.record) in ("fail", "info"):
-            return None  # a Jepsen client has already classified its error
-        outcome = self.event_type if fields.has_events else self.outcome
         is_read = self.signature.kind == "read"
+        is_event = fields.has_events and not fields.source.is_table
+        if is_event and not is_read and normalize_word(self.value("type")) == "info":
+            return None  # a Jepsen client has stated that the update may have taken effect
+        outcome = self.event_type if fields.has_events else self.outcome
         if meaning == "rejected":
             return (word, "fail") if outcome == "info" and not is_read else None
         if self.f in (None, "txn") or fields.is_log or fields.is_kafka:
@@ -370,8 +370,12 @@ class Row:
         repeats_value = invocation is not None and value == invocation.value("value")
         if invocation and repeats_value and value is not None and self.value("expected") is None:
             return invocation.argument()
-        if normalize_word(self.f) != "cas":
+        if normalize_word(self.f) != "cas" or (
+            invocation and normalize_word(invocation.f) != "cas"
+        ):
             return value
+        if invocation and value is None and self.value("expected") is None:
+            return invocation.argument()
         if normalize_word(self.name) in field_names.DELETES and not _is_pair(value):
             value = None
         if type(value) is list and not self.fields.has_expected_values:
@@ -466,10 +470,11 @@ class Row:
 
     def _observed(self, value: Any) -> Any:
         """Return what a read observed, given the value that it returned."""
-        if not value and self._found_no_key:
-            return None  # Go returns "" or 0 with an error
+        if self._error_outcome == "ok" and not (value and self.error):
+            return None  # the value is the error itself, or Go's "" or 0 that accompanies an error
         if self.fields.is_versioned and not self.fields.roles.keys().isdisjoint(_VERSION_ROLES):
-            return [value, self.value("version")]
+            version = self.value("version")
+            return None if value is None and version is None else [value, version]
         return value
 
     def _has_own_argument(self, is_paired: bool) -> bool:
@@ -588,7 +593,7 @@ def doubtful_errors(rows: Sequence[Row]) -> list[AlternativeMapping]:
 
     Each such error only adds a constraint, so one reading covers all combinations.
     """
-    if "error" not in rows[0].fields.roles:
+    if rows[0].fields.roles.keys().isdisjoint(("error", "result")):
         return []
     found = dict(each for row in rows if (each := row.doubtful_error))
     if not found:
@@ -601,6 +606,30 @@ def doubtful_errors(rows: Sequence[Row]) -> list[AlternativeMapping]:
     ]
     options = FieldOptions(outcomes=tuple(found.items()))
     return [AlternativeMapping(options, "; also, ".join(choices))]
+
+
+def unchecked_versions(rows: Sequence[Row]) -> list[str]:
+    """Describe the plain `version` fields of whole operations that seem to belong to requests.
+
+    A reply has the version after the write, so a successful write with version 0 probably expected
+    that version. A field that is 0 in every row is a placeholder.
+    """
+    fields = rows[0].fields
+    return [
+        describe_unchecked_version(name)
+        for name in ([] if fields.has_events else fields.version_fields("either"))
+        if not all(_is_zero(row, name) for row in rows)
+        and any(
+            _is_zero(row, name)
+            and normalize_word(row.name) in field_names.REPLACING_WRITES - field_names.DELETES
+            and row.outcome in ("ok", None)
+            for row in rows
+        )
+    ]
+
+
+def _is_zero(row: Row, name: str) -> bool:
+    return normalize_word(row.record.get(name)) == "0"
 
 
 def _report_ignored_positions(builder: HistoryBuilder, rows: Sequence[Row]) -> None:

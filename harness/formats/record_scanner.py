@@ -23,7 +23,12 @@ from harness.formats.events import (
 from harness.formats.history_builder import HistoryBuilder, distinguish_booleans, index_operations
 from harness.formats.layout import Layout, ParsedHistory, ReaderOptions
 from harness.formats.lazy_history import LazyEventHistory
-from harness.formats.record_fields import Row, doubtful_errors, report_unclear_outcomes
+from harness.formats.record_fields import (
+    Row,
+    doubtful_errors,
+    report_unclear_outcomes,
+    unchecked_versions,
+)
 from harness.formats.record_shapes import ShapedFile
 from harness.formats.record_templates import Example, ShapedRow, Template, row_template
 from harness.formats.records import (
@@ -107,6 +112,7 @@ def _translate(
     layout.unproven = next(
         (each.unproven for each in templates.derived if each.unproven), layout.unproven
     )
+    layout.unchecked += unchecked_versions(rows)
     layout.notes += templates.renamer.notes
     add_fields_to_layout(fields, layout)
     layout.warnings += unmatched_options([fields], how.options)

@@ -18,7 +18,7 @@ from harness.errors import HistoryError
 from harness.formats import ignored_fields
 from harness.formats.completions import WRITE_OPERATIONS, match_completion
 from harness.formats.error_replies import possible_meaning
-from harness.formats.field_names import normalize_word
+from harness.formats.field_names import READS, normalize_word
 from harness.formats.fields import FieldMap
 from harness.formats.history_builder import (
     LOCK_OPERATIONS,
@@ -28,7 +28,12 @@ from harness.formats.history_builder import (
 )
 from harness.formats.layout import FieldOptions, Layout, ParsedHistory, ReaderOptions, RecordSource
 from harness.formats.log_records import select_signatures
-from harness.formats.record_fields import Row, doubtful_errors, report_unclear_outcomes
+from harness.formats.record_fields import (
+    Row,
+    doubtful_errors,
+    report_unclear_outcomes,
+    unchecked_versions,
+)
 from harness.history import NEMESIS, History, Op
 from harness.history.files import gc_disabled
 from harness.history.operations import OpType
@@ -129,6 +134,8 @@ def _convert_events(
                     continue
             elif kind == "info" and f != "read" and value is not None and value != argument:
                 return None
+            if line.error and f.lower() in READS and possible_meaning(line.error) == "absent":
+                return None
         error = None if kind == "invoke" else line.error
         ops.append(Op(len(ops), time, kind, process, f, value, error))
     return ops
@@ -223,6 +230,7 @@ def add_fields_to_layout(fields: FieldMap, layout: Layout) -> None:
     """Record in `layout` how the file's fields were interpreted, and other plausible readings."""
     source = fields.source
     alternatives, warnings = ignored_fields.find_alternative_mappings(fields)
+    alternatives += fields.doubtful_conditions
     layout.keyed, layout.timed = fields.keyed, fields.timed
     layout.implies_nil_reads = source.is_table or not fields.has_events
     layout.notes[:0] = [f"{source.path}: {note}" for note in (fields.summary(), *source.notes)]
@@ -246,7 +254,7 @@ def new_builder(maps: Sequence[FieldMap], how: ReaderOptions) -> HistoryBuilder:
     # which records what the database returned: there a lost write looks like a read of nil.
     keeps_nil = how.nil_is_a_value or first.source.is_table or not first.has_events
     keeps_nil |= any(
-        outcome == "ok" and possible_meaning(word) == "absent"
+        outcome == "ok" and (possible_meaning(word) == "absent" or first.mentions(word, "error"))
         for word, outcome in first.outcomes.items()
     )
     return HistoryBuilder(
@@ -280,6 +288,7 @@ def _build_history(maps: Sequence[FieldMap], how: ReaderOptions) -> ParsedHistor
     alternatives += [each for rows in files for each in doubtful_errors(rows)]
     parsed = builder.build()
     parsed.layout.alternatives += alternatives
+    parsed.layout.unchecked += [each for rows in files for each in unchecked_versions(rows)]
     if merged:
         clock = "by timestamp, assuming that all were recorded with the same clock"
         parsed.layout.notes.append(

@@ -88,3 +88,70 @@ def test_a_put_needs_the_current_version(check, second, seen, valid):
 
 def test_the_version_of_a_reply_is_metadata(check):
     assert check([put(7, {"version": 4}), get(value=7, version=4)]).verdict.valid is True
+
+
+def test_a_plain_version_of_0_belongs_to_a_request(check):
+    operations = [put(7, version=0), put(8, version=0), get(value=8, version=2)]
+    assert check(operations).verdict.valid == UNKNOWN
+    assert check(operations, "versioned-register").verdict.valid is False
+    assert check(operations, fields=(("version", "ignore"),)).verdict.valid is True
+
+
+def test_a_condition_that_no_model_checks_prevents_a_pass(check):
+    assert check([put(7, nx=1), put(8, nx=1), get(value=8)]).verdict.valid == UNKNOWN
+    assert check([put(7, nx=0), put(8, nx=0), get(value=8)]).verdict.valid is True
+
+
+def test_a_zero_next_to_a_cas_is_a_placeholder(check):
+    cas = {"op": "cas", "expected": 7, "value": 8}, {}
+    assert check([put(7, expected=0), cas, get(value=8)], "cas-register").verdict.valid is True
+
+
+def test_an_assertion_is_not_a_condition(check):
+    operations = [put(7, expected=7), ({"op": "get", "expected": 7}, {"value": 7})]
+    assert check(operations, "cas-register").verdict.valid == UNKNOWN
+    assert check(operations, fields=(("expected", "ignore"),)).verdict.valid is True
+
+
+def test_an_absent_key_may_be_reported_in_the_result(check):
+    absent, written = get(result="ERR no such key"), [put(7), get(result=7)]
+    assert check([*written, absent]).verdict.valid == UNKNOWN
+    assert check([*written, absent], outcomes=(("ERR no such key", "ok"),)).verdict.valid is False
+    assert check([absent, *written]).verdict.valid is True
+
+
+@pytest.mark.parametrize("model", ["text", "versioned-register", "sequential"])
+def test_other_models_accept_an_absent_key(check, model):
+    absent, written = get(error="ErrNoKey", value=""), [put("x", if_version=0), get(value="x")]
+    options = {"fields": () if "version" in model else (("if_version", "ignore"),)}
+    assert check([absent, *written], model, **options).verdict.valid is True
+    assert check([*written, absent], model, **options).verdict.valid == UNKNOWN
+
+
+@pytest.mark.parametrize("outcome", ["fail", "info"])
+@pytest.mark.parametrize(("suffix", "error"), [
+    ("jsonl", '"redis: nil"'), ("edn", ":not-found"), ("edn", '[:no-node "/x"]'),
+])  # fmt: skip
+def test_a_jepsen_read_may_fail_with_an_absent_key(tmp_path, outcome, suffix, error):
+    def valid(*operations):
+        form = '{"process":0,"type":"%s","f":"%s","value":%s%s}\n'
+        nil, field = "null", ',"error":'
+        if suffix == "edn":
+            form, nil, field = "{:process 0 :type :%s :f :%s :value %s%s}\n", "nil", " :error "
+        text = ""
+        for f, value, why in operations:
+            text += form % ("invoke", f, value if f == "write" else nil, "")
+            text += form % ((outcome, f, nil, field + why) if why else ("ok", f, value, ""))
+        path = tmp_path / f"history.{suffix}"
+        path.write_text(text)
+        return check_file(path, HistoryFileOptions(model="register")).verdict.valid
+
+    written = ("write", 7, None), ("read", 7, None)
+    assert valid(*written, ("read", None, error)) == UNKNOWN
+    assert valid(("read", None, error), *written) is True
+    assert valid(*written, ("read", None, '"timeout"')) is True
+
+
+def test_a_reply_may_have_the_previous_value(check):
+    operations = [put(7), put(8, {"old": 7}), get(value=8)]
+    assert check(operations, "cas-register").verdict.valid is True

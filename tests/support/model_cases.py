@@ -24,6 +24,7 @@ from harness.models.text import Text
 from harness.models.transactions import Transactions
 from harness.models.unique_ids import UniqueIds
 from harness.models.unordered_queue import UnorderedQueue
+from harness.models.versioned_register import VersionedRegister
 
 
 def random_register_op(rng: random.Random, i: int) -> tuple[str, Any]:
@@ -44,6 +45,12 @@ def random_unique_cas_op(rng: random.Random, i: int) -> tuple[str, Any]:
     if rng.random() < 0.4:
         return "cas", (rng.choice([None, *range(1, i + 1)]), i + 1)
     return random_unique_register_op(rng, i)
+
+
+def random_versioned_op(rng: random.Random, i: int) -> tuple[str, Any]:
+    if rng.random() < 0.4:
+        return "read", None
+    return "write", (rng.choice([None, 0, 1, 2]), rng.randrange(3))
 
 
 def random_list_op(rng: random.Random, i: int) -> tuple[str, Any]:
@@ -302,6 +309,7 @@ MODEL_CASES = {
         random_unique_cas_op,
         result_without_cas_value,
     ),
+    "versioned-register": (VersionedRegister(), random_versioned_op, default_result),
     "list": (ListAppend(), random_list_op, default_result),
     "growing-set": (GrowSet(), random_set_op, default_result),
     "growing-set-of-unique-elements": (Set(), random_growing_set_op, set_op_result),
