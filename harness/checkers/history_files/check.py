@@ -200,6 +200,8 @@ def _check_once(
             if (isinstance(e, UnknownOperation) if found is None else found.has_unknown_name)
             else ""
         )
+        if how.model in ("register", "text") and why.endswith("not 'cas'"):
+            hint += "; a write with an expected value is a cas, which --model cas-register checks"
         raise UsageError(f"{file}: cannot be checked with model {how.model}: {why}{hint}") from e
     return FileCheckResult(recorded, verdict, [*subject.warnings, *unused], count, subject)
 
