@@ -50,7 +50,7 @@ def random_unique_cas_op(rng: random.Random, i: int) -> tuple[str, Any]:
 def random_versioned_op(rng: random.Random, i: int) -> tuple[str, Any]:
     if rng.random() < 0.4:
         return "read", None
-    return "write", (rng.choice([None, 0, 1, 2]), rng.randrange(3))
+    return "write", (rng.choice([None, None, rng.randrange(i // 2 + 1)]), rng.choice("abc"))
 
 
 def random_list_op(rng: random.Random, i: int) -> tuple[str, Any]:
