@@ -17,7 +17,7 @@ from typing import Protocol
 import msgspec
 
 from harness.errors import Interrupted, UsageError
-from harness.inputs.files import to_utf8
+from harness.inputs.files import MAX_DATA_BYTES, read_bounded, to_utf8
 from harness.inputs.known_secrets import conceal_json
 from harness.printing import display_path
 from harness.results import write_json, write_whole
@@ -66,7 +66,7 @@ class StateFile[S: Versioned]:
     def read(self, folder: Path) -> S:
         """Read the state from a campaign's folder. Raises `UsageError`."""
         try:
-            text = to_utf8((folder / self.name).read_bytes())
+            text = to_utf8(read_bounded(folder / self.name, MAX_DATA_BYTES))
             state = msgspec.json.decode(text, type=self.content)
         except OSError as e:
             raise UsageError(f"--resume {folder}: {self.unreadable.format(e.strerror)}") from e

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from functools import cached_property
 from operator import attrgetter
 from pathlib import Path
@@ -13,6 +14,7 @@ import msgspec
 
 from harness.errors import HistoryError
 from harness.formats.lazy_history import decode_columns, map_or_read
+from harness.formats.text import check_line_lengths
 from harness.history.columns import Columns
 from harness.history.files import encode, gc_disabled, read_history
 from harness.history.migrations.history_lines import upgrade_events
@@ -40,10 +42,14 @@ def read_run_history(
     try:
         is_large = path.stat().st_size >= MIN_MAPPED_BYTES
         data, mapped = map_or_read(path) if is_large else (path.read_bytes(), False)
-        return ScannedRun(ScannedRows(_core.RunText(data, mapped)), record, fenced=fenced), []
-    except OSError, ValueError, HistoryError:
-        history, warnings = read_history(path)
-        return Recorded(history, record, fenced=fenced), warnings
+    except OSError, HistoryError:
+        pass
+    else:
+        check_line_lengths(path, data)
+        with suppress(ValueError, HistoryError):
+            return ScannedRun(ScannedRows(_core.RunText(data, mapped)), record, fenced=fenced), []
+    history, warnings = read_history(path)
+    return Recorded(history, record, fenced=fenced), warnings
 
 
 class ScannedRows(Mapping[int, Pair]):

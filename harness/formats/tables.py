@@ -22,7 +22,8 @@ from harness.errors import HistoryError
 from harness.formats import edn, field_names, scalars
 from harness.formats.fields import is_nemesis
 from harness.formats.layout import NO_OPTIONS, FieldOptions, Record, RecordSource
-from harness.formats.text import HEAD_BYTES, MAX_LINE_BYTES, read_text
+from harness.formats.text import HEAD_BYTES, read_text
+from harness.history.compressed import MAX_LINE_BYTES
 from harness.history.values.strict_bool import Truth, with_strict_bools
 from harness.wording.sentences import format_count
 

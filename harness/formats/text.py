@@ -10,10 +10,14 @@ from typing import Final
 
 from harness.errors import HistoryError
 from harness.formats.field_names import HISTORY_FIELDS
-from harness.history.compressed import open_decompressed, read_decompressed
+from harness.history.compressed import (
+    line_limit,
+    long_line_error,
+    open_decompressed,
+    read_decompressed,
+)
 from harness.inputs import files
 
-MAX_LINE_BYTES: Final = 1 << 25  # a file that is one list of operations is exempt
 HEAD_BYTES: Final = 1 << 16  # The length of the prefix that is used to detect a file's format.
 # Matches up to the bracket of a list of records that is a field of a JSON object or an EDN map.
 LIST_IN_OBJECT: Final = re.compile(
@@ -37,7 +41,7 @@ def decode_file_content(path: Path, data: bytes) -> str:
 
 
 def check_line_lengths(path: Path, data: bytes | mmap.mmap) -> None:
-    """Raise `HistoryError` if a line is longer than `MAX_LINE_BYTES`.
+    """Raise `HistoryError` if a line is longer than `line_limit`.
 
     Parsing such a line would take minutes and exhaust the memory. A file that is a single list of
     operations is exempt, even within an object.
@@ -45,18 +49,13 @@ def check_line_lengths(path: Path, data: bytes | mmap.mmap) -> None:
     head = data[:HEAD_BYTES]
     if re.match(rb"\s*[\[(]", head) or (b"\n" not in head and LIST_IN_OBJECT.search(head)):
         return
-    # Any oversized line covers at least one whole chunk of this size.
-    for begin in range(0, len(data), MAX_LINE_BYTES // 2):
-        half = begin + MAX_LINE_BYTES // 2
-        if half <= len(data) and data.find(b"\n", begin, half) < 0:
-            start = data.rfind(b"\n", 0, begin) + 1
-            end = data.find(b"\n", half)
-            if (len(data) if end < 0 else end) - start > MAX_LINE_BYTES:
-                number = 1 + data[:start].count(b"\n")
-                raise HistoryError(
-                    f"{path}:{number}: the line is longer than the limit of "
-                    f"{MAX_LINE_BYTES >> 20} MB; put each operation on its own line"
-                )
+    limit, start = line_limit(path), 0
+    while len(data) - start > limit:
+        last_newline = data.rfind(b"\n", start, start + limit + 1)
+        if last_newline < 0:
+            chunks = (data[at : min(at + (1 << 20), start)] for at in range(0, start, 1 << 20))
+            raise long_line_error(path, 1 + sum(each.count(b"\n") for each in chunks), limit)
+        start = last_newline + 1
 
 
 def read_head(path: Path) -> str:

@@ -35,14 +35,12 @@ import msgspec
 
 from harness.errors import HistoryError
 from harness.history import events
+from harness.history.compressed import MAX_LONG_LINE_BYTES
 from harness.history.events import Digests, LogEntry, LogRead
 from harness.history.files import LINE_BYTES_MAX, HistoryWriter
 from harness.history.operations import NEMESIS, Op
 
 FLUSH_EVERY_S = 0.05
-# The line limit for an application's operations, whose values can have 512 MB, and for events,
-# whose size grows with the number of nodes and must never cost a run its verdict.
-MAX_LONG_LINE_BYTES = 1 << 30
 # In a transaction log entry that is too long for a history line, longer arguments are abbreviated.
 MAX_LOGGED_ARG_CHARS = 60
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import ssl
 from typing import Final
 
+from harness.inputs.files import require_small_file
+
 # Python 3.13 added two flags to its defaults. VERIFY_X509_STRICT is left out, because it rejects a
 # CA without a key usage extension, which `openssl req -x509` creates and redis-cli accepts.
 # VERIFY_X509_PARTIAL_CHAIN lets the user trust an intermediate CA without its root, as in kubectl.
@@ -31,6 +33,8 @@ def create_client_context(
     """
     if ca_data == "":  # Python would trust the system's CAs instead
         raise ssl.SSLError("the CA data is empty")
+    for file in filter(None, (ca_file, cert_file, key_file)):
+        require_small_file(file)
     context = ssl.create_default_context(cafile=ca_file, cadata=ca_data)
     context.verify_flags = VERIFY_FLAGS
     context.check_hostname = verify and check_hostname

@@ -7,10 +7,16 @@ from pathlib import Path
 from typing import Any, Final
 
 from harness.errors import UsageError
-from harness.inputs.files import decode_utf8, parse_nested, to_utf8
+from harness.inputs.files import (
+    MAX_TEST_FILE_BYTES,
+    TooLarge,
+    decode_utf8,
+    parse_toml,
+    read_bounded,
+    to_utf8,
+)
 from harness.inputs.stored_secrets import SecretHider
 
-MAX_FILE_BYTES: Final = 100_000
 # Each candidate line costs one parse of the file, so this bounds the time to report an error.
 MAX_CANDIDATE_LINES: Final = 50
 KeyPath = tuple[str, ...]  # a key, after the names of the tables that contain it
@@ -22,12 +28,10 @@ class TomlFile:
     def __init__(self, path: Path) -> None:
         self.path = path
         try:
-            with path.open("rb") as file:
-                data = file.read(MAX_FILE_BYTES + 1)
-            if len(data) > MAX_FILE_BYTES:
-                raise ValueError(f"a test file can have at most {MAX_FILE_BYTES // 1000} kB")
-            text = decode_utf8(to_utf8(data))
-            self.content: dict[str, Any] = parse_nested(tomllib.loads, text)
+            text = decode_utf8(to_utf8(read_bounded(path, MAX_TEST_FILE_BYTES)))
+            self.content = parse_toml(text)
+        except TooLarge as e:
+            raise UsageError(f"{path}: {e.strerror}") from e
         except OSError as e:
             raise UsageError(
                 f"cannot read the test file {path}: {e.strerror}; `harness init` writes one"

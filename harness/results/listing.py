@@ -18,7 +18,7 @@ from harness.history.schema.reasons import Reason
 from harness.history.schema.requirements import AppliedRule
 from harness.inputs.description import Description
 from harness.inputs.fault_parameters import format_nemesis
-from harness.inputs.files import to_utf8
+from harness.inputs.files import MAX_DATA_BYTES, read_bounded, to_utf8
 from harness.results import Run
 from harness.spec import system_name
 from harness.verdicts import FAILED, PASSED, UNKNOWN, VERDICT_NAMES, Valid, worst_code
@@ -222,7 +222,9 @@ def entries(folder: Path) -> list[Entry]:
     """Return the readable runs in a folder, oldest first. The folder may itself be a run."""
     summaries = [each for path in runs_below(folder) if (each := entry(path, folder)) is not None]
     with contextlib.suppress(OSError, msgspec.MsgspecError, RecursionError):
-        failed = msgspec.json.decode((folder / FAILED_RUNS_FILE).read_bytes(), type=list[Entry])
+        failed = msgspec.json.decode(
+            read_bounded(folder / FAILED_RUNS_FILE, MAX_DATA_BYTES), type=list[Entry]
+        )
         # A failed run may also have a folder without a verdict. Do not list it twice.
         failed_runs = {(each.test, each.seed) for each in failed}
         summaries = [
@@ -255,7 +257,7 @@ def entry(path: Path, root: Path) -> Entry | None:
     """
     run = Run(path)
     try:
-        test = to_utf8(run.test.read_bytes())
+        test = to_utf8(read_bounded(run.test, MAX_DATA_BYTES))
         version = msgspec.json.decode(test, type=_FormatVersion).format
         if version > FORMAT:
             return Entry(
@@ -273,7 +275,9 @@ def entry(path: Path, root: Path) -> Entry | None:
             )
         record = msgspec.json.decode(test, type=_RecordFields)
         results = (
-            msgspec.json.decode(to_utf8(run.results.read_bytes()), type=_ResultFields)
+            msgspec.json.decode(
+                to_utf8(read_bounded(run.results, MAX_DATA_BYTES)), type=_ResultFields
+            )
             if run.results.exists()
             else None
         )

@@ -33,7 +33,7 @@ from harness.history.migrations.summaries import upgrade_results
 from harness.history.operations import History
 from harness.history.record import Hashes, RunRecord
 from harness.history.results import Results
-from harness.inputs.files import to_utf8
+from harness.inputs.files import MAX_DATA_BYTES, read_bounded, to_utf8
 from harness.inputs.known_secrets import conceal, conceal_json
 from harness.inputs.stored_secrets import require_variables, with_secrets
 from harness.printing import display_path
@@ -139,7 +139,7 @@ class Run:
         if self.original_results.exists() or not self.results.exists():
             return
         try:
-            original = self.results.read_bytes()
+            original = read_bounded(self.results, MAX_DATA_BYTES)
         except OSError as e:
             raise HistoryError(f"cannot read {self.results}: {e.strerror}") from e
         write_whole(self.original_results, original)
@@ -162,7 +162,7 @@ class Run:
 
     def _read_json(self, path: Path, kind: type[T], problem: str) -> T:
         try:
-            return msgspec.json.decode(to_utf8(path.read_bytes()), type=kind)
+            return msgspec.json.decode(to_utf8(read_bounded(path, MAX_DATA_BYTES)), type=kind)
         except FileNotFoundError as e:
             raise UsageError(f"{self.path} is not a run folder: it has no {path.name}") from e
         except OSError as e:

@@ -20,7 +20,7 @@ from harness.history.migrations.records import (
 )
 from harness.history.operations import History
 from harness.history.record import RunRecord
-from harness.inputs.files import to_utf8
+from harness.inputs.files import MAX_DATA_BYTES, read_bounded, to_utf8
 from harness.inputs.stored_secrets import PLACEHOLDER
 from harness.results import Run
 
@@ -65,7 +65,9 @@ def read_options(run: Run) -> StoredOptions | None:
     """Return a run's options, with today's names and defaults; None if they are unreadable."""
     # `Run.read_record` hides old secrets, but tests that shared a name may differ only in those.
     try:
-        data = msgspec.json.decode(to_utf8(run.test.read_bytes()), type=dict[str, Any])
+        data = msgspec.json.decode(
+            to_utf8(read_bounded(run.test, MAX_DATA_BYTES)), type=dict[str, Any]
+        )
         record = msgspec.convert(upgrade_run_record(data, run.test, History), RunRecord)
     except OSError, HarnessError, msgspec.MsgspecError:
         return None

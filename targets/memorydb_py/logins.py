@@ -10,6 +10,7 @@ from typing import NamedTuple
 from harness.db import TargetOptions
 from harness.errors import UsageError
 from harness.inputs.credentials import Credentials
+from harness.inputs.files import read_bounded
 from harness.redis.version import Version
 from targets.engine.command_table import server_command_table
 from targets.memorydb_py.node.access.selector import CommandTable
@@ -61,8 +62,7 @@ def _read_users(path: str | None, version: Version) -> Users:
     if path is None:
         return Users(table)
     try:
-        with open(path, "rb") as file:
-            users = Users(table, file=file.read(), unique=True)
+        users = Users(table, file=read_bounded(path), unique=True)
     except OSError as e:
         raise UsageError(f"--acl-file {path}: {e.strerror}") from e
     except AclFileError as e:

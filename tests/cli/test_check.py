@@ -6,10 +6,10 @@ import gzip
 import json
 import re
 import time
+from compression import zstd
 from pathlib import Path
 
 import pytest
-import zstandard
 
 from harness import check_linearizable
 from harness.history import History, Op
@@ -136,7 +136,7 @@ def test_files_may_have_a_byte_order_mark(
 def test_files_may_be_compressed(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], suffix: str
 ) -> None:
-    compress = {"gz": gzip.compress, "zst": zstandard.compress}[suffix]
+    compress = {"gz": gzip.compress, "zst": zstd.compress}[suffix]
     path = tmp_path / f"a.jsonl.{suffix}"
     content = compress(jsonl((0, "ok", "write", 7), (0, "ok", "read", None, 7)).encode())
     path.write_bytes(content)

@@ -275,7 +275,7 @@ def test_a_released_matrix_file_can_be_passed_as_the_test_file():
         ("faults = ['kill']", 't.toml:1: select faults with nemesis = ["kill", "slow"]'),
         ("[fault-command.f]\nbegin = 'a'\nheel = 'b'", "t.toml:3: unknown key 'heel'"),
         ("[option]\nhz = 1\ntime-limit = 5", "t.toml:3: time-limit is below the header [option]"),
-        ("#" * 100_001, "t.toml: a test file can have at most 100 kB"),
+        ("#" * 100_001, "t.toml: the content is larger than the limit of 100 kB"),
     ],
     ids=lambda text: text[:30],
 )

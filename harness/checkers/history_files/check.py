@@ -36,6 +36,7 @@ from harness.formats.field_names import READS
 from harness.formats.layout import AlternativeMapping
 from harness.formats.records import mapping_hint
 from harness.history.columns import freeze, split_key_value
+from harness.history.compressed import limit_expansion
 from harness.history.operations import History
 from harness.history.recorded import Recorded
 from harness.history.schema.reasons import Reason
@@ -68,6 +69,13 @@ def check_subject(
     The verdict becomes unknown if another plausible interpretation of the file would change it, or
     if a pass rests on timestamps that order too little.
     """
+    with limit_expansion(subject.bytes):
+        return _check_with_last_lines(subject, check)
+
+
+def _check_with_last_lines(
+    subject: HistoryUnderCheck, check: Callable[[HistoryUnderCheck], Verdict]
+) -> FileCheckResult:
     run = partial(_check_interpretations, check=check)
     try:
         lines = subject.incomplete_last_lines()

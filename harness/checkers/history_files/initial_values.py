@@ -14,6 +14,7 @@ from harness.errors import HistoryError, UsageError
 from harness.history.columns import freeze, split_key_value
 from harness.history.compressed import read_decompressed
 from harness.history.operations import Pair
+from harness.inputs.files import MAX_DATA_BYTES
 from harness.models.initial import PerKey, initial_of, key_name
 
 if TYPE_CHECKING:
@@ -30,7 +31,7 @@ def read_per_key(argument: str) -> dict[str, Any]:
     """
     is_inline = argument.lstrip().startswith("{")
     try:
-        text = argument if is_inline else read_decompressed(Path(argument))
+        text = argument if is_inline else read_decompressed(Path(argument), MAX_DATA_BYTES)
         return msgspec.json.decode(text, type=dict[str, Any])
     except (HistoryError, msgspec.DecodeError, UnicodeError, RecursionError) as e:
         raise UsageError(

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from harness.errors import UsageError
+from harness.inputs.files import read_bounded
 
 DEFAULT_ADDRESS = "unix:///var/run/docker.sock"
 DEFAULT_CONTEXT = "default"
@@ -44,7 +45,7 @@ def current_engine() -> EngineChoice:
         return EngineChoice(DEFAULT_ADDRESS)
     file = folder / "contexts/meta" / hashlib.sha256(os.fsencode(name)).hexdigest() / "meta.json"
     try:
-        address = json.loads(file.read_bytes())["Endpoints"]["docker"]["Host"]
+        address = json.loads(read_bounded(file))["Endpoints"]["docker"]["Host"]
     except OSError, ValueError, LookupError, TypeError:
         address = None
     if not address or not isinstance(address, str):
@@ -74,7 +75,8 @@ def engine_to_attach() -> EngineChoice:
 def _configured_context(file: Path) -> str:
     """Return `currentContext`. Like `docker`, ignore its case, trailing text and a broken file."""
     try:
-        settings, _ = json.JSONDecoder().raw_decode(file.read_text("utf-8", "replace").lstrip())
+        text = read_bounded(file).decode(errors="replace")
+        settings, _ = json.JSONDecoder().raw_decode(text.lstrip())
         name = {key.lower(): value for key, value in settings.items()}.get("currentcontext")
     except OSError, ValueError, AttributeError:
         name = None

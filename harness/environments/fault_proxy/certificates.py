@@ -22,6 +22,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from harness.environments.fault_proxy import BUNDLE, CA
 from harness.environments.private_hosts import HOST_NAME
+from harness.inputs.files import read_bounded
 
 VALIDITY: Final = datetime.timedelta(days=30)
 SKEW: Final = datetime.timedelta(days=1)  # allows for clock skew in containers
@@ -131,5 +132,5 @@ def _system_cas() -> bytes:
     )
     for file in candidates:
         if file and Path(file).is_file():
-            return Path(file).read_bytes().rstrip() + b"\n"
+            return read_bounded(file).rstrip() + b"\n"
     return b""

@@ -19,6 +19,7 @@ import yaml  # type: ignore[import-untyped]
 from msgspec import Struct, field
 
 from harness.errors import UsageError
+from harness.inputs.files import read_bounded
 
 T = TypeVar("T")
 PLUGIN_API: Final = "client.authentication.k8s.io"
@@ -202,7 +203,7 @@ _Loader.add_implicit_resolver(f"{YAML_TAG}bool", re.compile("[yYnN]$"), "yYnN")
 
 def _read_document(file: str) -> Any:
     try:
-        data = Path(file).read_bytes()
+        data = read_bounded(file)
         with contextlib.suppress(ValueError):  # PyYAML rejects JSON that is indented with tabs
             return json.loads(data)
         return next(yaml.load_all(data, _Loader), None)
@@ -274,7 +275,7 @@ def _cluster(entry: _Entry) -> Cluster:
         )
     if path:
         try:
-            data = Path(path).read_bytes()
+            data = read_bounded(path)
         except OSError as e:
             raise entry.error(f"cannot read {path}: {e.strerror}") from None
         if not data:

@@ -14,13 +14,13 @@ import time
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from multiprocessing.connection import Connection
-from pathlib import Path
 from typing import Final, Literal
 
 import msgspec
 
 from harness.environments.kubernetes.kubeconfig import PLUGIN_API, Cluster, Context, Plugin, User
 from harness.errors import UsageError
+from harness.inputs.files import read_bounded
 
 LOGIN_TIMEOUT_S: Final = 300  # the user may have to log in with a browser
 RENEWAL_TIMEOUT_S: Final = 30
@@ -115,7 +115,7 @@ def _obtain(context: Context, timeout_s: float) -> Credential:
 
 def _read(path: str) -> bytes:
     try:
-        data = Path(path).read_bytes().strip() if path else b""
+        data = read_bounded(path).strip() if path else b""
     except OSError as e:
         raise UsageError(f"cannot read {path}: {e.strerror}") from None
     if path and not data:

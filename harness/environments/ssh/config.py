@@ -18,6 +18,7 @@ from typing import Any
 
 from harness.errors import UsageError
 from harness.inputs.addresses import format_server_address, is_ipv6
+from harness.inputs.files import read_bounded
 from harness.inputs.quantities import split_list
 from harness.printing import echo
 
@@ -133,7 +134,7 @@ def _read_settings(login: Login, file: Path | None) -> dict[str, Any]:
             err=True,
         )
         try:
-            config = paramiko.SSHConfig.from_path(str(used))
+            config = paramiko.SSHConfig.from_text(read_bounded(used).decode(errors="replace"))
         except (paramiko.SSHException, OSError) as e:
             raise UsageError(f"cannot use the SSH configuration {used}: {e}") from e
     return dict(config.lookup(login.host))

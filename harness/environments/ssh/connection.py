@@ -26,6 +26,7 @@ from harness.environments.ssh.known_hosts import HostKeyRejected, KnownHost
 from harness.environments.ssh.proxy_command import ProxyCommand
 from harness.errors import EnvironmentFailed, UsageError
 from harness.inputs.deployment_options import Place
+from harness.inputs.files import TooLarge, read_bounded, require_small_file
 
 CONNECT_TIMEOUT_S = 8.0
 UPLOAD_TIMEOUT_S = 60.0  # without any progress
@@ -106,6 +107,13 @@ class HostConnection:
         if self._place.identity is not None and not Path(self._place.identity).is_file():
             raise UsageError(f"--identity {self._place.identity}: no such file")
         destination = self.config
+        for key in [self._place.identity] if self._place.identity else destination.keys:
+            try:
+                require_small_file(key)
+            except TooLarge as e:
+                raise UsageError(f"cannot read the SSH key {key}: {e.strerror}") from e
+            except OSError:
+                pass  # paramiko reports an unreadable key
         known_host = self._read_known_hosts(destination)
         client.set_missing_host_key_policy(known_host)
         try:
@@ -154,7 +162,7 @@ class HostConnection:
         usual = destination.known_hosts or [str(Path.home() / ".ssh/known_hosts")]
         files = [each for each in usual if Path(each).is_file()] if given is None else [given]
         try:
-            text = "\n".join(Path(each).read_text(errors="replace") for each in files)
+            text = b"\n".join(map(read_bounded, files)).decode(errors="replace")
         except OSError as e:
             raise UsageError(f"--known-hosts {e.filename or given}: {e.strerror}") from e
         if destination.key_alias is not None:

@@ -13,6 +13,7 @@ from typing import Final
 import msgspec
 
 from harness.errors import HistoryError
+from harness.inputs.files import MAX_DATA_BYTES, read_bounded
 from harness.results.runs import write_json
 
 FILE: Final = "transcript.json"
@@ -95,7 +96,7 @@ class Transcript(msgspec.Struct):
         The transcript is empty if the run ended before its script began.
         """
         try:
-            return msgspec.json.decode((folder / FILE).read_bytes(), type=Transcript)
+            return msgspec.json.decode(read_bounded(folder / FILE, MAX_DATA_BYTES), type=Transcript)
         except FileNotFoundError:
             return Transcript()
         except (OSError, msgspec.MsgspecError) as e:

@@ -29,7 +29,7 @@ from harness.errors import HistoryError, UsageError
 from harness.history.files import read_history
 from harness.history.migrations.records import reject_newer_format, upgrade_run_record
 from harness.history.record import FORMAT, Plan, PlannedFault, PlannedOperation
-from harness.inputs.files import parse_nested, to_utf8
+from harness.inputs.files import MAX_DATA_BYTES, parse_nested, read_bounded, to_utf8
 from harness.nemesis.definition import variant_of
 from harness.nemesis.partition import Partition
 from harness.nemesis.protocol import Arguments, DrawContext, Fault, Layer, SlowToInject
@@ -375,7 +375,7 @@ def read_whole_plan(path: Path) -> Plan:
     test.json of a run in any format.
     """
     try:
-        data = parse_nested(msgspec.json.decode, to_utf8(path.read_bytes()))
+        data = parse_nested(msgspec.json.decode, to_utf8(read_bounded(path, MAX_DATA_BYTES)))
         faults = msgspec.convert(_extract_faults(path, data), tuple[PlannedFault, ...])
         found = data.get("operations") if isinstance(data, dict) else None
         # The harness's own files have a format or an environment, and may rely on roles that wrap.

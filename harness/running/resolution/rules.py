@@ -15,6 +15,7 @@ from harness.db import Database, features_of
 from harness.environments.protocol import CanStart, Environment, EnvironmentClass, runs_models
 from harness.errors import UsageError
 from harness.inputs.credentials import Credentials
+from harness.inputs.files import require_small_file
 from harness.inputs.unknown_names import UnknownName
 from harness.nemesis.protocol import Fault
 from harness.spec import FLAGS, Spec
@@ -83,8 +84,14 @@ def check_tls_files(spec: Spec) -> None:
     if spec.tls_key is not None and spec.tls_cert is None:
         raise UsageError("--tls-key requires the key's certificate: pass it with --tls-cert")
     for name in ("tls_ca", "tls_cert", "tls_key"):
-        if (file := getattr(spec, name)) is not None and not Path(file).is_file():
+        if (file := getattr(spec, name)) is None:
+            continue
+        if not Path(file).is_file():
             raise UsageError(f"--{FLAGS[name]} {file}: file not found")
+        try:
+            require_small_file(file)
+        except OSError as e:
+            raise UsageError(f"--{FLAGS[name]} {file}: {e.strerror}") from e
     if spec.tls_ca is not None and not _is_loadable(Credentials(tls_ca=spec.tls_ca)):
         raise UsageError(f"--tls-ca {spec.tls_ca}: the file must contain PEM certificates")
     cert, key = spec.tls_cert, spec.tls_key

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from harness.errors import UsageError
 from harness.history.schema.config_findings import ConfigFinding, Effect, Kind
+from harness.inputs.files import MAX_SETTINGS_BYTES, read_bounded
 from harness.inputs.known_secrets import learn
 from harness.inputs.secret_rule import is_acl_password, is_secret_name, secrets_in_setting
 
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
     from targets.replicated.config.compose.project import Text
     from targets.replicated.config.compose.service import Service
 
-MAX_BYTES = 8 * 2**20  # of a file with all its includes
+MAX_BYTES = MAX_SETTINGS_BYTES  # of a file with all its includes
 MAX_FILES = 1000
 MAX_INCLUDE_DEPTH = 32
 # As in the server's sdssplitargs, a quote may open inside an argument, and must end the argument.
@@ -280,8 +281,7 @@ class ConfigReader:
         if os.path.exists(path) and not os.path.isfile(path) and path != os.devnull:
             raise UsageError(f"{named_by}: {path} is not a regular file")
         try:
-            with open(path, "rb") as file:
-                content = file.read(MAX_BYTES + 1)
+            content = read_bounded(path)
         except OSError as e:
             raise UsageError(
                 f"{named_by}: cannot read {path}: {e.strerror}; name a readable copy of the file"

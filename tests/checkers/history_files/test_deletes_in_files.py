@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import gzip
 from collections.abc import Callable
+from compression import zstd
 from pathlib import Path
 
 import pytest
-import zstandard
 
 from harness.checkers.history_files.check import HistoryFileOptions, check_file
 from harness.checkers.history_files.model_matching import check_all
@@ -19,7 +19,7 @@ STEPS = (["delete", 1, None], ["w", 1, 1], ["delete", 1, None], ["w", 1, 1], ["r
 ENCODINGS: dict[str, Callable[[str], bytes]] = {
     "plain.json": str.encode,
     "gzip.json.gz": lambda text: gzip.compress(text.encode()),
-    "zstd.json.zst": lambda text: zstandard.compress(text.encode()),
+    "zstd.json.zst": lambda text: zstd.compress(text.encode()),
     "utf16.json": lambda text: text.encode("utf-16"),
     "escaped.json": lambda text: text.replace("delete", "\\u0064elete").encode(),
 }

@@ -16,12 +16,11 @@ from typing import Any, Final, NamedTuple
 import yaml  # type: ignore[import-untyped]
 
 from harness.errors import UsageError
-from harness.inputs.files import to_utf8
+from harness.inputs.files import MAX_COMPOSE_BYTES, TooLarge, read_bounded, to_utf8
 from targets.replicated.config.compose.env_files import FileValue, parse_env_file
 from targets.replicated.config.compose.variables import interpolate, without_unset
 from targets.replicated.config.other_kinds import refuse_other_kind
 
-MAX_BYTES: Final = 2**18  # the YAML parser is slow
 MAX_FILES: Final = 50
 MAX_NEIGHBOURS: Final = 12
 ADVICE: Final = "pass the output of `docker compose config` instead"
@@ -319,13 +318,13 @@ def read_text(path: str) -> str:
     if os.path.exists(path) and not os.path.isfile(path):
         raise UsageError(f"{path} is not a regular file")
     try:
-        with open(path, "rb") as file:
-            content = file.read(MAX_BYTES + 1)
+        content = read_bounded(path, MAX_COMPOSE_BYTES)
+    except TooLarge as e:
+        limit = f"{MAX_COMPOSE_BYTES >> 10} KiB"
+        raise UsageError(f"{path} exceeds {limit}, the limit for a Compose file") from e
     except (OSError, ValueError) as e:
         reason = getattr(e, "strerror", e)
         raise UsageError(f"cannot read {path}: {reason}; name a readable copy of the file") from e
-    if len(content) > MAX_BYTES:
-        raise UsageError(f"{path} exceeds {MAX_BYTES >> 10} KiB, the limit for a Compose file")
     try:
         return to_utf8(content).decode(errors="surrogateescape")
     except UnicodeError as e:
