@@ -14,6 +14,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Iterable
+from itertools import islice
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -24,6 +25,7 @@ from harness.errors import hide_url_passwords
 from harness.inputs.known_secrets import conceal, map_strings
 
 COLOUR: Final = {"valid": "green", "invalid": "red", "unknown": "yellow"}  # by verdict
+LINES_PER_WRITE: Final = 1000
 
 # The two patterns are slow to compile and rarely needed, so `re` compiles them on first use.
 # Control characters (C0, DEL, C1), line separators, bidirectional controls, surrogates and
@@ -111,9 +113,23 @@ def echo_data(line: str, *, with_login: bool = False) -> None:
     Args:
         with_login: The user has asked for the database's login, so secrets stay.
     """
-    line = line if with_login else conceal(line)
-    line = re.sub(_UNPRINTABLE, lambda found: f"\\u{ord(found[0]):04x}", line)
-    click.echo(re.sub(r"#(?=#(?:vso|teamcity)?\[)", r"\\u0023", line))
+    click.echo(_escape_data(line if with_login else conceal(line)))
+
+
+def echo_data_lines(lines: Iterable[str]) -> None:
+    """Like `echo_data` for each line, but with one write for many lines."""
+    remaining = iter(lines)
+    while batch := list(islice(remaining, LINES_PER_WRITE)):
+        text = "\n".join(batch)
+        if conceal(text) != text:
+            batch = list(map(conceal, batch))
+        click.echo("\n".join(map(_escape_data, batch)))
+
+
+def _escape_data(line: str) -> str:
+    if not line.isprintable():
+        line = re.sub(_UNPRINTABLE, lambda found: f"\\u{ord(found[0]):04x}", line)
+    return re.sub(r"#(?=#(?:vso|teamcity)?\[)", r"\\u0023", line) if "##" in line else line
 
 
 def echo_json(document: Any, *, with_login: bool = False) -> None:

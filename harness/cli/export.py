@@ -10,11 +10,12 @@ from urllib.parse import quote
 import click
 
 from harness import printing
+from harness.checkers.history_files.whole_files import read_whole_file
 from harness.cli.field_mapping import field_options, mapping_options
 from harness.cli.output.text import LiveLine
 from harness.cli.parameters import Command
 from harness.errors import HistoryError, UsageError
-from harness.formats import detect_format, export_marks, kafka, read_files
+from harness.formats import detect_format, export_marks, kafka
 from harness.formats.exports import (
     ExportedEvent,
     group_by_key,
@@ -29,6 +30,7 @@ from harness.formats.log_records import KAFKA, LOG
 from harness.formats.native_jsonl import is_in_run
 from harness.formats.text import read_head
 from harness.history import NEMESIS, History, Pair
+from harness.history.files import gc_disabled
 from harness.history.recorded import Recorded
 from harness.inputs.known_secrets import conceal
 from harness.wording.sentences import format_count
@@ -65,6 +67,7 @@ from harness.wording.sentences import format_count
     help="Write one file per key into FOLDER. Knossos and elle-cli check one object at a time.",
 )
 @mapping_options
+@gc_disabled()
 def command(file: Path, name: str, keys: Path | None, **params: Any) -> int:
     """Export a history in Jepsen's EDN or JSON format, or as CSV.
 
@@ -88,8 +91,7 @@ def command(file: Path, name: str, keys: Path | None, **params: Any) -> int:
         keyed = keyed and not has_transactions(history, keyed=True)
         marks = _marks(path, history, checks_nil=layout.implies_nil_reads)
         if keys is None:
-            for line in _format_lines(events, name, keyed, marks):
-                printing.echo_data(line)
+            printing.echo_data_lines(_format_lines(events, name, keyed, marks))
         elif not keyed:
             raise UsageError(
                 f"--keys: {file} cannot be split by key, because its values are not [key, value] "
@@ -115,7 +117,7 @@ def _read_exportable_history(
     independent = export_marks.INDEPENDENT in export_marks.read_marks(read_head(path))
     # The model is unknown, but the operations identify a log.
     reader_options = ReaderOptions(True, independent, options, models=(LOG, KAFKA, {}))
-    history, layout = read_files([path], [detect_format(path, None)], reader_options)
+    history, layout = read_whole_file(path, reader_options)
     if not is_in_run(path):
         keyed = layout.keyed or independent or (by_key and _has_keys(history.pairs()))
         return history, keyed, layout

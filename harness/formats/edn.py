@@ -249,6 +249,8 @@ def _unescape(match: re.Match[str]) -> str:
 
 def write(value: Any, *, keyword: bool = False) -> str:
     """Format JSON data as EDN. With `keyword`, a string becomes a keyword if possible."""
+    if type(value) is int:
+        return str(value)
     if value is None:
         return "nil"
     if isinstance(value, (bool, Truth)):

@@ -9,6 +9,7 @@ into the field `returned`, which those tools ignore and the harness's readers us
 from __future__ import annotations
 
 import csv
+import functools
 import io
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
@@ -124,28 +125,26 @@ def _prefix_keys_with_group(steps: Any, group: list[Any]) -> Any:
 
 
 _json = msgspec.json.Encoder(decimal_format="number")
+_SCALARS: Final = frozenset({int, str, type(None)})
 COLUMNS: Final = ("index", "time", "process", "type", "f", "value", "error")
 
 
 def write_edn(events: Iterable[ExportedEvent], marks: Sequence[str] = ()) -> Iterator[str]:
     """Yield one line of Jepsen's EDN for each event."""
-    for index, event in enumerate(events):
-        op = event.op
-        fields = {
-            "index": str(index),
-            "time": str(op.time),
-            "type": f":{event.kind}",
-            "process": f":{NEMESIS}" if op.process == NEMESIS else edn.write(op.process),
-            "f": edn.write(event.f, keyword=True),
-            "value": _edn_value(event.value),
-        }
-        if event.returned is not NOTHING:
-            fields["returned"] = edn.write(event.returned)
+    keyword = functools.cache(lambda name: edn.write(name, keyword=True))
+    for index, (op, kind, f, value, returned) in enumerate(events):
+        process = f":{NEMESIS}" if op.process == NEMESIS else edn.write(op.process)
+        line = (
+            f"{{:index {index}, :time {op.time}, :type :{kind}, :process {process}, "
+            f":f {keyword(f)}, :value {_edn_value(value)}"
+        )
+        if returned is not NOTHING:
+            line += f", :returned {edn.write(returned)}"
         if op.error is not None:
-            fields["error"] = edn.write(op.error)
+            line += f", :error {edn.write(op.error)}"
         if marks and index == 0:
-            fields[export_marks.FIELD] = edn.write(" ".join(marks))
-        yield "{" + ", ".join(f":{name} {value}" for name, value in fields.items()) + "}"
+            line += f", :{export_marks.FIELD} {edn.write(' '.join(marks))}"
+        yield line + "}"
 
 
 def _edn_value(value: Any) -> str:
@@ -154,6 +153,8 @@ def _edn_value(value: Any) -> str:
     Step names and map keys become keywords. Numeric map keys, which JSON turned into strings,
     become numbers again.
     """
+    if type(value) is list and _SCALARS.issuperset(map(type, value)):  # the most common case
+        return f"[{' '.join(map(edn.write, value))}]"
     if is_transaction(value) or (has_steps(value) and all(type(s) is list and s for s in value)):
         steps = (
             " ".join([edn.write(what, keyword=True), *map(edn.write, rest)])

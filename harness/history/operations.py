@@ -152,7 +152,15 @@ class Pair(msgspec.Struct, gc=False):
 
 
 class History(list[Op]):
-    """Operations in the order in which they were recorded."""
+    """Operations in the order in which they were recorded.
+
+    Attributes:
+        keyed: Whether `harness.read_history` found keys, so that values are [key, value].
+        timed: False if `harness.read_history` found no real-time order in the file.
+    """
+
+    keyed = False
+    timed = True
 
     def pairs(self) -> list[Pair]:
         """Return client invocations with their completions, in order of invocation."""

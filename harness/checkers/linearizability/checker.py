@@ -253,7 +253,7 @@ def check(
     history: History,
     model: Model,
     *,
-    independent: bool = False,
+    independent: bool | None = None,
     budget: Budget | None = None,
     witnesses: int = 3,
     of_reads: bool = False,
@@ -264,7 +264,8 @@ def check(
     Args:
         history: The history to check.
         model: The sequential specification.
-        independent: Values are [key, value], and each key is checked separately.
+        independent: Values are [key, value], and each key is checked separately. By default,
+            this holds if the history was read from a file with keys.
         budget: The limits of the search. The default grows with the history.
         witnesses: The maximum number of counterexamples, at most one per key.
         of_reads: Prefer counterexamples in which reads contradict each other.
@@ -272,8 +273,12 @@ def check(
             the expected one.
 
     Raises:
-        ValueError: The model does not support an operation.
+        ValueError: The model does not support an operation, or the history has no real-time order.
     """
+    if not getattr(history, "timed", True):  # callers may pass a plain list
+        raise ValueError("linearizability needs a real-time order, which the history's file lacks")
+    if independent is None:
+        independent = getattr(history, "keyed", False)
     recorded = Recorded(history)
     columns = recorded.columns(independent=independent, observe_differed=observe_differed)
     return check_columns(
