@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import os
 import random
 import sys
 import tempfile
@@ -208,10 +207,11 @@ def test_sync_after_a_failed_sync_succeeds_although_data_is_lost(bench: Preloade
     "code",
     [
         "os.write(os.open('f', os.O_WRONLY | os.O_CREAT | os.O_DSYNC), b'kept')",
-        pytest.param(
-            "os.pwritev(os.open('f', os.O_WRONLY | os.O_CREAT), [b'kept'], 0, os.RWF_DSYNC)",
-            marks=pytest.mark.skipif(not hasattr(os, "RWF_DSYNC"), reason="Python lacks pwritev2"),
-        ),
+        # Some builds of Python lack os.RWF_DSYNC, which is 2.
+        "import ctypes as c\ndata = c.create_string_buffer(b'kept')\n"
+        "part = (c.c_size_t * 2)(c.addressof(data), 4)\n"
+        "fd = os.open('f', os.O_WRONLY | os.O_CREAT)\n"
+        "assert c.CDLL(None).pwritev2(fd, part, 1, c.c_long(0), 2) == 4",
         "open('f', 'wb', 0).write(b'kept')\nimport ctypes\n"
         "ctypes.CDLL(None).syncfs(os.open('.', 0))\n"
         "open('f', 'ab', 0).write(b' and lost')",
