@@ -60,8 +60,8 @@ MERGE_WARNING = (
     ),
     groups={
         "Common options": "--model --explain --report --merge",
-        "Reading files": "--format --field --operation --outcome --independent --initial "
-        "--initial-per-key --nil-is-a-value --differed",
+        "Reading files": "--format --field --operation --outcome --assume --independent "
+        "--initial --initial-per-key --nil-is-a-value --differed",
         "Limits": "--time-limit --memory",
         "Exit code": "--gate --baseline",
         "Output": "--verbose --json --csv --junit",
@@ -125,19 +125,19 @@ MERGE_WARNING = (
     "--nil-is-a-value",
     is_flag=True,
     help=(
-        "In EDN and JSON files, check a read that returned nil like any other read, with nil as "
-        "its value.  [default: ignore such reads]"
+        "In EDN files and Jepsen's logs, check a read that returned nil like any other read, as "
+        "in JSON and tables.  [default: ignore such reads, unless that changes the verdict]"
     ),
 )
 @click.option(
     "--differed",
     type=click.Choice(["observe", "ignore"]),
-    default="ignore",
-    show_default=True,
+    default=None,
     help=(
         "How to treat a compare-and-set that failed without an error. With `observe`, the failure "
         "counts as a read which showed that the value differed from the expected one. With "
-        "`ignore`, the operation is left out of the check."
+        "`ignore`, the operation is left out of the check.  [default: ignore, but check both "
+        "readings if a result is false]"
     ),
 )
 @click.option(
@@ -195,7 +195,7 @@ def command(
     report: Path | None,
     junit: Path | None,
     explain: bool,
-    differed: str,
+    differed: str | None,
     form: str | None,
     merge: bool,
     gate: tuple[str, ...],
@@ -211,12 +211,17 @@ def command(
     reading, options = None, field_options(params)
     paths = _find_histories(files, params["format_name"])
     if model is None:
-        _check_options_without_model(params, maps_fields=bool(options or merge))
+        _check_options_without_model(params, maps_fields=bool(options or options.assumed or merge))
     else:
         value = None if initial is None else _parse_json_or_string(initial)
-        observe = differed == "observe"
+        observe = None if differed is None else differed == "observe"
         reading = HistoryFileOptions(
-            model=model, initial=value, observe_differed=observe, options=options, **params
+            model=model,
+            initial=value,
+            is_initial_known=initial is not None,
+            observe_differed=observe,
+            options=options,
+            **params,
         )
         if merge:
             first, *others = _files_to_merge(paths)
@@ -269,7 +274,7 @@ def _write_junit(path: Path, rows: Sequence[Row]) -> None:
 def _check_options_without_model(params: dict[str, Any], *, maps_fields: bool) -> None:
     """Refuse or warn about the options that do not apply to a run, which its workload checks."""
     if maps_fields:
-        raise UsageError("--field, --operation, --outcome and --merge require --model")
+        raise UsageError("--field, --operation, --outcome, --assume and --merge require --model")
     names = {"initial", "differed", *params} - {"format_name"}
     ctx = click.get_current_context()
     for option in ctx.command.params:

@@ -10,12 +10,13 @@ from urllib.parse import quote
 import click
 
 from harness import printing
+from harness.checkers.history_files import export_doubts
 from harness.checkers.history_files.whole_files import read_whole_file
 from harness.cli.field_mapping import field_options, mapping_options
 from harness.cli.output.text import LiveLine
 from harness.cli.parameters import Command
 from harness.errors import HistoryError, UsageError
-from harness.formats import detect_format, export_marks, kafka
+from harness.formats import detect_format, export_marks, kafka, with_implied_options
 from harness.formats.exports import (
     ExportedEvent,
     group_by_key,
@@ -25,7 +26,7 @@ from harness.formats.exports import (
     write_json,
     write_table,
 )
-from harness.formats.layout import FieldOptions, Layout, ReaderOptions
+from harness.formats.layout import Assumption, FieldOptions, Layout, ReaderOptions
 from harness.formats.log_records import KAFKA, LOG
 from harness.formats.native_jsonl import is_in_run
 from harness.formats.text import read_head
@@ -41,7 +42,7 @@ from harness.wording.sentences import format_count
     cls=Command,
     groups={
         "Common options": "--format --keys",
-        "Reading files": "--field --operation --outcome",
+        "Reading files": "--field --operation --outcome --assume",
     },
     examples={
         "Export the most recent run for Knossos or Elle": (
@@ -75,21 +76,24 @@ def command(file: Path, name: str, keys: Path | None, **params: Any) -> int:
     standard output; Jepsen, Knossos, Elle and elle-cli can read it.
     """
     path = file / "history.jsonl" if file.is_dir() else file
+    options = field_options(params)
     try:
         with LiveLine() as live:
             live(f"reading {file}")
             history, keyed, layout = _read_exportable_history(
-                path, field_options(params), by_key=keys is not None
+                path, options, by_key=keys is not None
             )
         for note in layout.notes:
             printing.echo(f"note: {note}", err=True)
         for warning in layout.warnings:
             printing.echo(f"warning: {warning}", err=True)
-        if why := layout.unproven:
-            printing.echo(f"warning: the export may show a false violation: {why}", err=True)
+        doubts = export_doubts.find(history, layout, options, keyed=keyed)
+        for why in doubts.reasons:
+            printing.echo(f"warning: the export may get the verdict unknown: {why}", err=True)
         events = to_exported_events(history, keyed=keyed)
         keyed = keyed and not has_transactions(history, keyed=True)
-        marks = _marks(path, history, checks_nil=layout.implies_nil_reads)
+        checks_nil = _checks_nil(path, layout, options)
+        marks = sorted({*_marks(path, history, checks_nil=checks_nil), *doubts.marks})
         if keys is None:
             printing.echo_data_lines(_format_lines(events, name, keyed, marks))
         elif not keyed:
@@ -137,14 +141,24 @@ def _read_exportable_history(
     return history, keyed, layout
 
 
+def _checks_nil(path: Path, layout: Layout, options: FieldOptions) -> bool:
+    """Return whether `harness check` takes the reads of nil in the original file for values."""
+    reading = with_implied_options([detect_format(path, None)], ReaderOptions())
+    is_implied = reading.nil_is_a_value or layout.implies_nil_reads
+    return is_implied and not options.assumes(Assumption.NIL_IS_UNKNOWN)
+
+
 def _marks(path: Path, history: History, *, checks_nil: bool) -> list[str]:
     """Return the marks with which the export's reads are checked like those of the original."""
     if is_in_run(path):
         is_log = any(op.f == "poll" for op in history)
-        return [export_marks.NIL_IS_A_VALUE, *([export_marks.REPEATED_READS] if is_log else [])]
+        repeats = [export_marks.REPEATED_READS] if is_log else []
+        return [export_marks.NIL_IS_A_VALUE, export_marks.STARTS_EMPTY, *repeats]
     marks = {*export_marks.read_marks(read_head(path))} - {export_marks.INDEPENDENT}
-    if checks_nil:
+    if checks_nil and marks.isdisjoint((Assumption.NIL_IS_DOUBTFUL, Assumption.NIL_IS_UNKNOWN)):
         marks.add(export_marks.NIL_IS_A_VALUE)
+    elif export_marks.NIL_IS_A_VALUE not in marks and export_doubts.has_nil_read(history):
+        marks.add(Assumption.NIL_IS_DOUBTFUL)  # JSON and CSV would make nil a value
     if any(op.f == "subscribe" for op in history):
         is_recorded = kafka.records_rebalances(detect_format(path, None).suffix, marks)
         marks.add(export_marks.WITH_REBALANCES if is_recorded else export_marks.WITHOUT_REBALANCES)

@@ -9,7 +9,7 @@ import click
 
 from harness.formats.field_names import IGNORE, ROLES
 from harness.formats.fields import parse_role, role_display_name
-from harness.formats.layout import FieldOptions
+from harness.formats.layout import USER_CHOICES, Assumption, FieldOptions
 
 _ROLES: Final = ", ".join(map(role_display_name, (*ROLES, IGNORE)))
 _OUTCOMES: Final = ("ok", "fail", "info", "invoke")
@@ -31,8 +31,28 @@ def _parse_mappings(
     return tuple(pairs)
 
 
+def _parse_assumptions(
+    context: click.Context, option: click.Parameter, values: Sequence[str]
+) -> tuple[Assumption, ...]:
+    for choices in USER_CHOICES:
+        if len({*choices} & {*values}) > 1:
+            raise click.BadParameter(f"pass only one of {' and '.join(choices)}")
+    return tuple(map(Assumption, values))
+
+
 def mapping_options[Command: Callable[..., Any]](command: Command) -> Command:
-    """Add --field, --operation and --outcome to a command; `field_options` collects them."""
+    """Add --field, --operation, --outcome and --assume; `field_options` collects them."""
+    command = click.option(
+        "--assume",
+        "assumed",
+        type=click.Choice([each.value for choices in USER_CHOICES for each in choices]),
+        metavar="READING",
+        multiple=True,
+        callback=_parse_assumptions,
+        help="Choose a reading where the file allows two, as an unknown verdict suggests: "
+        "line-order or time-order, invoked-value or completed-value, numeric-strings or "
+        "exact-types, and nil-is-unknown. Can be repeated.  [default: check both readings]",
+    )(command)
     for flag, name, metavar, about in (
         (
             "--outcome",
@@ -67,5 +87,7 @@ def mapping_options[Command: Callable[..., Any]](command: Command) -> Command:
 
 
 def field_options(given: dict[str, Any]) -> FieldOptions:
-    """Pop --field, --operation and --outcome from a command's parameters, and return them."""
-    return FieldOptions(given.pop("fields"), given.pop("operations"), given.pop("outcomes"))
+    """Pop the options of `mapping_options` from a command's parameters, and return them."""
+    return FieldOptions(
+        given.pop("fields"), given.pop("operations"), given.pop("outcomes"), given.pop("assumed")
+    )

@@ -18,6 +18,7 @@ from typing import Any, Final, NamedTuple
 from harness.errors import HistoryError, UsageError
 from harness.formats.fields import FieldMap
 from harness.formats.layout import (
+    Assumption,
     FieldOptions,
     HistoryWithWarnings,
     Layout,
@@ -142,6 +143,14 @@ FORMATS: Final[Mapping[str, Format]] = {
 }
 
 
+def with_implied_options(forms: Sequence[Format], how: ReaderOptions) -> ReaderOptions:
+    """Keep reads of nil in the formats in which they saw an absent key, such as JSON."""
+    if how.options.assumes(Assumption.NIL_IS_UNKNOWN, Assumption.NIL_IS_DOUBTFUL):
+        return how
+    implied = all(form.keyed or form.suffix in (".json", ".jsonl", ".csv") for form in forms)
+    return how._replace(nil_is_a_value=how.nil_is_a_value or implied)
+
+
 def read_files(paths: Sequence[Path], forms: Sequence[Format], how: ReaderOptions) -> ParsedHistory:
     """Read one history file, or merge several into one history. Raises `HistoryError`.
 
@@ -149,7 +158,7 @@ def read_files(paths: Sequence[Path], forms: Sequence[Format], how: ReaderOption
         forms: The format of each file.
     """
     path, form = paths[0], forms[0]
-    how = how._replace(nil_is_a_value=how.nil_is_a_value or form.keyed)
+    how = with_implied_options(forms, how)
     try:
         if len(paths) == 1 and form.parse is not None and not (how.options and form.source):
             if how.options.fields or how.options.outcomes:
@@ -168,8 +177,7 @@ def read_files(paths: Sequence[Path], forms: Sequence[Format], how: ReaderOption
                     f"{path}: --merge supports only CSV, JSON and EDN files with timestamps"
                 )
             sources.append(form.source(path, how.options))
-        is_native = form.parse is read_native_jsonl and not is_foreign_json(read_head(path))
-        return read_records(sources, how._replace(nil_is_a_value=True) if is_native else how)
+        return read_records(sources, how)
     except RecursionError:
         raise HistoryError(f"cannot read {path}: values are nested too deeply") from None
 

@@ -34,6 +34,7 @@ PARSER_SOURCES = (
     "formats/*.py",
     "history/*.py",
     "models/signatures.py",
+    "checkers/history_files/coverage.py",
     "checkers/history_files/loading.py",
     "checkers/history_files/sufficient_data.py",
     "checkers/history_files/tied_times.py",

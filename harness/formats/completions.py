@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import Any, Final, NamedTuple
 
+from harness.history.operations import Pair
 from harness.models.signatures import CONVENTIONAL
 from harness.wording.sentences import format_count, format_value
 
@@ -65,6 +66,8 @@ def match_completion(f: str, invoked: Any, value: Any, *, keyed: bool = False) -
         return CompletionMatch(value, f"{format_value(value)} instead of {format_value(invoked)}")
     if type(value) is list and (type(invoked) is not list or len(invoked) != len(value)):
         return CompletionMatch(value)  # The completion includes the operation's result.
+    if f != "cas" and type(invoked) is list and fill_from_completion(invoked, value) == value:
+        return CompletionMatch(value)  # The completion only supplies what the invocation left open.
     if _is_pair(value) and value[0] == invoked:
         return CompletionMatch(value)  # [argument, result], where the argument is itself a pair
     if (
@@ -75,6 +78,29 @@ def match_completion(f: str, invoked: Any, value: Any, *, keyed: bool = False) -
     ):
         return CompletionMatch(value)  # [key, [element, its position]]
     return CompletionMatch(value, None, f"{format_value(value)} instead of {format_value(invoked)}")
+
+
+def with_invoked_writes(invoked: Any, value: Any, *, keyed: bool) -> Any:
+    """Return the value of a completion that `differs`, with what its invocation wrote."""
+    if keyed and _is_pair(invoked) and _is_pair(value):
+        return [value[0], with_invoked_writes(invoked[1], value[1], keyed=False)]
+    if is_transaction(invoked):
+        steps = zip(invoked, value, strict=True)
+        return [seen if step[0] in READ_STEPS else step for step, seen in steps]
+    return invoked
+
+
+def has_other_written_value(pair: Pair) -> bool:
+    """Return whether a successful write completed with another value than it was invoked with."""
+    invoke = pair.invoke
+    return (
+        pair.type == "ok"
+        and invoke.value != pair.value
+        and all(
+            match_completion(invoke.f, invoke.value, pair.value, keyed=keyed).differs
+            for keyed in (False, True)
+        )
+    )
 
 
 def fill_from_completion(invoked: Any, value: Any) -> Any:

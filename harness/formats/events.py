@@ -26,6 +26,7 @@ from harness.formats.history_builder import (
     HistoryBuilder,
     Line,
 )
+from harness.formats.layout import Assumption, assuming
 from harness.formats.log_records import join_polls, messages
 from harness.formats.porcupine_records import NEVER_RETURNED
 from harness.formats.record_fields import Row
@@ -75,16 +76,23 @@ def add_in_time_order(
     Args:
         is_kafka: Whether each process has a position, so that its polls must stay in one process.
     """
+    by_lines = assembly.options.assumes(Assumption.LINE_ORDER)
+    if by_lines and not _is_sorted_by_start_or_end(found):
+        raise HistoryError(
+            "--assume line-order: the lines are sorted by neither start nor end time, so they do "
+            "not show the order of operations with equal timestamps"
+        )
     found = _join_batches(found) if is_kafka else found
     ops = sorted(found, key=lambda op: (op.start, op.end))  # rows with equal times keep their order
     ranks = cache(partial(_commit_ranks, ops))
     order = partial(_order_kafka_events, ranks) if is_kafka else _order_simultaneous_events
+    order = _keep_line_order if by_lines else order
     events = sorted(
         _Endpoint(time, completes, number)
         for number, op in enumerate(ops)
         for time, completes in ((op.start, False), (op.end, True))
     )
-    assembly.has_concurrent_ties = True
+    assembly.has_concurrent_ties = not by_lines
     assembly.has_one_time = bool(events) and events[0].time == events[-1].time
     # A process may have only one operation in flight, so its overlapping operations get different
     # numbers (lanes), and each lane becomes a separate process. Maps process -> lane -> end time.
@@ -118,6 +126,14 @@ def add_in_time_order(
                 assembly.add(op.line, "invoke", process, op.f, op.asked, op.start, final=op.final)
 
 
+def _is_sorted_by_start_or_end(found: Sequence[Interval]) -> bool:
+    completed = [op for op in found if op.outcome == "ok"]
+    return any(
+        all(time(a) <= time(b) for a, b in pairwise(completed))
+        for time in (attrgetter("start"), attrgetter("end"))
+    )
+
+
 def overlap_warning(process: int | str) -> str:
     return (
         f"process {process} has two overlapping operations; they are checked as if they came from "
@@ -134,7 +150,12 @@ def _order_simultaneous_events(
     if len({ops[event.number].process for event in events}) > 1:
         yield from events
     else:
-        yield from sorted(events, key=lambda event: (event.number, event.completes))
+        yield from _keep_line_order(events, ops)
+
+
+def _keep_line_order(events: list[_Endpoint], ops: Sequence[Interval]) -> Iterator[_Endpoint]:
+    """Order events with equal timestamps so that each operation ends before the next begins."""
+    yield from sorted(events, key=lambda event: (event.number, event.completes))
 
 
 def _join_batches(found: Sequence[Interval]) -> list[Interval]:
@@ -224,6 +245,7 @@ class _Event(NamedTuple):
     Attributes:
         run: Identifies the stretch of consecutive lines with non-decreasing timestamps that
             contains the event.
+        has_time: False if `time` is 0 because the event has no timestamp.
     """
 
     time: Time
@@ -231,6 +253,7 @@ class _Event(NamedTuple):
     kind: OpType
     process: int | str
     row: Row
+    has_time: bool = True
 
 
 class EventOrder(enum.IntEnum):
@@ -239,6 +262,7 @@ class EventOrder(enum.IntEnum):
     LINES = 0
     TIMES = 1  # events with equal times keep the order of their lines
     INTERVALS = 2  # operations with equal times are concurrent; see `add_in_time_order`
+    WIDENED = 3  # only in Python; see `add_with_widened_times`
 
 
 class TimeConflict(NamedTuple):
@@ -257,19 +281,17 @@ class TimeConflict(NamedTuple):
 
 
 def choose_event_order(builder: HistoryBuilder, conflict: TimeConflict | None) -> EventOrder:
-    """Return the order for the events of one file, and tell the user about any conflict."""
+    """Return the order for the events of one file, and record any other plausible order."""
     if conflict is None:
         return EventOrder.LINES
-    if conflict.without_time is not None:
-        why = "this event has no timestamp, so all events are ordered by line instead of by time"
-        builder.warn(conflict.without_time, why)
-        return EventOrder.LINES
-    if conflict.backward is not None:
-        builder.warn(
-            conflict.backward,
-            "the timestamps of a process go backwards, so events are ordered by line instead of by "
-            "time",
-        )
+    line = conflict.backward if conflict.without_time is None else conflict.without_time
+    if line is not None:
+        if builder.options.assumes(Assumption.TIME_ORDER):
+            return EventOrder.WIDENED
+        why = "the timestamps of a process go backwards"
+        if conflict.without_time is not None:
+            why = "this event has no valid timestamp"
+        doubt_line_order(builder, line, why)
         return EventOrder.LINES
     if conflict.has_ambiguous_ties:
         builder.note(
@@ -279,6 +301,65 @@ def choose_event_order(builder: HistoryBuilder, conflict: TimeConflict | None) -
         return EventOrder.INTERVALS
     builder.note(SORTED_BY_TIME_NOTE)
     return EventOrder.TIMES
+
+
+def doubt_line_order(builder: HistoryBuilder, line: Line, why: str) -> None:
+    """Record that the timestamps may give another order than the lines, unless the user chose."""
+    if not builder.options.assumes(Assumption.LINE_ORDER):
+        advice = (
+            "pass --assume line-order if the lines are in the order of the events, or --assume "
+            "time-order if only the timestamps show that order"
+        )
+        builder.add_doubt(line, f"{why}; {advice}", assuming(Assumption.TIME_ORDER), is_likely=True)
+
+
+class RecordedEvent(NamedTuple):
+    """The arguments of `HistoryBuilder.add`, with None for a missing time."""
+
+    line: Line
+    kind: OpType
+    process: int | str
+    f: str | None
+    value: Any
+    time: Time | None
+    error: str | None
+    final: bool = False
+
+
+def add_with_widened_times(
+    builder: HistoryBuilder, events: Sequence[RecordedEvent], *, is_kafka: bool = False
+) -> None:
+    """Pair events by their lines, and order the operations by their timestamps alone.
+
+    An operation without a start may have begun right after the previous timestamp of its process,
+    and one without an end may have lasted until the next. One that ends before it starts lasts
+    from the earlier time to the later. Raises `HistoryError`.
+    """
+    times = [event.time for event in events if event.time is not None]
+    if not times:
+        raise HistoryError("--assume time-order: no event has a valid timestamp")
+    starts = _nearest_times(events, min(times))
+    ends = _nearest_times(events[::-1], max(times))[::-1]
+    widened = [
+        event._replace(time=start if event.kind == "invoke" else end)
+        for event, start, end in zip(events, starts, ends, strict=True)
+    ]
+    found = [
+        op._replace(start=min(op.start, op.end), end=max(op.start, op.end))
+        for op in _pair_into_intervals(builder, widened)
+    ]
+    add_in_time_order(builder, found, is_kafka=is_kafka)
+
+
+def _nearest_times(events: Sequence[RecordedEvent], default: Time) -> list[Time]:
+    """Return the time of each event, or else the last time of its process in `events` so far."""
+    latest: dict[int | str, Time] = {}
+    found = []
+    for event in events:
+        if event.time is not None:
+            latest[event.process] = event.time
+        found.append(latest.get(event.process, default))
+    return found
 
 
 def add_events(assembly: HistoryBuilder, files: Sequence[Sequence[Row]]) -> None:
@@ -294,7 +375,15 @@ def add_events(assembly: HistoryBuilder, files: Sequence[Sequence[Row]]) -> None
     else:
         order = choose_event_order(assembly, _time_conflict(events, ordered, without_time))
     if order is EventOrder.INTERVALS:
-        add_in_time_order(assembly, _pair_into_intervals(ordered), is_kafka=fields.is_kafka)
+        if assembly.options.assumes(Assumption.LINE_ORDER):
+            raise HistoryError(
+                "--assume line-order: the events come from several logs, so their lines do not "
+                "show the order of events with equal timestamps"
+            )
+        found = _pair_into_intervals(assembly, _recorded(ordered))
+        add_in_time_order(assembly, found, is_kafka=fields.is_kafka)
+    elif order is EventOrder.WIDENED:
+        add_with_widened_times(assembly, _recorded(events), is_kafka=fields.is_kafka)
     else:
         _add_to_builder(assembly, events if order is EventOrder.LINES else ordered)
 
@@ -307,6 +396,8 @@ def add_events_without_times(builder: HistoryBuilder, rows: Sequence[Row]) -> No
 def _time_conflict(
     events: Sequence[_Event], ordered: Sequence[_Event], without_time: Row | None
 ) -> TimeConflict | None:
+    if without_time is not None and without_time.value("time") is not None:
+        return TimeConflict(without_time.line, None, False)  # its timestamp is malformed
     if all(a.time <= b.time for a, b in pairwise(events)):
         return None
     has_invocations = events[0].row.fields.timed
@@ -328,18 +419,20 @@ def _read_events(
     """Return the events in line order, and the first row without a time."""
     events, without_time, run = [], None, 0
     for rows in files:
-        times = [_event_time(builder, row) for row in rows]
+        times = [_event_time(row) for row in rows]
         if None in times:
             without_time = without_time or rows[times.index(None)]
-        timed = [(time or 0, row) for time, row in zip(times, rows, strict=True)]
-        if None not in times and is_newest_first([time for time, _ in timed]):
+        timed = list(zip(times, rows, strict=True))
+        if None not in times and is_newest_first([time or 0 for time in times]):
             timed.reverse()
             builder.note("the file lists the newest event first, so its lines are sorted by time")
         last: Time | None = None
-        for time, row in timed:
+        for stated, row in timed:
+            time = stated or 0
             run += last is None or time < last
             last = time
-            events.append(_Event(time, run, row.event_type, row.process or 0, row))
+            has_time = stated is not None
+            events.append(_Event(time, run, row.event_type, row.process or 0, row, has_time))
     return events, without_time
 
 
@@ -348,17 +441,13 @@ def is_newest_first(times: Sequence[Time]) -> bool:
     return bool(times) and times[-1] < times[0] and all(a >= b for a, b in pairwise(times))
 
 
-def _event_time(builder: HistoryBuilder, row: Row) -> Time | None:
+def _event_time(row: Row) -> Time | None:
     try:
         return row.time("time")
     except HistoryError:
         if row.fields.source.is_table:
             raise
-    # Timestamps are optional in Jepsen's formats, so a malformed one causes only a warning.
-    builder.warn(
-        row.line, f"{row.value('time')!r} is not a valid timestamp, so events are ordered by line"
-    )
-    return None
+    return None  # timestamps are optional in Jepsen's formats
 
 
 def _invocations_alternate_with_completions(events: Sequence[_Event]) -> bool:
@@ -431,42 +520,52 @@ def event_error(row: Row) -> str | None:
     return None if error is None else str(error)
 
 
-def _pair_into_intervals(events: Sequence[_Event]) -> list[Interval]:
+def _recorded(events: Sequence[_Event]) -> list[RecordedEvent]:
+    return [
+        RecordedEvent(
+            event.row.line,
+            event.kind,
+            event.process,
+            f,
+            value,
+            event.time if event.has_time else None,
+            event.row.error,
+            event.row.is_final,
+        )
+        for event, f, value in _events_with_values(events)
+    ]
+
+
+def _pair_into_intervals(
+    builder: HistoryBuilder, events: Sequence[RecordedEvent]
+) -> list[Interval]:
     found: list[Interval] = []
     pending: dict[int | str, Interval] = {}
-    for event, f, value in _events_with_values(events):
-        row, process = event.row, event.process
-        op = pending.pop(process, None)
-        if event.kind == "invoke":
+    for line, kind, process, f, value, stated, error, final in events:
+        op, time = pending.pop(process, None), stated or 0
+        if kind == "invoke":
             if op is not None:
-                raise row.history_error(
-                    f"process {process} invokes an operation while its previous operation is still "
-                    "in flight"
+                raise HistoryError(
+                    f"{builder.location(line)}: process {process} invokes an operation while its "
+                    "previous operation is still in flight"
                 )
             pending[process] = Interval(
-                row.line,
-                process,
-                f or "txn",
-                value,
-                value,
-                event.time,
-                event.time,
-                "info",
-                final=row.is_final,
+                line, process, f or "txn", value, value, time, time, "info", final=final
             )
         elif op is None or f not in (None, op.f):
-            raise row.history_error(
-                f"process {process} completes {f or 'txn'}, which it did not invoke"
+            raise HistoryError(
+                f"{builder.location(line)}: process {process} completes {f or 'txn'}, which it "
+                "did not invoke"
             )
         else:
             found.append(
                 op._replace(
-                    line=row.line,
+                    line=line,
                     value=value,
-                    end=event.time,
-                    outcome=event.kind,
-                    error=row.error,
-                    final=op.final or row.is_final,
+                    end=time,
+                    outcome=kind,
+                    error=error,
+                    final=op.final or final,
                 )
             )
     return [*found, *pending.values()]

@@ -12,6 +12,11 @@ FIELD: Final = "harness-export"
 INDEPENDENT: Final = "independent"  # as the option of this name
 NIL_IS_A_VALUE: Final = "nil-is-a-value"  # as the option of this name
 REPEATED_READS: Final = "repeated-reads"  # a run repeats its final reads of a log, so some may lag
+# The original file has another reading, which the export cannot express, and which may reverse a
+# valid or an invalid verdict. Further marks are the values of `Assumption`.
+DOUBTS_VALID: Final = "doubts-valid"
+DOUBTS_INVALID: Final = "doubts-invalid"
+STARTS_EMPTY: Final = "starts-empty"  # as in a run, no key has an initial value
 # Whether the original file could record the rebalances of Kafka's consumers.
 WITH_REBALANCES: Final = "with-rebalances"
 WITHOUT_REBALANCES: Final = "without-rebalances"

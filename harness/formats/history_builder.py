@@ -11,8 +11,21 @@ from pathlib import Path
 from typing import Any, Final
 
 from harness.errors import HistoryError
-from harness.formats.completions import WRITE_OPERATIONS, fill_from_completion, match_completion
-from harness.formats.layout import Layout, ParsedHistory
+from harness.formats.completions import (
+    WRITE_OPERATIONS,
+    fill_from_completion,
+    match_completion,
+    with_invoked_writes,
+)
+from harness.formats.layout import (
+    NO_OPTIONS,
+    AlternativeMapping,
+    Assumption,
+    FieldOptions,
+    Layout,
+    ParsedHistory,
+    assuming,
+)
 from harness.formats.scalars import SECOND_EXPONENT, Time, round_time
 from harness.history import NEMESIS, History, Op
 from harness.history.operations import OpType
@@ -43,6 +56,7 @@ class HistoryBuilder:
         invoked: Whether the file has invocations. Otherwise each operation starts when it ends, and
             there is no real-time order between processes.
         has_time_unit: Whether the times are in nanoseconds. Otherwise a fraction implies seconds.
+        options: The user's options, whose assumptions resolve doubts.
     """
 
     def __init__(
@@ -53,7 +67,9 @@ class HistoryBuilder:
         keyed: bool = False,
         invoked: bool = True,
         has_time_unit: bool = False,
+        options: FieldOptions = NO_OPTIONS,
     ) -> None:
+        self.options = options
         self.fraction_exponent = 0 if has_time_unit else SECOND_EXPONENT
         self._path = path
         self._nil_is_a_value = nil_is_a_value
@@ -72,6 +88,7 @@ class HistoryBuilder:
         self.nil_reads = 0
         self.has_concurrent_ties = self.has_one_time = False  # see `Layout`
         self._unproven: str | None = None
+        self._alternatives: dict[FieldOptions, AlternativeMapping] = {}
         self._final_reads: dict[int, Op] = {}  # the invocations of final reads, by `id`
         # The line of each pending or indeterminate write that has no value, by position.
         self._writes_without_value: dict[int, Line] = {}
@@ -100,7 +117,7 @@ class HistoryBuilder:
         if kind == "invoke" or not self._has_invocations:
             if process in self._in_flight:
                 raise HistoryError(
-                    f"{self._location(line)}: process {process} invokes {f or 'txn'} while its "
+                    f"{self.location(line)}: process {process} invokes {f or 'txn'} while its "
                     f"operation from line {self._in_flight[process][0]} is still in flight"
                 )
             self._in_flight[process] = line, len(self._ops)
@@ -114,7 +131,7 @@ class HistoryBuilder:
                 return
         if process not in self._in_flight:
             raise HistoryError(
-                f"{self._location(line)}: process {process} completes {f or 'txn'}, "
+                f"{self.location(line)}: process {process} completes {f or 'txn'}, "
                 "which it never invoked"
             )
         invoked_line, at = self._in_flight.pop(process)
@@ -122,7 +139,7 @@ class HistoryBuilder:
         assert invoke_op is not None
         if f is not None and f != invoke_op.f:
             raise HistoryError(
-                f"{self._location(line)}: process {process} completes {f}, "
+                f"{self.location(line)}: process {process} completes {f}, "
                 f"but at line {invoked_line} it invoked {invoke_op.f}"
             )
         if invoke_op.f == "drain":
@@ -153,15 +170,23 @@ class HistoryBuilder:
 
     def warn(self, line: Line, why: str) -> None:
         """Record a warning about a line."""
-        self._warnings.append(f"{self._location(line)}: {why}")
+        self._warnings.append(f"{self.location(line)}: {why}")
 
     def add_warnings(self, warnings: Iterable[str]) -> None:
         """Record the warnings of another builder, which already name their lines."""
         self._warnings += warnings
 
+    def add_doubt(
+        self, line: Line, why: str, options: FieldOptions, *, is_likely: bool = False
+    ) -> None:
+        """Record another reading of the file; see `AlternativeMapping`. The first line is named."""
+        if options not in self._alternatives:
+            reason = f"{self.location(line)}: {why}"
+            self._alternatives[options] = AlternativeMapping(options, reason, is_likely)
+
     def mark_unproven(self, line: Line, why: str) -> None:
         """Record why a violation in this history could be a false positive."""
-        self._unproven = self._unproven or f"{self._location(line)}: {why}"
+        self._unproven = self._unproven or f"{self.location(line)}: {why}"
 
     def history(self) -> tuple[History, list[str]]:
         """Return the history of the operations that were added, and warnings."""
@@ -192,18 +217,20 @@ class HistoryBuilder:
             warnings=warnings,
             unproven=self._unproven,
             notes=[*dict.fromkeys(self._notes), *nil_reads_note(self._path, self.nil_reads)],
+            alternatives=[*self._alternatives.values()],
+            nil_reads=self.nil_reads,
             final_reads=frozenset(op.index for op in self._final_reads.values()),
             has_concurrent_ties=self.has_concurrent_ties,
             has_one_time=self.has_one_time,
         )
         for line in list(self._writes_without_value.values())[:1]:
             layout.unproven = (
-                f"{self._location(line)}: a write with unknown outcome has no value, so it could "
+                f"{self.location(line)}: a write with unknown outcome has no value, so it could "
                 "explain any read"
             )
         return ParsedHistory(history, layout)
 
-    def _location(self, line: Line) -> str:
+    def location(self, line: Line) -> str:
         return line if isinstance(line, str) else f"{self._path}:{line}"
 
     def _without_key(self, value: Any) -> Any:
@@ -229,15 +256,19 @@ class HistoryBuilder:
         found = match_completion(invocation.f, invocation.value, value, keyed=self._keyed)
         if found.wrong is not None:
             raise HistoryError(
-                f"{self._location(line)}: the completion of process {invocation.process} "
+                f"{self.location(line)}: the completion of process {invocation.process} "
                 f"does not match its invocation: it has {found.wrong}"
             )
-        if found.differs is not None:
-            self.warn(
-                line,
-                f"{invocation.f} completed with {found.differs}; the checker uses the value of the "
-                "completion, not that of the invocation",
-            )
+        if found.differs is None or self.options.assumes(Assumption.COMPLETED_VALUE):
+            return found.value
+        if self.options.assumes(Assumption.INVOKED_VALUE):
+            return with_invoked_writes(invocation.value, found.value, keyed=self._keyed)
+        self.add_doubt(
+            line,
+            f"{invocation.f} completed with {found.differs}; pass --assume invoked-value or "
+            "--assume completed-value to state which value was written",
+            assuming(Assumption.INVOKED_VALUE),
+        )
         return found.value
 
     def _expand_drain(
@@ -258,7 +289,7 @@ class HistoryBuilder:
             key, elements = value[:1], value[1]
         if kind == "info" or type(elements) is not list:
             raise HistoryError(
-                f"{self._location(line)}: a drain operation must return the list of "
+                f"{self.location(line)}: a drain operation must return the list of "
                 "elements that it "
                 "removed; otherwise the remaining contents of the queue are unknown"
             )

@@ -97,9 +97,9 @@ def find_alternative_mappings(fields: FieldMap) -> tuple[list[AlternativeMapping
 def _field_options(fields: FieldMap, name: str, role: str) -> tuple[tuple[str, str], ...]:
     """Return the --field pairs that give the field `name` a meaning (`role`), such as `key`.
 
-    A new key field is combined with the existing key fields.
+    A new key or error field is combined with the existing fields of that role.
     """
-    others = fields.roles.get("key", ()) if role == "key" else ()
+    others = fields.roles.get(role, ()) if role in ("key", "error") else ()
     return tuple((each, role) for each in (name, *others))
 
 

@@ -11,11 +11,13 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from harness.errors import HistoryError
 from harness.formats import edn
+from harness.formats.events import RecordedEvent, add_with_widened_times, doubt_line_order
 from harness.formats.history_builder import (
     HistoryBuilder,
     distinguish_booleans,
@@ -23,7 +25,7 @@ from harness.formats.history_builder import (
     parse_process,
     with_lock_owner,
 )
-from harness.formats.layout import ParsedHistory, ReaderOptions, Record
+from harness.formats.layout import Assumption, ParsedHistory, ReaderOptions, Record
 from harness.formats.text import nonempty_lines
 from harness.history import NEMESIS
 
@@ -42,54 +44,65 @@ _ETCD_LOG_PREFIX = re.compile(r"INFO\s+jepsen\.util - ")
 
 def read_history_txt(path: Path, how: ReaderOptions) -> ParsedHistory:
     """Read a history.txt. Raises `HistoryError`."""
-    builder = _new_builder(path, how)
+    events: list[RecordedEvent] = []
     error_may_continue = False
     for number, line in nonempty_lines(path):
         match = _HISTORY_TXT_LINE.match(line)
         if match is not None:
-            error_may_continue = _add_operation(path, builder, number, match, how)
+            error_may_continue = _add_operation(path, events, number, match, how)
         elif not error_may_continue:
             raise HistoryError(
                 f"{path}:{number}: expected an operation in the format of Jepsen's history.txt: "
                 "PROCESS :TYPE :F VALUE, separated by tabs"
             )
-    return _finish_history(builder)
+    return _build_history(path, events, how)
 
 
 def read_jepsen_log(path: Path, how: ReaderOptions) -> ParsedHistory:
     """Read the operations in a jepsen.log. Raises `HistoryError`."""
-    builder, found, any_line = None, False, False
+    events: list[RecordedEvent] = []
+    found = any_line = is_etcd = False
     for number, line in nonempty_lines(path):
         any_line = True
         match = _LOG_LINE.match(line)
         if match is None:
             continue
-        if builder is None:
-            if _ETCD_LOG_PREFIX.match(line):
-                how = how._replace(nil_is_a_value=True)
-            builder = _new_builder(path, how)
+        is_etcd |= not found and _ETCD_LOG_PREFIX.match(line) is not None
         found = True
-        _add_operation(path, builder, number, match, how)
+        _add_operation(path, events, number, match, how)
     if not found and any_line:
         raise HistoryError(
             f"{path}: no operations found; expected Jepsen log lines such as 'INFO jepsen.util - 3 "
             ":invoke :read nil'"
         )
-    return _finish_history(builder or _new_builder(path, how))
+    return _build_history(path, events, how, implies_nil=is_etcd)
 
 
-def _new_builder(path: Path, how: ReaderOptions) -> HistoryBuilder:
-    return HistoryBuilder(path, nil_is_a_value=how.nil_is_a_value, keyed=how.independent)
-
-
-def _finish_history(builder: HistoryBuilder) -> ParsedHistory:
+def _build_history(
+    path: Path, events: list[RecordedEvent], how: ReaderOptions, *, implies_nil: bool = False
+) -> ParsedHistory:
+    keeps_nil = how.nil_is_a_value or (
+        implies_nil and not how.options.assumes(Assumption.NIL_IS_UNKNOWN)
+    )
+    builder = HistoryBuilder(
+        path, nil_is_a_value=keeps_nil, keyed=how.independent, options=how.options
+    )
+    conflict = next((b for a, b in pairwise(events) if (b.time or 0) < (a.time or 0)), None)
+    if conflict is not None and how.options.assumes(Assumption.TIME_ORDER):
+        add_with_widened_times(builder, events)
+    else:
+        if conflict is not None:
+            doubt_line_order(builder, conflict.line, "the timestamps contradict the line order")
+        for line, kind, process, f, value, time, error, _ in events:
+            builder.add(line, kind, process, f, value, time or 0, error)
     parsed = builder.build()
+    parsed.layout.implies_nil_reads = implies_nil
     distinguish_booleans(parsed.history)
     return parsed
 
 
 def _add_operation(
-    path: Path, builder: HistoryBuilder, number: int, match: re.Match[str], how: ReaderOptions
+    path: Path, events: list[RecordedEvent], number: int, match: re.Match[str], how: ReaderOptions
 ) -> bool:
     """Add the operation of a matched line. Return whether its text may continue on the next."""
     time, name, word, f, text = match.groups()
@@ -104,7 +117,7 @@ def _add_operation(
     f = next((to for name, to in how.options.operations if name.lower() == f.lower()), f)
     declared = how.models[0] if len(how.models) == 1 else {}
     value = with_lock_owner(f, value, process, keyed=how.independent, declared=declared)
-    builder.add(number, kind, process, f, value, _nanoseconds(time) or 0, error)
+    events.append(RecordedEvent(number, kind, process, f, value, _nanoseconds(time), error))
     return kind != "ok" and kind != "invoke"
 
 

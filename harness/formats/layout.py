@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import enum
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -15,6 +16,29 @@ HistoryWithWarnings = tuple[History, list[str]]
 Record = dict[str, Any]
 
 
+class Assumption(enum.StrEnum):
+    """One reading of something that a file leaves open. `USER_CHOICES` are those of --assume."""
+
+    LINE_ORDER = "line-order"  # where timestamps are tied, missing or go backwards
+    TIME_ORDER = "time-order"
+    INVOKED_VALUE = "invoked-value"  # if a write completes with another value
+    COMPLETED_VALUE = "completed-value"
+    NUMERIC_STRINGS = "numeric-strings"  # "4" is 4
+    EXACT_TYPES = "exact-types"
+    NIL_IS_UNKNOWN = "nil-is-unknown"  # a read of nil did not record its result
+    NIL_IS_DOUBTFUL = "nil-is-doubtful"  # as in EDN, whatever the format
+    NIL_AFTER_WRITES = "nil-after-writes"  # check a read of nil only after an acknowledged write
+    NIL_IS_EMPTY = "nil-is-empty"  # an absent counter is 0, and an absent collection is empty
+
+
+USER_CHOICES: Final = (
+    (Assumption.LINE_ORDER, Assumption.TIME_ORDER),
+    (Assumption.INVOKED_VALUE, Assumption.COMPLETED_VALUE),
+    (Assumption.NUMERIC_STRINGS, Assumption.EXACT_TYPES),
+    (Assumption.NIL_IS_UNKNOWN,),
+)
+
+
 class FieldOptions(msgspec.Struct, frozen=True):
     """The user's mappings for the field names, operations and outcomes in a history file.
 
@@ -23,11 +47,14 @@ class FieldOptions(msgspec.Struct, frozen=True):
         operations: Pairs of (name in the file, name in the model), from --operation.
         outcomes: Pairs of (word in the file, type), from --outcome. The type is invoke, ok, fail or
             info.
+        assumed: The choices of --assume. They apply to every format, and do not count for the
+            truth value, which tells whether names are mapped.
     """
 
     fields: tuple[tuple[str, str], ...] = ()
     operations: tuple[tuple[str, str], ...] = ()
     outcomes: tuple[tuple[str, str], ...] = ()
+    assumed: tuple[Assumption, ...] = ()
 
     def __bool__(self) -> bool:
         return bool(self.fields or self.operations or self.outcomes)
@@ -37,17 +64,25 @@ class FieldOptions(msgspec.Struct, frozen=True):
             self.fields + other.fields,
             self.operations + other.operations,
             self.outcomes + other.outcomes,
+            self.assumed + other.assumed,
         )
+
+    def assumes(self, *any_of: Assumption) -> bool:
+        return any(each in self.assumed for each in any_of)
 
 
 NO_OPTIONS: Final = FieldOptions()
+
+
+def assuming(*assumptions: Assumption) -> FieldOptions:
+    return FieldOptions(assumed=assumptions)
 
 
 class ReaderOptions(NamedTuple):
     """Options for reading a history file.
 
     Attributes:
-        nil_is_a_value: Whether to keep reads of nil. Otherwise Jepsen's formats drop such reads.
+        nil_is_a_value: Whether to keep reads of nil. Otherwise files of events drop such reads.
         independent: Whether values are [key, value] pairs.
         options: The user's mappings for fields, operations and outcomes.
         models: The declarations of the models that the history may be checked against.
@@ -60,16 +95,19 @@ class ReaderOptions(NamedTuple):
 
 
 class AlternativeMapping(msgspec.Struct, frozen=True):
-    """Another plausible interpretation of a history file's fields.
+    """Another plausible reading of a history file.
 
-    A verdict stands only if this interpretation gives the same verdict.
+    A verdict stands only if this reading gives the same verdict. A reader that must assume
+    something records the other reading here, instead of a warning.
 
     Attributes:
         options: The options to add in order to read the file with this interpretation.
-        reason: A message that names the field, and the options that resolve the ambiguity.
+        reason: A message that states the doubt, and the options that resolve it.
         is_likely: Whether the verdict is also unknown if reading the file this way fails.
         affects_valid: False if a valid verdict already rules this interpretation out.
         is_provisional: Whether the rows that were not examined may rule this interpretation out.
+        affects_invalid: False if this reading only adds constraints, so that a violation remains.
+        settings: Pairs of (field of `HistoryFileOptions`, value) for the check's other options.
     """
 
     options: FieldOptions
@@ -77,6 +115,8 @@ class AlternativeMapping(msgspec.Struct, frozen=True):
     is_likely: bool = False
     affects_valid: bool = True
     is_provisional: bool = False
+    affects_invalid: bool = True
+    settings: tuple[tuple[str, Any], ...] = ()
 
 
 class Layout(msgspec.Struct, kw_only=True):
@@ -88,12 +128,13 @@ class Layout(msgspec.Struct, kw_only=True):
         notes: Messages about the interpretation: the fields used and ignored, sorting, merging.
         warnings: Messages about possible mistakes in the file.
         unrecognized: The ignored fields whose names the reader does not know.
-        alternatives: Other plausible assignments of meanings to the file's fields.
+        alternatives: Other plausible readings of the file.
         unproven: If set, the reason why a violation in this history could be a false positive.
         unchecked: Features that the file records but no model checks. If there are any, the verdict
             is never valid.
         final_reads: The invocation indices of the operations that the file marks as final.
         implies_nil_reads: Whether reads of nil are checked even without --nil-is-a-value.
+        nil_reads: The number of reads of nil that were dropped.
         has_concurrent_ties: Whether operations that share a timestamp were made concurrent.
         has_one_time: Whether, in addition, all timestamps are equal. The history then has
             positions in place of its times.
@@ -109,6 +150,7 @@ class Layout(msgspec.Struct, kw_only=True):
     unchecked: list[str] = []
     final_reads: frozenset[int] = frozenset()
     implies_nil_reads: bool = False
+    nil_reads: int = 0
     has_concurrent_ties: bool = False
     has_one_time: bool = False
 

@@ -21,7 +21,7 @@ import msgspec
 
 from harness.errors import HistoryError
 from harness.formats import field_names
-from harness.formats.completions import WRITE_OPERATIONS
+from harness.formats.completions import WRITE_OPERATIONS, has_other_written_value
 from harness.formats.error_replies import mentions_absent_key
 from harness.formats.fields import JEPSEN_EXCEPTION, JEPSEN_FIELDS, FieldMap
 from harness.formats.history_builder import SORTED_BY_TIME_NOTE, nil_reads_note, parse_process
@@ -45,6 +45,14 @@ SAMPLE_WINDOWS: Final = 8
 WINDOW_OPERATIONS: Final = 250
 _FIELDS: Final = ("time", "type", "process", "f", "value", "error")
 _json_decoder = msgspec.json.Decoder()
+
+
+class _RawEvent(msgspec.Struct, gc=False):
+    f: str
+    value: msgspec.Raw = msgspec.Raw(b"null")
+
+
+_event_decoder = msgspec.json.Decoder(_RawEvent)
 
 
 class Dialect(NamedTuple):
@@ -207,6 +215,8 @@ class LazyEventHistory(LazyHistory):
             return None
         if any(map(field_names.version_kind, found)):
             return None  # any write may have a version as its condition
+        if self._fields is None and self._has_other_written_values():
+            return None
         events: dict[int, bytes] = {}
         windows = sample_windows(len(self) if others else 1)
         for at in chain.from_iterable(windows):
@@ -215,10 +225,23 @@ class LazyEventHistory(LazyHistory):
         records = [_json_decoder.decode(events[at]) for at in sorted(events)]
         layout = Layout(notes=[f"{path}: {SORTED_BY_TIME_NOTE}"] if self.text.is_sorted else [])
         layout.notes += nil_reads_note(path, self.text.nil_reads)
+        layout.nil_reads = self.text.nil_reads
         source = RecordSource(path, records, [], found, with_strict_bools)
         source.is_partial = len(windows) > 1
         add_fields_to_layout(FieldMap(source, FieldOptions()), layout)
         return layout
+
+    def _has_other_written_values(self) -> bool:
+        """Examine a sample, because C++ compares the two events only in other tools' formats."""
+        if WRITE_OPERATIONS.isdisjoint(self.names) and "txn" not in self.names:
+            return False
+        for at in chain.from_iterable(sample_windows(len(self))):
+            _, _, invoked, ended = self.text.operation(at)
+            first, last = map(_event_decoder.decode, (invoked, ended or invoked))
+            differs = first.f != "read" and first.value != last.value
+            if differs and has_other_written_value(self[at]):
+                return True
+        return False
 
     @cached_property
     def is_keyed(self) -> bool:  # type: ignore[override]

@@ -8,7 +8,11 @@ from pathlib import Path
 import msgspec
 
 from harness.errors import HistoryError
-from harness.formats.completions import WRITE_OPERATIONS, fill_from_completion
+from harness.formats.completions import (
+    WRITE_OPERATIONS,
+    fill_from_completion,
+    has_other_written_value,
+)
 from harness.formats.fields import FieldMap
 from harness.formats.history_builder import distinguish_booleans
 from harness.formats.layout import Layout, ParsedHistory, ReaderOptions, RecordSource
@@ -42,13 +46,12 @@ def read_native_jsonl(path: Path, how: ReaderOptions) -> ParsedHistory:
         history, warnings = read_history(path)
         distinguish_booleans(history)
         return ParsedHistory(history, Layout(warnings=warnings))
-    if not is_foreign_json(text):
+    if not is_foreign_json(text) and how.nil_is_a_value:
         # Another tool may use the same field names. If the file has further fields or an unusual
         # order, the general reader must examine it.
         parsed = _read_if_only_native_fields(path, how)
         if parsed is not None:
             return parsed
-        how = how._replace(nil_is_a_value=True)
     from harness.formats.jepsen import json_source
 
     return read_records([json_source(path)], how)
@@ -65,6 +68,8 @@ def _read_if_only_native_fields(path: Path, how: ReaderOptions) -> ParsedHistory
     try:
         history, warnings = read_history(path, decode)
         if not names.keys() <= set(Op.__struct_fields__) or _lacks_values(history):
+            return None
+        if any(map(has_other_written_value, history.pairs())):
             return None
     except HistoryError:
         return None

@@ -27,6 +27,7 @@ _NO_ERROR_WORDS: Final = ("ok", "false", "0", "none", "null", "nil", "<nil>", "n
 _NUMBERED_BOOLEANS: Final = {"1": True, "0": False, "t": True, "f": False}
 _BOOLEAN_FIELDS: Final = ("success", "succeeded", "ok", "committed", "acknowledged", "acked")
 _VERSION_ROLES: Final = ("expected", "version")
+BLANK: Final = "blank"  # the word for an empty status in --outcome
 _STEP_FIELDS: Final = {"t": "f", "variable": "key"}
 
 
@@ -216,8 +217,32 @@ class Row:
         if mapped := self._error_outcome:
             return mapped
         stated = self._stated_outcome()
+        if not stated and BLANK in self.fields.outcomes and self.has_blank_status:
+            return cast(OpType, self.fields.outcomes[BLANK])
         overrules = "error" in self.fields.given and "status" not in self.fields.given
         return "info" if self.error and (not stated or (overrules and stated == "ok")) else stated
+
+    @property
+    def has_blank_status(self) -> bool:
+        """Whether the status is empty, and nothing else shows how a finished operation ended."""
+        fields = self.fields
+        if "status" not in fields.roles or "transaction" in fields.roles:
+            return False
+        if fields.has_events:
+            has_ended = fields.event_type(self.record) in field_names.COMPLETIONS
+        else:
+            has_ended = "end" not in fields.roles or self.value("end") is not None
+        returned = self.value("result") or (self.signature.kind == "read" and self.value("value"))
+        return has_ended and not (returned or self.error or self._stated_outcome())
+
+    @property
+    def is_refused_cas(self) -> bool:
+        """Whether the row records that a compare-and-set returned false, without an error."""
+        is_cas = normalize_word(self.f) == "cas" or "expected" in self.fields.roles
+        says_false = normalize_word(self.value("result")) in ("false", "0") or (
+            self.succeeded is False or normalize_word(self.value("status")) == "false"
+        )
+        return is_cas and says_false and self.is_update and not self.error and not self.is_export
 
     @property
     def succeeded(self) -> bool | None:
@@ -547,11 +572,11 @@ def report_unclear_outcomes(
     """Add notes and warnings about rows with ambiguous outcomes.
 
     An update that is marked only as unsuccessful is treated as indeterminate. Return the
-    alternative interpretation, in which it definitely failed.
+    other readings of the outcomes, such as the one in which that update definitely failed.
     """
     fields = rows[0].fields
     if not fields.has_events:
-        _report_errors_and_empty_statuses(assembly, rows)
+        _report_errors(assembly, rows)
     if fields.is_log and "result" in fields.roles:
         _report_ignored_positions(assembly, rows)
     if fields.roles.keys().isdisjoint(("status", "result")):
@@ -576,8 +601,9 @@ def report_unclear_outcomes(
             f"operations whose {name} is {word!r} are treated as having an unknown outcome"
         )
     of_updates = [found for found, is_update in unclear.items() if is_update]
+    others = [*_blank_status_doubt(rows), *_refused_cas_doubt(rows)]
     if not of_updates:
-        return []
+        return others
     name, word = of_updates[0]
     reason = (
         f"{name} is {word!r}, which does not indicate whether the operation took effect; pass "
@@ -585,7 +611,38 @@ def report_unclear_outcomes(
         f"{quote(f'{word}=info')} if they may"
     )
     outcomes = tuple((word, "fail") for _, word in of_updates)
-    return [AlternativeMapping(FieldOptions(outcomes=outcomes), reason)]
+    return [AlternativeMapping(FieldOptions(outcomes=outcomes), reason), *others]
+
+
+def _blank_status_doubt(rows: Sequence[Row]) -> list[AlternativeMapping]:
+    """An empty status is read as success, but may be a timeout if other rows state success."""
+    fields = rows[0].fields
+    if "status" not in fields.roles or BLANK in fields.outcomes:
+        return []
+    if not any(row.has_blank_status for row in rows if not normalize_word(row.value("status"))):
+        return []
+    if not any(normalize_word(row.value("status")) and row.outcome == "ok" for row in rows):
+        return []
+    reason = (
+        f"{fields.roles['status'][0]} is empty for some operations; pass --outcome {BLANK}=ok if "
+        f"they succeeded, or --outcome {BLANK}=info if their outcome is unknown"
+    )
+    options = FieldOptions(outcomes=((BLANK, "info"),))
+    return [AlternativeMapping(options, reason, affects_valid=False)]
+
+
+def _refused_cas_doubt(rows: Sequence[Row]) -> list[AlternativeMapping]:
+    """A compare-and-set that returned false is dropped, but may have observed another value."""
+    fields = rows[0].fields
+    may_have_cas = "expected" in fields.roles or any(normalize_word(row.f) == "cas" for row in rows)
+    if not may_have_cas or not any(row.is_refused_cas for row in rows):
+        return []
+    reason = (
+        "a cas returned false; pass --differed observe if that shows that the value differed from "
+        "the expected one, or --differed ignore if a cas may also fail for other reasons"
+    )
+    settings = (("observe_differed", True),)
+    return [AlternativeMapping(FieldOptions(), reason, affects_invalid=False, settings=settings)]
 
 
 def doubtful_errors(rows: Sequence[Row]) -> list[AlternativeMapping]:
@@ -649,7 +706,7 @@ def _report_ignored_positions(builder: HistoryBuilder, rows: Sequence[Row]) -> N
                 return
 
 
-def _report_errors_and_empty_statuses(builder: HistoryBuilder, rows: Sequence[Row]) -> None:
+def _report_errors(builder: HistoryBuilder, rows: Sequence[Row]) -> None:
     roles = rows[0].fields.roles
     failed = [row for row in rows if "error" in roles and row.error and row.outcome == "info"]
     if failed:
@@ -658,10 +715,3 @@ def _report_errors_and_empty_statuses(builder: HistoryBuilder, rows: Sequence[Ro
             f"{count} of {total} rows are treated as having an unknown outcome because "
             f"their {roles['error'][0]} field is set, for example to {failed[0].error!r}"
         )
-    if "status" in roles and "transaction" not in roles:
-        ended = (row for row in rows if "end" not in roles or row.value("end") is not None)
-        empty = next((row for row in ended if row.outcome is None), None)
-        if empty is not None:
-            builder.warn(
-                empty.line, f"an empty {roles['status'][0]} field is treated as success (ok)"
-            )

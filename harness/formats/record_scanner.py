@@ -21,7 +21,7 @@ from harness.formats.events import (
     overlap_warning,
 )
 from harness.formats.history_builder import HistoryBuilder, distinguish_booleans, index_operations
-from harness.formats.layout import Layout, ParsedHistory, ReaderOptions
+from harness.formats.layout import Assumption, Layout, ParsedHistory, ReaderOptions
 from harness.formats.lazy_history import LazyEventHistory
 from harness.formats.record_fields import (
     Row,
@@ -91,10 +91,15 @@ def scan_records(
 def _translate(
     path: Path, how: ReaderOptions, rename: Rename, suffix: str, *, is_own: bool
 ) -> tuple[_core.Translation, Layout]:
-    file = ShapedFile(path, how._replace(nil_is_a_value=True) if is_own else how, suffix)
+    file = ShapedFile(path, how, suffix)
     fields = file.fields
     fields.require_roles()
-    if is_own and not how.options and {*fields.source.names} <= {*Op.__struct_fields__}:
+    if (
+        is_own
+        and how.nil_is_a_value
+        and not how.options
+        and {*fields.source.names} <= {*Op.__struct_fields__}
+    ):
         raise _core.Unusual("the native format has its own reader")
     examples = _first_rows(file)
     rows = [each.row for each in examples if each is not None]
@@ -108,7 +113,9 @@ def _translate(
     builder.nil_reads = translation.nil_reads
     alternatives = report_unclear_outcomes(builder, rows) + doubtful_errors(rows)
     layout = builder.build().layout
-    layout.alternatives, layout.final_reads = alternatives, frozenset(translation.final_reads)
+    of_operations = (each.alternatives for each in templates.derived if each.alternatives)
+    layout.alternatives += [*next(of_operations, ()), *alternatives]
+    layout.final_reads = frozenset(translation.final_reads)
     layout.unproven = next(
         (each.unproven for each in templates.derived if each.unproven), layout.unproven
     )
@@ -202,6 +209,9 @@ def _arrange(translation: _core.Translation, builder: HistoryBuilder, rows: Sequ
         has_harmless_error = any(row.error != event_error(row) for row in rows)
         if order is EventOrder.INTERVALS and (fields.is_kafka or has_harmless_error):
             raise _core.Unusual("the templates apply only to events that keep their order")
+    breaks_ties = order is EventOrder.INTERVALS and builder.options.assumes(Assumption.LINE_ORDER)
+    if breaks_ties or order is EventOrder.WIDENED:
+        raise _core.Unusual("only `events` has this order")
     builder.has_concurrent_ties = order is EventOrder.INTERVALS
     translation.arrange(order, not fields.has_events, builder.fraction_exponent)
     if fields.is_kafka and translation.has_lanes:

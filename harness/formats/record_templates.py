@@ -28,7 +28,7 @@ from harness.errors import HistoryError
 from harness.formats.completions import is_transaction
 from harness.formats.events import add_events_without_times, add_operations, start_and_end
 from harness.formats.field_names import TIMES
-from harness.formats.layout import Layout
+from harness.formats.layout import AlternativeMapping, Layout
 from harness.formats.log_records import named
 from harness.formats.record_fields import Row
 from harness.formats.record_shapes import MEMBER_NAMES, Shape, ShapedFile
@@ -124,6 +124,7 @@ class Template(NamedTuple):
         is_dropped: Whether the operation is an ignored read of nil.
         is_general: False if the template applies only to the operation that it was derived from.
         unproven: See `Layout`.
+        alternatives: See `Layout`.
     """
 
     f: str = ""
@@ -137,6 +138,7 @@ class Template(NamedTuple):
     is_general: bool = True
     warnings: Sequence[str] = ()
     unproven: str | None = None
+    alternatives: Sequence[AlternativeMapping] = ()
 
 
 class ShapedRow(NamedTuple):
@@ -245,12 +247,16 @@ class Example:
         reading = self._read({})
         layout = reading.layout
         return self._template([reading])._replace(
-            is_general=False, warnings=layout.warnings, unproven=layout.unproven
+            is_general=False,
+            warnings=layout.warnings,
+            unproven=layout.unproven,
+            alternatives=layout.alternatives,
         )
 
     def _general_template(self) -> Template:
         readings = [self._read(cells) for cells in self._variants()]
-        if any(each.layout.warnings or each.layout.unproven for each in readings):
+        layouts = [each.layout for each in readings]
+        if any(each.warnings or each.unproven or each.alternatives for each in layouts):
             raise _core.Unusual("a message names the line of the operation")
         if len({each.constants for each in readings}) > 1:
             raise _core.Unusual("the outcome depends on a variable cell")

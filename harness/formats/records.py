@@ -26,9 +26,17 @@ from harness.formats.history_builder import (
     index_operations,
     nil_reads_note,
 )
-from harness.formats.layout import FieldOptions, Layout, ParsedHistory, ReaderOptions, RecordSource
+from harness.formats.layout import (
+    Assumption,
+    FieldOptions,
+    Layout,
+    ParsedHistory,
+    ReaderOptions,
+    RecordSource,
+)
 from harness.formats.log_records import select_signatures
 from harness.formats.record_fields import (
+    BLANK,
     Row,
     doubtful_errors,
     report_unclear_outcomes,
@@ -77,7 +85,9 @@ def read_fast_path(source: RecordSource, how: ReaderOptions) -> ParsedHistory | 
             op.value = source.parse(op.value)
     except ValueError:
         return None
-    return ParsedHistory(history, Layout(notes=nil_reads_note(source.path, dropped)))
+    return ParsedHistory(
+        history, Layout(notes=nil_reads_note(source.path, dropped), nil_reads=dropped)
+    )
 
 
 def _convert_events(
@@ -198,7 +208,8 @@ def unmatched_options(maps: Sequence[FieldMap], options: FieldOptions) -> list[s
             ("--operation", options.operations, "operation", ("f", "steps")),
         )
         for word, meaning in pairs
-        if not any(fields.mentions(normalize_word(word), *roles) for fields in maps)
+        if word != BLANK
+        and not any(fields.mentions(normalize_word(word), *roles) for fields in maps)
     ]
 
 
@@ -252,10 +263,13 @@ def new_builder(maps: Sequence[FieldMap], how: ReaderOptions) -> HistoryBuilder:
     first = maps[0]
     # Knossos ignores a read of nil. Such reads are kept in a table or a list of whole operations,
     # which records what the database returned: there a lost write looks like a read of nil.
-    keeps_nil = how.nil_is_a_value or first.source.is_table or not first.has_events
+    keeps_nil = how.nil_is_a_value or not first.has_events
     keeps_nil |= any(
         outcome == "ok" and (possible_meaning(word) == "absent" or first.mentions(word, "error"))
         for word, outcome in first.outcomes.items()
+    )
+    keeps_nil |= first.source.is_table and not how.options.assumes(
+        Assumption.NIL_IS_UNKNOWN, Assumption.NIL_IS_DOUBTFUL
     )
     return HistoryBuilder(
         first.source.path,
@@ -263,6 +277,7 @@ def new_builder(maps: Sequence[FieldMap], how: ReaderOptions) -> HistoryBuilder:
         invoked=first.timed,
         keyed=first.keyed or first.has_keys_in_values,
         has_time_unit=any(fields.units for fields in maps),
+        options=how.options,
     )
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.checkers.history_files.check import HistoryFileOptions, check_file
 from harness.checkers.linearizability.checker import check
 from harness.formats import FORMATS
 from harness.models.bank import Bank
@@ -86,3 +87,17 @@ def test_public_history_gets_its_known_verdict(case: dict) -> None:
     expected = False if case["path"] == GARBAGE_READ_HISTORY else case["expected_valid"]
     expected = "unknown" if path.stem in WITHOUT_SUCCESS else expected
     assert verdict.valid == expected, verdict.why
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not MANIFEST.exists(), reason=NO_PUBLIC_HISTORIES)
+def test_no_doubt_changes_the_verdict_of_a_public_register_history() -> None:
+    cases = [c for c in load_supported_cases() if c["model"].startswith(("cas-reg", "rw-reg"))]
+    for case in cases:
+        path = SHARED_HISTORIES / case["path"]
+        is_garbage = case["path"] == GARBAGE_READ_HISTORY
+        expected = "unknown" if path.stem in WITHOUT_SUCCESS else case["expected_valid"]
+        for initial in {None, None if case.get("init") in (None, "None") else int(case["init"])}:
+            model = "serializable" if is_garbage else "cas-register"
+            verdict = check_file(path, HistoryFileOptions(model=model, initial=initial)).verdict
+            assert verdict.valid == (False if is_garbage else expected), (path, verdict.why)

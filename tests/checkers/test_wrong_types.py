@@ -196,7 +196,7 @@ def test_a_value_nested_as_deeply_as_the_scanner_allows_gets_a_verdict(
     ):
         path.write_text(jsonl(*operations))
         for files in ([], [str(path)]):
-            code, output = run_check(path, capsys, *files, "--model", model)
+            code, output = run_check(path, capsys, *files, "--model", model, "--initial", "null")
             assert code == 1, output
             assert "never written" in output
 

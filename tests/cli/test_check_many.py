@@ -270,7 +270,7 @@ def test_the_strongest_model_comes_first(folder: Path, capsys: pytest.CaptureFix
         ),
         (
             "serializable",
-            jsonl(txn(0, ["w", "x", 1]), txn(0, ["w", "x", 1]), txn(1, ["r", "x", 2])),
+            jsonl(txn(0, ["w", "x", 1]), txn(0, ["w", "x", 1]), txn(0, ["r", "x", 2])),
             1,
             "read 2 from x, which was never written",
         ),

@@ -72,14 +72,11 @@ def test_a_tie_between_concatenated_logs_is_concurrent(tmp_path, capsys):
     assert "with equal timestamps are treated as concurrent" in stderr
 
 
-@pytest.mark.parametrize(
-    ("end", "why"), [(0, "of a process go backwards"), (None, "has no timestamp")]
-)
-def test_inconsistent_timestamps_are_ignored(tmp_path, capsys, end, why):
+@pytest.mark.parametrize("end", [0, None])
+def test_inconsistent_timestamps_matter_only_if_the_orders_disagree(tmp_path, capsys, end):
     events = [*operation_events(0, "write", 1, 5, 6), *operation_events(0, "read", 1, 7, end)]
     code, stderr = run_check(capsys, write_events(tmp_path / "h.json", events))
-    assert code == 0
-    assert why in stderr
+    assert (code, "warning" in stderr) == (0, False)
 
 
 def test_native_scanner_sorts_events_like_the_python_reader(tmp_path):
@@ -97,7 +94,7 @@ def test_native_scanner_sorts_events_like_the_python_reader(tmp_path):
         subject = HistoryUnderCheck(path, HistoryFileOptions(model="register"))
         if subject.scanned is not None:
             scanned += subject.scanned.text.is_sorted
-            assert list(subject.scanned) == read_json(path).pairs(), seed
+            assert list(subject.scanned) == read_json(path, nil_is_a_value=True).pairs(), seed
     assert scanned > 50
 
 

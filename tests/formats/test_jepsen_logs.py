@@ -55,7 +55,8 @@ def test_printed_history_is_checked(tmp_path: Path, form: str) -> None:
     assert run_command([*check, str(path)]) == 1
     path.write_text(text.replace(":read\t3", ":read\t2").replace(":read  3", ":read  2"))
     # The read of nil is a violation only if nil counts as a value.
-    assert run_command([*check, str(path)]) == (1 if form == "old log" else 0)
+    assert run_command([*check, str(path)]) == (1 if form == "old log" else 2)
+    assert run_command([*check, "--assume", "nil-is-unknown", str(path)]) == 0
     assert run_command([*check, "--nil-is-a-value", str(path)]) == 1
 
 
@@ -170,7 +171,7 @@ def test_a_completion_must_match_its_invocation(tmp_path: Path) -> None:
         read_operations(path)
 
 
-def test_write_that_completes_with_a_different_value_warns(
+def test_write_that_completes_with_a_different_value_is_doubtful(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = tmp_path / "a.edn"
@@ -178,12 +179,9 @@ def test_write_that_completes_with_a_different_value_warns(
         "{:process 0 :type :invoke :f :write :value 6}\n{:process 0 :type :ok :f :write :value 7}\n"
         "{:process 0 :type :invoke :f :read}\n{:process 0 :type :ok :f :read :value 7}\n"
     )
-    assert run_command(["check", "--model", "register", str(path)]) == 0
+    assert run_command(["check", "--model", "register", str(path)]) == 2
     output = capsys.readouterr()
-    assert (
-        "a.edn:2: write completed with 7 instead of 6; the checker uses the value of the "
-        "completion, not that of the invocation" in output.err + output.out
-    )
+    assert "a.edn:2: write completed with 7 instead of 6; pass --assume" in output.err + output.out
 
 
 @pytest.mark.parametrize(

@@ -17,9 +17,9 @@ def reply(number, value="", client=0):
     return {"ClientId": client, "Kind": True, "Value": {"Value": value}, "Id": number}
 
 
-def check(folder, events, model="text"):
+def check(folder, events, model="text", **options):
     (folder / "events.json").write_text(json.dumps(events))
-    return check_file(folder / "events.json", HistoryFileOptions(model=model))
+    return check_file(folder / "events.json", HistoryFileOptions(model=model, **options))
 
 
 @pytest.mark.parametrize(
@@ -34,7 +34,7 @@ def check(folder, events, model="text"):
     ids=["sequential", "stale", "concurrent", "pending write", "read from the future"],
 )
 def test_the_order_of_events_decides(tmp_path, events, valid):
-    assert check(tmp_path, events).verdict.valid is valid
+    assert check(tmp_path, events, is_initial_known=True).verdict.valid is valid
 
 
 def test_the_other_fields_of_a_return_count(tmp_path):

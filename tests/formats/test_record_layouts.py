@@ -260,7 +260,7 @@ WITH_RESULT = "client,op,value,result,start,end"
             "op,old,value,result,start,end",
             "write,,1,,0,1 cas,1,2,0,2,3 read,,,1,4,5",
             "cas-register",
-            0,
+            2,  # the cas may have been refused although the value matched
         ),
         (
             "op,old,value,result,start,end",

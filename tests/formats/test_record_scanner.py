@@ -12,7 +12,7 @@ from harness.checkers.history_files import loading
 from harness.checkers.history_files.check import HistoryFileOptions, HistoryUnderCheck, check_file
 from harness.errors import UsageError
 from harness.formats import record_shapes
-from harness.formats.layout import FieldOptions
+from harness.formats.layout import Assumption, FieldOptions, assuming
 from harness.history.columns import columns_of
 from tests.support.event_files import (
     exact_clock,
@@ -124,7 +124,9 @@ def test_events_in_every_style_get_the_known_verdict(tmp_path, seed):
     rng, stale = random.Random(seed), seed % 2 == 1
     path = write_events(rng, tmp_path, register_events(rng, 80, stale=stale))
     assert is_scanned(path)
-    assert check_file(path, REGISTER).verdict.valid is (not stale)
+    # Some styles concatenate logs with a coarse clock, whose lines do not order the ties.
+    how = HistoryFileOptions(model=REGISTER.model, options=assuming(Assumption.TIME_ORDER))
+    assert check_file(path, how).verdict.valid is (not stale)
 
 
 @pytest.mark.slow
@@ -157,21 +159,21 @@ def keyed_events():
 
 
 @pytest.mark.parametrize(
-    ("at", "change", "warning"),
+    ("at", "change", "doubt"),
     [
         (121, {"value": 999}, "history.jsonl:122: write completed with 999 instead of 35"),
-        (121, {"time": None}, "history.jsonl:122: this event has no timestamp"),
+        (121, {"time": None}, "history.jsonl:122: this event has no valid timestamp"),
         (121, {"time": 3}, "history.jsonl:122: the timestamps of a process go backwards"),
         (121, {"value": "OK", "cpu": float("nan")}, None),
     ],
 )
-def test_one_odd_event_does_not_send_the_file_to_python(tmp_path, at, change, warning):
+def test_one_odd_event_does_not_send_the_file_to_python(tmp_path, at, change, doubt):
     events = keyed_events()
     events[at] |= change
     path = write_events(random.Random(0), tmp_path, events, "jsonl")
     assert is_scanned(path)
-    warnings = HistoryUnderCheck(path, REGISTER).layout.warnings
-    assert warning in warnings[0] if warning else not warnings
+    readings = HistoryUnderCheck(path, REGISTER).layout.alternatives
+    assert doubt in readings[0].reason if doubt else not readings
 
 
 @pytest.mark.parametrize("is_keyed", [False, True])

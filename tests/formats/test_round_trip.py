@@ -167,4 +167,4 @@ def test_an_export_warns_if_its_source_is_ambiguous(tmp_path: Path, capsys) -> N
         "client,op,value,result,start,end\n1,send,7,0,0,1\n2,poll,7,0,2,4\n2,poll,7,0,3,5\n"
     )
     assert run_command(["export", str(path)]) == 0
-    assert "may show a false violation" in capsys.readouterr().err
+    assert "may get the verdict unknown" in capsys.readouterr().err

@@ -172,7 +172,7 @@ SENDS = [(1, "send", "k", 10 + n, n, n, n + 1) for n in range(3)]
     ("polls", "valid"),
     [
         ([(0, 0, 1), (1, 1, 2), (2, 2, 3)], True),  # a coarse clock
-        ([(0, 0, 0), (1, 1, 1), (2, 2, 2)], True),
+        ([(0, 0, 0), (1, 1, 1), (2, 2, 2)], "unknown"),  # too coarse to order the operations
         ([(1, 0, 1), (0, 1, 2), (2, 2, 3)], False),
         ([(0, 5, 6), (1, 5, 6), (2, 5, 6)], True),  # one batch
         ([(0, 5, 6), (2, 5, 6), (1, 5, 6)], False),

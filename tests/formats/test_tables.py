@@ -18,7 +18,7 @@ from harness.formats.history_builder import HistoryBuilder
 def check_table(tmp_path: Path, text: str, model: str = "register", name: str = "a.csv") -> int:
     path = tmp_path / name
     path.write_text(text)
-    return run_command(["check", "--model", model, str(path)])
+    return run_command(["check", "--model", model, "--initial", "null", str(path)])
 
 
 EVENTS = """process,type,op,value,time
@@ -68,7 +68,7 @@ a,read,x,1,25,26,ok
 
 @pytest.mark.parametrize(
     ("status", "code"),
-    [("ok", 1), ("", 1), ("NULL", 1), ("failed", 0), ("timeout", 0), ("perhaps", 254)],
+    [("ok", 1), ("", 2), ("NULL", 2), ("failed", 0), ("timeout", 0), ("perhaps", 254)],
 )
 def test_the_status_column_determines_the_outcome_of_an_operation(
     tmp_path: Path, status: str, code: int

@@ -186,7 +186,7 @@ def test_the_text_model_explains_violations_with_numeric_values(tmp_path, capsys
 def test_a_wrong_counter_value_is_not_described_as_never_written(tmp_path, capsys) -> None:
     file = tmp_path / "h.jsonl"
     file.write_text(jsonl((0, "ok", "add", 1), (0, "ok", "add", 1), (1, "ok", "read", None, 3)))
-    code, out = run_check(file, capsys, "--model", "counter")
+    code, out = run_check(file, capsys, "--model", "counter", "--initial", "0")
     assert code == 1
     assert "never written" not in out
 

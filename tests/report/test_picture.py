@@ -23,7 +23,12 @@ def check_with_report(
             json.dumps({"index": i, "time": i, **event}) + "\n" for i, event in enumerate(events)
         )
     )
-    assert run_command(["check", str(path), "--model", model, "--report", str(page)]) == code
+    assert (
+        run_command(
+            ["check", str(path), "--model", model, "--initial", "null", "--report", str(page)]
+        )
+        == code
+    )
     return page.read_text()
 
 

@@ -6,6 +6,7 @@ because importing all of them takes longer than checking most files.
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 from collections.abc import Callable
 from functools import partial
@@ -15,25 +16,31 @@ from typing import Final
 from msgspec.structs import replace
 
 from harness.checkers.budget import BudgetExceeded, Meter, enforce_limits
-from harness.checkers.history_files import initial_values, truncated_files
-from harness.checkers.history_files.likely_causes import likely_cause
+from harness.checkers.history_files import (
+    assumed_values,
+    coverage,
+    initial_values,
+    other_readings,
+    truncated_files,
+)
+from harness.checkers.history_files.imported_faults import faults_of, ranking_of
+from harness.checkers.history_files.likely_causes import with_likely_cause
 from harness.checkers.history_files.loading import HistoryFileOptions, HistoryUnderCheck
 from harness.checkers.history_files.named_models import (
     MODEL_ERRORS,
 )
 from harness.checkers.history_files.result import FileCheckResult
+from harness.checkers.history_files.sufficient_data import has_observation
 from harness.checkers.model_names import (
-    ALL_MODELS,
     CONVERGENT_MODELS,
     LOG_MODELS,
-    UNORDERED_LEVELS,
     WEAK_MODELS,
 )
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.checkers.witness import witnesses
 from harness.errors import HistoryError, UsageError
 from harness.formats.field_names import READS
-from harness.formats.layout import AlternativeMapping
+from harness.formats.layout import AlternativeMapping, Assumption, assuming
 from harness.formats.records import mapping_hint
 from harness.history.columns import freeze, split_key_value
 from harness.history.compressed import limit_expansion
@@ -53,6 +60,8 @@ __all__ = [
 ]
 
 MAX_ALTERNATIVES: Final = 12  # other interpretations of a file to try; each costs a full check
+# In a smaller file, finding out whether an ignored read of nil matters costs next to nothing.
+MIN_STRICT_FIRST_BYTES: Final = 1 << 20
 _WITHOUT_TRANSACTIONS: Final = ("register", "cas-register", "list", "text")
 
 
@@ -66,8 +75,7 @@ def check_subject(
 ) -> FileCheckResult:
     """Apply `check` to a file. Raises `UsageError`.
 
-    The verdict becomes unknown if another plausible interpretation of the file would change it, or
-    if a pass rests on timestamps that order too little.
+    The verdict becomes unknown if another plausible interpretation of the file would change it.
     """
     with limit_expansion(subject.bytes):
         return _check_with_last_lines(subject, check)
@@ -84,90 +92,139 @@ def _check_with_last_lines(
     except MemoryError:
         lines = []  # reading the file fails in the same way, and that failure has a verdict
     result = truncated_files.check(subject, lines, run) if lines else run(subject)
-    return _with_tied_times(truncated_files.recheck_multiline_rows(result, run))
+    return _with_coverage(truncated_files.recheck_multiline_rows(result, run))
 
 
-def _with_tied_times(result: FileCheckResult) -> FileCheckResult:
-    """Warn if equal timestamps weaken a pass, and withhold it if they hide most of the order."""
-    subject = result.subject
-    if subject is None or not _passed_a_model_with_order(subject.how.model, result.verdict):
-        return result
-    if (ties := subject.tied_times) is None:
-        return result
-    verdict = result.verdict
-    if ties.unordered_share is not None and verdict.valid is True:
-        why = (
-            f"not decided: no violation was found, but equal timestamps leave "
-            f"{ties.unordered_share:.0%} of the pairs of operations on a key unordered; record "
-            "times with a finer resolution"
-        )
-        verdict = Verdict(valid=UNKNOWN, why=why, reasons=(Reason.INSUFFICIENT_EVIDENCE,))
-    warnings = [*result.warnings, f"{subject.file}: {ties.warning}"]
-    return dataclasses.replace(result, verdict=verdict, warnings=warnings)
-
-
-def _passed_a_model_with_order(model: str, verdict: Verdict) -> bool:
-    """Return whether a model holds that depends on the order in real time or within a process."""
-    if model == ALL_MODELS and verdict.evidence.get("holds"):
-        return True
-    return verdict.valid is True and model not in UNORDERED_LEVELS
+def _with_coverage(result: FileCheckResult) -> FileCheckResult:
+    """State the limits of a pass: few successful operations, or none after a fault."""
+    subject, verdict = result.subject, result.verdict
+    if subject is None or subject.is_only_cached:
+        return result  # a history with such limits is never cached
+    if verdict.valid is True:
+        gaps = coverage.gaps(subject.pairs, lambda: faults_of(subject))
+        why = f"{verdict.why}; but {', and '.join(gaps)}" if gaps else verdict.why
+        return dataclasses.replace(result, verdict=replace(verdict, why=why))
+    if verdict.evidence.get("holds") and (ties := subject.tied_times):
+        warning = f"{subject.file}: {ties.description}, so the weaker models may not hold"
+        return dataclasses.replace(result, warnings=[*result.warnings, warning])
+    return result
 
 
 def _check_interpretations(
     subject: HistoryUnderCheck, check: Callable[[HistoryUnderCheck], Verdict]
 ) -> FileCheckResult:
     try:
-        checked = _check_once(subject, check)
+        checked = _check_with_nil_reads(subject, check) or _check_reading(subject, check)
     except UsageError as e:
         hint = mapping_hint(subject.known_layout.unrecognized)
         raise UsageError(f"{e}{hint}" if hint not in str(e) else str(e)) from e
+    subject = checked.subject or subject
     verdict, layout = checked.verdict, subject.known_layout
     if verdict.valid == UNKNOWN:
         verdict.why += mapping_hint(layout.unrecognized)
         return checked
     if subject.is_variant:
         return checked  # its operations are no longer those of the file
-    relevant = [
-        each for each in layout.alternatives if each.affects_valid or verdict.valid is False
-    ]
-    reason = layout.unproven if verdict.valid is False else None
-    if verdict.valid is True and layout.unchecked:
-        reason = (
-            "no violation was found, but parts of the history were not checked: "
-            f"{', '.join(layout.unchecked)}"
-        )
-    for tried, alternative in enumerate(relevant):
-        if reason is None and (
-            tried >= MAX_ALTERNATIVES or _changes_verdict(subject, check, alternative, verdict)
-        ):
+    if reason := other_readings.uncheckable_doubt(subject, verdict):
+        return _undecided(checked, reason)
+    readings = other_readings.of(subject, verdict)
+    untried = readings[MAX_ALTERNATIVES:]
+    for alternative in (*readings, *other_readings.combined(readings)):
+        if alternative in untried or _changes_verdict(checked, check, alternative):
             if alternative.is_provisional:
                 return _check_interpretations(subject.without_shortcuts(), check)
-            reason = alternative.reason
-    if reason is None:
-        return checked
-    return dataclasses.replace(
-        checked, verdict=Verdict(valid=UNKNOWN, why=f"not decided: {reason}")
-    )
+            return _undecided(checked, alternative.reason)
+    if verdict.valid is False:
+        verdict = with_likely_cause(subject, verdict, check_model)
+    return dataclasses.replace(checked, verdict=verdict)
+
+
+def _undecided(checked: FileCheckResult, reason: str) -> FileCheckResult:
+    reasons = (Reason.INSUFFICIENT_EVIDENCE,)
+    verdict = Verdict(valid=UNKNOWN, why=f"not decided: {reason}", reasons=reasons)
+    return dataclasses.replace(checked, verdict=verdict)
 
 
 def _changes_verdict(
-    subject: HistoryUnderCheck,
+    checked: FileCheckResult,
     check: Callable[[HistoryUnderCheck], Verdict],
     other: AlternativeMapping,
-    verdict: Verdict,
 ) -> bool:
-    """Return whether another interpretation of the file might change its verdict."""
-    if not subject.can_be_read_again:
-        return True
+    """Return whether another reading of the file might change its verdict."""
+    subject = checked.subject
+    assert subject is not None
     groups_steps = any(role == "transaction" for _, role in other.options.fields)
     if groups_steps and subject.how.model in _WITHOUT_TRANSACTIONS:
         return other.is_likely  # the model would reject the file, after a slow reading
-    how = dataclasses.replace(subject.how, options=subject.how.options + other.options)
+    reread = subject.reread(other.options, **dict(other.settings))
     try:
-        found = _check_once(HistoryUnderCheck(subject.file, how), check).verdict
-    except UsageError:
+        if other is other_readings.LATE_NIL_READS and len(reread.pairs) == checked.operations:
+            return False  # every read of nil began before the first write to its key ended
+        found = _check_reading(reread, check).verdict
+    except UsageError, HistoryError:
         return other.is_likely
-    return found.valid != verdict.valid
+    return found.valid != checked.verdict.valid
+
+
+def _check_with_nil_reads(
+    subject: HistoryUnderCheck, check: Callable[[HistoryUnderCheck], Verdict]
+) -> FileCheckResult | None:
+    """Check a large file with its doubtful reads of nil; None unless that settles the doubt.
+
+    These reads only add constraints, so a pass also holds without them, and so does a
+    counterexample that has none. Nearly every history begins with such reads, and this order of
+    the two readings saves the second check.
+    """
+    if subject.is_variant or subject.initial is not None or not other_readings.doubts_nil(subject):
+        return None
+    if not subject.can_be_read_again or subject.file.stat().st_size < MIN_STRICT_FIRST_BYTES:
+        return None
+    strict = subject.reread(nil_is_a_value=True)
+    try:
+        checked = _check_once(strict, check)
+    except UsageError:
+        return None
+    if checked.operations is None or checked.verdict.valid == UNKNOWN:
+        return checked if Reason.BUDGET in checked.verdict.reasons else None
+    if strict.is_only_cached:
+        return checked if checked.verdict.valid is True else None
+    if checked.verdict.valid is False:
+        return None if _may_rest_on_nil(strict, checked.verdict) else checked
+    observes = has_observation(strict.pairs, keyed=strict.is_known_keyed, nil_counts=False)
+    return checked if observes else None
+
+
+def _may_rest_on_nil(subject: HistoryUnderCheck, verdict: Verdict | None) -> bool:
+    """Return whether the counterexamples, or else the whole history, have a read of nil."""
+    shown = (
+        [at for each in witnesses(verdict.evidence) for at in each.operations] if verdict else []
+    )
+    pairs = subject.pairs_at(shown) if shown else subject.pairs
+    return any(assumed_values.is_nil_read(pair, keyed=subject.is_known_keyed) for pair in pairs)
+
+
+def _check_reading(
+    subject: HistoryUnderCheck, check: Callable[[HistoryUnderCheck], Verdict]
+) -> FileCheckResult:
+    """Check one reading, in which a counter or a collection whose key is absent is empty."""
+
+    def is_confused_by_nil(verdict: Verdict | None) -> bool:
+        if subject.ours or subject.is_variant or ":" in subject.how.model:
+            return False
+        with contextlib.suppress(HistoryError, RecursionError, _core.Unusual):
+            accumulates = not assumed_values.ACCUMULATING.isdisjoint(subject.known_names)
+            return accumulates and _may_rest_on_nil(subject, verdict)
+        return False
+
+    try:
+        checked = _check_once(subject, check)
+    except UsageError:
+        if not is_confused_by_nil(None):
+            raise
+    else:
+        if checked.verdict.valid is not False or not is_confused_by_nil(checked.verdict):
+            return checked
+    return _check_once(subject.reread(assuming(Assumption.NIL_IS_EMPTY)), check)
 
 
 def _check_once(
@@ -234,8 +291,7 @@ def _unknown_if_nothing_observed(subject: HistoryUnderCheck, verdict: Verdict) -
 def _check_selected_model(subject: HistoryUnderCheck) -> Verdict:
     model = subject.how.model
     with enforce_limits(subject.how.seconds, subject.bytes) as meter:
-        verdict = check_model(subject, model, meter)
-    return with_likely_cause(subject, model, verdict)
+        return check_model(subject, model, meter)
 
 
 def _warn_about_unused_keys(subject: HistoryUnderCheck) -> list[str]:
@@ -261,16 +317,6 @@ def _warn_about_unused_keys(subject: HistoryUnderCheck) -> list[str]:
     return initial_values.unused_keys_warnings(subject.initial, keys)
 
 
-def with_likely_cause(subject: HistoryUnderCheck, model: str, verdict: Verdict) -> Verdict:
-    """Extend an invalid verdict's reason if other types or initial values would explain it."""
-    if verdict.valid is not False:
-        return verdict
-    if not (cause := likely_cause(subject, model, verdict, check_model)):
-        return verdict
-    evidence = {**verdict.evidence, "likely_cause": cause}
-    return replace(verdict, why=f"{verdict.why}; {cause}", evidence=evidence)
-
-
 def is_weak(model: str) -> bool:
     """Return whether a name is an isolation level, or a consistency or convergence model."""
     return model in WEAK_MODELS
@@ -284,7 +330,6 @@ def check_model(subject: HistoryUnderCheck, model: str, meter: Meter) -> Verdict
         require_untimed_model(subject, model)
     if model in CONVERGENT_MODELS:
         from harness.checkers import convergence
-        from harness.checkers.history_files.imported_faults import ranking_of
 
         pairs = subject.recorded.primary_pairs if subject.ours else subject.pairs
         return convergence.check(

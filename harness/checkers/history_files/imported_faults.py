@@ -11,7 +11,6 @@ from harness.checkers.ranking import Ranking
 from harness.checkers.verdict import Verdict
 from harness.checkers.witness import witnesses
 from harness.errors import HistoryError
-from harness.formats.lazy_history import LazyEventHistory
 from harness.history.fault_timeline import FaultSpan
 from harness.history.values.timestamps import has_real_timestamps
 
@@ -24,10 +23,11 @@ _SYNTAX_BY_SUFFIX: Final = {".edn": "edn", ".json": "json", ".jsonl": "json"}
 
 def ranking_of(subject: HistoryUnderCheck) -> Ranking:
     """Return the order of a file's counterexamples. It reads the faults only when it is used."""
-    return Ranking(lambda: _faults_for_ranking(subject))
+    return Ranking(lambda: faults_of(subject))
 
 
-def _faults_for_ranking(subject: HistoryUnderCheck) -> Sequence[FaultSpan]:
+def faults_of(subject: HistoryUnderCheck) -> Sequence[FaultSpan]:
+    """Return the faults of a run or a file; none if a long file has no timestamps."""
     if subject.is_variant:
         return ()
     if subject.ours:
@@ -41,7 +41,7 @@ def _faults_for_ranking(subject: HistoryUnderCheck) -> Sequence[FaultSpan]:
 
 
 def load_faults(subject: HistoryUnderCheck) -> None:
-    """Add the file's nemesis events to `subject.recorded`, if it can be read a second time."""
+    """Add the file's nemesis events to `subject.recorded`."""
     from harness.formats.nemesis_events import read_faults
 
     form, recorded = subject.form, subject.recorded
@@ -61,12 +61,11 @@ def _is_timed(subject: HistoryUnderCheck) -> bool:
 
 def fault_lines(subject: HistoryUnderCheck, verdict: Verdict) -> list[str]:
     """Describe the loaded faults that overlap the first counterexample."""
-    faults, scanned = subject.recorded.imported_faults, subject.scanned
+    faults = subject.recorded.imported_faults
     indices = next((each.operations for each in witnesses(verdict.evidence)), ())
     if not faults or not indices:
         return []
-    by_index = (scanned if isinstance(scanned, LazyEventHistory) else subject.recorded).by_index
-    pairs = [by_index[index] for index in indices]
+    pairs = subject.pairs_at(indices)
     begin = min(pair.invoke.time for pair in pairs)
     end = max((pair.done or pair.invoke).time for pair in pairs)
     timed = _is_timed(subject)

@@ -66,17 +66,24 @@ def apparent_initial_values(
     """
     writes: dict[str | None, list[tuple[Pair, Access]]] = defaultdict(list)
     first_written: dict[tuple[str | None, Hashable], int] = {}  # by a register's key and value
-    reads = []
+    reads, failed, overwritten = [], set(), set()
     for pair in pairs:
         for key, access in _accesses_by_key(subject, pair):
             if access.read and pair.type == "ok":
-                reads.append((pair.outcome.index, key, access.value))
+                # A client that has overwritten a key no longer reads its initial value, unless
+                # that is a default such as 0, to which a faulty database may fall back.
+                if not access.value or (pair.invoke.process, key) not in overwritten:
+                    reads.append((pair.outcome.index, key, access.value))
             # A read of an aborted transaction's value is an anomaly of its own, whereas failed
             # single operations often repeat a few values.
             elif not access.read and (pair.type != "fail" or subject.has_transactions):
                 writes[key].append((pair, access))
                 if not access.collection:
                     first_written.setdefault((key, freeze(access.value)), pair.invoke.index)
+                    if pair.type == "ok":
+                        overwritten.add((pair.invoke.process, key))
+            elif not access.read:
+                failed.add((key, freeze(access.value)))
     found: dict[str | None, Any] = {}
     tried, timed = Counter[str | None](), subject.form.timed
     for end, key, value in reads:
@@ -88,7 +95,9 @@ def apparent_initial_values(
         if written_at is None or (timed and written_at >= end):
             earlier = [each for p, each in writes[key] if p.invoke.index < end or not timed]
             rest = _unwritten_part(value, earlier)
-            if freeze(rest) not in (None, (), initial_of(subject.initial, key)):
+            # The failed write explains its value better, unless that is a default such as 0.
+            is_dirty = bool(rest) and (key, freeze(value)) in failed
+            if not is_dirty and freeze(rest) not in (None, (), initial_of(subject.initial, key)):
                 found[key] = rest
     return found
 

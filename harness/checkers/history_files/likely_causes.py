@@ -1,93 +1,167 @@
 """Finds out whether a mistake in recording or in the options explains a violation in a file.
 
-The history is checked again with numeric strings as numbers, and with other initial values. The
-result only extends the explanation, and never changes the verdict. Runs need no such check, because
-their keys start empty and their workloads validate the type of every reply.
+The history is checked again with numeric strings as numbers, and with other initial values. These
+readings are inferred from the counterexample, so no reader can record them. If one of them removes
+every violation, the verdict is unknown. Runs are exempt, because their keys start empty and their
+workloads validate the type of every reply.
 """
 
 from __future__ import annotations
 
-import re
 import shlex
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from itertools import islice
 from typing import Any, Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
 from harness.checkers.budget import BudgetExceeded, Meter, enforce_limits
+from harness.checkers.history_files.assumed_values import as_numbers, is_numeric_string
 from harness.checkers.history_files.initial_values import apparent_initial_values
 from harness.checkers.history_files.loading import HistoryUnderCheck
 from harness.checkers.history_files.named_models import MODEL_ERRORS
+from harness.checkers.model_names import WEAK_MODELS
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.checkers.witness import has_unwritten_value, witnesses
+from harness.checkers.witness import Witness, has_unwritten_value, witnesses
 from harness.errors import HistoryError, UsageError
+from harness.formats import export_marks
+from harness.formats.layout import AlternativeMapping, Assumption, FieldOptions, assuming
 from harness.history.columns import freeze
 from harness.history.operations import Op, Pair
 from harness.history.schema.reasons import Reason
 from harness.wording.sentences import MAX_VALUE_CHARS, format_value
 
-MAX_OPERATIONS: Final = 10_000  # only the start of a longer history is checked again
-MAX_SECONDS: Final = 5.0  # for all assumptions together
+MAX_OPERATIONS: Final = 10_000  # a reading is first tried on this many operations
+TYPE_SAMPLE: Final = 100  # the operations that show which types a long history has
+MAX_SECONDS: Final = 5.0  # for each of those trials
 UNVERIFIED_HINT: Final = "if that value is the initial value, pass it as --initial"
-_NUMBER: Final = re.compile(r"[-+]?\d{1,40}(\.\d{1,40})?")
 _ERRORS: Final = (UsageError, HistoryError, RecursionError, MemoryError, *MODEL_ERRORS)
 
 ModelCheck = Callable[[HistoryUnderCheck, str, Meter], Verdict]
 
 
-class Assumption(NamedTuple):
-    """Another reading of a history.
+class _Cause(NamedTuple):
+    """A reading that may explain a violation.
 
     Attributes:
-        condition: The assumption and its remedy, as a clause that follows `if`.
-        options: The fields of `HistoryFileOptions` that differ.
+        reading: Its reason is a clause that follows `if`, and states the remedy.
+        pairs: The operations in that reading.
+        is_open: False if the user or the format has ruled the reading out, so that it is a hint.
     """
 
-    condition: str
+    reading: AlternativeMapping
     pairs: Sequence[Pair]
-    options: dict[str, Any]
+    is_open: bool
 
 
-def likely_cause(
-    subject: HistoryUnderCheck, model: str, verdict: Verdict, check: ModelCheck
-) -> str:
-    """Return a clause that names an assumption which removes a counterexample, or ""."""
+def with_likely_cause(subject: HistoryUnderCheck, verdict: Verdict, check: ModelCheck) -> Verdict:
+    """Name the reading that removes a counterexample. The verdict is unknown if none remains."""
     witness = next(iter(witnesses(verdict.evidence)), None)
     if witness is None or not witness.operations:
-        return ""
-    seconds = min(MAX_SECONDS, subject.how.seconds or MAX_SECONDS)
-    with suppress(BudgetExceeded, *_ERRORS), enforce_limits(seconds, subject.bytes) as meter:
-        last = subject.pairs[min(len(subject.pairs), MAX_OPERATIONS) - 1]
-        if max(witness.operations) <= last.invoke.index:
-            return _try_assumptions(
-                subject, {*witness.operations}, lambda s: check(s, model, meter)
+        return verdict
+    model = next(iter(verdict.evidence.get("models", ())), subject.how.model)
+
+    def recheck(other: HistoryUnderCheck, seconds: float | None) -> Verdict:
+        # For example, the model accepts no initial value.
+        with suppress(BudgetExceeded), enforce_limits(seconds, subject.bytes) as meter:
+            try:
+                return check(other, model, meter)
+            except _ERRORS:
+                return verdict
+        return Verdict(valid=UNKNOWN, why="", reasons=(Reason.BUDGET,))
+
+    clause, is_doubtful = "", False
+    with suppress(*_ERRORS):
+        if (pairs := _relevant_pairs(subject, verdict, witness)) is not None:
+            clause, is_doubtful = _try_causes(subject, pairs, {*witness.operations}, recheck)
+        elif subject.initial is None and has_unwritten_value(verdict.evidence):
+            clause = "" if witness.later else UNVERIFIED_HINT
+    if is_doubtful:
+        why = f"not decided: {verdict.why}; {clause}"
+        evidence = {"likely_cause": clause}
+        return Verdict(
+            valid=UNKNOWN, why=why, evidence=evidence, reasons=(Reason.INSUFFICIENT_EVIDENCE,)
+        )
+    if not clause:
+        return verdict
+    evidence = {**verdict.evidence, "likely_cause": clause}
+    return replace(verdict, why=f"{verdict.why}; {clause}", evidence=evidence)
+
+
+def _relevant_pairs(
+    subject: HistoryUnderCheck, verdict: Verdict, witness: Witness
+) -> Sequence[Pair] | None:
+    """Return the operations up to a counterexample; None if decoding them cannot pay off."""
+    pairs = subject.pairs
+    if max(witness.operations) <= pairs[min(len(pairs), MAX_OPERATIONS) - 1].invoke.index:
+        return pairs[:MAX_OPERATIONS]
+    # A string among numbers, or the reverse, matches no write. Nor does an initial value.
+    if not has_unwritten_value(verdict.evidence) or subject.ours:
+        return None
+    shown = subject.pairs_at(witness.operations)
+    values = [subject.how.initial, *(pair.value for pair in (*shown, *pairs[:TYPE_SAMPLE]))]
+    if _numeric_string_among_numbers(values) is None and _follows_a_write(subject, shown):
+        return None
+    return pairs[:]
+
+
+def _follows_a_write(subject: HistoryUnderCheck, shown: Sequence[Pair]) -> bool:
+    """Return whether the registers in a late counterexample were overwritten at the start."""
+    if subject.how.model in WEAK_MODELS or "write" not in subject.names:
+        return False  # a weak model may allow a stale read of the initial value
+    keyed = subject.keyed
+    unwritten = {freeze(pair.value[0]) if keyed else None for pair in shown}
+    for pair in islice(subject.pairs, MAX_OPERATIONS):
+        if pair.type == "ok" and pair.invoke.f == "write":
+            unwritten.discard(freeze(pair.value[0]) if keyed else None)
+            if not unwritten:
+                return True
+    return False
+
+
+def _try_causes(
+    subject: HistoryUnderCheck,
+    pairs: Sequence[Pair],
+    shown: set[int],
+    recheck: Callable[[HistoryUnderCheck, float | None], Verdict],
+) -> tuple[str, bool]:
+    """Return a clause about the best cause, and whether that cause leaves the verdict in doubt.
+
+    A cause that explains everything is better than one that explains only `shown`.
+    """
+    seconds, partial = min(MAX_SECONDS, subject.how.seconds or MAX_SECONDS), ""
+
+    def variant(cause: _Cause, pairs: Sequence[Pair]) -> HistoryUnderCheck:
+        options = subject.how.options + cause.reading.options
+        return subject.variant(pairs, options=options, **dict(cause.reading.settings))
+
+    def removes_counterexample(cause: _Cause) -> bool:
+        start = variant(cause, _up_to_counterexample(subject, cause.pairs, shown))
+        found = recheck(start, seconds)
+        if found.valid == UNKNOWN and not cause.reading.settings:
+            # Otherwise the conversion has merged distinct keys or values, which explains nothing.
+            return not {Reason.BUDGET, Reason.NO_WRITE_SEEN}.isdisjoint(found.reasons)
+        return found.valid is not False
+
+    if len(pairs) < len(subject.pairs):
+        if not any(map(removes_counterexample, _causes(subject, pairs))):
+            return "", False
+        pairs = subject.pairs[:]  # later keys may have initial values too
+    for cause in _causes(subject, pairs):
+        condition = cause.reading.reason
+        whole = recheck(variant(cause, cause.pairs), subject.how.seconds)
+        if whole.valid is True or Reason.NO_WRITE_SEEN in whole.reasons:
+            finding = "the history is valid" if whole.valid is True else "no violation remains"
+            return f"{finding} if {condition}", cause.is_open
+        if removes_counterexample(cause):
+            if whole.valid == UNKNOWN:
+                return f"this counterexample disappears if {condition}", cause.is_open
+            partial = partial or (
+                f"this counterexample, although not every violation, disappears if {condition}"
             )
-    may_be_initial = subject.initial is None and has_unwritten_value(verdict.evidence)
-    return UNVERIFIED_HINT if may_be_initial else ""
-
-
-def _try_assumptions(
-    subject: HistoryUnderCheck, shown: set[int], check: Callable[[HistoryUnderCheck], Verdict]
-) -> str:
-    """Prefer an assumption that explains everything to one that explains only `shown`."""
-
-    def recheck(pairs: Sequence[Pair], assumption: Assumption) -> Verdict:
-        with suppress(*_ERRORS):  # for example, the model accepts no initial value
-            return check(subject.variant(pairs, **assumption.options))
-        return Verdict(valid=UNKNOWN, why="")
-
-    partial = ""
-    for each in _assumptions(subject, subject.pairs[:MAX_OPERATIONS]):
-        whole = recheck(each.pairs, each).valid if len(subject.pairs) <= MAX_OPERATIONS else UNKNOWN
-        if whole is True:
-            return f"the history is valid if {each.condition}"
-        start = recheck(_up_to_counterexample(subject, each.pairs, shown), each)
-        if not partial and (start.valid is True or Reason.NO_WRITE_SEEN in start.reasons):
-            rest = ", although not every violation," if whole is False else ""
-            partial = f"this counterexample{rest} disappears if {each.condition}"
-    return partial
+    return partial, False
 
 
 def _up_to_counterexample(
@@ -102,34 +176,64 @@ def _up_to_counterexample(
     return [p if p.outcome.index <= end else Pair(p.invoke) for p in pairs if p.invoke.index <= end]
 
 
-def _assumptions(subject: HistoryUnderCheck, pairs: Sequence[Pair]) -> Iterator[Assumption]:
-    """Yield the plausible assumptions. Types come first: `"4"` also looks like an initial value."""
-    scalars = [*_scalars([subject.how.initial, *(p.value for p in pairs)])]
-    example = next(filter(_is_numeric_string, scalars), None)
-    if example is not None and any(type(each) in (int, float) for each in scalars):
+def _causes(subject: HistoryUnderCheck, pairs: Sequence[Pair]) -> Iterator[_Cause]:
+    """Yield the plausible causes. Types come first: `"4"` also looks like an initial value."""
+    values = [subject.how.initial, *(p.value for p in pairs)]
+    if (example := _numeric_string_among_numbers(values)) is not None:
         numbers = [Pair(_with_numbers(p.invoke), p.done and _with_numbers(p.done)) for p in pairs]
+        is_open = not subject.ours and not subject.how.options.assumes(Assumption.EXACT_TYPES)
         condition = f"strings such as {format_value(example)} are read as numbers"
-        options = {"initial": _as_numbers(subject.how.initial)}
-        yield Assumption(f"{condition}: record each value with one type", numbers, options)
+        remedy = ": pass --assume numeric-strings"
+        remedy += ", or --assume exact-types if the types must match" if is_open else ""
+        options = assuming(Assumption.NUMERIC_STRINGS)
+        yield _Cause(AlternativeMapping(options, condition + remedy), numbers, is_open)
         # If no number equals a string, the strings are probably intended.
-        if {_as_numbers(s) for s in scalars if _is_numeric_string(s)} & {*scalars}:
+        scalars = [*_scalars(values)]
+        if {as_numbers(s) for s in scalars if is_numeric_string(s)} & {*scalars}:
             for each in _other_initial_values(subject, numbers):
-                yield each._replace(condition=f"{condition}, and {each.condition}")
+                reason = f"{condition} (--assume numeric-strings), and {each.reading.reason}"
+                reading = replace(each.reading, options=options, reason=reason)
+                yield _Cause(reading, numbers, is_open and each.is_open)
     yield from _other_initial_values(subject, pairs)
 
 
-def _other_initial_values(
-    subject: HistoryUnderCheck, pairs: Sequence[Pair]
-) -> Iterator[Assumption]:
+def _numeric_string_among_numbers(values: Sequence[Any]) -> str | None:
+    scalars = [*_scalars(values)]
+    has_numbers = any(type(each) in (int, float) for each in scalars)
+    return next(filter(is_numeric_string, scalars), None) if has_numbers else None
+
+
+def _other_initial_values(subject: HistoryUnderCheck, pairs: Sequence[Pair]) -> Iterator[_Cause]:
     values, listed = apparent_initial_values(subject, pairs), subject.how.initial_per_key or {}
+    is_open = not _knows_initial_values(subject)
+
+    def cause(condition: str, name: str, value: Any) -> _Cause:
+        reason = f"{condition}: pass {_option(name.replace('_', '-'), value)}"
+        reason += ", or --initial null if every key started empty" if is_open else ""
+        reading = AlternativeMapping(FieldOptions(), reason, settings=((name, value),))
+        return _Cause(reading, pairs, is_open)
+
+    if subject.how.model in WEAK_MODELS or subject.has_transactions:
+        # These checkers require lists to start empty.
+        has_lists = any(isinstance(value, list) for value in values.values())
+        values = {} if has_lists and _appends(pairs) else values
     if len({freeze(value) for value in values.values()}) == 1 and not listed:
         value = next(iter(values.values()))
-        condition = f"the initial value is {format_value(value)}: pass {_option('initial', value)}"
-        yield Assumption(condition, pairs, {"initial": value})
+        yield cause(f"the initial value is {format_value(value)}", "initial", value)
     if values and None not in values:
-        values = {**listed, **values}
-        condition = f"keys have their own initial values: pass {_option('initial-per-key', values)}"
-        yield Assumption(condition, pairs, {"initial_per_key": values})
+        yield cause("keys have their own initial values", "initial_per_key", {**listed, **values})
+
+
+def _appends(pairs: Sequence[Pair]) -> bool:
+    return any(p.invoke.f == "append" or "append" in _scalars([p.invoke.value]) for p in pairs)
+
+
+def _knows_initial_values(subject: HistoryUnderCheck) -> bool:
+    """Return whether the user states the initial values, or the format defines them."""
+    how, form = subject.how, subject.form
+    is_stated = how.is_initial_known or subject.initial is not None
+    is_run = subject.ours or export_marks.STARTS_EMPTY in subject.marks
+    return is_stated or is_run or not (form.source or form.timed)  # AWDIT, Plume and dbcop
 
 
 def _option(name: str, value: Any) -> str:
@@ -145,19 +249,5 @@ def _scalars(values: Any) -> Iterator[Any]:
             yield value
 
 
-def _is_numeric_string(value: Any) -> bool:
-    return isinstance(value, str) and _NUMBER.fullmatch(value) is not None
-
-
 def _with_numbers(op: Op) -> Op:
-    return replace(op, value=_as_numbers(op.value))
-
-
-def _as_numbers(value: Any) -> Any:
-    if isinstance(value, list):
-        return [_as_numbers(each) for each in value]
-    if isinstance(value, dict):
-        return {name: _as_numbers(each) for name, each in value.items()}
-    if _is_numeric_string(value):
-        return float(value) if "." in value else int(value)
-    return value
+    return replace(op, value=as_numbers(op.value))

@@ -16,7 +16,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from harness import formats
-from harness.checkers.history_files import sufficient_data, synonyms, tied_times
+from harness.checkers.history_files import (
+    assumed_values,
+    coverage,
+    pipes,
+    sufficient_data,
+    synonyms,
+    tied_times,
+)
 from harness.checkers.history_files.named_models import declarations
 from harness.checkers.model_names import (
     CONSISTENCY_MODELS,
@@ -26,7 +33,7 @@ from harness.checkers.verdict import Verdict
 from harness.errors import UsageError
 from harness.formats import Format, export_marks, last_lines, layout
 from harness.formats.completions import WRITE_OPERATIONS
-from harness.formats.layout import NO_OPTIONS, FieldOptions, Layout
+from harness.formats.layout import NO_OPTIONS, Assumption, FieldOptions, Layout, assuming
 from harness.formats.lazy_history import LazyEventHistory, LazyHistory, scan
 from harness.formats.missing_results import may_lack_results
 from harness.formats.native_jsonl import is_in_run
@@ -59,8 +66,9 @@ class HistoryFileOptions:
         format_name: The file format. None detects it.
         nil_is_a_value: Whether a read of nil is an observation, rather than a missing field.
         observe_differed: Whether a `cas` that failed without an error counts as having observed
-            another value.
+            another value. None leaves that in doubt if the file records the result false.
         initial: The initial value of each object. None uses the model's default.
+        is_initial_known: Whether the user stated `initial`, even if it is None.
         initial_per_key: The initial values of some keys, which override `initial`.
         seconds: The time budget. None uses the default.
         memory_mb: The memory budget. None uses the default.
@@ -72,8 +80,9 @@ class HistoryFileOptions:
     independent: bool | None = None
     format_name: str | None = None
     nil_is_a_value: bool = False
-    observe_differed: bool = False
+    observe_differed: bool | None = None
     initial: Any = None
+    is_initial_known: bool = False
     initial_per_key: Mapping[Any, Any] | None = None
     seconds: float | None = None
     memory_mb: int | None = None
@@ -111,19 +120,23 @@ class _Parser:
     @property
     def reading(self) -> layout.ReaderOptions:
         how = self._how
-        return layout.ReaderOptions(
+        options = layout.ReaderOptions(
             how.nil_is_a_value, bool(how.independent), how.options, declarations(how.model)
         )
+        return formats.with_implied_options(self._formats, options)
 
     def parse(self) -> History:
-        """Read the files, and rename synonyms to the model's operations."""
+        """Read the files, rename synonyms, and apply the assumptions about values."""
         if self.scanned_records is not None:
             self.layout, self.was_read = self.scanned_records.layout(self._files[0]), True
-            return self.scanned_records.history()
-        parsed = formats.read_files(self._files, self._formats, self.reading)
-        self.layout, self.was_read = parsed.layout, True
-        self._rename_synonyms(parsed)
-        return parsed.history
+            history = self.scanned_records.history()
+        else:
+            parsed = formats.read_files(self._files, self._formats, self.reading)
+            self.layout, self.was_read = parsed.layout, True
+            self._rename_synonyms(parsed)
+            history = parsed.history
+        keyed = self.layout.keyed or bool(self._how.independent)
+        return assumed_values.apply(history, self._how.options, keyed=keyed)
 
     @cached_property
     def scanned_records(self) -> LazyRecordHistory | None:
@@ -172,7 +185,9 @@ class HistoryUnderCheck:
     """
 
     def __init__(self, path: Path, how: HistoryFileOptions) -> None:
-        self.file = path / "history.jsonl" if path.is_dir() else path
+        path = path / "history.jsonl" if path.is_dir() else path
+        self.file, *others = (pipes.rereadable(file) for file in (path, *how.merge))
+        how = dataclasses.replace(how, merge=others)
         self._files = [self.file, *how.merge]
         self._formats = [formats.detect_format(file, how.format_name) for file in self._files]
         head = read_head(self.file)
@@ -183,7 +198,10 @@ class HistoryUnderCheck:
             how = dataclasses.replace(how, independent=True)
         if export_marks.NIL_IS_A_VALUE in marks:
             how = dataclasses.replace(how, nil_is_a_value=True)
-        self.how = how
+        exported = [
+            each for each in Assumption if each in marks and each not in how.options.assumed
+        ]
+        self.how = dataclasses.replace(how, options=how.options + assuming(*exported))
         self.ours = is_in_run(self.file)
         self.repeats_reads = self.ours or export_marks.REPEATED_READS in marks
         self._parser = _Parser(self._files, self._formats, self.how, ours=self.ours)
@@ -202,6 +220,11 @@ class HistoryUnderCheck:
         vars(other).pop("names", None)
         return other
 
+    def reread(self, options: FieldOptions = NO_OPTIONS, **settings: Any) -> HistoryUnderCheck:
+        """Return a new subject for the same file, with further options and other settings."""
+        how = dataclasses.replace(self.how, options=self.how.options + options, **settings)
+        return HistoryUnderCheck(self.file, how)
+
     def without_shortcuts(self) -> HistoryUnderCheck:
         """Return a new subject for the same file, of which Python reads every row."""
         other = HistoryUnderCheck(self.file, self.how)
@@ -217,7 +240,7 @@ class HistoryUnderCheck:
 
     @property
     def rereadable_tables(self) -> list[Path]:
-        """The user's files that are tables, unless the history comes from a pipe."""
+        """The user's files that are tables."""
         if self.ours or not self.can_be_read_again:
             return []
         files = zip(self._files, self._formats, strict=True)
@@ -225,7 +248,9 @@ class HistoryUnderCheck:
 
     def without_last_lines(self, files: Collection[Path]) -> HistoryUnderCheck:
         """Return a new subject, which ignores the unterminated last line of each of `files`."""
-        first, *others = (WholeLines(file) if file in files else file for file in self._files)
+        first, *others = (
+            pipes.whole_lines(file) if file in files else file for file in self._files
+        )
         return HistoryUnderCheck(first, dataclasses.replace(self.how, merge=others))
 
     def cut_rows(self, lines: Sequence[last_lines.LastLine]) -> list[CutRow]:
@@ -258,16 +283,23 @@ class HistoryUnderCheck:
 
     @property
     def can_be_read_again(self) -> bool:
-        """Whether the files can be read a second time, which a pipe cannot."""
+        """Whether the files exist. A pipe has already been copied to a file."""
         return all(file.is_file() for file in self._files)
 
+    @property
+    def keeps_nil_reads(self) -> bool:
+        """Whether the options or the format make nil a value. A file's layout may do so too."""
+        return self._parser.reading.nil_is_a_value
+
     @cached_property
-    def _has_other_files(self) -> bool:
-        """Whether the history depends on further files, which only the full parser reads."""
-        return bool(self.how.merge) or may_lack_results(self.file)
+    def _needs_parser(self) -> bool:
+        """Whether the history depends on further files, or on assumptions that change values."""
+        changes_values = self.how.options.assumes(*assumed_values.ASSUMPTIONS)
+        return bool(self.how.merge) or changes_values or may_lack_results(self.file)
 
     @property
-    def _is_only_cached(self) -> bool:
+    def is_only_cached(self) -> bool:
+        """Whether the check used cached columns, so that the operations were never read."""
         # Look in `__dict__`, so that the cached property is not evaluated.
         return not self._parser.was_read and self.__dict__.get("_cached") is not None
 
@@ -290,10 +322,10 @@ class HistoryUnderCheck:
     @cached_property
     def scanned(self) -> LazyHistory | None:
         """The operations from the fast C++ reader, or None if the file needs the full parser."""
-        if self._parser.was_read or self.how.observe_differed or self._has_other_files:
+        if self._parser.was_read or self.how.observe_differed or self._needs_parser:
             return None
         if not self.can_be_read_again:
-            return None  # the C++ reader may give up after it has consumed the pipe
+            return None  # the parser reports the missing file
         for read in (self._scan_events, lambda: self._parser.scanned_records):
             # The C++ reader raises `Unusual` for a value that is nested too deeply.
             with contextlib.suppress(_core.Unusual):
@@ -308,7 +340,9 @@ class HistoryUnderCheck:
         how, dialect = self.how, self._formats[0].dialect
         if dialect is None or how.options:
             return None
-        drops_nil = not dialect.own and not how.nil_is_a_value
+        drops_nil = not self.keeps_nil_reads
+        if drops_nil and dialect.own:
+            return None
         renames = partial(self._parser.operation_renames, has_lists=False)
         # Under `all`, the synonyms depend on all the names, which are known only after the scan.
         found = scan(
@@ -335,7 +369,9 @@ class HistoryUnderCheck:
         columns = self._cached
         if columns is None:
             columns = recorded.columns(
-                independent=self.keyed, primary=self.ours, observe_differed=how.observe_differed
+                independent=self.keyed,
+                primary=self.ours,
+                observe_differed=bool(how.observe_differed),
             )
             if len(columns) >= MIN_CACHED_OPERATIONS and self._is_cacheable:
                 from harness.formats import column_cache
@@ -368,20 +404,21 @@ class HistoryUnderCheck:
     @property
     def _is_cacheable(self) -> bool:
         """Whether a later check with any sequential model can use the cache, not the file."""
-        if self._has_other_files or self._parser.was_translated or not self.can_be_read_again:
+        if self._needs_parser or self._parser.was_translated or not self.can_be_read_again:
             return False
         if self.warnings or self._has_user_model:
             # With a user's model, nothing has verified that the file's writes have values and that
             # its reads observed any.
             return False
         self.require_written_values()
-        return self.has_observation and self.tied_times is None
+        has_caveat = self.tied_times is not None or coverage.may_have_gaps(self.pairs)
+        return self.has_observation and not has_caveat
 
     @cached_property
     def _cached(self) -> Columns | None:
         from harness.formats import column_cache
 
-        if self._has_other_files or not self.can_be_read_again:
+        if self._needs_parser or not self.can_be_read_again:
             return None
         found = column_cache.load(self.file, self._cache_key)
         if found is None or self._parser.operation_renames(found[0].names, has_lists=False):
@@ -398,11 +435,11 @@ class HistoryUnderCheck:
 
     def require_written_values(self) -> None:
         """Raise `UsageError` if the history has writes, but none of them has a value."""
-        if self.ours or self._has_user_model or self._is_only_cached:
+        if self.ours or self._has_user_model or self.is_only_cached:
             return
         if not any(f.lower() in WRITE_OPERATIONS or f.startswith("txn") for f in self.names):
             return
-        write = sufficient_data.write_without_value(self.pairs, keyed=self._is_known_keyed)
+        write = sufficient_data.write_without_value(self.pairs, keyed=self.is_known_keyed)
         if write is not None:
             raise UsageError(
                 f"{self.file}: no {write.invoke.f} operation has a value; rename the field that "
@@ -412,21 +449,22 @@ class HistoryUnderCheck:
     @property
     def has_observation(self) -> bool:
         """Whether some completed operation could have revealed a violation."""
-        if self._has_user_model or self._is_only_cached:
+        if self._has_user_model or self.is_only_cached:
             return True
         nil_counts = self.ours or self.how.nil_is_a_value
-        keyed = self.ours or self._is_known_keyed
+        keyed = self.ours or self.is_known_keyed
         return sufficient_data.has_observation(self.pairs, keyed=keyed, nil_counts=nil_counts)
 
     @cached_property
     def tied_times(self) -> tied_times.TiedTimes | None:
         """The effect of equal timestamps, or None if they hide little of the order."""
-        if self._is_only_cached or not self.layout.has_concurrent_ties:
+        if self.is_only_cached or not self.layout.has_concurrent_ties:
             return None  # a history with such ties is never cached
-        return tied_times.measure(self.pairs, self.layout, keyed=self._is_known_keyed)
+        return tied_times.measure(self.pairs, self.layout, keyed=self.is_known_keyed)
 
     @property
-    def _is_known_keyed(self) -> bool:
+    def is_known_keyed(self) -> bool:
+        """Whether the file or the user states that values are [key, value]."""
         return self.layout.keyed or bool(self.how.independent)
 
     # --- operations
@@ -435,6 +473,19 @@ class HistoryUnderCheck:
     def pairs(self) -> Sequence[Pair]:
         """The operations of clients, in the order of their invocations."""
         return self.recorded.pairs if self.scanned is None else self.scanned
+
+    def pairs_at(self, indices: Sequence[int]) -> list[Pair]:
+        """Return the operations that have these invocation indices."""
+        scanned = self.scanned
+        by_index = (scanned if isinstance(scanned, LazyEventHistory) else self.recorded).by_index
+        return [by_index[index] for index in indices if index in by_index]
+
+    @property
+    def known_names(self) -> Collection[str]:
+        """The distinct operation names, if they are known without reading the file again."""
+        if self.is_only_cached and self._cached is not None:
+            return self._cached.names
+        return self.names if self._parser.was_read or vars(self).get("scanned") else ()
 
     @cached_property
     def final_reads(self) -> frozenset[int]:
@@ -449,7 +500,10 @@ class HistoryUnderCheck:
     @cached_property
     def initial(self) -> Any:
         """The initial value of every object, or a `PerKey` if the value differs by key."""
-        default, listed = freeze(self.how.initial), self.how.initial_per_key
+        initial, listed = self.how.initial, self.how.initial_per_key
+        if self.how.options.assumes(Assumption.NUMERIC_STRINGS):
+            initial, listed = map(assumed_values.as_numbers, (initial, listed))
+        default = freeze(initial)
         return PerKey(listed, default) if listed else default
 
     def transactions(self, limit: int | None = None) -> list[Transaction]:

@@ -21,7 +21,6 @@ from harness.checkers.history_files.check import (
     HistoryUnderCheck,
     check_model,
     check_subject,
-    with_likely_cause,
 )
 from harness.checkers.history_files.isolation_check import levels_of
 from harness.checkers.history_files.linearizability_check import first_unsupported_operation
@@ -108,8 +107,7 @@ class _ModelMatcher:
                 f"{subject.file}: no model supports this combination of operations: "
                 f"{used}{_closest_model_hint(subject)}"
             )
-        verdict = _combine_verdicts(found, holds, len(pairs))
-        return with_likely_cause(subject, next(iter(found)), verdict)
+        return _combine_verdicts(found, holds, len(pairs))
 
     def _check_sequential_models(self) -> Verdicts:
         """Check the applicable sequential models. Valid ones come first, then unknown ones."""

@@ -35,11 +35,10 @@ class TiedTimes(NamedTuple):
     unordered_share: float | None
 
     @property
-    def warning(self) -> str:
+    def description(self) -> str:
         return (
             f"the timestamps are too coarse to order {self.share:.0%} of the operations, which "
-            "begin and end at the same time as others and are treated as concurrent; record "
-            "times with a finer resolution, or violations may be missed"
+            "begin and end at the same time as others"
         )
 
 

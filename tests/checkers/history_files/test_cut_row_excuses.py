@@ -21,7 +21,9 @@ START_FIRST = "client,op,key,start,value,end,node"
 def check(folder, model, lines, name="h.csv", **options):
     """Check a file whose last line has no newline."""
     (folder / name).write_text("\n".join(lines))
-    return check_file(folder / name, HistoryFileOptions(model=model, **options))
+    return check_file(
+        folder / name, HistoryFileOptions(model=model, is_initial_known=True, **options)
+    )
 
 
 def rows(*lines, header=HEADER):

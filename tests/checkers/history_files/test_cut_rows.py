@@ -21,7 +21,7 @@ def verdict(folder, files, model="register", **options):
         (folder / name).write_bytes(data.encode() if isinstance(data, str) else data)
     first, *others = (folder / name for name in files)
     try:
-        how = HistoryFileOptions(model=model, merge=others, **options)
+        how = HistoryFileOptions(model=model, merge=others, is_initial_known=True, **options)
         return check_file(first, how).verdict.valid
     except UsageError:
         return "refused"

@@ -163,14 +163,6 @@ def test_doubts_of_the_reader(exit_code, monkeypatch, operations, fields, altern
     assert exit_code("register", operations) == code
 
 
-@pytest.mark.parametrize(("alternatives", "code"), [([], VALID), ([SAME], UNKNOWN)])
-def test_a_pipe_cannot_be_interpreted_again(exit_code, monkeypatch, alternatives, code):
-    layout = Layout(alternatives=[alternative(**each) for each in alternatives])
-    monkeypatch.setattr(HistoryUnderCheck, "known_layout", layout)
-    monkeypatch.setattr(HistoryUnderCheck, "can_be_read_again", False)
-    assert exit_code("register", CORRECT) == code
-
-
 def raising(error):
     def fail(*args):
         raise error

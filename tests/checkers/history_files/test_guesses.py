@@ -162,10 +162,6 @@ def rounded(records, unit):
     return [each | {"start": each["start"] // unit, "end": each["end"] // unit} for each in records]
 
 
-def warns_of_ties(result):
-    return any("too coarse" in each for each in result.warnings)
-
-
 @pytest.mark.parametrize("seed", seeds(3, nightly=60))
 def test_whole_seconds_never_give_a_silent_pass(tmp_path, seed):
     rng = random.Random(seed)
@@ -173,25 +169,25 @@ def test_whole_seconds_never_give_a_silent_pass(tmp_path, seed):
     fine = check(write(tmp_path / "fine.csv", records))
     assert (fine.verdict.valid, fine.warnings) == (False, [])
     coarse = check(write(tmp_path / "coarse.csv", rounded(records, 1000)))
-    assert coarse.verdict.valid is False or warns_of_ties(coarse)
+    assert coarse.verdict.valid is not True
 
 
 @pytest.mark.parametrize(
-    ("count", "per_tick", "valid", "warns"),
+    ("count", "per_tick", "valid"),
     [
-        (200, 2, True, False),
-        (200, 3, True, True),
-        (200, 100, True, True),  # just under half of the pairs are tied
-        (200, 120, UNKNOWN, True),
-        (200, 200, UNKNOWN, True),  # all times are equal
-        (2, 2, True, False),
+        (200, 2, True),
+        (200, 3, True),
+        (200, 100, True),  # just under half of the pairs are tied
+        (200, 120, UNKNOWN),
+        (200, 200, UNKNOWN),  # all times are equal
+        (2, 2, True),
     ],
 )
-def test_a_pass_is_withheld_only_if_most_pairs_are_tied(tmp_path, count, per_tick, valid, warns):
+def test_a_pass_in_line_order_is_withheld_if_most_pairs_are_tied(tmp_path, count, per_tick, valid):
     records = [record(n % 4, "read" if n else "write", 0, 1, 2 * n) for n in range(count)]
     path = write(tmp_path / "history.csv", rounded(records, 2 * per_tick))
     for result in check(path), check_all(path, HistoryFileOptions(model="all")):
-        assert (result.verdict.valid, warns_of_ties(result)) == (valid, warns)
+        assert (result.verdict.valid, result.warnings) == (valid, [])
 
 
 def test_a_load_phase_does_not_hide_ties(tmp_path, monkeypatch):

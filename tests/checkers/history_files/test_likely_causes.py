@@ -10,6 +10,7 @@ import pytest
 from harness.checkers.history_files import likely_causes
 from harness.checkers.history_files.check import HistoryFileOptions, check_file
 from harness.errors import UsageError
+from harness.formats.layout import Assumption, assuming
 from harness.history.columns import freeze
 from harness.wording.sentences import format_value
 from tests.support.histories.files import jsonl, txn
@@ -58,7 +59,10 @@ def test_a_deeply_nested_value_is_abbreviated(collection) -> None:
 )
 def test_numeric_strings_are_named(check, model, history) -> None:
     verdict = check(model, history)
-    assert verdict.valid is False
+    assert verdict.valid == "unknown"
+    for assumed, valid in (Assumption.NUMERIC_STRINGS, True), (Assumption.EXACT_TYPES, False):
+        how = {"options": assuming(assumed), "is_initial_known": True}
+        assert check(model, history, **how).valid is valid
     assert 'the history is valid if strings such as "4"' in verdict.why
     assert "--initial" not in verdict.why
 
@@ -78,8 +82,9 @@ def test_numeric_strings_are_named(check, model, history) -> None:
 )
 def test_the_suggested_initial_value_makes_the_history_valid(check, model, history) -> None:
     verdict = check(model, history)
-    assert verdict.valid is False
-    (argument,) = shlex.split(verdict.why.partition("pass --initial ")[2])
+    assert verdict.valid == "unknown"
+    assert check(model, history, is_initial_known=True).valid is False
+    (argument,) = shlex.split(verdict.why.partition("pass --initial ")[2].partition(", or --")[0])
     assert check(model, history, initial=json.loads(argument)).valid is True
 
 
@@ -97,16 +102,19 @@ def test_a_real_violation_gets_no_excuse(check, model, history) -> None:
     assert "likely_cause" not in verdict.evidence
 
 
-def test_only_what_was_checked_again_is_claimed(check, monkeypatch) -> None:
-    history = ops("write", 4, "read", "4", "write", 5, "read", "4")
-    assert "although not every violation, disappears" in check("register", history).why
-    monkeypatch.setattr(likely_causes, "MAX_OPERATIONS", 3)
-    assert "this counterexample disappears" in check("register", history).why
+@pytest.mark.parametrize("limit", [1, 3, 100])
+def test_the_length_of_a_history_does_not_change_the_verdict(check, monkeypatch, limit) -> None:
+    monkeypatch.setattr(likely_causes, "MAX_OPERATIONS", limit)
+    history = ops("write", 4, "read", "4", "write", 5)
+    assert check("register", [*history, *ops("read", "5")]).valid == "unknown"
+    stale = check("register", [*history, *ops("read", "4")])
+    assert stale.valid is False
+    assert "although not every violation, disappears" in stale.why
 
 
 def test_both_causes_are_combined(check) -> None:
     why = check("register", ops("read", "0", "write", 4, "read", "4")).why
-    assert why.endswith("as numbers, and the initial value is 0: pass --initial 0")
+    assert "(--assume numeric-strings), and the initial value is 0: pass --initial 0" in why
 
 
 def test_a_stale_map_is_a_stale_read(check) -> None:

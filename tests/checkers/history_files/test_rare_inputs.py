@@ -17,10 +17,12 @@ def check(tmp_path):
     return check
 
 
-@pytest.mark.parametrize(("last", "valid"), [(2, True), (3, False)])
+@pytest.mark.parametrize(("last", "valid"), [(2, True), (3, "unknown")])
 def test_single_operations_with_repeated_values_are_transactions(check, last, valid):
     writes = [(0, "ok", "write", value) for value in (1, 2, 1)]
-    assert check("serializable", *writes, (1, "ok", "read", None, last)) is valid
+    assert check("serializable", *writes, (1, "ok", "read", None, last)) == valid
+    empty = check("serializable", *writes, (1, "ok", "read", None, last), is_initial_known=True)
+    assert empty is (valid is True)
 
 
 @pytest.mark.parametrize(("rows", "valid"), [([[1, 7]], True), ([], False)])

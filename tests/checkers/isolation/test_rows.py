@@ -242,7 +242,7 @@ def test_an_initial_value_is_not_suggested_for_histories_with_selects(
             {"type": kind, "process": 0, "f": "txn", "value": [step]} for kind in ("invoke", "ok")
         ]
         path.write_text("\n".join(map(json.dumps, events)))
-        assert run_command(["check", str(path), "--model", "serializable"]) == 1
+        assert run_command(["check", str(path), "--model", "serializable"]) == (2 if advised else 1)
         assert ("--initial" in capsys.readouterr().out) is advised
 
 

@@ -51,8 +51,8 @@ CASES = {
     # These are the operation names that Knossos uses.
     "multi-register": ("multi-register", [txn(0, ["write", "x", 1]),
                                           txn(1, ["read", "x", 1], ["read", "y", None])], 0, ""),
-    "initial": ("register", [(0, "ok", "read", None, 0)], 1, "pass --initial "),
-    "initial-of-transactions": ("serializable", [txn(0, ["r", "x", 0])], 1,
+    "initial": ("register", [(0, "ok", "read", None, 0)], 2, "pass --initial "),
+    "initial-of-transactions": ("serializable", [txn(0, ["r", "x", 0])], 2,
                                 "pass --initial "),
     "big": ("register", [(0, "ok", "write", 2**65), (0, "ok", "read", None, 2**65 + 1)], 1, ""),
     "causal-reads-and-writes": ("causal", [(0, "ok", "write", 1), (1, "ok", "read", None, 1)], 0,
