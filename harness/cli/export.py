@@ -11,12 +11,14 @@ import click
 
 from harness import printing
 from harness.checkers.history_files import export_doubts
+from harness.checkers.history_files.pipes import rereadable
 from harness.checkers.history_files.whole_files import read_whole_file
 from harness.cli.field_mapping import field_options, mapping_options
 from harness.cli.output.text import LiveLine
 from harness.cli.parameters import Command
 from harness.errors import HistoryError, UsageError
 from harness.formats import detect_format, export_marks, kafka, with_implied_options
+from harness.formats.error_replies import possible_meaning
 from harness.formats.exports import (
     ExportedEvent,
     group_by_key,
@@ -75,7 +77,7 @@ def command(file: Path, name: str, keys: Path | None, **params: Any) -> int:
     FILE is a run folder, or a history in any format that `harness check` reads. The output goes to
     standard output; Jepsen, Knossos, Elle and elle-cli can read it.
     """
-    path = file / "history.jsonl" if file.is_dir() else file
+    path = file / "history.jsonl" if file.is_dir() else rereadable(file)
     options = field_options(params)
     try:
         with LiveLine() as live:
@@ -145,6 +147,7 @@ def _checks_nil(path: Path, layout: Layout, options: FieldOptions) -> bool:
     """Return whether `harness check` takes the reads of nil in the original file for values."""
     reading = with_implied_options([detect_format(path, None)], ReaderOptions())
     is_implied = reading.nil_is_a_value or layout.implies_nil_reads
+    is_implied |= any(to == "ok" and possible_meaning(w) == "absent" for w, to in options.outcomes)
     return is_implied and not options.assumes(Assumption.NIL_IS_UNKNOWN)
 
 

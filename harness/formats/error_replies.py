@@ -27,6 +27,8 @@ _REJECTED: Final = re.compile(
     r"|exists|duplicate|casfail|comparefail|txfail|transactionfail|watch|serializ|deadlock|readonly"
     r"|notstored|wrongtype|^oom|^noreplicas|^(http|status)?(409|412)"
 )
+# The name of a key, which may contain any word, as in `key connections:7 not found`.
+_KEY_NAME: Final = re.compile(r"\bkey:? \S+(?= (was |is |does )?not? )|(?<=key )['\"].*['\"]")
 # The value of a field `error` in JSON or EDN, after the field's name; of a list, the first element.
 _ERROR_VALUE: Final = re.compile(rb'"?\s*:?\s*\[?\s*("(?:[^"\\]|\\.)*|\{[^}]*|[^\s,\]}]*)')
 _CHUNK_BYTES: Final = 1 << 20
@@ -36,7 +38,7 @@ _MAX_ERROR_BYTES: Final = 1 << 12
 @lru_cache(maxsize=1024)
 def possible_meaning(error: str) -> Literal["absent", "rejected"] | None:
     """Return the definite reply that an error may be; None for a timeout or any other error."""
-    text = re.sub(r"[^a-z0-9]", "", error.lower())
+    text = re.sub(r"[^a-z0-9]", "", _KEY_NAME.sub("key", error.lower()))
     if _INDETERMINATE.search(text):
         return None
     return "absent" if _ABSENT.search(text) else "rejected" if _REJECTED.search(text) else None
@@ -48,7 +50,8 @@ def mentions_absent_key(data: bytes | mmap.mmap) -> bool:
         chunk = data[start : start + _CHUNK_BYTES + _MAX_ERROR_BYTES]
         if isinstance(data, mmap.mmap):
             data.madvise(mmap.MADV_DONTNEED, start, _CHUNK_BYTES)
-        errors = {found[1] for found in map(_ERROR_VALUE.match, chunk.split(b"error")[1:]) if found}
+        values = [*chunk.split(b"error")[1:], *chunk.split(b"exception")[1:]]
+        errors = {found[1] for found in map(_ERROR_VALUE.match, values) if found}
         if any(possible_meaning(each.decode(errors="replace")) == "absent" for each in errors):
             return True
     return False

@@ -118,8 +118,8 @@ OUTCOMES: Final[dict[str, OpType]] = {
 BOOLEANS: Final = {"true": True, "yes": True, "false": False, "no": False}
 # Text that reports an error, including Redis' error replies such as `READONLY You can't write`.
 ERROR_TEXT: Final = re.compile(
-    r"^[-(]?[A-Z]{3,} |(?i:\b(time.?.?out|err(or)?\b|fail|refus|reset\b|abort|denied|reject"
-    r"|unavailable|unknown\b)|exception)"
+    r"^[-(]?[A-Z]{3,} |^Err[A-Z]|(?i:\b(time.?.?out|err(or)?\b|fail|refus|reset\b|abort|denied"
+    r"|reject|unavailable|unknown\b)|exception)"
 )
 # Text without spaces matches `ERROR_TEXT` only if it contains one of these.
 ERROR_STEMS: Final = (

@@ -11,7 +11,8 @@ from __future__ import annotations
 import contextlib
 import re
 from collections.abc import Callable, Iterator, Sequence
-from functools import cached_property
+from functools import cached_property, partial
+from itertools import filterfalse
 from typing import Any, Final
 
 from harness.errors import HistoryError
@@ -92,11 +93,11 @@ class FieldMap:
             self._drop_guessed_roles("time")
         else:
             self._drop_guessed_roles("duration")
+        self._adopt_exception_texts()
         self.is_versioned = list(models) == [VERSIONED]
         self.unchecked_conditions: list[str] = []
         self.doubtful_conditions: list[AlternativeMapping] = []
-        # Go writes every member of a struct, so next to a `cas`, a plain write may "expect" 0.
-        self._has_zero_placeholders = False
+        self._placeholder = ""
         if self.is_versioned:
             self._assign_version_roles()
         else:
@@ -386,6 +387,14 @@ class FieldMap:
                 if not competes and (others or name.lower() != "id"):
                     self.roles[role] = (*others, name)
 
+    def _adopt_exception_texts(self) -> None:
+        """Read an event's exception as its error if it is a text, and not Jepsen's stack trace."""
+        name = JEPSEN_EXCEPTION
+        if "error" in self.roles or name not in self.ignored or name in self.ignored_by_user:
+            return
+        if self.has_events and any(type(each.get(name)) is str for each in self.source.records):
+            self.roles["error"] = (name,)
+
     def version_fields(self, *kinds: str) -> list[str]:
         """Return the unused fields whose `field_names.version_kind` is one of `kinds`."""
         unused = (name for name in self.ignored if name not in self.ignored_by_user)
@@ -416,7 +425,8 @@ class FieldMap:
 
         For a plain `version` in a row for a whole operation, see `unchecked_versions`.
         """
-        names = self.version_fields("request", *(["either"] if self.has_events else []))
+        plain = self.version_fields("either") if self.has_events else []
+        names = [*self.version_fields("request"), *filterfalse(self._is_schema_version, plain)]
         names += self.roles.pop("version", ())
         if any(map(field_names.version_kind, self.roles.get("expected", ()))):
             names += self.roles.pop("expected")
@@ -429,14 +439,20 @@ class FieldMap:
             if self._updates_with(name, _is_nonzero)
         ]
 
+    def _is_schema_version(self, name: str) -> bool:
+        """Return whether every event, even the request of a read, has the same nonzero version."""
+        values = {normalize_word(record.get(name)) for record in self.source.records}
+        has_reads = not field_names.READS.isdisjoint(self.operation_names)
+        self.depends_on_all_records |= len(values) == 1
+        return has_reads and len(values) == 1 and _is_nonzero(*values)
+
     def _correct_expected_role(self) -> None:
         """Ignore `expected` if no operation uses it, and record the conditions that are lost."""
         if "expected" not in self.roles:
             return
         names = self.roles["expected"]
-        if "cas" in self.operation_names:
-            others = {f for name in names for f in self._updates_with(name, _is_nonzero)} - {"cas"}
-            self._has_zero_placeholders = not others
+        if self._is_guessed("expected"):
+            self._placeholder = self._find_placeholder(names[0])
         found = {f: name for name in names for f in self._updates_with(name, self.is_condition)}
         self.unchecked_conditions += [
             _describe_unchecked_condition(f or "txn", name)
@@ -447,6 +463,17 @@ class FieldMap:
             self._doubt_conditions(names[0])
         elif "cas" not in self.operation_names:
             del self.roles["expected"]
+
+    def _find_placeholder(self, name: str) -> str:
+        """Return a value that every plain write has in a field, and that is no condition.
+
+        Go writes every member of a struct, so next to a `cas`, each plain write "expects" 0. A
+        test's log may have the expected reply, OK.
+        """
+        for word in ("0", "ok") if "cas" in self.operation_names else ("ok",):
+            if self._updates_with(name, partial(_differs_from, word)) <= {"cas"}:
+                return word
+        return ""
 
     def _doubt_conditions(self, name: str) -> None:
         """If reads have an expected value too, it may be a test's assertion and not a condition."""
@@ -461,10 +488,7 @@ class FieldMap:
 
     def is_condition(self, expected: Any) -> bool:
         """Return whether an expected value makes a write, other than a `cas`, conditional."""
-        if self._has_zero_placeholders and not expected:
-            return False
-        # A test's log may have the expected reply, OK, in this field.
-        return normalize_word(expected) not in ("", "ok")
+        return normalize_word(expected) not in ("", self._placeholder)
 
     def mentions(self, word: str, *roles: str) -> bool:
         """Return whether a word of --outcome or --operation occurs in a field of some roles."""
@@ -663,6 +687,10 @@ class FieldMap:
             f"names {', '.join(ROLES[role][:5])}, or pass --field "
             f"NAME={role_display_name(role)}{ignored}"
         )
+
+
+def _differs_from(word: str, value: Any) -> bool:
+    return normalize_word(value) != word
 
 
 def _is_nonzero(value: Any) -> bool:

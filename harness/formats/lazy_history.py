@@ -26,6 +26,7 @@ from harness.formats.error_replies import mentions_absent_key
 from harness.formats.fields import JEPSEN_EXCEPTION, JEPSEN_FIELDS, FieldMap
 from harness.formats.history_builder import SORTED_BY_TIME_NOTE, nil_reads_note, parse_process
 from harness.formats.layout import FieldOptions, Layout, RecordSource
+from harness.formats.native_jsonl import is_in_run
 from harness.formats.records import INTERPRETED_OPERATIONS, add_fields_to_layout
 from harness.formats.text import check_line_lengths
 from harness.formats.transactions import parse_plume_transaction
@@ -361,7 +362,8 @@ def scan(
         rules = ScanRules(dialect.own, dialect.edn, drops_nil, keyed, is_plain_function)
         text = _core.Text(data, mapped, rules)
         has_reads = not field_names.READS.isdisjoint(map(str.lower, text.names))
-        if not dialect.own and has_reads and "error" in text.fields and mentions_absent_key(data):
+        has_errors = not {"error", "exception"}.isdisjoint(text.fields)
+        if has_reads and has_errors and not is_in_run(path) and mentions_absent_key(data):
             return None  # a failed read may have observed the absence
         return LazyEventHistory(text, own=dialect.own)
     except _core.Unusual:

@@ -13,6 +13,7 @@ from harness.formats.completions import (
     fill_from_completion,
     has_other_written_value,
 )
+from harness.formats.error_replies import possible_meaning
 from harness.formats.fields import FieldMap
 from harness.formats.history_builder import distinguish_booleans
 from harness.formats.layout import Layout, ParsedHistory, ReaderOptions, RecordSource
@@ -70,6 +71,8 @@ def _read_if_only_native_fields(path: Path, how: ReaderOptions) -> ParsedHistory
         if not names.keys() <= set(Op.__struct_fields__) or _lacks_values(history):
             return None
         if any(map(has_other_written_value, history.pairs())):
+            return None
+        if any(op.error and possible_meaning(op.error) == "absent" for op in history):
             return None
     except HistoryError:
         return None

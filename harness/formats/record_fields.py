@@ -156,10 +156,17 @@ class Row:
         """The outcome that --outcome assigns to the row's error, or None."""
         if not self.fields.outcomes or (word := self._error_word) is None:
             return None
+        outcome = self._mapped_outcome(word)
+        return None if outcome == "invoke" else outcome
+
+    def _mapped_outcome(self, word: str) -> OpType | None:
+        """Return the outcome that --outcome assigns to an error, a status or a result."""
         outcome = self.fields.outcomes.get(word)
-        if outcome == "ok" and self.is_update and possible_meaning(word) == "absent":
-            return "fail"  # the reply that a read observes is a refusal for a write
-        return None if outcome == "invoke" else cast(OpType | None, outcome)
+        if outcome == "ok" and possible_meaning(word) == "absent":
+            # The reply that a read observes is a refusal for a write.
+            is_delete = normalize_word(self.name) in field_names.DELETES
+            return "fail" if self.is_update or is_delete else "ok"
+        return cast(OpType | None, outcome)
 
     @property
     def doubtful_error(self) -> tuple[str, OpType] | None:
@@ -261,9 +268,7 @@ class Row:
         if "status" not in self.fields.roles and "result" not in self.fields.roles:
             return None
         word, f = normalize_word(self.value("status")), normalize_word(self.f)
-        outcome = cast(
-            OpType | None, self.fields.outcomes.get(word, field_names.OUTCOMES.get(word))
-        )
+        outcome = self._mapped_outcome(word) or field_names.OUTCOMES.get(word)
         if self.succeeded is not None:
             # "Not successful" includes timeouts, so it does not prove that nothing happened.
             outcome = (
@@ -278,7 +283,7 @@ class Row:
             return outcome
         result = normalize_word(self.value("result"))
         if result in self.fields.outcomes and self._is_result_a_status:
-            return cast(OpType, self.fields.outcomes[result])
+            return self._mapped_outcome(result)
         if f == "cas" and result == "false":
             return "fail"
         if self.signature.kind == "write" and result in field_names.OUTCOMES:

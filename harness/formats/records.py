@@ -263,7 +263,9 @@ def new_builder(maps: Sequence[FieldMap], how: ReaderOptions) -> HistoryBuilder:
     first = maps[0]
     # Knossos ignores a read of nil. Such reads are kept in a table or a list of whole operations,
     # which records what the database returned: there a lost write looks like a read of nil.
-    keeps_nil = how.nil_is_a_value or not first.has_events
+    keeps_nil = how.nil_is_a_value or not (
+        first.has_events or how.options.assumes(Assumption.NIL_IS_UNKNOWN)
+    )
     keeps_nil |= any(
         outcome == "ok" and (possible_meaning(word) == "absent" or first.mentions(word, "error"))
         for word, outcome in first.outcomes.items()

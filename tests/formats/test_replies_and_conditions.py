@@ -155,3 +155,47 @@ def test_a_jepsen_read_may_fail_with_an_absent_key(tmp_path, outcome, suffix, er
 def test_a_reply_may_have_the_previous_value(check):
     operations = [put(7), put(8, {"old": 7}), get(value=8)]
     assert check(operations, "cas-register").verdict.valid is True
+
+
+@pytest.mark.parametrize(
+    "reply",
+    [{"error": "key connections:7 not found"}, {"exception": "KeyError"}, {"result": "ErrNoKey"}],
+)
+def test_other_reports_of_an_absent_key_hide_no_lost_write(check, reply):
+    field = "result" if "result" in reply else "value"
+    assert check([put(7), get(**{field: 7}), get(**reply)]).verdict.valid == UNKNOWN
+
+
+def test_a_delete_of_an_absent_key_deletes_nothing(check):
+    delete, outcomes = ({"op": "del"}, {"error": "ErrNoKey"}), (("ErrNoKey", "ok"),)
+    operations = [put(7), get(value=7), delete, get(error="ErrNoKey")]
+    assert check(operations, outcomes=outcomes).verdict.valid is False
+
+
+def test_a_rejected_write_is_no_success_in_any_field(check):
+    rejected = put(8, {"result": "ErrVersion"})
+    assert check([put(7, {"result": "OK"}), rejected, get(result=7)]).verdict.valid is True
+    ok, absent = {"status": "ok"}, {"status": "ErrNoKey"}
+    operations = [put(8, absent), get(**absent), put(7, ok), get(value=7, **ok)]
+    assert check(operations, outcomes=(("ErrNoKey", "ok"),)).verdict.valid is True
+
+
+@pytest.mark.parametrize("first", [0, "ok"])
+def test_an_expected_value_is_a_placeholder_only_if_every_write_has_it(check, first):
+    cas = {"op": "cas", "expected": first, "value": 8}, {}
+    operations = [put(first), cas, put(9, expected=first), get(value=9)]
+    assert check(operations, "cas-register").verdict.valid is False
+
+
+@pytest.mark.parametrize(("error", "valid"), [("ErrNoKey", UNKNOWN), ("timeout", True)])
+def test_events_with_the_native_fields_may_report_an_absent_key(tmp_path, error, valid):
+    steps = [("write", 1, "ok", 1), ("read", None, "ok", 1), ("read", None, "fail", None)]
+    events = [
+        {"process": 0, "type": kind, "f": f, "value": value}
+        for f, argument, outcome, result in steps
+        for kind, value in (("invoke", argument), (outcome, result))
+    ]
+    events[-1]["error"] = error
+    lines = (json.dumps({"index": n, "time": 10 * n, **each}) for n, each in enumerate(events))
+    (path := tmp_path / "history.jsonl").write_text("\n".join(lines) + "\n")
+    assert check_file(path, HistoryFileOptions(model="register")).verdict.valid == valid

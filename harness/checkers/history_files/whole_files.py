@@ -6,15 +6,18 @@ import re
 from pathlib import Path
 
 from harness import formats
+from harness.checkers.history_files import assumed_values, other_readings, synonyms
+from harness.checkers.history_files.export_doubts import has_nil_read
 from harness.checkers.history_files.loading import (
     MIN_SCANNED_RECORD_BYTES,
     HistoryFileOptions,
     HistoryUnderCheck,
 )
+from harness.checkers.history_files.pipes import rereadable
 from harness.errors import HistoryError, UsageError
 from harness.formats import export_marks
 from harness.formats.last_lines import Truncation
-from harness.formats.layout import ParsedHistory, ReaderOptions
+from harness.formats.layout import Assumption, ParsedHistory, ReaderOptions, assuming
 from harness.formats.lazy_history import map_or_read
 from harness.formats.missing_results import may_lack_results
 from harness.formats.native_jsonl import is_foreign_json, is_in_run
@@ -33,8 +36,14 @@ def read_history(path: str | Path, *, model: str = "register") -> tuple[History,
         model: The name of the model, as for --model. It decides what another tool's operation
             names mean, for example that `get` is `read`.
     """
-    path = Path(path)
-    path = path / "history.jsonl" if path.is_dir() else path
+    try:
+        return _read_any_history(Path(path), model)
+    except UsageError as e:
+        raise HistoryError(str(e)) from e
+
+
+def _read_any_history(path: Path, model: str) -> tuple[History, list[str]]:
+    path = path / "history.jsonl" if path.is_dir() else rereadable(path)
     head = read_head(path).lstrip()
     if path.suffix in ("", ".jsonl") and (not head or is_in_run(path)):
         return files.read_history(path)
@@ -44,11 +53,15 @@ def read_history(path: str | Path, *, model: str = "register") -> tuple[History,
             [path], [formats.FORMATS["jsonl"]], ReaderOptions(True, False)
         )
         history.keyed = layout.keyed or export_marks.INDEPENDENT in export_marks.read_marks(head)
-        return history, layout.warnings
-    try:
-        return _read_foreign_history(HistoryUnderCheck(path, HistoryFileOptions(model=model)))
-    except UsageError as e:
-        raise HistoryError(str(e)) from e
+        is_doubtful = layout.alternatives or layout.unchecked
+        names = {op.f for op in history if op.process != NEMESIS}
+        if not (is_doubtful or synonyms.translations(names, model, has_lists=False)):
+            return history, layout.warnings
+    subject = HistoryUnderCheck(path, HistoryFileOptions(model=model))
+    history, warnings = _read_foreign_history(subject)
+    if not assumed_values.ACCUMULATING.isdisjoint(subject.known_names) and has_nil_read(history):
+        return _read_foreign_history(subject.reread(assuming(Assumption.NIL_IS_EMPTY)))
+    return history, warnings
 
 
 def _read_foreign_history(subject: HistoryUnderCheck) -> tuple[History, list[str]]:
@@ -62,6 +75,8 @@ def _read_foreign_history(subject: HistoryUnderCheck) -> tuple[History, list[str
     warnings = [f"{line.location}: the last line is incomplete and was ignored" for line in cut]
     doubts = [layout.unproven, *(each.reason for each in layout.alternatives)]
     doubts += [f"{part} will not be checked" for part in layout.unchecked]
+    if layout.nil_reads and other_readings.doubts_nil(subject):
+        doubts.append("reads of nil were dropped, as in Knossos; `harness check` tries them too")
     warnings += [f"{subject.file}: {doubt}" for doubt in doubts if doubt]
     return history, [*layout.warnings, *warnings]
 
