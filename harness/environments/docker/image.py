@@ -6,6 +6,7 @@ An image contains a server or the installed package, with its shared libraries.
 from __future__ import annotations
 
 import hashlib
+import os
 import tarfile
 import tempfile
 from collections.abc import Iterable
@@ -29,6 +30,8 @@ def build_if_missing(client: Any, files: Files, changes: Iterable[str] = ()) -> 
     from docker.errors import ImageNotFound
 
     changes = list(changes)
+    # `ldd` may name a library twice, once with `..`, which tar would store as a link to itself.
+    files = {os.path.normpath(name): path for name, path in files.items()}
     digest = hashlib.sha256(repr(changes).encode())
     for name, path in sorted(files.items()):
         state = path.stat()

@@ -235,11 +235,15 @@ def test_losses_are_also_reported_for_writes_that_need_a_separate_failover(
     assert_reported(lose_writes_and_check(examples, names, tmp_path / "run"))
 
 
-def test_a_lossless_failover_is_not_invalid(examples: WriteExamples, tmp_path: Path) -> None:
+def test_a_lossless_failover_loses_no_write(examples: WriteExamples, tmp_path: Path) -> None:
     recorded = run_examples_with_failover(
         examples, main_examples(examples), tmp_path / "run", lossy=False
     )
     outcomes = reported_outcomes(recorded, main_examples(examples))
     assert "lost" not in outcomes.values()
     assert outcomes["XGROUP|DELCONSUMER"] == "passed"
-    assert pipeline.judge(Run(tmp_path / "run")).results.valid is not False
+    # On Redis 7.0, the examples of consumer groups make the replica's counters differ.
+    claims = pipeline.judge(Run(tmp_path / "run")).results.claims
+    failed = {name: check.why for name, check in claims.items() if check.valid is False}
+    assert failed.keys() == {"copies"}, failed
+    assert "the known bug entries-read" in failed["copies"]
