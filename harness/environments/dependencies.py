@@ -60,7 +60,8 @@ def package_files() -> Files:
     interpreter = Path(sys.executable).resolve()
     files: Files = {str(interpreter): interpreter}
     for kind in ("stdlib", "platstdlib"):
-        library = Path(sysconfig.get_path(kind, vars={"base": sys.base_prefix}))
+        # The interpreter finds its library from its own real path, also if the prefix is a link.
+        library = Path(sysconfig.get_path(kind, vars={"base": sys.base_prefix})).resolve()
         files |= {str(path): path for path in _walk_files(library)}
     for package in ("harness", "targets"):
         found = importlib.util.find_spec(package)
