@@ -39,7 +39,7 @@ def of(subject: HistoryUnderCheck, verdict: Verdict) -> list[AlternativeMapping]
     return [
         each
         for each in found
-        if (each.affects_valid if verdict.valid else each.affects_invalid)
+        if (each.affects_valid if verdict.valid is True else each.affects_invalid)
         and not (subject.how.observe_differed is not None and _is_about_differed(each))
     ]
 
@@ -54,7 +54,7 @@ def doubts_nil(subject: HistoryUnderCheck) -> bool:
 def uncheckable_doubt(subject: HistoryUnderCheck, verdict: Verdict) -> str | None:
     """Return why a verdict is unknown although no other reading can be checked, or None."""
     layout = subject.known_layout
-    mark = export_marks.DOUBTS_VALID if verdict.valid else export_marks.DOUBTS_INVALID
+    mark = export_marks.DOUBTS_VALID if verdict.valid is True else export_marks.DOUBTS_INVALID
     if mark in subject.marks:
         return (
             "this is the export of a file that has several readings; check the original file, or "
