@@ -6,11 +6,13 @@ therefore gets a random *marker*, which its descendants inherit: the soft value 
 limit that Linux has not enforced since 2.4.25. An environment variable would not work, because
 Redis and PostgreSQL overwrite /proc/PID/environ with their process title.
 
-Without /proc, as on macOS, only the process group is signalled.
+Without /proc, as on macOS, `ps` lists the processes, and there is no marker. The tree then consists
+of the session and its descendants, and lacks a daemon that has left both.
 """
 
 from __future__ import annotations
 
+import calendar
 import contextlib
 import ctypes
 import os
@@ -19,6 +21,7 @@ import secrets
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
@@ -38,7 +41,7 @@ class Status(NamedTuple):
         state: The state letter, such as R, S or T.
         parent: The parent's pid.
         session: The session id.
-        started: The start time, in clock ticks since boot.
+        started: The start time, in clock ticks since boot; without /proc, in seconds since 1970.
     """
 
     state: str
@@ -93,10 +96,7 @@ class ProcessTree:
 
     def members(self) -> dict[int, Status]:
         """Return the tree's live processes by pid, parents before their children."""
-        if not _HAS_PROC:
-            found = status(self.leader)
-            return {} if found is None else {self.leader: found}
-        living, marked = self._scan()
+        living, marked = self._scan() if _HAS_PROC else (_list_with_ps("-A"), set())
         reused = self.leader in living and living[self.leader].started != self._started
         session = None if reused else self.leader  # a launcher's pid can be reused after it exits
         known = {p for p, s in living.items() if s.session == session or p in marked}
@@ -142,7 +142,7 @@ class ProcessTree:
         the signal that its child received.
         """
         signalled: dict[int, None] = {}
-        for _ in range(MAX_SCANS if _HAS_PROC else 0):
+        for _ in range(MAX_SCANS):
             new = [pid for pid in self.members() if pid not in signalled]
             for pid in reversed(new) if number == signal.SIGCONT else new:
                 signalled[pid] = None
@@ -150,9 +150,6 @@ class ProcessTree:
                     os.kill(pid, number)
             if not new or number == signal.SIGCONT:
                 break
-        if not _HAS_PROC:
-            with contextlib.suppress(ProcessLookupError, PermissionError):
-                os.killpg(self.leader, number)
         return list(signalled)
 
     def is_stopped(self) -> bool:
@@ -169,9 +166,7 @@ class ProcessTree:
 def status(pid: int) -> Status | None:
     """Return the status of a process; None if it has exited."""
     if not _HAS_PROC:
-        ps = ["ps", "-o", "stat=", "-p", str(pid)]
-        state = subprocess.run(ps, capture_output=True, text=True, check=False).stdout.strip()[:1]
-        return None if state in ("", "Z") else Status(state)
+        return _list_with_ps("-p", str(pid)).get(pid)
     try:
         # A signal reads this file for every process, and pathlib and buffers would slow that down.
         with open(f"/proc/{pid}/stat", "rb", buffering=0) as file:
@@ -184,3 +179,19 @@ def status(pid: int) -> Status | None:
     if state in ("Z", "X") and threads <= 1:
         return None
     return Status(state, parent=int(fields[1]), session=int(fields[3]), started=int(fields[19]))
+
+
+def _list_with_ps(*selection: str) -> dict[int, Status]:
+    """Return the live processes that the arguments of `ps` select, by pid."""
+    argv = ["ps", *selection, "-o", "pid=", "-o", "ppid=", "-o", "stat=", "-o", "lstart="]
+    variables = {**os.environ, "LC_ALL": "C", "TZ": "UTC"}
+    listing = subprocess.run(argv, capture_output=True, text=True, check=False, env=variables)
+    living = {}
+    for line in listing.stdout.splitlines():
+        # The process may have exited since. The `ps` of macOS prints no session id.
+        with contextlib.suppress(OSError, ValueError):
+            pid, parent, state, date = line.strip().split(maxsplit=3)
+            started = calendar.timegm(time.strptime(date, "%a %b %d %H:%M:%S %Y"))
+            if not state.startswith("Z"):
+                living[int(pid)] = Status(state[0], int(parent), os.getsid(int(pid)), started)
+    return living

@@ -176,6 +176,30 @@ def test_signals_reach_every_descendant(tmp_path: Path, seed: int) -> None:
     assert [(each.code, each.expected) for each in exits] == [(-9, True)]
 
 
+@pytest.mark.usefixtures("bystander")
+def test_without_proc_signals_reach_other_groups_and_sessions(tmp_path: Path, monkeypatch) -> None:
+    """macOS has no /proc, and so uses `ps`."""
+    monkeypatch.setattr("harness.environments.process_tree._HAS_PROC", False)
+    argv, count = process_tree_command("stay", "gc", "sg")
+
+    async def main() -> None:
+        processes = ProcessManager(tmp_path, [], time.monotonic_ns)
+        try:
+            await processes.start(ProcessSpec(name="n1", node="n1", argv=argv))
+            pids = await wait_for_pids(tmp_path / "data" / "n1", count)
+            await processes.pause("n1")
+            assert (processes.state("n1"), process_states(pids)) == ("paused", {"T"})
+            processes.resume("n1")
+            assert process_states(pids) <= {"S", "R"}
+            await processes.kill("n1")
+            assert (processes.state("n1"), process_states(pids)) == ("dead", {None})
+        finally:
+            monkeypatch.undo()
+            await processes.stop_all()
+
+    asyncio.run(main())
+
+
 @pytest.mark.parametrize("mode", ["stay", "launch"])
 def test_an_exit_is_recorded_and_leaves_no_descendant(tmp_path: Path, mode: str) -> None:
     argv, count = process_tree_command(mode, "dd")
