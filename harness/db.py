@@ -260,6 +260,8 @@ class Database:
         version: The version in results.
         executable: The server's program, if known. Hunts omit clock faults if it is a static or Go
             binary.
+        calls_libc: The server is known to access files only through the C library, so disk faults
+            use the LD_PRELOAD library, which is faster than the seccomp supervisor.
         ports: The names of the ports on which each node listens. Clients use `client`.
         announce: The nodes send their own addresses to their peers, so each node needs one address
             that is valid for all of them.
@@ -285,6 +287,7 @@ class Database:
     name: str = "database"
     version: str = "unknown version"
     executable: str = ""
+    calls_libc: bool = False
     ports: Sequence[str] = ("client",)
     announce: bool = False
     clients: Mapping[str, type[Client]] = {}

@@ -8,17 +8,20 @@ The steps communicate through files, so each can be repeated alone.
 from __future__ import annotations
 
 import contextlib
+import shutil
 import sys
 from collections.abc import Callable, Sequence
 from contextvars import copy_context
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import msgspec
 
 from harness.checkers.budget import DETAILED_FINDINGS
 from harness.checkers.guarantees import applicable_record
-from harness.environments.protocol import CanReplay
+from harness.environments.preload.disk_clock_faults import Preloading, SupervisorUnsuitable
+from harness.environments.protocol import CanReplay, Environment
 from harness.errors import EnvironmentFailed, HarnessError, HistoryError, UsageError
 from harness.formats.run_history import read_run_history
 from harness.history.files import read_history
@@ -137,13 +140,24 @@ def execute(
         refuses_untestable: Whether to raise `UsageError` for an option that the run can never
             test. A hunt leaves such an option to its other runs.
     """
-    parts = assemble(
-        spec, folder.path, password=password, plan=plan, trace=folder.trace if trace else None
-    )
+    trace_file = folder.trace if trace else None
+    new_parts = partial(assemble, spec, folder.path, password=password, plan=plan, trace=trace_file)
+    new_runner = partial(Runner, run=folder, say=say, listeners=listeners, phases=phases)
+    parts = new_parts()
     if plan is None and refuses_untestable:  # a replay or a minimization passes its plan
         refuse_untestable(parts)
-    runner = Runner(parts, folder, say=say, listeners=listeners, phases=phases)
-    env = parts.env
+    try:
+        _execute_runner(new_runner(parts), parts.env, folder)
+    except SupervisorUnsuitable:
+        # Only a started server shows this. No operation has run yet, so begin again.
+        shutil.rmtree(folder.path, ignore_errors=True)
+        parts = new_parts()
+        assert isinstance(parts.env, Preloading)
+        parts.env.prefers_supervisor = False
+        _execute_runner(new_runner(parts), parts.env, folder)
+
+
+def _execute_runner(runner: Runner, env: Environment, folder: Run) -> None:
     try:
         with redacting_run(folder.path):
             env.run(runner.execute())

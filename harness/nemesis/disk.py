@@ -273,7 +273,13 @@ def _why_no_shortage(lacks: str, system: System[Any, Any]) -> str | None:
             f"{system.target.name} does not make in the {env.name} environment; use lacks={SPACE}"
         )
     needs_library = _CALL_BY_SHORTAGE.get(lacks) in LIBRARY_ONLY_CALLS
-    return NO_PROCESS_FAULTS if needs_library and env.supervises(system.target.executable) else None
+    is_supervised = env.has_supervised_processes or env.supervises(system.target.executable)
+    return NO_PROCESS_FAULTS if needs_library and is_supervised else None
+
+
+def needs_disk_library(arguments: Arguments) -> bool:
+    """Return whether a planned fault fails calls that the seccomp supervisor does not suspend."""
+    return _CALL_BY_SHORTAGE.get(str(arguments.get("lacks"))) in LIBRARY_ONLY_CALLS
 
 
 def _check_shortage(lacks: str, system: System[Any, Any]) -> None:

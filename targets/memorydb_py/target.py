@@ -83,6 +83,7 @@ class MemoryDB(OperatorCommands):
     """
 
     name = "memorydb"
+    calls_libc = True
     version = f"memorydb_py {VERSION}"
     promises = frozenset({"replica-prefixes", "log", "fenced", "closes-when-down"})
     depends_on: frozenset[Disturbance] = frozenset(

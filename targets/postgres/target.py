@@ -53,6 +53,7 @@ class Postgres(harness.Database):
     """PostgreSQL: a primary with synchronous or asynchronous standbys, and manual failover."""
 
     name = "postgres"
+    calls_libc = True
     data_files = "base/*|global/*|pg_wal/*|pg_xact/*"
     clients = {
         "list-append": client.TransactionClient,

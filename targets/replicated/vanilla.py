@@ -147,6 +147,7 @@ class Vanilla(ObservedDatabase):
     hunting_for = staticmethod(search_space.replication)
     creates_user = True
     runs_binary = True
+    calls_libc = True
     config_flags: Sequence[str] = ("--config",)
     data_files = "*.aof|*.rdb|*.manifest"
     sentinel_config: SentinelConfig | None = None

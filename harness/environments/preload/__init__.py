@@ -1,7 +1,8 @@
 """Disk and clock faults for real processes, through an LD_PRELOAD library.
 
 Static and Go binaries bypass the library. For their disk faults, a seccomp supervisor takes its
-place, with the same commands and the same journal. Both sources are in harness/native/preload.
+place, with the same commands and the same journal. The supervisor is also the default for a user's
+database, whose system calls are unknown. Both sources are in harness/native/preload.
 
 Modules:
     disk_clock_faults: Adds the disk and clock capabilities to an environment.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -81,6 +81,26 @@ class DiskClockController:
     data: str
     clock: str | None = None
     sees_all_files: bool = True
+
+    @property
+    def supervisor(self) -> str:
+        """The path to which the seccomp supervisor is copied."""
+        return f"{self.library.rpartition('/')[0]}/{SUPERVISOR}"
+
+    def for_clocks_only(self) -> DiskClockController:
+        """Return a controller whose library leaves the process's files to the supervisor.
+
+        The library always tracks a directory, so it gets an unused one.
+        """
+        return replace(self, data=f"{self.data}/{STATE_DIR}/clocks-only")
+
+    async def probe_supervisor(self) -> None:
+        """Raise `EnvironmentFailed` unless the supervisor can run a program on the host."""
+        path = shlex.quote(self.supervisor)
+        await self.shell.run(
+            f'scratch={path}.probe.$$\nmkdir -p "$scratch"\n{path} "$scratch" sh -c : </dev/null\n'
+            'code=$?\nrm -rf "$scratch"\nexit $code\n'
+        )
 
     def variables(self) -> dict[str, str]:
         """Return the environment variables that configure the LD_PRELOAD library for this

@@ -13,7 +13,7 @@ from typing import get_args
 
 from harness.environments.preload import binaries, control, declarations, inspection, power
 from harness.environments.preload.audit import UNOBSERVED_SYNCS_REASON
-from harness.environments.preload.control import NAME, STATE_DIR, SUPERVISOR, DiskClockController
+from harness.environments.preload.control import NAME, STATE_DIR, DiskClockController
 from harness.environments.protocol import (
     DiskCall,
     EnvironmentOptions,
@@ -51,12 +51,24 @@ NO_PROCESS_FAULTS = (
 )
 
 
+class SupervisorUnsuitable(UsageError):
+    """The supervisor was chosen by default, but cannot track a server that has started."""
+
+
 class Preloading:
     """A mixin that gives an environment disk and clock faults.
 
     The LD_PRELOAD library that injects them, and a file with each host's clock state, are stored
     next to the data directories. Nothing is loaded unless `preload` was called. A process that
     would bypass the library runs under the seccomp supervisor instead, and has only disk faults.
+
+    Any program may make some system calls directly, which only the supervisor is sure to see. With
+    `prefers_supervisor`, it therefore handles the disks of all processes, and the library only
+    their clocks.
+
+    Attributes:
+        prefers_supervisor: Whether `intercept=auto` uses the supervisor on every host that supports
+            it. Set it before `open`.
     """
 
     options: Mapping[str, str] = {
@@ -64,7 +76,8 @@ class Preloading:
         "another file without fsync keeps its data on ext4, but may be empty on xfs. "
         "[default: ext4]",
         INTERCEPT_OPTION: "How disk faults reach a server: preload, seccomp, or auto, which uses "
-        "seccomp for static and Go binaries. [default: auto]",
+        "seccomp wherever it works, except for Redis, Valkey, MemoryDB and PostgreSQL. "
+        "[default: auto]",
         UNSYNCED_OPTION: "Which unsynced changes a power loss discards: a random part (random), "
         "or all since the cluster first became ready (lost). [default: random]",
         IGNORE_OPTION: "Comma-separated glob patterns of files that hold no data, such as logs, "
@@ -73,9 +86,11 @@ class Preloading:
     nodes: tuple[str, ...]
     processes: dict[str, str]
     given: EnvironmentOptions
+    prefers_supervisor = False
     _preloads = False
     _needs_clocks = False
     _supervised: frozenset[str] = frozenset()  # the processes that run under the supervisor
+    _supervised_by_preference: frozenset[str] = frozenset()  # those that could use the library
     _power_losses = 0
     # By process: the patterns of files that may change untracked, and the further data directories.
     _ignored_files: Mapping[str, Sequence[str]] = {}
@@ -138,10 +153,14 @@ class Preloading:
         return self.given.own.get(INTERCEPT_OPTION, "auto")
 
     def supervises(self, program: str, search_path: str | None = None) -> bool:
-        """Return whether a program of this machine would run under the seccomp supervisor."""
+        """Return whether a program of this machine needs the supervisor, and has no library."""
         if self._interceptor() == "auto":
             return binaries.local_program_bypasses_libc(program, search_path)
         return self._interceptor() == "seccomp"
+
+    @property
+    def has_supervised_processes(self) -> bool:
+        return bool(self._supervised)
 
     async def install_library(self) -> None:
         """Copy the LD_PRELOAD library to every host. Call this at the end of `open`."""
@@ -159,16 +178,39 @@ class Preloading:
         `others` is the inherited value of LD_PRELOAD. Raises `UsageError`.
         """
         await self._declare_files(spec)
-        if not (self._preloads and spec.argv and await self._needs_supervisor(spec)):
+        if not (self._preloads and spec.argv):
             return self.preloaded(spec, others)
-        if self._needs_clocks:
-            raise UsageError(f"{spec.name} runs {spec.argv[0]}: {NO_CLOCK_FAULTS}")
         machine = self.machine(spec.name)
-        path = f"{os.path.dirname(machine.library)}/{SUPERVISOR}"
-        if spec.name not in self._supervised:
-            await _upload(control.supervisor_path(), machine.shell, path)
-            self._supervised |= {spec.name}
-        return replace(spec, argv=[path, machine.data, *spec.argv])
+        if await self._needs_supervisor(spec):
+            if self._needs_clocks:
+                raise UsageError(f"{spec.name} runs {spec.argv[0]}: {NO_CLOCK_FAULTS}")
+            if spec.name not in self._supervised:
+                await _upload(control.supervisor_path(), machine.shell, machine.supervisor)
+        elif spec.name in self._supervised_by_preference or await self._try_supervisor(machine):
+            self._supervised_by_preference |= {spec.name}
+            if self._needs_clocks:
+                clocks = machine.for_clocks_only()
+                await clocks.send_command()  # creates the directory, which `wipe` removes
+                spec = self._with_library(spec, clocks, others)
+        else:
+            return self.preloaded(spec, others)
+        self._supervised |= {spec.name}
+        return replace(spec, argv=[machine.supervisor, machine.data, *spec.argv])
+
+    async def _try_supervisor(self, machine: DiskClockController) -> bool:
+        """Install the supervisor on a host if it is preferred, and return whether it runs there."""
+        if not self.prefers_supervisor or self._interceptor() != "auto":
+            return False
+        try:
+            source = control.supervisor_path()
+            # A supervisor that was built without libc.a would itself load the library.
+            if self._needs_clocks and not binaries.local_program_bypasses_libc(str(source)):
+                return False
+            await _upload(source, machine.shell, machine.supervisor)
+            await machine.probe_supervisor()
+        except UsageError, EnvironmentFailed:  # another architecture, or a kernel before 5.7
+            return False
+        return True
 
     def ignored_files(self, process: str) -> list[str]:
         """Return the patterns of a process's files that hold no data."""
@@ -198,12 +240,14 @@ class Preloading:
 
         `others` is the inherited value of LD_PRELOAD.
         """
-        if not self._preloads:
-            return spec
-        machine = self.machine(spec.name)
+        return self._with_library(spec, self.machine(spec.name), others) if self._preloads else spec
+
+    def _with_library(
+        self, spec: ProcessSpec, machine: DiskClockController, others: str
+    ) -> ProcessSpec:
         path = machine.library
         if {" ", ":"} & set(path):  # the loader splits LD_PRELOAD at these characters
-            path = os.path.relpath(path, machine.data)
+            path = os.path.relpath(path, self.data_dir_for_shell(spec.name))
         loaded = f"{path} {spec.env.get('LD_PRELOAD', others)}".strip()
         return replace(spec, env={**spec.env, **machine.variables(), "LD_PRELOAD": loaded})
 
@@ -215,6 +259,8 @@ class Preloading:
                 await self.machine(process).send_command("flush")
 
     async def check_preloaded(self) -> None:
+        for process in sorted(self._supervised_by_preference):
+            await self._check_preferred_supervisor(process)
         await self._sync_initial_files()
         for process in self.nodes if self._preloads else ():
             # The library and the supervisor count calls of `listen`, so the count is at least one
@@ -232,6 +278,22 @@ class Preloading:
                 "or is started without LD_PRELOAD; for disk faults, let the harness start it with "
                 f"--env-option {INTERCEPT_OPTION}=seccomp, or choose other faults"
             )
+
+    async def _check_preferred_supervisor(self, process: str) -> None:
+        """Raise `SupervisorUnsuitable` if the library may track a started process better.
+
+        For example, the supervisor counts every io_uring as a bypass, whereas the library sees
+        that the ring of Node.js only batches `epoll_ctl`.
+        """
+        machine = self.machine(process)
+        if await machine.shell.run(inspection.bypasses_script(machine.data)):
+            raise SupervisorUnsuitable(
+                f"the seccomp supervisor cannot track {process}; pass --env-option "
+                f"{INTERCEPT_OPTION}=preload"
+            )
+        needs_library = self._needs_clocks and process in self.nodes
+        if needs_library and not (await machine.for_clocks_only().send_command()).listens:
+            raise UsageError(f"{process} does not use the C library: {NO_CLOCK_FAULTS}")
 
     # --- disks
 
@@ -291,7 +353,10 @@ class Preloading:
             cache.audit.found.append(UNOBSERVED_SYNCS_REASON)
         rng = stream(self.given.seed, f"disk/{process}/{self._power_losses}")
         loses_all = self.given.own.get(UNSYNCED_OPTION) == "lost"
-        ignored = await declarations.resolve_ignored(machine, self.ignored_files(process))
+        patterns = self.ignored_files(process)
+        if process in self._supervised_by_preference:  # it sees the library open the clocks' file
+            patterns.append(f"../{STATE_DIR}/clocks-*")
+        ignored = await declarations.resolve_ignored(machine, patterns)
         loss = power.plan_power_loss(
             machine.data, cache, files, None if loses_all else rng, ignored
         )
@@ -305,7 +370,9 @@ class Preloading:
         return self._require_controller(self._processes_on([self.processes.get(node, node)])[0])
 
     async def _change_clock(self, node: str, command: str, value: int) -> None:
-        if self._supervised.intersection(self._processes_on([self.processes.get(node, node)])):
+        with_library = self._supervised_by_preference if self._needs_clocks else frozenset()
+        on_host = self._processes_on([self.processes.get(node, node)])
+        if (self._supervised - with_library).intersection(on_host):
             raise EnvironmentFailed(f"{node}: {NO_CLOCK_FAULTS}")
         await self._clock_controller(node).send_command(command, value)
 

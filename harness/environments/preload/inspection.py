@@ -58,6 +58,11 @@ def inspect_script(data: str, others: Sequence[str] = ()) -> str:
     )
 
 
+def bypasses_script(data: str) -> str:
+    """Return a script that prints the journal's lines about calls that could not be tracked."""
+    return f"awk '$1 == \"Z\"' {shlex.quote(data)}/{STATE_DIR}/journal 2>/dev/null || true\n"
+
+
 def parse_inspection(
     output: str, *, renames_write: bool = True
 ) -> tuple[PageCache, dict[str, FileStat]]:

@@ -38,6 +38,7 @@ from harness.inputs.redacted_log import redact_logs
 from harness.inputs.refused_logins import RefusedLogins
 from harness.inputs.stored_secrets import with_secrets
 from harness.inputs.unknown_names import UnknownName
+from harness.nemesis.disk import needs_disk_library
 from harness.nemesis.protocol import Fault
 from harness.nemesis.system import System
 from harness.running.building.endpoint_kind import name_endpoint
@@ -214,7 +215,7 @@ def build(
         full_plan = msgspec.structs.replace(full_plan, is_final=True)
     faults = [resolved.faults[kind] for kind in full_plan.kinds]
     rules.check_faults(spec, faults)
-    _intercept_system_calls(env, faults)
+    _intercept_system_calls(env, target, faults, full_plan)
     return RunParts(
         spec=spec,
         env=env,
@@ -276,13 +277,22 @@ def _narrowed_to_target(
     return UnknownName(error.kind, error.name, suitable, spec.system) if suitable else error
 
 
-def _intercept_system_calls(env: Environment, faults: Sequence[Fault]) -> None:
+def _intercept_system_calls(
+    env: Environment, target: Database, faults: Sequence[Fault], plan: Plan
+) -> None:
     """Prepare real processes for the plan's disk and clock faults. Raises `UsageError`."""
     needed = [fault.traits for fault in faults if fault.traits.preloads]
     if isinstance(env, Preloads) and needed:
         env.preload()
-    if isinstance(env, Preloading) and any("wall-clock" in each.disturbs for each in needed):
+    if not isinstance(env, Preloading):
+        return
+    if any("wall-clock" in each.disturbs for each in needed):
         env.require_clocks()
+    env.prefers_supervisor = (
+        not target.calls_libc
+        and any("disks" in each.disturbs for each in needed)
+        and not any(needs_disk_library(each.arguments) for each in plan.faults)
+    )
 
 
 def _worker_type(resolved: Resolved, env: Environment, folder: Path) -> WorkerType:
