@@ -23,14 +23,20 @@ from harness.checkers.durability.write_risk import RiskWindow, WriteTimes, failo
 from harness.history.event_types.application import TrafficSeen
 from harness.history.event_types.observations import FAULT_EFFECTS, BlindSpot
 from harness.history.events import ReplicasCompared, SlotsSeen
-from harness.history.fault_timeline import BUS_LINK_SUFFIX, FaultSpan
+from harness.history.fault_timeline import BUS_LINK_SUFFIX, ONLY_PAUSED, FaultSpan
 from harness.history.operations import Op, Pair
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
 from harness.history.results import FailoverRecord, FaultCoverage, NodeCoverage, Scope
 from harness.history.table import OperationTable, aspect_of
 from harness.wording import remedies
-from harness.wording.sentences import describe_direct_link, format_count, join_with_and
+from harness.wording.sentences import (
+    describe_direct_link,
+    describe_udp_socket,
+    describe_unix_socket,
+    format_count,
+    join_with_and,
+)
 
 CLIENTS: Final = "clients"
 CLIENT_HOST: Final = re.compile(r"c\d+")
@@ -236,10 +242,19 @@ class _FaultEffects:
 
 
 def blind_spots_of_faults(recorded: Recorded) -> Iterator[BlindSpot]:
-    """Yield a blind spot for each link or file that a fault should have affected, but missed."""
+    """Yield a blind spot for each link, file or clock that a fault missed."""
     for fault in Faults.of(recorded):
         for where, what in _missed_by(fault):
             yield BlindSpot(observation=FAULT_EFFECTS, what=what, where=where, until=fault.healing)
+    effective = Faults.of(recorded).where(lambda each: each.confirmed)
+    changed_clocks = effective.where(lambda each: ONLY_PAUSED not in each.effect).names()
+    for name in sorted(set(effective.names()) - set(changed_clocks)):
+        what = (
+            f"the fault {name} only paused the server, which reads its monotonic clock from the "
+            f"CPU's counter: use {name}:corrected=false, which leaves the wall clock behind, or a "
+            "build that uses the POSIX clock"
+        )
+        yield BlindSpot(observation=FAULT_EFFECTS, what=what)
 
 
 def _missed_by(fault: FaultSpan) -> Iterator[tuple[str, str]]:
@@ -265,11 +280,25 @@ def _missed_by(fault: FaultSpan) -> Iterator[tuple[str, str]]:
             "port), or use --env netns"
         )
         yield link, what
+    for name in fault.effect.get("udp_sockets", ())[:1]:
+        what = (
+            f"traffic may have bypassed the fault {fault.fault}, because "
+            f"{describe_udp_socket(name)}: use --env netns, whose partitions also block UDP"
+        )
+        yield name, what
+    for name in fault.effect.get("unix_sockets", ())[:1]:
+        what = (
+            f"traffic may have bypassed the fault {fault.fault}, because "
+            f"{describe_unix_socket(name)}: make peers connect to {{address}} over TCP"
+        )
+        yield name, what
 
 
 def unaffected_clocks(recorded: Recorded) -> Iterator[str]:
     """Yield a warning if clock faults hit servers whose monotonic clock is the CPU's counter."""
-    missed = Faults.of(recorded).where(lambda each: "monotonic_clock" in each.effect)
+    missed = Faults.of(recorded).where(
+        lambda each: "monotonic_clock" in each.effect and ONLY_PAUSED not in each.effect
+    )
     if missed:
         faults = join_with_and(sorted(missed.names()))
         nodes = join_with_and(sorted({each.effect["node"] for each in missed}))

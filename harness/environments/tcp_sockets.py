@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import ctypes
 import errno
 import os
 import socket
 import struct
-from collections.abc import Container, Iterator
+from collections.abc import Container, Iterable, Iterator
 from ipaddress import IPv4Address, IPv6Address
 from typing import Final, NamedTuple
 
@@ -20,7 +21,8 @@ DESTINATION_PORT_OFFSET, DESTINATION_OFFSET = 22, 40  # in a message
 _ANY_STATE, _ANY_COOKIE = 0xFFFFFFFF, b"\xff" * 8
 _ESTABLISHED, _SYN_SENT, _FIN_WAIT1, _FIN_WAIT2, _CLOSE_WAIT, _LISTEN = 1, 2, 4, 5, 8, 10
 _STATES: Final = sum(1 << s for s in (_ESTABLISHED, _FIN_WAIT1, _FIN_WAIT2, _CLOSE_WAIT, _LISTEN))
-_REQUEST: Final = struct.Struct("=IHH8xBBBxI48s")  # nlmsghdr and inet_diag_req_v2
+_REQUEST: Final = struct.Struct("=IHH8x")  # nlmsghdr
+_QUERY: Final = struct.Struct("=BBBxI48s")  # inet_diag_req_v2
 _SOCKET_ID: Final = struct.Struct("!HH16s16s4x8s")  # both ports, both addresses and a cookie
 _HEADER: Final = struct.Struct("=IH")  # the length and the type of a message
 _ENDS: Final = struct.Struct("!16xBB2xHH16s16s")  # family, state, both ports and both addresses
@@ -77,15 +79,10 @@ def never_connected(message: bytes) -> bool:
 
 def _sockets(states: int, inodes: Container[int] | None = None) -> Iterator[TcpSocket]:
     # Parse only after both dumps, so that a short connection has less time to close.
-    for batch in [*_query(socket.AF_INET, states), *_query(socket.AF_INET6, states)]:
-        at = 0
-        while at < len(batch):
-            length, kind = _HEADER.unpack_from(batch, at)
-            if kind == _BY_FAMILY:
-                inode = _INODE.unpack_from(batch, at)[0]
-                if inodes is None or inode in inodes:
-                    yield _parse(inode, batch[at : at + length])
-            at += _aligned(length)
+    for message in _split([*_query(socket.AF_INET, states), *_query(socket.AF_INET6, states)]):
+        inode = _INODE.unpack_from(message)[0]
+        if inodes is None or inode in inodes:
+            yield _parse(inode, message)
 
 
 def connection_of(pid: int, descriptor: int) -> TcpSocket | None:
@@ -94,43 +91,70 @@ def connection_of(pid: int, descriptor: int) -> TcpSocket | None:
     This takes microseconds, whereas `tcp_sockets` scans a table for about 2 ms. Raises OSError
     before Linux 5.6, and where ptrace(2) is restricted.
     """
+    with borrowed_socket(pid, descriptor) as sock:
+        try:
+            return None if sock is None else _describe(sock)
+        except OSError:  # it is not connected
+            return None
+
+
+@contextlib.contextmanager
+def borrowed_socket(pid: int, descriptor: int) -> Iterator[socket.socket | None]:
+    """Yield a copy of a process's socket, or None if it is gone. Raises OSError if forbidden."""
     copy = process = _LIBC.syscall(_PIDFD_OPEN, pid, 0)
     if process >= 0:
         copy = _LIBC.syscall(_PIDFD_GETFD, process, descriptor, 0)
         os.close(process)
     if copy < 0:
-        if (code := ctypes.get_errno()) in (errno.EBADF, errno.ESRCH):
-            return None
-        raise OSError(code, os.strerror(code))
+        if (code := ctypes.get_errno()) not in (errno.EBADF, errno.ESRCH):
+            raise OSError(code, os.strerror(code))
+        yield None
+        return
     try:
-        return _describe(copy)
-    except OSError:  # it is not connected
-        return None
-    finally:
+        # With SOCK_NONBLOCK, Python never changes the blocking mode, which the owner shares.
+        sock = socket.socket(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK, fileno=copy)
+    except OSError:  # the descriptor was reused for a file
         os.close(copy)
+        yield None
+        return
+    with sock:
+        yield sock
 
 
-def _describe(descriptor: int) -> TcpSocket | None:
-    # With SOCK_NONBLOCK, Python never changes the blocking mode, which the owner shares.
-    sock = socket.socket(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK, fileno=descriptor)
-    try:
-        if sock.family not in (socket.AF_INET, socket.AF_INET6) or sock.proto != socket.IPPROTO_TCP:
-            return None
-        remote, local = (
-            Endpoint(_ip_address(sock.family, socket.inet_pton(sock.family, ip)), port)
-            for ip, port, *_ in (sock.getpeername(), sock.getsockname())
-        )
-        return TcpSocket(os.fstat(descriptor).st_ino, False, local, remote, 0, 0)
-    finally:
-        sock.detach()
+def _describe(sock: socket.socket) -> TcpSocket | None:
+    if sock.family not in (socket.AF_INET, socket.AF_INET6) or sock.proto != socket.IPPROTO_TCP:
+        return None
+    remote, local = (
+        Endpoint(_ip_address(sock.family, socket.inet_pton(sock.family, ip)), port)
+        for ip, port, *_ in (sock.getpeername(), sock.getsockname())
+    )
+    return TcpSocket(os.fstat(sock.fileno()).st_ino, False, local, remote, 0, 0)
+
+
+def diag_messages(query: bytes) -> Iterator[bytes]:
+    """Yield a message for each socket that a query of any family selects. Raises OSError."""
+    return _split(_exchange(query, _DUMP_REQUEST))
+
+
+def _split(batches: Iterable[bytes]) -> Iterator[bytes]:
+    for batch in batches:
+        at = 0
+        while at < len(batch):
+            length, kind = _HEADER.unpack_from(batch, at)
+            if kind == _BY_FAMILY:
+                yield batch[at : at + length]
+            at += _aligned(length)
 
 
 def _query(family: int, states: int, socket_id: bytes = b"") -> Iterator[bytes]:
     """Yield the kernel's batches of messages, each of which describes one socket."""
-    query = family, socket.IPPROTO_TCP, 1 << (_INFO - 1), states, socket_id
-    flags = _SINGLE_REQUEST if socket_id else _DUMP_REQUEST
+    query = _QUERY.pack(family, socket.IPPROTO_TCP, 1 << (_INFO - 1), states, socket_id)
+    return _exchange(query, _SINGLE_REQUEST if socket_id else _DUMP_REQUEST)
+
+
+def _exchange(query: bytes, flags: int) -> Iterator[bytes]:
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, SOCK_DIAG) as kernel:
-        kernel.send(_REQUEST.pack(_REQUEST.size, _BY_FAMILY, flags, *query))
+        kernel.send(_REQUEST.pack(_REQUEST.size + len(query), _BY_FAMILY, flags) + query)
         while True:
             try:
                 yield kernel.recv(1 << 15, socket.MSG_DONTWAIT)

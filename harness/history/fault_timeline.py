@@ -16,6 +16,8 @@ if TYPE_CHECKING:
     from harness.history.events import Events
 
 BUS_LINK_SUFFIX: Final = "/bus"  # suffix of the endpoints of a cluster bus link
+# In the effect of a `clock-freeze` that changed none of the clocks that the server reads.
+ONLY_PAUSED: Final = "only_paused"
 
 
 def process_at(end: str) -> str:

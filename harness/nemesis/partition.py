@@ -26,6 +26,7 @@ from harness.environments.direct_traffic import DirectFlow, DirectTrafficWatch
 from harness.environments.fault_proxy.control import ProxyControl
 from harness.environments.fault_proxy.hanging import can_hang
 from harness.environments.nodes import link_end_name, link_end_names
+from harness.environments.peer_sockets import UsedSocket
 from harness.environments.processes import local_trees
 from harness.environments.protocol import CanAnnounce, Environment, Grudge, HasNamedPorts
 from harness.errors import UsageError
@@ -349,9 +350,16 @@ class Partition(Definition):
         ),
     }
     records = ("kind", "primaries", "grudge", "hanging")
-    measures = ("bytes_held", "by_link", "direct_links", "syns_dropped")
+    measures = (
+        "bytes_held",
+        "by_link",
+        "direct_links",
+        "udp_sockets",
+        "unix_sockets",
+        "syns_dropped",
+    )
     example: ClassVar[Mapping[str, Any] | None] = {"kind": "primary"}
-    effective_if = "the partition held back or dropped traffic, and no traffic bypassed it"
+    effective_if = "the partition held back or dropped traffic, and no TCP connection bypassed it"
     # the fixed shape of a `partition-KIND` preset; None for a random shape
     kind: ClassVar[str | None] = None
     by_hand = (
@@ -524,9 +532,12 @@ class ActivePartition:
         self._is_healed = False
         self._hanging_proxy: ProxyControl | None = None
         self._watch: DirectTrafficWatch | None = None
-        # Unlike a firewall, a proxy blocks only the connections that are made to it.
-        if getattr(system.env, "proxies_peers", False) and local_trees(system.env):
-            self._watch = DirectTrafficWatch(lambda: local_trees(system.env))
+        # A proxy blocks only the connections that are made to it, and a firewall no Unix sockets.
+        if local_trees(system.env):
+            self._watch = DirectTrafficWatch(
+                lambda: local_trees(system.env),
+                has_firewall=not getattr(system.env, "proxies_peers", False),
+            )
 
     async def hang_connects(self) -> None:
         """Drop the applications' attempts to connect across the partition. Raises `Skipped`."""
@@ -570,18 +581,36 @@ class ActivePartition:
         total = sum(held.values())
         by_link = {f"{a}>{b}": n for (a, b), n in held.items() if n > 0}
         measured = {"bytes_held": total, "by_link": by_link, **attempts}
-        if direct:
-            return Effect(False, {**measured, "direct_links": direct})
-        return Effect(total > 0 or any(attempts.values()), measured)
+        # A UDP or Unix socket proves no bypass, so the blocked links still explain a failover.
+        is_effective = (total > 0 or any(attempts.values())) and "direct_links" not in direct
+        return Effect(is_effective, {**measured, **direct})
 
-    def _stop_watching(self) -> list[str]:
-        """Return the direct connections that crossed the partition, as `CLIENT>SERVER:PORT`."""
+    def _stop_watching(self) -> dict[str, list[str]]:
+        """Return the fields of the effect that list the traffic around the partition.
+
+        A direct connection is `CLIENT>SERVER:PORT`, and a socket `SERVER:PORT` or `SERVER:PATH`.
+        """
+        if self._watch is None:
+            return {}
         links = {
             f"{flow.sink if flow.source == flow.server else flow.source}>{flow.server}:{flow.port}"
-            for flow in (self._watch.stop() if self._watch else ())
+            for flow in self._watch.stop()
             if self._should_block(flow) and not self._is_planned_failover(flow)
         }
-        return sorted(links)[:MAX_DIRECT_LINKS]
+        found = {"direct_links": links}
+        for each in filter(self._may_cross, self._watch.peer_sockets.used()):
+            found.setdefault(f"{each.transport}_sockets", set()).add(
+                f"{each.server}:{each.address}"
+            )
+        return {
+            field: sorted(items)[:MAX_DIRECT_LINKS]
+            for field, items in sorted(found.items())
+            if items
+        }
+
+    def _may_cross(self, used: UsedSocket) -> bool:
+        peers = self._system.env.processes if used.peer is None else [used.peer]
+        return any({(used.server, p), (p, used.server)} & self._blocked_links for p in peers)
 
     def _is_planned_failover(self, flow: DirectFlow) -> bool:
         system, server = self._system, flow.server

@@ -229,6 +229,18 @@ def describe_direct_link(link: str) -> str:
     return f"{client} connected directly to port {port} of {server}"
 
 
+def describe_udp_socket(name: str) -> str:
+    """Describe the traffic of a UDP socket, which is recorded as `SERVER:PORT`."""
+    server, _, port = name.partition(":")
+    return f"{server} exchanged UDP datagrams on port {port}"
+
+
+def describe_unix_socket(name: str) -> str:
+    """Describe the use of a Unix socket, which is recorded as `SERVER:PATH`."""
+    server, _, path = name.partition(":")
+    return f"{server} was reachable through the Unix socket {path}"
+
+
 def _describe_clock_offset(ms: float) -> str:
     return f"its clock was {format_duration_ms(abs(ms))} {'ahead' if ms > 0 else 'behind'}"
 
@@ -259,8 +271,11 @@ _EFFECT_FORMATTERS: Final[Mapping[str, Callable[[Any], str]]] = {
     "monotonic_clock": lambda clock: (
         f"only the wall clock was affected, because the server's monotonic clock is {clock}"
     ),
+    "only_paused": lambda _: "the wall clock was corrected before the server resumed",
     "bypassed": lambda reasons: f"unsynced writes were kept ({'; '.join(reasons)})",
     "direct_links": lambda links: "but " + ", ".join(map(describe_direct_link, links)),
+    "udp_sockets": lambda names: "but " + ", ".join(map(describe_udp_socket, names)),
+    "unix_sockets": lambda names: "but " + ", ".join(map(describe_unix_socket, names)),
     "untracked_files": lambda paths: f"it did not affect {join_with_and(paths)}",
     "struck": lambda it: "" if it else "no node reached the failpoint",
     "exit_code": _describe_exit,

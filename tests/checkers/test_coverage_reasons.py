@@ -48,6 +48,8 @@ def test_an_overload_precedes_its_symptom():
         ("power", {"bypassed": ["io_uring"]}),
         ("power", {"untracked_files": ["/data/log"]}),
         ("partition", {"direct_links": ["n1>n2:7000"]}),
+        ("partition", {"udp_sockets": ["n1:7000"]}),
+        ("partition", {"unix_sockets": ["n1:/run/peer"]}),
     ],
 )
 def test_a_fault_that_was_bypassed_is_a_blind_spot(name, effect):
@@ -58,3 +60,20 @@ def test_a_fault_that_was_bypassed_is_a_blind_spot(name, effect):
     )
     coverage = judge(recorded, make_run_record()).claims["coverage"]
     assert (Reason.BLIND_SPOT in coverage.reasons) is bool(effect)
+    assert ("--env netns" in coverage.why) is bool(effect.keys() & {"udp_sockets", "direct_links"})
+
+
+@pytest.mark.parametrize("only_paused", [[True], [True, False], [False]])
+def test_a_freeze_must_change_a_clock_that_the_server_reads(only_paused):
+    events = []
+    for number, paused in enumerate(only_paused):
+        effect = {"node": "n1", "monotonic_clock": "X86 TSC"} | (
+            {"only_paused": True} if paused else {}
+        )
+        fault, did = {"fault": "clock-freeze", "number": number}, {"node": "n1", "clock_ms": -500}
+        events += [
+            (2 * number + 1, FaultBegan(**fault, did=did)),
+            (2 * number + 2, FaultEnded(**fault, effective=True, effect=effect)),
+        ]
+    coverage = judge(timeline(*events, (9, Ended())), make_run_record()).claims["coverage"]
+    assert (Reason.BLIND_SPOT in coverage.reasons) is all(only_paused)

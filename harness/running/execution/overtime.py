@@ -21,6 +21,7 @@ from msgspec.structs import replace
 
 from harness.generators import NANOS, Context, Generator, Once, Step, seconds
 from harness.history import events
+from harness.history.fault_timeline import ONLY_PAUSED
 from harness.history.operations import Op
 from harness.history.record import PlannedFault
 from harness.nemesis.protocol import Arguments, DrawContext, Fault
@@ -79,7 +80,8 @@ class Overtime:
     def update(self, ctx: Context, op: Op, /) -> Generator:
         self._advance((self._stage or self.planned).update(ctx, op))
         fault = events.fault_of(op)
-        if fault is not None and op.value is not None and op.value.get("effective"):
+        result = op.value if fault and op.value else {}
+        if fault and result.get("effective") and ONLY_PAUSED not in result.get("effect", ()):
             kind = fault[1]
             self._effects[kind] += 1
             if self._effects[kind] >= self._run.spec.require_faults.get(kind, 1):

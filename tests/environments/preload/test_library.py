@@ -22,6 +22,7 @@ from tests.conftest import require_server_binary, skip_unless_available
 from tests.environments.conftest import harness
 from tests.environments.plans import OVERTIME, sequential_plan
 from tests.environments.preload.conftest import PreloadedDisk
+from tests.support.exploration import soak
 from tests.support.live_redis import Redis, redis_server
 
 HOUR_NS = 3600 * 10**9
@@ -237,3 +238,26 @@ def test_a_monotonic_clock_that_faults_cannot_affect_causes_a_warning(
         (result.folder / "report.html").read_text(),
     ):
         assert (warning in re.sub(r"<[^>]*>", "", " ".join(text.split()))) == reads_counter
+
+
+@pytest.mark.real
+@pytest.mark.parametrize(
+    ("name", "corrected"),
+    [("valkey-9.1", True), soak("valkey-9.1", False), soak("redis-7.0", True)],
+)
+def test_a_freeze_that_changes_no_clock_of_the_server_is_unknown(
+    tmp_path: Path, name: str, corrected: bool
+) -> None:
+    with redis_server(tmp_path, version=name) as port, contextlib.closing(Redis(port)) as redis:
+        reads_counter = b"monotonic_clock:POSIX" not in redis.call("INFO", "server")
+    arguments = {"ms": 200, "corrected": corrected}
+    plan = [{"fault": "clock-freeze", "at_s": 0.5, "until_s": 1, "arguments": arguments}]
+    (tmp_path / "plan.json").write_text(json.dumps(plan))
+    result = harness(
+        tmp_path,
+        *("--nodes", "1", "--binary", str(require_server_binary(name)), "--workload", "set"),
+        *("--plan", str(tmp_path / "plan.json"), "--time-limit", "1.5", "--overtime", "2"),
+    )
+    is_unknown = reads_counter and corrected
+    assert result.code == (2 if is_unknown else 0), result.out + result.err
+    assert ("clock-freeze only paused the server" in result.results["why"]) == is_unknown
