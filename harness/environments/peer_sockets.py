@@ -140,7 +140,7 @@ class PeerSocketWatch:
     def _inspect_unix(self, server: str, sock: socket.socket, remote: str | bytes | None) -> None:
         name = sock.getsockname()
         if sock.getsockopt(socket.SOL_SOCKET, socket.SO_TYPE) == socket.SOCK_DGRAM:
-            if name and remote is None:
+            if remote is None and _is_chosen_name(name):
                 self._unix.add(UsedSocket("unix", server, _printable(name), None))
         elif remote is None:
             self.has_unix_listeners |= bool(name)
@@ -163,7 +163,7 @@ class PeerSocketWatch:
             # The accepting end of a connection has the name of the listening socket.
             if owner is None or not name or sockets.keys().isdisjoint((inode, peer_inode)):
                 continue
-            if kind == socket.SOCK_DGRAM and not peer_inode:
+            if kind == socket.SOCK_DGRAM and not peer_inode and _is_chosen_name(name):
                 self._unix.add(UsedSocket("unix", owner.server, _printable(name), None))
             elif peer is not None and peer.server != owner.server:
                 self._unix.add(UsedSocket("unix", owner.server, _printable(name), peer.server))
@@ -212,6 +212,14 @@ def _unix_table() -> Iterator[tuple[int, int, bytes, int]]:
             at += max(_ATTRIBUTE.size, (length + 3) & ~3)
         (peer,) = struct.unpack("=I", attributes.get(_UNIX_PEER, bytes(4)))
         yield inode, kind, attributes.get(_UNIX_NAME, b"").rstrip(b"\0"), peer
+
+
+def _is_chosen_name(name: str | bytes) -> bool:
+    """Return whether a peer could know a datagram socket's name in advance.
+
+    A socket that only sends, such as etcd's for the system log, may have a name from the kernel.
+    """
+    return bool(name) and not re.fullmatch(rb"\0[0-9a-f]{5}", os.fsencode(name))
 
 
 def _printable(name: str | bytes) -> str:

@@ -223,6 +223,21 @@ def test_connected_sockets_count_only_between_servers(
     assert {each.transport for each in watch.used()} == (expected if client == "n2" else set())
 
 
+@pytest.mark.parametrize("may_borrow", [True, False])
+@pytest.mark.parametrize("name", ["", f"\0harness-datagrams-{os.getpid()}"], ids=["auto", "chosen"])
+def test_a_unix_datagram_socket_counts_only_with_a_chosen_name(
+    monkeypatch: pytest.MonkeyPatch, may_borrow: bool, name: str
+) -> None:
+    if not may_borrow:
+        monkeypatch.setattr(peer_sockets, "borrowed_socket", Mock(side_effect=PermissionError))
+    watch = peer_sockets.PeerSocketWatch(lambda pid: None, with_udp=True)
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
+        sock.bind(name)
+        owner = peer_sockets.Owner("n1", os.getpid(), sock.fileno())
+        watch.begin({os.fstat(sock.fileno()).st_ino: owner})
+    assert bool(watch.used()) == bool(name)
+
+
 def test_both_ways_to_inspect_a_connection_agree() -> None:
     with (
         socket.create_server(("127.0.0.1", 0)) as server,
