@@ -114,6 +114,13 @@ def _sessions(check: Verdict, checks: Checks) -> str:
     )
 
 
+def _session_state(check: Verdict, checks: Checks) -> str:
+    """Name the examined state, because a connection has other state too, such as its name."""
+    if check.evidence.get("possible"):
+        return "a reconnection may have lost session state"
+    return f"no loss of {check.evidence['examined']} was seen"
+
+
 def _staleness(check: Verdict, checks: Checks) -> str:
     missed, reads, refused = (
         sum(node[name] for node in check.evidence.values())
@@ -147,6 +154,7 @@ _FIGURES: Final[Mapping[str, Callable[[Verdict, Checks], str]]] = {
     "interrupted": _interruptions,
     "others": _other_clients,
     "sessions": _sessions,
+    "session-state": _session_state,
     "loss": _loss,
     "performance": lambda check, _: check.why,
     "global-invariants": _applied_rules,

@@ -10,7 +10,7 @@ from typing import ClassVar, Final, Literal
 import msgspec
 
 SESSIONS: Final = "sessions"  # `BlindSpot.where` if session state exceeded a size limit
-StateKind = Literal["database", "watch", "transaction", "subscription"]
+StateKind = Literal["database", "watch", "transaction", "subscription", "tracking"]
 
 
 class LostState(msgspec.Struct, frozen=True, kw_only=True):
@@ -37,8 +37,10 @@ class SessionContinuity(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         open_connections: Samples of (time, number of open connections from then on).
+        follows_tracking: Whether `lost` covers CLIENT TRACKING, as it does since release 0.10.
     """
 
     NAME: ClassVar[str] = "session-continuity"
     lost: list[LostState] = []
     open_connections: list[tuple[int, int]] = []
+    follows_tracking: bool = False

@@ -173,7 +173,7 @@ class _Connection:
         if self.activity is not None:
             self.activity.subscription(name, channel, time, requested)
         if self.continuity is not None:
-            self.continuity.subscription(name, channel)
+            self.continuity.subscription(name, channel, time)
 
     def _on_exchange(self, exchange: Exchange) -> None:
         reply, monitored = exchange.reply, self.monitored

@@ -15,6 +15,7 @@ from harness.history.recorded import Recorded
 from harness.judging.application_result import UNTESTED
 from harness.redis.application.checking.symptoms.base import ClientCheck, Symptom, secs, symptom
 from harness.redis.application.checking.symptoms.recovery import MAX_GRACE_NS, SHUTDOWN_NS, Recovery
+from harness.wording.sentences import join_with_or
 
 MIN_INCREASES: Final = 3  # a pool commonly grows during the first faults
 _TOO_FEW_FAULTS: Final = f"a leak is visible only in a run with at least {MIN_INCREASES} faults"
@@ -53,7 +54,14 @@ class SessionState(_ContinuityCheck):
             yield symptom(sentence, lost.ended, 0, proven=lost.harmed and is_prompt)
 
     def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
-        return "no connection continued without the state of a broken connection"
+        return f"no loss of {self._examined()} was seen after a reconnection"
+
+    def measurements(self, activity: ClientActivity, recovery: Recovery) -> dict[str, Any]:
+        return {"examined": self._examined()}
+
+    def _examined(self) -> str:
+        kinds = ["SELECT", "WATCH", "MULTI", "SUBSCRIBE"]
+        return join_with_or([*kinds, "TRACKING"] if self._summary.follows_tracking else kinds)
 
 
 class ConnectionLeak(_ContinuityCheck):

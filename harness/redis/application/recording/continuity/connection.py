@@ -22,6 +22,7 @@ from harness.redis.application.recording.reply_matching import Exchange
 
 _ENDS_TRANSACTION: Final = frozenset({b"EXEC", b"DISCARD", b"UNWATCH", b"RESET"})
 _STATEFUL: Final = _ENDS_TRANSACTION | {b"MULTI", b"WATCH", b"SELECT"}
+_ALWAYS_EXAMINED: Final = _STATEFUL | {b"CLIENT", b"HELLO"}
 _NULLS: Final = (b"$-1\r\n", b"*-1\r\n", b"_\r\n")
 
 
@@ -39,10 +40,13 @@ class ConnectionContinuity:
     def exchange(self, exchange: Exchange, database: int) -> None:
         """Process a command and its reply."""
         self._latest, tracker, name = exchange, self._tracker, exchange.name
-        if not tracker.budget and name not in _STATEFUL:
+        if not tracker.budget and name not in _ALWAYS_EXAMINED:
             return
-        tracker.budget = math.inf if name in _STATEFUL else tracker.budget - 1
         state, reply = self._state, exchange.reply
+        if name in _ALWAYS_EXAMINED or tracker.caches.is_in_use:
+            tracker.caches.exchange(state, exchange)
+        has_state = name in _STATEFUL or tracker.caches.is_in_use
+        tracker.budget = math.inf if has_state else max(tracker.budget - 1, 0)
         if reply == b"+QUEUED\r\n" or (reply is None and name in WRITES):
             if state.queued is not None and name in WRITES and len(state.queued) < MAX_ENTRIES:
                 state.queued += writes_of(name, exchange.words)
@@ -90,12 +94,13 @@ class ConnectionContinuity:
         self._release_at = self._state.queued = None
         self._tracker.unwatch(self._state)
 
-    def subscription(self, name: bytes, channel: bytes) -> None:
+    def subscription(self, name: bytes, channel: bytes, time: int) -> None:
         """Process the confirmation of SUBSCRIBE, UNSUBSCRIBE or one of their variants."""
         if name.endswith(b"UNSUBSCRIBE"):
             self._state.subscriptions.discard(channel)
         else:
             self._tracker.subscribed(self._state, channel, is_pattern=name == b"PSUBSCRIBE")
+            self._tracker.caches.subscribed(self._state, channel, time)
 
     def event(self, kind: int, data: bytes, time: int) -> None:
         """Process a frame other than a request or a reply."""

@@ -8,14 +8,17 @@ from __future__ import annotations
 
 import re
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Final, NamedTuple
 
+from harness.history.event_types.session_continuity import StateKind
 from harness.redis.command_table import COMMANDS, HASH_FIELDS, REMOVALS, KeySpec
 from harness.redis.resp import Command
 
+# Connections that break together are replaced within this time of each other.
+RECONNECT_SPREAD_NS: Final = 1_000_000_000
 MAX_UPDATES: Final = 16
 MAX_PATTERN_BYTES: Final = 200
 WRITES: Final = frozenset(name.encode() for name in COMMANDS.named("write"))
@@ -64,6 +67,7 @@ class ClientState:
         updates: The latest writes of other connections to the watched keys.
         queued: The writes of the open transaction; None outside a transaction.
         uses_watch: The connection has sent WATCH.
+        had_tracking: The connection has turned CLIENT TRACKING on at some time.
         last_transaction: When the latest transaction ended.
         rewatched: When a later connection first watched one of the watched keys again.
         subscriptions: The channels and patterns; after a break, those that nobody has renewed.
@@ -84,6 +88,7 @@ class ClientState:
     updates: deque[Update] = field(default_factory=lambda: deque(maxlen=MAX_UPDATES))
     queued: list[Write] | None = None
     uses_watch: bool = False
+    had_tracking: bool = False
     last_transaction: int = 0
     rewatched: int | None = None
     subscriptions: set[bytes] = field(default_factory=set)
@@ -96,6 +101,22 @@ class ClientState:
 
     def has_read_field_of(self, write: Write) -> bool:
         return not self.read_fields.get(write.key, set()).isdisjoint(write.fields)
+
+
+class Suspicion(NamedTuple):
+    """An act of `new` that the state of `old` would have prevented; see `LostState`.
+
+    Attributes:
+        precedents: Counts, at the end of the recording, the signs that the act was deliberate.
+    """
+
+    kind: StateKind
+    old: ClientState
+    new: ClientState
+    time: int
+    what: str
+    harmed: bool
+    precedents: Callable[[], int] = lambda: 0
 
 
 def fields_of(name: bytes, words: Command) -> tuple[bytes, ...]:

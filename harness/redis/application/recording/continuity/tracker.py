@@ -9,24 +9,22 @@ that connection ended, and whether the application also acts that way without a 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import Final
 
 from harness.history.event_types.observations import CLIENT_ACTIVITY, BlindSpot
-from harness.history.event_types.session_continuity import (
-    SESSIONS,
-    LostState,
-    SessionContinuity,
-    StateKind,
-)
+from harness.history.event_types.session_continuity import SESSIONS, LostState, SessionContinuity
 from harness.redis.application.recording.activity.queues import name_text
 from harness.redis.application.recording.activity.spans import Clock
+from harness.redis.application.recording.continuity.client_caches import ClientCaches
 from harness.redis.application.recording.continuity.state import (
+    RECONNECT_SPREAD_NS,
     REMOVING,
     ClientState,
     Layout,
     Signature,
+    Suspicion,
     Update,
     Write,
     layout_of,
@@ -39,30 +37,12 @@ from harness.redis.globs import matches_glob
 MAX_ENTRIES: Final = 10_000  # of each table
 MAX_BROKEN: Final = 1_000  # the latest broken connections that can still get a successor
 MAX_FIRST_WRITES: Final = 1_000  # of a connection, which may belong to an interrupted transaction
-# Without SELECT, WATCH or MULTI, only this many commands are examined, to learn the key patterns.
+# Until a connection has state, only this many commands are examined, to learn the key patterns.
 STATELESS_COMMANDS: Final = 10_000
 MAX_STORED: Final = 200
 MAX_SAMPLES: Final = 2_000
-# Connections that break together are replaced within this time of each other.
-RECONNECT_SPREAD_NS: Final = 1_000_000_000
 FORGET_WATCH_NS: Final = 10_000_000_000  # after its keys were watched again
 ROUTINE_COUNT: Final = 3  # a transaction that runs this often without a reconnection is deliberate
-
-
-class Suspicion(NamedTuple):
-    """An act of `new` that the state of `old` would have prevented; see `LostState`.
-
-    Attributes:
-        precedents: Counts, at the end of the recording, the signs that the act was deliberate.
-    """
-
-    kind: StateKind
-    old: ClientState
-    new: ClientState
-    time: int
-    what: str
-    harmed: bool
-    precedents: Callable[[], int] = lambda: 0
 
 
 @dataclass
@@ -104,11 +84,13 @@ class ContinuityTracker:
     Attributes:
         budget: How many more ordinary commands to examine; infinite once a connection has state.
         watchers: The connections that watch each key, or did so when they broke.
+        caches: The connections that use CLIENT TRACKING.
     """
 
     def __init__(self) -> None:
         self.budget: float = STATELESS_COMMANDS
         self.watchers: dict[bytes, set[ClientState]] = {}
+        self.caches = ClientCaches()
         self._open: dict[int, ClientState] = {}
         self._broken: dict[int, ClientState] = {}
         # By key pattern and database, when the newest connection that wrote there was opened.
@@ -149,6 +131,7 @@ class ContinuityTracker:
 
     def closed(self, state: ClientState) -> None:
         del self._open[state.number]
+        self.caches.closed(state)
         state.reads.clear()
         state.written = {pattern: db for pattern, db in state.written.items() if db}
         has_state = state.written or state.watched or state.subscriptions
@@ -411,7 +394,7 @@ class ContinuityTracker:
     def summary(self, clock: Clock) -> SessionContinuity:
         """Return the history event. Call this once, after all connections have ended."""
         lost = []
-        for each in (*self._suspicions, *self._partial_renewals()):
+        for each in (*self._suspicions, *self._partial_renewals(), *self.caches.suspicions()):
             old, new, precedents = each.old, each.new, each.precedents()
             if old.ended is None or not old.broken or precedents >= ROUTINE_COUNT:
                 continue
@@ -431,7 +414,9 @@ class ContinuityTracker:
         lost.sort(key=lambda each: not each.harmed)
         self._is_incomplete |= any(each.harmed for each in lost[MAX_STORED:])
         samples = [(clock(time), count) for time, count in self._samples]
-        return SessionContinuity(lost=lost[:MAX_STORED], open_connections=samples)
+        return SessionContinuity(
+            lost=lost[:MAX_STORED], open_connections=samples, follows_tracking=True
+        )
 
     def blind_spots(self) -> Iterator[BlindSpot]:
         """Yield what the summary lacks."""
