@@ -245,6 +245,8 @@ class QueueBalance(msgspec.Struct, frozen=True, kw_only=True):
         omitted: The items that exceeded a size limit.
         unreceived: One incident for each item whose outcome may depend on the database's losses.
         pops: The commands that may have taken the missing items, in the order of their ends.
+        deletions: For each deletion of all items, when a pop had last found the queue empty, and
+            the time of the deletion. Only for a queue with dropped items.
         is_exact: Every removal is known by its payload, unlike those of a TTL or LTRIM.
         is_traced: The commands of all answered scripts that named the key are known.
     """
@@ -259,6 +261,7 @@ class QueueBalance(msgspec.Struct, frozen=True, kw_only=True):
     omitted: int = 0
     unreceived: list[ItemIncident] = []
     pops: list[LostPop] = []
+    deletions: list[Span] = []
     is_exact: bool = True
     is_traced: bool = True
 

@@ -105,4 +105,6 @@ def assert_result(run, check, expected):
     """Assert that a client's check `passed`, `failed`, is `unknown`, or warns (`possible`)."""
     results = run.judge()
     assert check_result(check, results.claims[check]) == expected, results.claims[check].why
+    if expected == "failed" and (symptoms := results.claims[check].evidence.get("symptoms")):
+        assert not symptoms[0]["proven"] or "is no fault if" in results.claims[check].why
     assert_exit_code(results, check, _EXIT_CODES[expected])

@@ -38,6 +38,7 @@ class Symptom(msgspec.Struct, frozen=True, kw_only=True):
         basis: What the finding rests on.
         undecided: The run ended before the symptom did, and before its deadline. A finding that is
             neither `proven` nor undecided is a warning.
+        unless: How a correct program could cause the finding, which the traffic cannot rule out.
     """
 
     sentence: str
@@ -47,6 +48,7 @@ class Symptom(msgspec.Struct, frozen=True, kw_only=True):
     allowed_s: float = MIN_GRACE_NS / 1e9
     basis: Basis = "heuristic"
     undecided: bool = False
+    unless: str = ""
 
     @property
     def severity(self) -> tuple[bool, bool, float]:
@@ -60,6 +62,7 @@ def symptom(
     *,
     proven: bool,
     allowed_ns: int = MIN_GRACE_NS,
+    unless: str = "",
 ) -> Symptom:
     return Symptom(
         sentence=sentence,
@@ -67,6 +70,7 @@ def symptom(
         since_s=since_ns / 1e9,
         lasted_s=lasted_ns / 1e9,
         allowed_s=allowed_ns / 1e9,
+        unless=unless,
     )
 
 
@@ -161,6 +165,8 @@ class ClientCheck(ABC):
         }
         if proven:
             verdict.why = proven[0] + (f" (and {len(proven) - 1} more)" if proven[1:] else "")
+            if found[0].unless:
+                verdict.why += f"; this is inferred, and is no fault if {found[0].unless}"
         elif possible:
             verdict.why, verdict.evidence["possible"] = possible[0], possible[:MAX_WARNINGS]
             if found[0].undecided:

@@ -15,7 +15,6 @@ from harness.history.recorded import Recorded
 from harness.judging.application_result import UNTESTED
 from harness.redis.application.checking.symptoms.base import ClientCheck, Symptom, secs, symptom
 from harness.redis.application.checking.symptoms.recovery import MAX_GRACE_NS, SHUTDOWN_NS, Recovery
-from harness.wording.sentences import join_with_or
 
 MIN_INCREASES: Final = 3  # a pool commonly grows during the first faults
 _TOO_FEW_FAULTS: Final = f"a leak is visible only in a run with at least {MIN_INCREASES} faults"
@@ -51,7 +50,8 @@ class SessionState(_ContinuityCheck):
             )
             # A connection that appears much later is more likely to have a purpose of its own.
             is_prompt = recovery.working_ns(lost.ended, lost.resumed) <= MAX_GRACE_NS
-            yield symptom(sentence, lost.ended, 0, proven=lost.harmed and is_prompt)
+            unless = f"connection {lost.successor} has a purpose of its own"
+            yield symptom(sentence, lost.ended, 0, proven=lost.harmed and is_prompt, unless=unless)
 
     def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
         return f"no loss of {self._examined()} was seen after a reconnection"
@@ -60,8 +60,9 @@ class SessionState(_ContinuityCheck):
         return {"examined": self._examined()}
 
     def _examined(self) -> str:
-        kinds = ["SELECT", "WATCH", "MULTI", "SUBSCRIBE"]
-        return join_with_or([*kinds, "TRACKING"] if self._summary.follows_tracking else kinds)
+        if self._summary.follows_tracking:
+            return "SELECT, WATCH, MULTI, SUBSCRIBE or TRACKING"
+        return "SELECT, WATCH, MULTI or SUBSCRIBE"
 
 
 class ConnectionLeak(_ContinuityCheck):
@@ -81,7 +82,7 @@ class ConnectionLeak(_ContinuityCheck):
         if is_steady and levels[-1] - levels[0] >= sum(rises):
             sentence = (
                 f"open connections grew from {levels[0]} to {levels[-1]}, with an increase after "
-                f"{sum(rises)} of {len(rises)} faults"
+                f"{sum(rises)} of {len(rises)} faults; a pool that is still growing looks the same"
             )
             yield symptom(sentence, starts[0], recovery.until - starts[0], proven=False)
 

@@ -136,7 +136,8 @@ class ItemAccount:
             elif item.fate == "dropped" and (survival == "kept" or not self._is_at_fork(item)):
                 # Unless a failover undid the pop, the delivery failed, even if the database lost
                 # the item's traces later. A recoverable loss is a warning, which needs no proof.
-                lacks_proof = item.may_be_restored and not item.may_recover
+                may_be_restored = item.may_be_restored or self._may_be_deleted(queue, item)
+                lacks_proof = may_be_restored and not item.may_recover
                 yield item, "undetermined" if lacks_proof else "lost_in_delivery"
             elif survival == "lost":
                 yield item, "lost_by_database"
@@ -144,6 +145,15 @@ class ItemAccount:
                 yield _missing(queue, item, _match(queue, item, taken), survival)
             else:
                 yield item, "removed" if survival == "kept" else "undetermined"
+
+    def _may_be_deleted(self, queue: QueueBalance, item: ItemIncident) -> bool:
+        """Return whether a fork may have undone an item's pop, and a deletion then removed it."""
+        fork = min((until for _, until in self._data_losses if until >= item.until), default=None)
+        return (
+            fork is not None
+            and any(drained <= fork and item.until < at for drained, at in queue.deletions)
+            and self._survival(queue, (item.until, item.until)) != "kept"
+        )
 
     def _is_at_fork(self, item: ItemIncident) -> bool:
         """Return whether an item was taken during a restart or a failover."""

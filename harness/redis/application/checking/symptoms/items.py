@@ -114,10 +114,12 @@ class LostItems(_ItemCheck):
             )
             if proven and fate == "stranded":  # the entries could still be claimed
                 pending = recovery.working_ns(first.until, recovery.until)
-                overdue = symptom(sentence, first.until, pending, proven=True)
+                unless = "the application recovers such items later; --may-lose exempts a queue"
+                overdue = symptom(sentence, first.until, pending, proven=True, unless=unless)
                 yield with_deadline(overdue, recovery, has_ended=False)
             else:
-                yield symptom(sentence, first.until, 0, proven=proven, allowed_ns=0)
+                unless = "the application recovers such items elsewhere; --may-lose exempts a queue"
+                yield symptom(sentence, first.until, 0, proven=proven, allowed_ns=0, unless=unless)
 
     def gaps(self, activity: ClientActivity, recovery: Recovery) -> Iterator[EvidenceGap]:
         yield from super().gaps(activity, recovery)

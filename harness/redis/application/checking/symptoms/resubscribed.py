@@ -90,5 +90,6 @@ def _symptom_of(gap: SubscriptionGap, recovery: Recovery, comeback: int) -> Symp
         )
     has_ended = recovery.has_resumed(gap.renewed)
     allowed = CATCH_UP_NS if has_ended and lasted >= CATCH_UP_NS else grace
-    found = symptom(sentence, gap.since, lasted, proven=proven, allowed_ns=allowed)
+    unless = "the subscriber did not need these messages"
+    found = symptom(sentence, gap.since, lasted, proven=proven, allowed_ns=allowed, unless=unless)
     return with_deadline(found, recovery, has_ended=has_ended)

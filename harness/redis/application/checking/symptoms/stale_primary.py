@@ -53,7 +53,8 @@ class StalePrimary(ClientCheck):
                 sentence += ", but it uses no topology discovery that would have reported it"
             # A client that was idle may need its first write to learn of the promotion.
             proven = activity.discovers and lasted - first >= MIN_GRACE_NS
-            found = symptom(sentence, promotion.time, lasted, proven=proven)
+            unless = "the writer uses a fixed address on purpose, or cannot reach the discovery"
+            found = symptom(sentence, promotion.time, lasted, proven=proven, unless=unless)
             has_ended = _has_switched(promotion, promotion.time + lasted, activity, recovery)
             yield with_deadline(found, recovery, has_ended=has_ended, idle_ns=first)
 

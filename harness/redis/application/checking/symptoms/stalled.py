@@ -112,7 +112,8 @@ def _stall(queue: QueueActivity, recovery: Recovery, dues: list[int]) -> Symptom
         sentence = f"{stall}; {queue.command} has hung since {secs(queue.hung_since)}"
         proven = is_harmful or bool(queue.left)
         allowed = CATCH_UP_NS if has_ended else MAX_GRACE_NS
-        found = symptom(sentence, since, waited, proven=proven, allowed_ns=allowed)
+        unless = "the program abandoned the command on purpose"
+        found = symptom(sentence, since, waited, proven=proven, allowed_ns=allowed, unless=unless)
         return with_deadline(found, recovery, has_ended=has_ended)
     if waited < 2 * queue.pause:
         return None
@@ -120,7 +121,9 @@ def _stall(queue: QueueActivity, recovery: Recovery, dues: list[int]) -> Symptom
     cause = f"{queue.command} worked until the {fault.name} fault at {secs(fault.since)} and {end}"
     if is_harmful and _is_overdue(queue, recovery, fault, until):
         allowed = CATCH_UP_NS if has_ended else MIN_GRACE_NS
-        found = symptom(f"{stall}; {cause}", since, waited, proven=True, allowed_ns=allowed)
+        unless = f"the consumer {'paused' if queue.resumed else 'exited'} on purpose"
+        sentence = f"{stall}; {cause}"
+        found = symptom(sentence, since, waited, proven=True, allowed_ns=allowed, unless=unless)
         return with_deadline(found, recovery, has_ended=has_ended)
     sentence = f"the consumer of {queue.key} finished, slept or stalled: {harm}; {cause}"
     return symptom(sentence, since, waited, proven=False)

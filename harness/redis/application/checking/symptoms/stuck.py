@@ -42,6 +42,10 @@ MAX_CONNECT_NS: Final = 10_500_000_000
 _WRONG_NODE: Final = frozenset({"ASK", "MOVED", "READONLY", "REDIRECT", REFUSED, CONNECTING})
 # Errors about an object that the application may have deleted on purpose, even during a fault.
 _MAY_BE_INTENDED: Final = frozenset({"NOGROUP", "Function not found"})
+_STALE_RESOLVER: Final = (
+    "the program's resolver reads the hosts file only once, because --dns-ttl changes that file; "
+    "use the system's resolver"
+)
 
 
 class StuckOnError(ClientCheck):
@@ -208,7 +212,8 @@ def _repeated_error(streak: ErrorStreak, recovery: Recovery, *, discovers: bool)
     if streak.code == CONNECTING and not cause:
         # A client that times out and retries may also be partitioned from its means of discovery.
         proven = proven and streak.longest_wait > MAX_CONNECT_NS
-    return symptom(sentence, since, lasted, proven=proven and lasted >= MIN_GRACE_NS)
+    unless = _STALE_RESOLVER if cause else "the program expects these failures"
+    return symptom(sentence, since, lasted, proven=proven and lasted >= MIN_GRACE_NS, unless=unless)
 
 
 def _hang(streak: ErrorStreak, recovery: Recovery, last_success: int) -> Symptom | None:
@@ -225,4 +230,5 @@ def _hang(streak: ErrorStreak, recovery: Recovery, last_success: int) -> Symptom
     )
     # An application that goes on working may have abandoned the command without closing its socket.
     proven = until >= recovery.until - SECOND_NS and last_success <= since
-    return symptom(sentence, since, lasted, proven=proven, allowed_ns=MAX_GRACE_NS)
+    unless = "the program abandoned the command on purpose, or has a longer timeout"
+    return symptom(sentence, since, lasted, proven=proven, allowed_ns=MAX_GRACE_NS, unless=unless)

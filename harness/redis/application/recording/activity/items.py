@@ -25,6 +25,7 @@ from harness.redis.application.recording.activity.sightings import Sample, Searc
 from harness.redis.application.recording.activity.spans import Clock
 
 MAX_ARRIVALS: Final = 100
+MAX_DELETIONS: Final = 20
 MAX_SUSPECTS: Final = 100  # at each end of a queue, the items that an unanswered pop may have taken
 ANONYMOUS: Final = -1  # the digest of the stream entries that scripts add; no hash has this value
 # A score is a due time if it is near the present in seconds, ms, µs or ns since 1970.
@@ -157,6 +158,7 @@ class Account:
         pending: By group, the digests that the final read found among the pending entries.
         node: The node that last added an item.
         drained: Items that were added before this time no longer wait.
+        deletions: By the value of `drained` at the time, when all items were last deleted.
         untraced: When a script whose commands are unknown last named the key.
         omitted: The items that were forgotten before the key was known to be a queue.
         horizon: The highest score that the last poll requested.
@@ -174,12 +176,12 @@ class Account:
 
     # Without slots, CPython is slower to access an object that has more than 30 attributes.
     __slots__ = (
-        "_ending", "_read_lead", "_waits", "clocks", "consumers", "cursors", "destinations",
-        "drained", "final", "final_ids", "groups", "held", "horizon", "is_batched", "is_emptied",
-        "is_exact", "is_popped", "is_queue", "is_ranking", "is_retired", "is_stream", "items",
-        "key", "last_delivered", "last_read", "node", "omitted", "pending", "poll", "presumed",
-        "reading", "received", "reclaimed", "reread", "sample", "scripts", "stored", "totals",
-        "unanswered", "unanswered_additions", "undelivered", "unidentified", "untraced",
+        "_ending", "_read_lead", "_waits", "clocks", "consumers", "cursors", "deletions",
+        "destinations", "drained", "final", "final_ids", "groups", "held", "horizon", "is_batched",
+        "is_emptied", "is_exact", "is_popped", "is_queue", "is_ranking", "is_retired", "is_stream",
+        "items", "key", "last_delivered", "last_read", "node", "omitted", "pending", "poll",
+        "presumed", "reading", "received", "reclaimed", "reread", "sample", "scripts", "stored",
+        "totals", "unanswered", "unanswered_additions", "undelivered", "unidentified", "untraced",
     )  # fmt: skip
 
     def __init__(self, key: bytes, clocks: Clocks) -> None:
@@ -202,6 +204,7 @@ class Account:
         self.pending: dict[bytes, set[int]] = {}
         self.node = ""
         self.drained = self.untraced = self.received = self.omitted = 0
+        self.deletions: dict[int, int] = {}
         self.horizon = math.inf
         self.groups: dict[bytes, int] = {}
         self.unanswered: list[Pop] = []
@@ -360,6 +363,9 @@ class Account:
         self.is_retired = False
 
     def deleted(self, call: Call) -> None:
+        self.deletions[self.drained] = call.returned
+        if len(self.deletions) > MAX_DELETIONS:  # merging errs towards an undetermined outcome
+            self.deletions[min(self.deletions)] = self.deletions.pop(sorted(self.deletions)[1])
         if self.is_queue and call.called - self.consumers.last >= MIN_GRACE_NS:
             wait = self._wait(call.called)
             if wait.waiting:

@@ -85,6 +85,11 @@ def balance_of(account: Account, database: int) -> QueueBalance:
         is_traced=not account.untraced,
         unreceived=unreceived,
         pops=pops if any(each.fate in ("missing", "cleared") for each in unreceived) else [],
+        deletions=[
+            (clock(drained) if drained else 0, clock(deleted))
+            for drained, deleted in account.deletions.items()
+            if any(each.fate == "dropped" for each in unreceived)
+        ],
     )
 
 

@@ -129,6 +129,9 @@ def test_each_job_has_its_true_outcome(tmp_path, kind, seed):
     [
         ("list", False, "LREM q 1 9-0", "removed"),
         ("list", True, "LREM q 1 9-0", "lost_in_delivery"),
+        ("list", False, "DEL q", "undetermined"),
+        ("list", False, "LTRIM q 1 0", "undetermined"),
+        ("list", True, "DEL q", "lost_in_delivery"),
         ("zset", False, "ZREM q 9-0", "removed"),
         ("zset", True, "ZREM q 9-0", "lost_in_delivery"),
         ("stream", False, "PING", "waiting"),

@@ -109,6 +109,11 @@ def test_a_missing_item_fails_only_if_a_pop_must_have_taken_it(fate, queue, expe
     assert_result(run_of(item(fate, 30, since=5), queue=queue), "lost-items", expected)
 
 
+def test_a_failure_names_the_innocent_explanation():
+    why = run_of(item()).judge().claims["lost-items"].why
+    assert "no fault if the application recovers such items elsewhere; --may-lose" in why
+
+
 @table(("lost", "expected"), {"retained": (0, "failed"), "lost": (1, "passed")})
 def test_an_item_that_the_database_lost_is_not_blamed_on_the_application(lost, expected):
     run = run_of(item("missing", 30, since=5), queue={"pops": [pop()]}, max_loss_s=10)
