@@ -150,9 +150,10 @@ class ClientCaches:
             if not tracking.is_broadcast and (pattern in reads or len(reads) < MAX_PATTERNS):
                 reads.setdefault(pattern)
                 tracking.patterns.add(pattern)
-        elif pattern in reads:
-            if (oldest := reads[pattern]) is None or state.opened < oldest.state.opened:
-                reads[pattern] = _Use(state, time, key)
+        elif pattern in reads and (
+            (oldest := reads[pattern]) is None or state.opened < oldest.state.opened
+        ):
+            reads[pattern] = _Use(state, time, key)
 
     def closed(self, state: ClientState) -> None:
         self._in_use.discard(state)
