@@ -233,11 +233,16 @@ def _why_undetermined(analysis: Analysis) -> str | None:
     writes = analysis.account.writes("undetermined")
     if not (required := [op for op in writes if not analysis.policy.is_exempt(op)]):
         return None
-    return (
-        "neither a position nor a reply shows whether the database kept "
+    described = (
         f"{format_count(len(required), 'acknowledged write')}, "
         f"{'such as ' if len(required) > 1 else ''}{describe_command(required[0].pair)}"
     )
+    if all(op.is_scripted and analysis.account.is_missing(op) for op in required):
+        return (
+            f"the database lost {described}, but the loss may be harmless: the model cannot tell "
+            "whether a script changed data or began a new TTL; --may-lose exempts a key"
+        )
+    return f"neither a position nor a reply shows whether the database kept {described}"
 
 
 def _why_unknown(analysis: Analysis) -> str | None:

@@ -175,6 +175,7 @@ class EffectTracker:
         unchanged: The followed writes that changed no data.
         untracked: The followed writes for which the model cannot tell whether they changed data.
         disputed: The replies that only the supposedly lost writes explain.
+        has_assumed_renewal: Whether a lost script was assumed to have recreated an expiring key.
     """
 
     def __init__(
@@ -185,6 +186,8 @@ class EffectTracker:
         undetermined: Collection[AppOperation],
         unexplained: Container[AppOperation],
         reads: Mapping[AppOperation, Hashable] = {},
+        *,
+        assumes_renewal: bool = True,
     ) -> None:
         """Prepare to follow the writes in `lost` and `undetermined`.
 
@@ -193,8 +196,11 @@ class EffectTracker:
             lost: The branch of each lost write.
             unexplained: The surviving operations whose replies do not fit the surviving writes.
             reads: The branch of each operation without effect that ran on an abandoned branch.
+            assumes_renewal: Whether a lost script near a key's expiry time found the key expired,
+                if the model cannot check the script's reply.
         """
-        self._reads = reads
+        self._reads, self._assumes_renewal = reads, assumes_renewal
+        self.has_assumed_renewal = False
         self.remaining: dict[AppOperation, LostWrite] = {}
         self.unchanged: set[AppOperation] = set()
         self.untracked: set[AppOperation] = set()
@@ -344,9 +350,9 @@ class EffectTracker:
         without_ttl = [key for key in met if keyspace.until(key) < keyspace.lifetime(key)]
         keyspace.written.clear()
         lapsed = keyspace.lapsed
-        # A script near a key's expiry may have recreated the key. Assume that a lost script did,
-        # so that the old expiry does not excuse the loss.
-        is_renewed = op in self._lost and try_renewing_keys(keyspace, op)
+        # If a script recreated an expiring key, then the old expiry does not excuse its loss.
+        is_renewed = self._assumes_renewal and op in self._lost and try_renewing_keys(keyspace, op)
+        self.has_assumed_renewal |= is_renewed
         fits = is_renewed or execute_or_forget(keyspace, op)
         is_known = was_known and keyspace.unknown.isdisjoint(keys)
         if without_ttl:  # the operation itself may have recreated the missing key

@@ -102,8 +102,12 @@ class WriteAccount:
 
     def is_discarded(self, op: AppOperation) -> bool:
         """Return whether a failover or restart discarded an acknowledged write, harmful or not."""
-        is_missing = op.call in self._abandoned or self._survival.get(op.call) == "lost"
+        is_missing = op.call in self._abandoned or self.is_missing(op)
         return is_missing and self.fate_of(op) in ("lost", "superseded", "expired")
+
+    def is_missing(self, op: AppOperation) -> bool:
+        """Return whether the final primary's history certainly lacks a write, whatever its fate."""
+        return self._survival.get(op.call) == "lost"
 
     def reported_losses(self) -> list[AppOperation]:
         """Return the lost writes, and the evicted writes to keys of --must-keep."""

@@ -78,6 +78,7 @@ class WriteFates:
         # 3. The model. Following a write also finds the replies that contradict it.
         self._effects = self._follow_effects()
         self._harmless = self._harmless_writes()
+        self._harmless_unless_renewed = self._writes_that_depend_on_renewal()
         self.disputed = self._effects.disputed
         self._contradicted = {w for w, e in self._effects.remaining.items() if e.is_contradicted}
         self._contradicted -= self._unproven_losses()
@@ -93,7 +94,7 @@ class WriteFates:
             return "kept"
         if write in self._harmless:
             return self._harmless[write]
-        if write in self._assignment.unverified:
+        if write in self._assignment.unverified or write in self._harmless_unless_renewed:
             return "undetermined"
         if write not in self._effects.remaining:
             return None
@@ -188,17 +189,30 @@ class WriteFates:
 
     # --- the model
 
-    def _follow_effects(self) -> EffectTracker:
+    def _follow_effects(self, *, assumes_renewal: bool = True) -> EffectTracker:
         abandoned, undetermined = self._assignment.abandoned, self._assignment.undetermined
         replay = self.replays.surviving
         unexplained, reads = set(replay.unexplained), self._reads_of_abandoned_branches()
         tracker = EffectTracker(
-            self._model, self._unknown, abandoned, undetermined, unexplained, reads
+            self._model,
+            self._unknown,
+            abandoned,
+            undetermined,
+            unexplained,
+            reads,
+            assumes_renewal=assumes_renewal,
         )
         if abandoned or undetermined:
             history = self._believed_history(replay.order(), reads)
             tracker.run(history, replay.keyspace, self._lineage)
         return tracker
+
+    def _writes_that_depend_on_renewal(self) -> set[AppOperation]:
+        """Return the writes whose loss matters only if a script found an expiring key expired."""
+        if not self._effects.has_assumed_renewal:
+            return set()
+        other_reading = self._follow_effects(assumes_renewal=False)
+        return self._effects.remaining.keys() - other_reading.remaining.keys()
 
     def _reads_of_abandoned_branches(self) -> dict[AppOperation, Branch]:
         """Return the reads that may show the loss of another abandoned branch, with their own."""

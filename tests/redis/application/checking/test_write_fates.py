@@ -95,18 +95,31 @@ def test_a_lost_script_may_have_shown_the_loss_before_it(tmp_path, pause_ms, val
     assert check_recording(server.tape, monitor=server.monitor)["kept-writes"].valid is valid
 
 
-@pytest.mark.parametrize("pause_ms", range(100, 130, 4))
-def test_a_script_near_the_end_of_a_window_may_begin_the_next(tmp_path, pause_ms):
+@pytest.mark.parametrize(
+    ("script", "pause_ms", "count", "valid"),
+    [
+        (RENEWING_LIMITER, 70, 2, True),
+        (RENEWING_LIMITER, 90, 2, UNKNOWN),  # harmless, but the model cannot check the count
+        (RENEWING_LIMITER, 104, 1, UNKNOWN),
+        (RENEWING_LIMITER, 128, 1, False),
+        (LIMITER, 90, 2, True),  # the trace shows whether the script set a new TTL
+        (LIMITER, 104, 1, False),
+    ],
+    ids=lambda each: {LIMITER: "traced", RENEWING_LIMITER: "ambiguous"}.get(each),
+)
+def test_a_script_near_the_end_of_a_window_may_begin_the_next(
+    tmp_path, script, pause_ms, count, valid
+):
     server = Server(tmp_path, measured=True)
-    server("EVAL", RENEWING_LIMITER, 1, "k")
+    server("EVAL", script, 1, "k")
     server.tape.time += pause_ms * MS
     fork = server.tape.offset("n1")
-    assert server("EVAL", RENEWING_LIMITER, 1, "k") == 1
+    assert server("EVAL", script, 1, "k") == count
     server.state.drop(b"k")
     server.fail_over(fork)
-    server.tape.time += 40 * MS
+    server.tape.time += 60 * MS
     server("GET", "k")
-    assert check_recording(server.tape, monitor=server.monitor)["kept-writes"].valid is False
+    assert check_recording(server.tape, monitor=server.monitor)["kept-writes"].valid == valid
 
 
 @pytest.mark.parametrize("pause_ms", [80, 90, 96])
