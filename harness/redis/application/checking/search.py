@@ -10,7 +10,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -63,6 +63,13 @@ class SearchViolations(msgspec.Struct):
     def count(self) -> int:
         """The number of violations, plus the searches that exceeded their budget."""
         return len(self.lost) + len(self.wrong) + len(self.stale) + len(self.undecided)
+
+
+class _Segment(NamedTuple):
+    """A part of a key group's history, with the model state at its start."""
+
+    operations: list[AppOperation]
+    state: Any
 
 
 def connected_key_components(
@@ -251,18 +258,56 @@ class Search:
         """Check a key group, and return whether that found no violation and was decided."""
         before = self.found.count
         state = self._initial_state(keys, unknown)
-        for subset, initial in self._split_into_segments(keys, operations, state):
-            explained = (
-                min((op.ret for op in subset if op.call in self._unexplained), default=0) - 1
-            )
-            if not _SegmentChecker(self._model, self.found, initial, subset, explained).check():
-                self.found.undecided.append(keys)
+        segments: list[_Segment] = []
+        for segment in self._split_into_segments(keys, operations, state):
+            segments.append(segment)
+            if not self._check_segment(keys, segment):
                 break
+        if self.found.count == before and (joined := self._join_dependent(segments)):
+            self._check_segment(keys, joined)
         return self.found.count == before
+
+    def _check_segment(self, keys: frozenset[bytes], segment: _Segment) -> bool:
+        """Check a segment, and return whether the search was decided."""
+        operations, state = segment
+        first = min((op.ret for op in operations if op.call in self._unexplained), default=0)
+        is_decided = _SegmentChecker(
+            self._model, self.found, state, [*operations], first - 1
+        ).check()
+        if not is_decided:
+            self.found.undecided.append(keys)
+        return is_decided
+
+    def _join_dependent(self, segments: Sequence[_Segment]) -> _Segment | None:
+        """Join the valid segments that may rely on the same unanswered write; None if none do.
+
+        For example, two unanswered `SET k x` are both carried over a segment that reads x, because
+        neither is necessary on its own. Together they still explain only two such segments.
+        """
+
+        def needs(segment: _Segment, writes: Collection[AppOperation]) -> bool:
+            others = [op for op in segment.operations if op not in writes]
+            return len(others) < len(segment.operations) and not self._has_order(
+                others, segment.state, OPEN - 1
+            )
+
+        used: set[AppOperation] = set()  # an earlier segment may have executed these writes
+        first = last = -1
+        for at, segment in enumerate(segments):
+            later = segments[at + 1].operations if at + 1 < len(segments) else ()
+            carried = {op for op in later if not op.known}.intersection(segment.operations)
+            if needs(segment, used | carried):
+                first = at if first < 0 else first
+                last = at if needs(segment, used) else last
+                used |= carried
+        if last < 0:
+            return None
+        joined = (op for each in segments[first : last + 1] for op in each.operations)
+        return _Segment(list(dict.fromkeys(joined)), segments[first].state)
 
     def _split_into_segments(
         self, keys: frozenset[bytes], operations: Sequence[AppOperation], state: Any
-    ) -> Iterator[tuple[list[AppOperation], Any]]:
+    ) -> Iterator[_Segment]:
         """Yield segments of a history that can be checked separately, each with its initial state.
 
         A segment ends at an operation that overlaps no other and determines the value of all keys,
@@ -287,11 +332,11 @@ class Search:
             if len(segment) > MIN_SEGMENT_OPS + len(unanswered) and alone:
                 fixed = self._model.state_determined_by(op.f, op.value, keys)
                 if fixed is not None:
-                    yield segment, state
+                    yield _Segment(segment, state)
                     unanswered = [each for each in unanswered if each.closed > op.call]
                     unanswered = self._maybe_unexecuted(unanswered, segment, state)
                     segment, state = [*unanswered], fixed
-        yield segment, state
+        yield _Segment(segment, state)
 
     def _maybe_unexecuted(
         self, unanswered: list[AppOperation], segment: list[AppOperation], state: Any

@@ -74,6 +74,20 @@ def test_an_unanswered_write_takes_effect_in_only_one_segment(tape, was_executed
     assert (False in verdicts(tape).values()) == was_executed
 
 
+@pytest.mark.parametrize(("reads", "valid"), [(2, True), (3, False)])
+def test_two_unanswered_writes_explain_only_two_segments(tape, reads, valid):
+    for connection in 8, 9:
+        tape.open(connection)
+        tape.request("SET k unanswered", connection)
+        tape.close(connection)
+    for _ in range(reads):
+        tape.exchange("GET k", bulk(b"unanswered"))
+        for number in range(MIN_SEGMENT_OPS + 10):
+            tape.exchange(f"SET k {number}")
+    assert all(each is True for each in verdicts(tape).values()) == valid
+    assert (False not in verdicts(tape).values()) == valid
+
+
 @pytest.mark.parametrize(
     ("reader", "measured"), [(SAME_NODE, False), (NEW_PRIMARY, False), (NEW_PRIMARY, True)]
 )
