@@ -7,6 +7,7 @@ polling the nodes.
 from __future__ import annotations
 
 import asyncio
+import secrets
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
@@ -19,7 +20,8 @@ from harness.errors import EnvironmentFailed, Unreachable, UsageError
 from harness.history.event_types.observations import REPLICAS, UNREACHABLE_REPLICAS, BlindSpot
 from harness.inputs.addresses import format_server_address
 from harness.inputs.credentials import Credentials
-from harness.redis.client import diagnose_tls
+from harness.redis.client import ConnectFailed, diagnose_tls
+from harness.redis.client.support import NotSent
 from harness.redis.info import parse_info_fields
 from harness.topology import Shard, Topology
 from targets.control import ControlPath, PolledValue
@@ -44,6 +46,7 @@ from targets.replicated.restoration import OriginalRoles
 
 READY_S = 1.0
 RECONNECT_S = 10
+MARKER_TIMEOUT_S = 1.0
 POLL_INTERVAL_NS = 10**9
 REPLICA_LIST_POLLS, REPLICA_LIST_POLL_S = 4, 0.5
 
@@ -82,6 +85,7 @@ class AttachedServers:
         self.began_split = False
         self.duplicates = ""
         self._endpoints = Endpoints() if names_move else None
+        self._proven_aliases: list[str] = []
         self._has_server_section = False
         self._env = env
         self._control = control
@@ -195,13 +199,19 @@ class AttachedServers:
     async def unchecked_nodes(self) -> list[BlindSpot]:
         """Return a blind spot for each unknown replica, and for each node that never replied."""
         problems = await self._unchecked_replicas()
-        for node in self._endpoints.presumed_aliases if self._endpoints else ():
-            problems[node] = (
-                f"{node} was taken for a second name of the primary; the servers report no ids, so "
-                "a split brain would look the same"
-            )
         kind = REPLICAS if self._endpoints is None else UNREACHABLE_REPLICAS
         spots = [BlindSpot(observation=kind, what=w, where=at) for at, w in problems.items()]
+        if self._endpoints is not None and self._endpoints.presumed_aliases:
+            await self.claims.now()
+            for node, is_current in self._endpoints.presumed_aliases.items():
+                what = (
+                    f"{node} was taken for a second name of the primary, but a split brain would "
+                    "look the same: the servers report no ids, and CLIENT LIST did not show that "
+                    "both names lead to one server"
+                )
+                # Two primaries are a violation only if they remain at the end of the run.
+                kind = REPLICAS if is_current else UNREACHABLE_REPLICAS
+                spots.append(BlindSpot(observation=kind, what=what, where=node))
         for node in self._env.nodes:
             if node not in self._responsive_nodes:
                 what = f"the harness could never connect to {node}"
@@ -261,7 +271,35 @@ class AttachedServers:
 
         await asyncio.gather(*map(query, nodes))
         in_order = {node: sightings[node] for node in nodes if node in sightings}
+        if self._endpoints is not None:
+            in_order |= await self._mark_aliases(in_order)
         return partial(self._adopt_newest_primaries, replies, in_order)
+
+    async def _mark_aliases(self, sightings: Mapping[str, Sighting]) -> dict[str, Sighting]:
+        """Return the sightings of the primaries without ids that are provably one server.
+
+        A proof holds until those names change, because CLIENT LIST can be long.
+        """
+        names = [node for node, each in sightings.items() if each.is_primary_without_ids]
+        if names != self._proven_aliases:
+            is_proven = len(names) > 1 and await self._lead_to_one_server(names)
+            self._proven_aliases = names if is_proven else []
+        return {node: sightings[node]._replace(marker=names[0]) for node in self._proven_aliases}
+
+    async def _lead_to_one_server(self, nodes: Sequence[str]) -> bool:
+        """Return whether all nodes list a connection to the first node. This writes no key."""
+        name = f"harness-{secrets.token_hex(8)}"
+        connection = self._control.connection_to(nodes[0], MARKER_TIMEOUT_S)
+        try:
+            async with asyncio.timeout(MARKER_TIMEOUT_S):
+                await connection.open()
+                await connection.call("CLIENT", "SETNAME", name)
+                lists = [await self._control.ask(node, "CLIENT", "LIST") for node in nodes[1:]]
+        except ConnectFailed, EnvironmentFailed, NotSent, rx.RedisError, OSError:
+            return False
+        finally:
+            await connection.close()
+        return all(f"name={name}" in str(each) for each in lists)
 
     def _adopt_newest_primaries(
         self, replies: Mapping[str, Mapping[str, str]], sightings: Mapping[str, Sighting]

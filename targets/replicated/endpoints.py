@@ -11,10 +11,19 @@ from targets.replicated.identity import ServerIdentity
 
 
 class Sighting(NamedTuple):
-    """The server to which a name led in one poll."""
+    """The server to which a name led in one poll.
+
+    Attributes:
+        marker: For a server without ids, a token that all names have which provably lead to it.
+    """
 
     identity: ServerIdentity
     is_primary: bool
+    marker: str = ""
+
+    @property
+    def is_primary_without_ids(self) -> bool:
+        return self.is_primary and not (self.identity.run_id or self.identity.history)
 
 
 class Endpoints:
@@ -22,14 +31,16 @@ class Endpoints:
 
     Attributes:
         presumed_aliases: The names that were taken for aliases because the servers have no ids.
+            The value says whether that presumption was still needed in the latest poll.
     """
 
     def __init__(self) -> None:
-        self.presumed_aliases: dict[str, None] = {}
+        self.presumed_aliases: dict[str, bool] = {}
         self._primaries: dict[str, ServerIdentity] = {}  # by name, in the latest poll
         self._aliases: dict[str, list[str]] = {}  # by the preferred name of each primary
         self._replica_polls: dict[str, int] = {}  # by name: how often it led to a replica
         self._running_from: dict[str, int] = {}  # by run id
+        self._markers: dict[str, str] = {}  # by name, in the latest poll
         self._number = 0
         self._current: ServerIdentity | None = None
         self._current_names: set[str] = set()
@@ -37,7 +48,9 @@ class Endpoints:
     def observe(self, sightings: Mapping[str, Sighting]) -> Sequence[str]:
         """Record a poll, and return one name for each server that claims to be the primary."""
         self._primaries, self._aliases = {}, {}
-        for name, (identity, is_primary) in sightings.items():
+        self.presumed_aliases = dict.fromkeys(self.presumed_aliases, False)
+        self._markers = {name: each.marker for name, each in sightings.items() if each.marker}
+        for name, (identity, is_primary, _) in sightings.items():
             since = identity.running_from
             if run_id := identity.run_id:
                 since = min(since, self._running_from.get(run_id, since))
@@ -56,10 +69,12 @@ class Endpoints:
         return list(self._aliases)
 
     def _is_alias(self, name: str, preferred: str) -> bool:
+        if name in self._markers and self._markers[name] == self._markers.get(preferred):
+            return True
         one, other = self._primaries[name], self._primaries[preferred]
         if one.run_id or one.history or name not in self._replica_polls:
             return one.is_same_server(other)
-        self.presumed_aliases.setdefault(name)
+        self.presumed_aliases[name] = True
         return True
 
     def with_primary(self, shard: Shard, name: str | None) -> Shard:

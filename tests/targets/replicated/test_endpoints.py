@@ -3,9 +3,11 @@
 import asyncio
 import itertools
 import random
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from unittest.mock import AsyncMock
 
 import pytest
+from redis.exceptions import ResponseError
 
 from harness.account.primaries import Primaries
 from harness.account.promotions import Promotions
@@ -15,6 +17,7 @@ from harness.environments.protocol import EnvironmentOptions
 from harness.errors import EnvironmentFailed, NotExecuted
 from harness.generators import seconds
 from harness.history import events
+from harness.history.event_types.observations import REPLICAS, UNREACHABLE_REPLICAS
 from harness.history.results import NodeCoverage, Scope
 from harness.report.scope import _describe_failovers
 from harness.running.execution.primaries import PrimaryTracker
@@ -141,6 +144,55 @@ def test_two_servers_are_a_split_brain_even_with_one_replication_id(tmp_path):
         assert "split brain" in "".join(await service.target.doubts())
 
     asyncio.run(scenario())
+
+
+@pytest.mark.parametrize(
+    ("story", "expected"),
+    [
+        ("the name moved", []),
+        ("split brain", [REPLICAS]),
+        ("CLIENT is denied", [REPLICAS]),
+        ("the split brain ended", [UNREACHABLE_REPLICAS]),
+    ],
+)
+def test_two_primaries_without_ids_must_be_shown_to_be_one_server(tmp_path, story, expected):
+    service, clients = Service(tmp_path, 2, ("run_id", *HISTORIES)), []
+
+    def connection_to(node, timeout_s):
+        async def call(*command):
+            if story == "CLIENT is denied":
+                raise ResponseError("NOPERM")
+            clients.append((service.names[node], command[-1]))
+
+        return AsyncMock(call=call)
+
+    async def reply(node, *commands, timeout_s):
+        if commands != (("CLIENT", "LIST"),):
+            return await service.reply(node, *commands, timeout_s=timeout_s)
+        return ["".join(f"name={name}\n" for at, name in clients if at is service.names[node])]
+
+    async def scenario():
+        service.target.control.connection_to, service.target.control.ask_all = connection_to, reply
+        rival = service.names["n2"] = service.new_replica()
+        await service.attach()
+        await service.poll()
+        rival.role = "master"
+        await service.poll(n2=rival if "split brain" in story else service.primary)
+        if "ended" in story:
+            rival.role = "slave"
+        return await service.target._attached.unchecked_nodes()
+
+    assert [spot.observation for spot in asyncio.run(scenario())] == expected
+
+
+def test_a_listed_replica_that_never_replies_makes_the_run_unknown(tmp_path):
+    async def scenario(role):
+        service = Service(tmp_path, 2)
+        service.names["n2"] = replace(service.new_replica(), role=role)
+        await service.attach()
+        return [spot.observation for spot in await service.target._attached.unchecked_nodes()]
+
+    assert [asyncio.run(scenario(role)) for role in (None, "slave")] == [[REPLICAS], []]
 
 
 def test_the_harness_changes_no_roles_through_two_names_of_one_server(tmp_path):
