@@ -41,6 +41,7 @@ from harness.judging.repairs import discount_repairs
 from harness.judging.requirements import apply_requests, require_tests, resolve_requirements
 from harness.judging.restarts import restart_explains, settings_allow_loss
 from harness.judging.selection import checkers_of_workload, common_checkers
+from harness.judging.unproven_roles import excuse_unproven_roles
 from harness.judging.unreached_limits import with_unreached_limits
 from harness.judging.untested_configuration import with_untested_configuration
 from harness.judging.violations import violations
@@ -108,6 +109,7 @@ def judge(
     # Decide. Blind spots come first, because they limit what a check has shown at all, whereas
     # the later steps decide whether a result counts.
     checked = mark_undeduced(_run_checkers(checkers, recorded, say, errors), recorded)
+    checked = excuse_unproven_roles(checked, own, workload, recorded)
     checked = with_occasions(checked, checkers.all, recorded)
     observed, unobserved = apply_blind_spots(with_true_time(checked), checkers.all, recorded)
     observed = excuse_long_computations(observed, checkers.all, recorded)
