@@ -21,7 +21,6 @@ from harness.history.event_types.observations import REPLICAS, UNREACHABLE_REPLI
 from harness.inputs.addresses import format_server_address
 from harness.inputs.credentials import Credentials
 from harness.redis.client import ConnectFailed, diagnose_tls
-from harness.redis.client.support import NotSent
 from harness.redis.info import parse_info_fields
 from harness.topology import Shard, Topology
 from targets.control import ControlPath, PolledValue
@@ -295,7 +294,7 @@ class AttachedServers:
                 await connection.open()
                 await connection.call("CLIENT", "SETNAME", name)
                 lists = [await self._control.ask(node, "CLIENT", "LIST") for node in nodes[1:]]
-        except ConnectFailed, EnvironmentFailed, NotSent, rx.RedisError, OSError:
+        except ConnectFailed, EnvironmentFailed, rx.RedisError, OSError:
             return False
         finally:
             await connection.close()
