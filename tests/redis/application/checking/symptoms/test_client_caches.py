@@ -3,7 +3,7 @@
 import pytest
 
 from harness.history.event_types.session_continuity import SessionContinuity
-from tests.redis.application.checking.symptoms.test_continuity import BREAKS, Program
+from tests.redis.application.checking.symptoms.program import BREAKS, Program
 from tests.support.application.judged_runs import ClientRun
 
 ON = "CLIENT TRACKING ON"
