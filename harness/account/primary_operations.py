@@ -9,9 +9,9 @@ from dataclasses import replace
 from functools import cache
 from itertools import takewhile
 
-from harness.account.attempts import Attempt, Attempts, WaitOf, deliberate_waits
+from harness.account.attempts import Attempt, Attempts, WaitOf, deliberate_waits, premature_timeouts
 from harness.account.doomed_writes import DoomedPeriod
-from harness.account.intervals import Window, long_gaps, uncovered_share
+from harness.account.intervals import Window, clipped, long_gaps, uncovered_share
 from harness.account.outages import MIN_OUTAGE_NS, RESOLUTION_NS, Downtime, OutageFinder
 from harness.account.service import ServiceState
 from harness.account.shards import Shards
@@ -92,6 +92,20 @@ class PrimaryOperations:
     def count_waits(self) -> int:
         """Return the number of writes whose deliberate wait was long enough to be deducted."""
         return len(deliberate_waits(self.writes, self._wait_of))
+
+    def unobserved_gap(self, limit_ns: int) -> Window | None:
+        """Return a period above the limit in which writes only timed out during their waits."""
+        if not premature_timeouts(self.writes, self._wait_of):
+            return None
+        for writes in (self.writes, *self.by_shard(self.writes).values()):
+            timeouts = premature_timeouts(writes, self._wait_of)
+            successes = self.attempts(writes).successes.ended
+            for gap in long_gaps(successes, self._finder.begin, self._finder.end, limit_ns):
+                if inside := list(clipped(timeouts, *gap)):
+                    since, until = min(a for a, _ in inside), max(b for _, b in inside)
+                    if until - since > limit_ns:
+                        return since, until
+        return None
 
     def _without_conflicts(
         self, table: OperationTable, is_harmless: Callable[[Op], bool] = is_conflict

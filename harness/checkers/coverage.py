@@ -15,7 +15,8 @@ from typing import Any, Final
 import msgspec
 
 from harness.account.faults import Faults
-from harness.account.primaries import Primaries
+from harness.account.primaries import POLL_SKEW_NS, Primaries
+from harness.account.service import new_primary_at
 from harness.checkers.health.crashes import reported_as_crashes
 from harness.checkers.health.driver_errors import count_driver_errors
 from harness.checkers.health.stalls import Stalls
@@ -24,6 +25,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.event_types.application import ApplicationEnded
 from harness.history.event_types.observations import OPERATIONS, BlindSpot
 from harness.history.events import Alarm, Doubt, Ended, ProcessEnded, Settled
+from harness.history.fault_timeline import FaultSpan
 from harness.history.operations import CRASHED, DRIVER_FAILED, Pair
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
@@ -106,6 +108,7 @@ class Coverage:
             **dict.fromkeys(_driver_failures(recorded), Reason.CLIENT_ERROR),
             **dict(_run_problems(recorded)),
             **dict(_unmet_requests(recorded)),
+            **dict.fromkeys(_ambiguous_requests(recorded), Reason.INEFFECTIVE_FAULTS),
         }
         symptoms = {
             **dict.fromkeys(_failed_recoveries(recorded), Reason.NOT_RECOVERED),
@@ -254,6 +257,33 @@ def _unmet_requests(recorded: Recorded) -> Iterator[tuple[str, Reason]]:
             why = ": the wait for the replicas ended before the next request"
         reason = Reason.REQUEST_FAILED if count.failed else Reason.INEFFECTIVE_FAULTS
         yield f"{what} observed for the fault {kind}{why}", reason
+
+
+def _ambiguous_requests(recorded: Recorded) -> Iterator[str]:
+    """Describe the requests whose new primary may be the result of another fault."""
+    faults, failovers = Faults.of(recorded), Primaries.of(recorded).failovers
+    for request in faults.where(lambda each: each.is_request):
+        if (seen := new_primary_at(request)) is None:
+            continue
+        during = (f for f in failovers if request.began <= f.time <= seen + POLL_SKEW_NS)
+        replaced = {each.old for each in during}
+        others = faults.where(lambda each: not each.is_request).possibly_active(request.began, seen)
+        if cause := next((each for each in others if _may_depose(each, replaced)), None):
+            yield (
+                f"the fault {cause.fault} may have caused the failover at {seen / 1e9:.1f} s, so "
+                f"nothing shows that the request {request.fault} had an effect; let the other "
+                "fault end before the request"
+            )
+
+
+def _may_depose(fault: FaultSpan, primaries: set[str]) -> bool:
+    """Return whether a fault can depose one of `primaries`, or any primary if that is empty."""
+    facts = fault.facts
+    if facts.moves_primary:
+        return True
+    is_harmless = facts.has("only-delays", "blocks-clients", "drops-silently", "forges-replies")
+    named = fault.victims | {end for link in fault.blocked_process_links for end in link}
+    return not is_harmless and not (named and primaries and named.isdisjoint(primaries))
 
 
 def _failovers_of_idle_shards(recorded: Recorded) -> Iterator[str]:

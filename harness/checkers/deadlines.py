@@ -2,11 +2,14 @@
 
 The option sets the time for recovery and convergence after the last fault. It only extends the
 other deadlines, because correct systems need their built-in time for a backoff or an election.
+
+A built-in deadline only says how long a symptom must last to count as permanent. If the run shows
+that a server recovered by itself, however late, only the user's own limit can fail it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Mapping
 from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
@@ -21,6 +24,8 @@ DEFAULT_CONVERGENCE_S: Final = 10.0  # for all keys together
 SLOT_AGREEMENT_TIMEOUT_S: Final = 30.0  # for the nodes to agree on the slot owners after healing
 # Clients must outlive a deadline to show that they missed it, or that they resumed their work.
 OBSERVATION_MARGIN_S: Final = 3.0
+# In the evidence of a passed check: how long a symptom lasted that outlasted its built-in deadline.
+RECOVERED_AFTER: Final = "recovered_after_s"
 
 
 def max_recovery_of(recorded: Recorded) -> float | None:
@@ -37,6 +42,33 @@ def convergence_deadline(recorded: Recorded, max_recovery_s: float | None) -> in
     """Return the time from which a final read must be current."""
     began = next((event.time for event in recorded.events.of(FinalBegan)), 0)
     return began + Deadline.for_convergence(max_recovery_s).ns
+
+
+def with_late_recovery(passed: Verdict, lasted_ns: float, why: str = "") -> Verdict:
+    """Mark a passed check whose symptom ended by itself, but only after the built-in deadline."""
+    evidence = passed.evidence | {RECOVERED_AFTER: round(lasted_ns / 1e9, 1)}
+    return replace(passed, why=why or passed.why, evidence=evidence)
+
+
+def with_convergence_time(passed: Verdict, recorded: Recorded, last_read_at: int) -> Verdict:
+    """Add the time that the final reads needed, if it exceeds the built-in deadline."""
+    began = next((event.time for event in recorded.events.of(FinalBegan)), last_read_at)
+    took_ns = last_read_at - began
+    if took_ns < DEFAULT_CONVERGENCE_S * 1e9:
+        return passed
+    why = f"{passed.why}; the final reads took {took_ns / 1e9:.1f} s to become complete"
+    return with_late_recovery(passed, took_ns, why)
+
+
+def late_recovery_warnings(checks: Mapping[str, Verdict], recorded: Recorded) -> list[str]:
+    """Describe the late recoveries that passed because the user set no limit."""
+    if max_recovery_of(recorded):
+        return []
+    return [
+        f"{name}: {check.why}; to limit this time, pass --max-recovery"
+        for name, check in checks.items()
+        if check.valid is True and RECOVERED_AFTER in check.evidence
+    ]
 
 
 class Deadline(NamedTuple):

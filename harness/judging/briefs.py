@@ -11,6 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from harness.checkers.deadlines import RECOVERED_AFTER
 from harness.checkers.health.available_time import fault_share_suffix, may_include_lost_writes
 from harness.checkers.health.outage_figures import format_bounds
 from harness.checkers.verdict import Checker, Verdict
@@ -48,6 +49,8 @@ def _options(
         yield check.untested_clause + reservations
         yield check.untested_clause
         return
+    if RECOVERED_AFTER in check.evidence:
+        yield f"recovered by itself after {check.evidence[RECOVERED_AFTER]:.1f} s{reservations}"
     if within := [each.statement for each in definition.limits_set_in(spec) if each.passed]:
         yield join_with_and(within) + reservations
     elif definition.id in _FIGURES:

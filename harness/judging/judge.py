@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 from msgspec import Struct
 
+from harness.checkers.deadlines import late_recovery_warnings
 from harness.checkers.durability.interference import excuse_interference
 from harness.checkers.guarantees import apply_guarantees
 from harness.checkers.scope import scope_of
@@ -129,6 +130,7 @@ def judge(
         warnings=[
             *warnings,
             *unobserved,
+            *late_recovery_warnings(decision.claims, recorded),
             *describe_long_computations(recorded),
             *scope_caveats(observed, scope, recorded, record, workload),
             *run_caveats(recorded, record, bug_hits),

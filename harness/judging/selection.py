@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from harness.account.attempts import (
+    PipelinesRequests,
     ReportsAttempts,
     change_test,
     known_write_test,
@@ -152,7 +153,12 @@ def _generic_checkers(
         ),
         "availability": availability,
         "performance": Performance(
-            spec.max_p99_s, workload.reads, workload.keys_of, wait_of, timed_requests
+            spec.max_p99_s,
+            workload.reads,
+            workload.keys_of,
+            wait_of,
+            timed_requests,
+            workload.connection_of if isinstance(workload, PipelinesRequests) else None,
         ),
         "application": ExitCode(spec.repeat_s),
     }

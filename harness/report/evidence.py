@@ -52,6 +52,7 @@ LABELS: Final = {
     "index": "history index",
     "indices": "history indices",
     "kept_write_available": "fraction of time available for retained writes",
+    "recovered_after_s": "recovered by itself after (s)",
     "deliberate_waits": "operations that waited on purpose",
     "limited_p99_ms": "p99 without deliberate waits (ms)",
     "writes_not_recognized": "no operation is known to have written",

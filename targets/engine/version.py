@@ -45,7 +45,7 @@ def model_coverage_warnings(version: Version) -> list[str]:
         number, known = (".".join(map(str, each)) for each in (version.number, newest))
         found.append(
             f"{name} {number} is newer than the harness's command model, so it is checked as "
-            f"{name} {known}: intended changes in its replies are reported as violations, and its "
+            f"{name} {known}: a reply that differs from that version's makes the run unknown, and "
             "new commands are not tested"
         )
     if version.since((8, 0)):

@@ -188,8 +188,8 @@ ROWS = [
     Row("two-leaders", FAILOVER, node("NeverStepsDown", BRIEFLY), INVALID, "recovers"),
     Row("overdue-failover", LEADER_KILLED, node("NeverReplacesLeader"), UNKNOWN, "fails-over"),
     Row("no-failover", LEADER_GONE, node("NeverReplacesLeader"), INVALID, "fails-over"),
-    Row("hanging-store", LONG_RUN, node("Hangs"), INVALID, "responsive"),
-    Row("hanging-node", LONG_RUN, node("FollowerHangs"), INVALID, "responsive"),
+    Row("hanging-store", LONG_RUN, node("Hangs", "--max-recovery 5"), INVALID, "responsive"),
+    Row("hanging-node", LONG_RUN, node("FollowerHangs", "--max-recovery 5"), INVALID, "responsive"),
     Row("crashing-node", LEADER_SET, node("FollowerCrashes", BRIEFLY), INVALID, "crashes"),
     Row("failed-restart", ONE_KILLED, node("CannotRestart", BRIEFLY), INVALID, "crashes"),
 

@@ -58,7 +58,7 @@ def outage():
 
 
 def hang():
-    run = HealthRun(events=[stalled()])
+    run = HealthRun(events=[stalled()], max_recovery_s=5)
     for at in range(3000, 8000, 1000):
         run.read(at, at + 1000, "timeout")
     return run.finish()

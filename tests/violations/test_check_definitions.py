@@ -15,7 +15,7 @@ from harness.checkers.health.hangs import Responsive
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.cli.commands import run_command
 from harness.history.event_types.observations import LOGS, OBSERVATIONS, OPERATIONS, BlindSpot
-from harness.history.results import Results
+from harness.history.results import EVIDENCE_CHECKS, Results
 from harness.judging.basis import with_basis
 from harness.judging.blind_spots import apply_blind_spots
 from harness.judging.selection import features_of_run
@@ -23,6 +23,7 @@ from harness.judging.violations import violations
 from harness.redis.differential.checker import CHECKS as DIFFERENTIAL_CHECKS
 from harness.redis.differential.checker import NoMismatches
 from harness.spec import Spec
+from harness.violations import TYPES
 from harness.violations.checks import CHECKS, tolerates_data_loss
 from harness.violations.titles import title
 from tests.support.timelines import timeline
@@ -150,3 +151,9 @@ def test_a_run_shows_the_basis_of_its_findings(tmp_path, monkeypatch, capsys):
     results = json.loads(report.with_name("results.json").read_text())
     assert results["claims"]["performance"]["basis"] == "deadline"
     assert [each["basis"] for each in results["violations"]] == ["deadline"]
+
+
+def test_no_required_check_fails_a_run_by_an_inference() -> None:
+    inferring = {id for id, c in CHECKS.items() if (c.role, c.basis) == ("required", "heuristic")}
+    assert inferring <= set(EVIDENCE_CHECKS)  # these are valid or unknown, but never invalid
+    assert not [id for id, each in TYPES.items() if each.basis == "heuristic"]

@@ -85,7 +85,9 @@ def check(folder, flags, **behavior):
     [
         ("", {"lag": 0.5}, True),
         ("", {"lag": 9.9}, True),
-        ("", {"lag": 15}, False),
+        ("", {"lag": 15}, True),
+        ("", {"lag": math.inf}, False),
+        ("--max-recovery 10s", {"lag": 15}, False),
         ("--max-recovery 20s", {"lag": 15}, True),
         ("", {"lag": 15, "read_until": 8}, "unknown"),
     ],
@@ -94,14 +96,17 @@ def test_lag_is_loss_only_after_the_convergence_time(tmp_path, flags, behavior, 
     claims = check(tmp_path, f"--nemesis none --consistency sequential {flags}", **behavior)
     assert claims["consistency"].valid is True
     assert claims["durable"].valid == valid, claims["durable"].why
-    assert valid is True or "(deadline: 10 s; --max-recovery extends it)" in claims["durable"].why
+    assert valid is True or "(deadline: 10 s; " in claims["durable"].why
+    is_late = valid is True and behavior["lag"] == 15
+    assert is_late <= (15 <= claims["durable"].evidence.get("recovered_after_s", 0) < 25)
 
 
 @pytest.mark.parametrize(
     ("flags", "lag", "valid"),
     [
         ("", 5, True),
-        ("", 30, "unknown"),
+        ("", 30, True),
+        ("", 90, "unknown"),
         ("--max-recovery 40", 30, True),
         ("--max-recovery 40", math.inf, False),
     ],

@@ -9,7 +9,12 @@ from msgspec.structs import replace
 
 from harness.checkers.convergence.checker import VIOLATIONS_IN_ANY_READ, check, unconverged_keys
 from harness.checkers.convergent_models import MODELS
-from harness.checkers.deadlines import Deadline, convergence_deadline, max_recovery_of
+from harness.checkers.deadlines import (
+    Deadline,
+    convergence_deadline,
+    max_recovery_of,
+    with_convergence_time,
+)
 from harness.checkers.ranking import Ranking
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Op, Pair
@@ -60,8 +65,8 @@ class Converges:
         if self._redelivers and not limit.is_explicit:
             binding = [p for p in binding if key_of(p) not in lagging]
             advice = (
-                f"an element may still be redelivered after the default wait of {limit.seconds:g} "
-                "s, so set --max-recovery above the broker's redelivery timeout"
+                "an element may still be redelivered after the default wait, "
+                "so set --max-recovery above the broker's redelivery timeout"
             )
         elif MODELS[self._model].read == "dequeue":
             undrained = lagging - _drained_keys(pairs, deadline)
@@ -76,11 +81,26 @@ class Converges:
         )
         if verdict.valid == UNKNOWN and len(binding) < len(final):
             return replace(verdict, why=f"{verdict.why}; {advice}", basis="deadline")
+        if verdict.valid is True and (read_at := self._caught_up_at(recorded, pairs, final)):
+            return with_convergence_time(verdict, recorded, read_at)
         if verdict.valid is not False:
             return verdict
         if VIOLATIONS_IN_ANY_READ.issuperset(verdict.evidence["violations_by_id"]):
             return replace(verdict, basis="proof")
         return limit.apply(verdict, proofs=VIOLATIONS_IN_ANY_READ)
+
+    def _caught_up_at(
+        self, recorded: Recorded, pairs: Sequence[Pair], final: Sequence[Pair]
+    ) -> int | None:
+        """Return the time of the last read of a key that lagged until the built-in deadline."""
+        deadline = convergence_deadline(recorded, None)
+        if all(p.invoke.time < deadline for p in final):
+            return None
+        early = [p for p in pairs if p.invoke.time < deadline]
+        reads = self._final_reads(recorded, early)
+        lagging = set(unconverged_keys(early, self._model, _indices(reads)))
+        lagging &= {key_of(p) for p in reads}
+        return max((p.invoke.time for p in final if key_of(p) in lagging), default=None)
 
     def _final_reads(self, recorded: Recorded, pairs: Sequence[Pair]) -> list[Pair]:
         """Return each key's last final read, and each node's if that came after the deadline."""

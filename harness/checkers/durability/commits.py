@@ -10,7 +10,12 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from typing import Any
 
-from harness.checkers.deadlines import Deadline, convergence_deadline, max_recovery_of
+from harness.checkers.deadlines import (
+    Deadline,
+    convergence_deadline,
+    max_recovery_of,
+    with_convergence_time,
+)
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Pair
@@ -115,7 +120,11 @@ class DurableCommits:
         why = f"the final reads account for {format_count(len(commits), 'acknowledged commit')}"
         if not all(each.is_list for each in keys.values()):
             why += "; they cannot show the loss of a write that was overwritten later"
-        return Verdict(valid=True, why=why, evidence=evidence)
+        passed = Verdict(valid=True, why=why, evidence=evidence)
+        caught_up = [
+            each.final[0].invoke.time for each in keys.values() if each.final and each.was_stale
+        ]
+        return with_convergence_time(passed, recorded, max(caught_up)) if caught_up else passed
 
     def _by_key(self, recorded: Recorded) -> dict[Hashable, _KeyHistory]:
         keys: dict[Hashable, _KeyHistory] = {}
@@ -130,6 +139,8 @@ class DurableCommits:
                     if kind == "w" and key in seen:
                         history.successors.setdefault(seen[key], []).append(value)
                 elif start is not None and pair.invoke.index >= start:
+                    if history.final is not None and any(history.lost(history.final[1])):
+                        history.was_stale = True
                     history.final = pair, value
                 seen[key] = value
         return keys
@@ -142,13 +153,14 @@ class _KeyHistory:
         acknowledged: The writes, by value.
         successors: For a register's value, the values that transactions wrote after seeing it.
         final: The last final read, and the value that it returned.
+        was_stale: Whether an earlier final read lacked an acknowledged write.
     """
 
     def __init__(self) -> None:
         self.acknowledged: dict[Any, Pair] = {}
         self.successors: dict[Any, list[Any]] = {}
         self.final: tuple[Pair, Any] | None = None
-        self.is_list = False
+        self.is_list = self.was_stale = False
 
     def may_precede(self, value: Any, final: Any) -> bool:
         """Return whether only real time orders a missing write after the final value.

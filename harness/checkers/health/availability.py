@@ -98,7 +98,7 @@ class Availability:
         else:
             verdict = check_limit(writes, self._max_outage_s, recorded, steady=self._steady)
             if operations is not None:
-                verdict = _qualified(verdict, operations)
+                verdict = _qualified(verdict, operations, round(self._limit_ns))
         valid, clauses = verdict.valid, [verdict.why]
         evidence = {
             **verdict.evidence,
@@ -166,11 +166,18 @@ class Availability:
         return operations.write_outages(slow_ns, steady=self._steady)
 
 
-def _qualified(verdict: Verdict, operations: PrimaryOperations) -> Verdict:
+def _qualified(verdict: Verdict, operations: PrimaryOperations, limit_ns: int) -> Verdict:
     """Count the waits that a limit excused, and let it pass only if writes can be recognized."""
     if verdict.valid is True and not operations.shows_writes:
         reasons = (Reason.INSUFFICIENT_EVIDENCE,)
         return replace(verdict, valid=UNKNOWN, why=_CANNOT_TELL, reasons=reasons)
+    if verdict.valid is True and (gap := operations.unobserved_gap(limit_ns)):
+        why = (
+            f"no write succeeded from {gap[0] / 1e9:.3f} s to {gap[1] / 1e9:.3f} s, but the "
+            "clients timed out during their deliberate waits, so nothing shows whether an outage "
+            "exceeded --max-unavailable: increase --timeout, or omit it"
+        )
+        return replace(verdict, valid=UNKNOWN, why=why, reasons=(Reason.INSUFFICIENT_EVIDENCE,))
     if count := operations.count_waits():
         why = f"{verdict.why}; the deliberate waits of {format_count(count, 'write')} are no outage"
         return replace(verdict, why=why, evidence={**verdict.evidence, "deliberate_waits": count})

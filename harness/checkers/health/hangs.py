@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -11,15 +11,16 @@ from msgspec.structs import replace
 from harness.account.faults import Faults
 from harness.account.intervals import long_gaps
 from harness.account.primaries import Primaries
-from harness.checkers.deadlines import Deadline, max_recovery_of
+from harness.checkers.deadlines import Deadline, max_recovery_of, with_late_recovery
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.columns import OPEN
 from harness.history.event_types.observations import StallsSeen
-from harness.history.events import ProcessEnded
+from harness.history.events import ProcessEnded, ReplicasCompared
 from harness.history.operations import DRIVER_TIMED_OUT, Op
 from harness.history.recorded import Recorded
 from harness.history.table import OperationTable
+from harness.wording.sentences import format_count
 
 MIN_HANG_NS: Final = 5 * 10**9
 # A node may have served during a longer gap between two requests.
@@ -41,6 +42,7 @@ class Silence(NamedTuple):
         alive_at: When the node was last known to serve.
         is_proven: Whether a request waited for `MIN_WAIT_NS`, and the driver program was alive.
         role_at: When the node next reported its role, if role queries showed the silence.
+        asked_at: When the last unanswered request was sent.
     """
 
     node: str
@@ -50,13 +52,15 @@ class Silence(NamedTuple):
     timeouts: int = MIN_TIMEOUTS
     is_proven: bool = True
     role_at: int | None = None
+    asked_at: int = 0
 
 
 class Responsive:
     """Finds a running node that served, and then answered nothing for `MIN_HANG_NS`.
 
     No fault may be active from the node's last reply on. A node that has not served since a fault
-    is still recovering, which the check `recovers` covers.
+    is still recovering, which the check `recovers` covers. A hang that ends by itself is only
+    reported, unless it also exceeds --max-recovery.
     """
 
     @staticmethod
@@ -76,37 +80,80 @@ class Responsive:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         all_exits = [event.what for event in recorded.events.of(ProcessEnded)]
-        stalls, verdicts = Stalls(recorded), []
-        deadline = Deadline.at_least(MIN_HANG_NS / 1e9, max_recovery_of(recorded))
+        stalls, verdicts, recovered = Stalls(recorded), [], []
+        limit_s = max_recovery_of(recorded)
+        deadline = Deadline.at_least(MIN_HANG_NS / 1e9, limit_s)
         requests = _unanswered_requests(recorded) if _may_have_hung(recorded) else ()
         for each in (*requests, *_unanswered_role_queries(recorded)):
             until = min(each.until, _fault_free_until(recorded, each.alive_at))
             is_hang = until - each.since >= MIN_HANG_NS and each.timeouts >= MIN_TIMEOUTS
             exits = [ended.at for ended in all_exits if ended.process == each.node]
-            if is_hang and not any(_was_down(each, at, recorded) for at in exits):
-                has_ended = _has_ended(each, deadline, recorded)
-                outcome = deadline.outcome(until - each.since, has_ended=has_ended)
-                if outcome is not True:
-                    verdict = _verdict_on(each._replace(until=until), deadline, outcome)
-                    if any(_may_have_been_exiting(each, at, recorded) for at in exits if at):
-                        why = f"{verdict.why}; its unexpected exit may explain this"
-                        verdict = replace(verdict, valid=UNKNOWN, why=why)
-                    verdicts.append(stalls.excuse(verdict, each.since, until))
-        why = f"no node was silent for {deadline.seconds:g} s while no fault was active"
-        passed = Verdict(valid=True, why=why)
+            if not is_hang or any(_was_down(each, at, recorded) for at in exits):
+                continue
+            may_have_exited = any(_may_have_been_exiting(each, at, recorded) for at in exits if at)
+            latest = each.since + deadline.ns if limit_s else recorded.ended_at
+            has_ended = not may_have_exited and _ended_by_itself(each, latest, recorded)
+            outcome = deadline.outcome(until - each.since, has_ended=has_ended)
+            if outcome is True or (has_ended and not limit_s):
+                recovered.append(each)
+                continue
+            verdict = _verdict_on(each._replace(until=until), deadline, outcome, recorded)
+            if may_have_exited:
+                why = f"{verdict.why}; its unexpected exit may explain this"
+                verdict = replace(verdict, valid=UNKNOWN, why=why)
+            verdicts.append(stalls.excuse(verdict, each.since, until))
+        passed = _passed(recovered, deadline)
         return min(verdicts, key=lambda each: each.valid is not False, default=passed)
 
 
-def _has_ended(hang: Silence, deadline: Deadline, recorded: Recorded) -> bool:
-    """Return whether a node served again in time, before a fault such as a restart could help."""
-    limit = min(hang.since + deadline.ns, _fault_free_until(recorded, hang.alive_at))
-    return _served_again_by(limit, hang, recorded)
+def _passed(recovered: Sequence[Silence], deadline: Deadline) -> Verdict:
+    why = f"no node was silent for {deadline.seconds:g} s while no fault was active"
+    if not recovered:
+        return Verdict(valid=True, why=why)
+    longest = max(recovered, key=lambda each: each.until - each.since)
+    lasted_ns = longest.until - longest.since
+    why = (
+        f"{longest.node} answered no request in time for {lasted_ns / 1e9:.1f} s from "
+        f"{longest.since / 1e9:.1f} s, although no fault was active, and then recovered by itself"
+    )
+    if others := {each.node for each in recovered} - {longest.node}:
+        why += f", as did {format_count(len(others), 'other node')}"
+    return with_late_recovery(Verdict(valid=True, why=why), lasted_ns)
+
+
+def _ended_by_itself(hang: Silence, latest: int, recorded: Recorded) -> bool:
+    """Return whether a node served again by `latest`, without help.
+
+    A fault such as a restart may help, and so may the node's demotion or the end of the load.
+    """
+    limit = min(latest, _fault_free_until(recorded, hang.alive_at))
+    stopped_at = recorded.clients_stopped_at
+    if hang.role_at is None and hang.asked_at <= stopped_at <= hang.until + MAX_GAP_NS:
+        limit = min(limit, stopped_at)
+    if (demoted_at := _demotion_that_ended(hang, recorded)) is None or demoted_at > limit:
+        return _served_again_by(limit, hang, recorded)
+    # A paused primary resumes in its old role, before it learns of its successor.
+    reports = Primaries.of(recorded).reported(hang.node, "primary")
+    has_resumed = any(hang.until <= since <= limit for since, _ in reports)
+    return has_resumed or _served_again_by(demoted_at, hang, recorded)
+
+
+def _demotion_that_ended(hang: Silence, recorded: Recorded) -> int | None:
+    """Return when a silent primary was replaced, unless its silence evidently outlasted that."""
+    since = max(hang.since, hang.asked_at - MAX_GAP_NS)
+    failovers = Primaries.of(recorded).failovers if hang.asked_at else ()
+    return next((f.time for f in failovers if f.old == hang.node and f.time >= since), None)
 
 
 def _served_again_by(limit: int, hang: Silence, recorded: Recorded) -> bool:
     if hang.role_at is not None:
         return hang.role_at <= limit
-    return _has_served(hang.node, recorded.table.between("ended", hang.until, limit))
+    # After the clients have stopped, only the comparison of the replicas may query the node.
+    return _has_served(hang.node, recorded.table.between("ended", hang.until, limit)) or any(
+        hang.until <= event.time <= limit and event.what.error is None
+        for event in recorded.events.of(ReplicasCompared)
+        if hang.node in (event.what.primary, *event.what.replicas)
+    )
 
 
 def _has_served(node: str, operations: OperationTable) -> bool:
@@ -137,11 +184,13 @@ def _may_have_been_exiting(hang: Silence, exited_at: int, recorded: Recorded) ->
     return not (is_timely and _served_again_by(exited_at, hang, recorded))
 
 
-def _verdict_on(hang: Silence, deadline: Deadline, outcome: Valid) -> Verdict:
+def _verdict_on(hang: Silence, deadline: Deadline, outcome: Valid, recorded: Recorded) -> Verdict:
     why = (
         f"{hang.node} answered no request in time from {hang.since / 1e9:.1f} s to "
         f"{hang.until / 1e9:.1f} s, although no fault was active"
     )
+    if (demoted_at := _demotion_that_ended(hang, recorded)) and demoted_at <= hang.until:
+        why += "; the timeouts ended only when it was replaced as the primary"
     evidence = {"node": hang.node, "from": hang.since, "to": hang.until}
     verdict = deadline.apply(Verdict(valid=False, why=why, evidence=evidence), outcome)
     if hang.is_proven:
@@ -208,6 +257,7 @@ def _unanswered_requests(recorded: Recorded) -> Iterator[Silence]:
             known = silences.get(node) or Silence(node, alive_at[node], since, since, 0, False)
             silences[node] = known._replace(
                 until=done.time,
+                asked_at=max(known.asked_at, invoke.time),
                 timeouts=known.timeouts + 1,
                 is_proven=known.is_proven or is_proof,
             )

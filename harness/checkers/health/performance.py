@@ -32,7 +32,8 @@ class Performance:
     figure includes operations that timed out, and excludes the deliberate waits that `wait_of`
     declares. For a scenario, it covers the `timed_requests`. With a workload's `reads` and
     `keys_of`, the primary's reads are also measured separately for keys with and without a write in
-    flight.
+    flight. With `connection_of`, a request is not due while an earlier request of its connection
+    waits on purpose.
     """
 
     def __init__(
@@ -42,7 +43,9 @@ class Performance:
         keys_of: Callable[[Op], Sequence[str]] = lambda op: (),
         wait_of: WaitOf | None = None,
         timed_requests: PartsOf | None = None,
+        connection_of: Callable[[Pair], int] | None = None,
     ) -> None:
+        self._connection_of = connection_of
         self._wait_of = wait_of or (lambda op: 0)
         self._parts_of = timed_requests or (lambda pair: [pair])
         self._reads, self._keys_of = reads, keys_of
@@ -119,16 +122,33 @@ class Performance:
         """
         found: dict[str, list[float]] = {}
         executed, deliberate = recorded.table.where(lambda p: p.type != "fail"), 0
+        unblocked_at = self._unblocked_times(recorded)
         for group in executed.groups(lambda p: p.invoke.f).values():
             for pair in _undelayed(group):
                 deliberate += self._wait_of(pair.invoke) > 0
                 for p in self._parts_of(pair):
                     until = recorded.ended_at if p.done is None else p.done.time
-                    due = min(until, p.invoke.time + self._wait_of(p.invoke))
+                    began = unblocked_at.get(pair.invoke.index, p.invoke.time)
+                    due = min(until, began + self._wait_of(p.invoke))
                     until -= without.within(due, until) if without else 0
                     if p.type != "fail":
                         found.setdefault(p.invoke.f, []).append((until - due) / 1e6)
         return found, deliberate
+
+    def _unblocked_times(self, recorded: Recorded) -> dict[int, int]:
+        """Return when the deliberate waits ahead of a pipelined request ended, by its index."""
+        if self._connection_of is None:
+            return {}
+        found: dict[int, int] = {}
+        blocked_until: dict[int, int] = {}  # by connection
+        for pair in recorded.pairs:
+            connection, began = self._connection_of(pair), pair.invoke.time
+            if blocked_until.get(connection, began) > began:
+                began = found[pair.invoke.index] = blocked_until[connection]
+            if wait_ns := self._wait_of(pair.invoke):
+                ended = recorded.ended_at if pair.done is None else pair.done.time
+                blocked_until[connection] = min(began + wait_ns, ended)
+        return found
 
 
 def rate_warning(recorded: Recorded, rate: float) -> str | None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from itertools import takewhile
 from typing import Final
@@ -11,17 +12,18 @@ from msgspec.structs import replace
 from harness.account.attempts import may_have_written
 from harness.account.faults import Faults
 from harness.checkers.coverage import most_common_failure
-from harness.checkers.deadlines import Deadline
+from harness.checkers.deadlines import Deadline, with_late_recovery
 from harness.checkers.general_causes import general_cause
 from harness.checkers.health.recovery_times import OutagesOf, with_service_time
 from harness.checkers.health.stalls import MAX_STALLED_SHARE, Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.event_types.observations import ServiceExamined
 from harness.history.event_types.redundancy import RedundancySeen
-from harness.history.events import Event, Settled, SlotsSeen
+from harness.history.events import Event, ProcessEnded, Settled, SlotsSeen
 from harness.history.operations import Op, is_client_error
 from harness.history.recorded import Recorded
 from harness.history.schema.reasons import Reason
+from harness.history.table import OperationTable
 
 MIN_LATE_FAILURES: Final = 3  # a single write may fail in a conflict
 
@@ -75,7 +77,9 @@ class Recovers:
         failed = next((event for event in examined if event.what.problems), None)
         if failed is None and verdict.valid is not False and settled and examined:
             late = self._check_clients_writes(recorded, deadline)
-            return replace(late, evidence=verdict.evidence | late.evidence) if late else verdict
+            if late is None or (late.valid is True and verdict.valid is not True):
+                return verdict
+            return replace(late, evidence=verdict.evidence | late.evidence)
         if failed is None or verdict.valid is False:
             return verdict
         after_s = (failed.time - (recorded.healed_at or 0)) / 1e9
@@ -92,7 +96,8 @@ class Recovers:
         deadline = Deadline.for_recovery(self._limit_s, seen.usual_ms)
         limit_s = deadline.seconds
         evidence = {"ms": seen.ms, "waited_ms": seen.waited_ms, "stalled_ms": seen.stalled_ms}
-        if event.error is None and seen.ms is not None and seen.ms <= limit_s * 1000:
+        allowed_ms = limit_s * 1000 if deadline.is_explicit else math.inf
+        if event.error is None and seen.ms is not None and seen.ms <= allowed_ms:
             asked = recorded.record and recorded.record.asked
             state = "every shard accepted writes"
             if not recorded.events.of(RedundancySeen):
@@ -109,7 +114,8 @@ class Recovers:
             why = f"{state} {seen.ms / 1000:.3f} s after {recorded.healing_clause}"
             if examined_writes(recorded):
                 why += ", and the workload's writes succeeded afterwards"
-            return Verdict(valid=True, why=why, evidence=evidence)
+            passed = Verdict(valid=True, why=why, evidence=evidence)
+            return with_late_recovery(passed, seen.ms * 1e6) if seen.ms > limit_s * 1000 else passed
         if _stalls_explain_delay(event, limit_s * 1000):
             why = (
                 "the machine was too busy to measure recovery: the harness stalled for "
@@ -175,8 +181,23 @@ class Recovers:
             f"no write succeeded for {(until - healed) / 1e9:.1f} s after the last fault: "
             f"{most_common_failure(failed)}"
         )
+        if not deadline.is_explicit and (resumed := self._resumed_at(writes, recorded)):
+            why = (
+                f"writes succeeded again only {(resumed - healed) / 1e9:.1f} s after the last "
+                f"fault: {most_common_failure(failed)}"
+            )
+            return with_late_recovery(Verdict(valid=True, why=why), resumed - healed)
         verdict = deadline.apply(Verdict(valid=False, why=why))
         return Stalls(recorded).excuse(verdict, healed, until, until - healed - deadline.ns)
+
+    def _resumed_at(self, writes: OperationTable, recorded: Recorded) -> int | None:
+        """Return when the same clients wrote again, unless the harness may have helped them."""
+        if recorded.final_index is not None:  # the final operations use new clients
+            writes = writes.between("call", high=recorded.final_index)
+        if recorded.events.of(ProcessEnded):  # healing restarts a server that has exited
+            writes = writes.between("ended", high=recorded.healed_at or 0)
+        outcomes = (p.outcome for p in writes.succeeded())
+        return next((done.time for done in outcomes if not self._is_no_op(done)), None)
 
 
 def _stalls_explain_delay(event: Event[Settled], limit_ms: float) -> bool:

@@ -16,7 +16,7 @@ from harness.account.intervals import clipped, merged
 from harness.account.primaries import Primaries
 from harness.account.service import POLL_DELAY_NS, new_primary_at, without_primary
 from harness.account.write_outages import WriteOutages
-from harness.checkers.deadlines import Deadline
+from harness.checkers.deadlines import Deadline, with_late_recovery
 from harness.checkers.health.stalls import MAX_STALLED_SHARE, Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.event_types.redundancy import RedundancySeen
@@ -76,7 +76,21 @@ def with_service_time(
     own = [_without_faults(gap, others) for gap in gaps]
     if own != gaps:
         why += ", including time under another fault"
-    return _apply_limit(verdict, own, deadline.ns, deadline.explain(why), recorded)
+    limited = [
+        gap
+        for gap in own
+        if deadline.is_explicit or not _ended_by_itself(gap, deadline, others, recorded)
+    ]
+    verdict = _apply_limit(verdict, limited, deadline.ns, deadline.explain(why), recorded)
+    lasted_ns = max((gap.at_least for gap in own), default=0)
+    is_late = verdict.valid is True and lasted_ns > deadline.ns
+    return with_late_recovery(verdict, lasted_ns) if is_late else verdict
+
+
+def _ended_by_itself(gap: _Gap, deadline: Deadline, others: Faults, recorded: Recorded) -> bool:
+    """Return whether service resumed, and no other fault intervened after the deadline."""
+    has_ended = gap.at_most is not None and gap.until < recorded.ended_at
+    return has_ended and not others.possibly_active(gap.since + deadline.ns, gap.until)
 
 
 def _without_faults(gap: _Gap, others: Faults) -> _Gap:

@@ -126,7 +126,8 @@ def _candidates(promotion: PromotionSeen, recorded: Recorded) -> Iterator[Evalua
     if better := next((each for each in rivals if (each.ahead_ms or 0) >= lead_ms), None):
         what = (
             f"{change} promoted a replica at offset {winner.offset:,}, although the healthy "
-            f"replica {better.node} was at offset {better.offset:,}"
+            f"replica {better.node} was at offset {better.offset:,}; a correct election can "
+            "also end so, if its messages or its view of the offsets were delayed"
         )
         violation = GlobalViolation(rule=BEST_REPLICA, process=winner.node, time=time, what=what)
     if rivals:

@@ -33,6 +33,9 @@ def command_family(name: str) -> str:
     return name
 
 
+MODEL_OF: Final = "the model of "  # precedes a version in `Mismatch.reference`
+
+
 class Mismatch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """One result of a comparison that no correct server produces.
 

@@ -15,7 +15,7 @@ from harness.checkers.verdict import Checker
 from harness.errors import UsageError
 from harness.generators import Generator
 from harness.history.event_types.application import Replayed
-from harness.history.operations import Op
+from harness.history.operations import Op, Pair
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
 from harness.redis.application.checking.analysis import Analyzer
@@ -24,6 +24,7 @@ from harness.redis.application.checking.confirmation_results import WithConfirma
 from harness.redis.application.checking.connections import InterruptionChecker, RetriedWritesChecker
 from harness.redis.application.checking.coverage_check import EnoughWritesChecked
 from harness.redis.application.checking.error_replies import ErrorReplies
+from harness.redis.application.checking.formatting import connection_of
 from harness.redis.application.checking.kept_writes import AcknowledgedWritesChecker
 from harness.redis.application.checking.linearizable_replies import LinearizableReplies
 from harness.redis.application.checking.replicas import ReplicaValuesChecker
@@ -166,11 +167,14 @@ class Application(UsesCommands):
     def intended_wait_s(self, op: Op, /) -> float:
         return blocking_wait_s(recorded_commands.command_of(op).args)
 
+    def connection_of(self, pair: Pair, /) -> int:
+        return connection_of(pair)
+
     def claims_of_database(self) -> dict[str, Checker]:
         """Return the checks of the database, as opposed to the client. They share one analysis."""
         return {
             "kept-writes": WithConfirmation(AcknowledgedWritesChecker(self.analyzer)),
-            "linearizable": WithConfirmation(LinearizableReplies(self.analyzer)),
+            "linearizable": WithConfirmation(LinearizableReplies(self.analyzer), self._model),
             "judged-keys": EnoughWritesChecked(self.analyzer),
         }
 

@@ -21,6 +21,7 @@ from harness.history.results import StrictResult
 from harness.history.schema.exemptions import REPLY, Excuse, exempt, with_exemptions
 from harness.history.values.keyed_values import generated_command_of, key_of, payload_of
 from harness.models.base import Model
+from harness.redis.checkers.newer_servers import unknown_if_newer
 from harness.redis.checkers.reply_causes import with_causes
 from harness.redis.checkers.tainted_keys import without_tainted
 from harness.redis.history.recorded_commands import command_of
@@ -49,6 +50,11 @@ class ServerModel(Model, Protocol):
 
     slack_ms: int
     is_engine: bool
+
+    @property
+    def is_too_new(self) -> bool:
+        """Whether the server is newer than the last version whose replies the model knows."""
+        ...
 
     @property
     def avoided_bugs(self) -> Sequence[KnownBug]:
@@ -129,7 +135,7 @@ class LinearizableCommands:
             exemptions = exempt(Excuse.FIELD_TTL, "unchecked", left_out, "operation")
             verdict.why = with_exemptions(verdict.why, exemptions)
             verdict.exemptions += exemptions
-        return verdict
+        return unknown_if_newer(verdict, self._model)
 
     def _check_included(self, recorded: Recorded) -> Verdict:
         if self._model.is_engine:  # the server imitates known bugs on purpose

@@ -35,6 +35,7 @@ from harness.redis.checkers.commands import (
     mark_verdict_unknown,
 )
 from harness.redis.checkers.commit_time import SlowFsyncIntervals
+from harness.redis.checkers.newer_servers import unknown_if_newer
 from harness.redis.checkers.scenario_actions import (
     FLUSHES,
     UNKNOWN,
@@ -130,7 +131,9 @@ class LinearizableScenarios:
         if known:
             evidence["known_bugs"] = dict(known)
         if findings:
-            return findings.verdict(evidence)
+            verdict = findings.verdict(evidence)
+            rests_on_model = findings.counts.keys() == {CONTRADICTION.kind}
+            return unknown_if_newer(verdict, self._model) if rests_on_model else verdict
         unchecked = describe_unchecked_count(self.unchecked, "scenario")
         if not wrote or undecided * 100 > (checked + undecided) * MAX_UNDECIDED_PERCENT:
             why = (

@@ -14,6 +14,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.event_types.differential import (
     CONTINUED,
     EXTRA_REPLY,
+    MODEL_OF,
     REPLIES,
     STALLED_REPLY,
     UNFINISHED_REPLY,
@@ -23,8 +24,10 @@ from harness.history.event_types.differential import (
 )
 from harness.history.recorded import Recorded
 from harness.history.schema.reasons import Reason
+from harness.redis.checkers.newer_servers import NEWER_SERVER, unproven
 from harness.redis.differential.wording import difference_of
 from harness.redis.track_record import RedisBugs
+from harness.redis.workloads.server_info import model_of
 from harness.violations import TYPES
 from harness.wording.sentences import format_count, join_with_and
 
@@ -78,16 +81,20 @@ class NoMismatches:
         self._comparisons = comparisons
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        findings = Findings(recorded)
+        findings, doubts = Findings(recorded), []
         totals = next((event.what for event in recorded.events.of(RoundsCompared)), None)
         server = recorded.record.target.version if recorded.record else ""
         for event in recorded.events.of(MismatchFound):
             if self._covers(event.what.mismatch):
                 _report(findings, event.what, server, totals or RoundsCompared())
+                doubts.append(
+                    _innocent_explanation(event.what.mismatch, totals or RoundsCompared())
+                )
         evidence = {} if totals is None else self._evidence(totals)
         notes = [] if totals is None else self._notes(totals, evidence, server)
         if findings:
-            return findings.verdict(evidence | {"notes": "; ".join(notes)})
+            failed = findings.verdict(evidence | {"notes": "; ".join(notes)})
+            return unproven(failed, doubts[0]) if all(doubts) else failed
         if totals is None:
             return Verdict(
                 valid=UNKNOWN,
@@ -153,7 +160,7 @@ class NoMismatches:
             notes.append(f"ignored what also varies between instances of one binary: {commands}")
         if refused := evidence.get("refused_settings"):
             settings = join_with_and(refused, MAX_NAMES)
-            notes.append(f"the second binary refused CONFIG SET of {settings}")
+            notes.append(f"the second binary refused {settings}")
         if "commands_not_compared" in evidence:
             notes.append(
                 f"some calls not compared: {join_with_and(totals.not_compared, MAX_NAMES)}"
@@ -193,6 +200,22 @@ class NoMismatches:
         }
         evidence = {"commands": totals.commands, "comparisons": self._own(totals.compared)}
         return evidence | {name: value for name, value in optional.items() if value}
+
+
+def _innocent_explanation(mismatch: Mismatch, totals: RoundsCompared) -> str:
+    """Return why a correct server may differ from the model or the second binary; else ""."""
+    if mismatch.comparison != REPLIES or mismatch.failure or mismatch.type == "protocol":
+        return ""
+    if mismatch.reference.startswith(MODEL_OF):
+        is_newer = model_of(mismatch.reference.removeprefix(MODEL_OF)).is_too_new
+        return NEWER_SERVER if is_newer else ""
+    if not totals.refused_settings:
+        return ""
+    settings = join_with_and(totals.refused_settings, MAX_NAMES)
+    return (
+        f"the configuration may explain this, because the second binary refused {settings}; "
+        "compare the binaries with settings that both accept"
+    )
 
 
 def _why_sweep_is_insufficient(totals: RoundsCompared) -> str:

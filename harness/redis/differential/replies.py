@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, Protocol
 
-from harness.history.event_types.differential import REPLIES, Mismatch, command_family
+from harness.history.event_types.differential import MODEL_OF, REPLIES, Mismatch, command_family
 from harness.redis.command_table import COMMANDS, WHOLE_KEY_READS
 from harness.redis.differential.actions import CONTROL, Action, commands_of, name_of, quoted
 from harness.redis.differential.connection import END_MARK, ExtraReply
@@ -295,7 +295,7 @@ class Lockstep:
         call = " ".join(map(quoted, each.command))
         mismatch = Mismatch(
             comparison=REPLIES,
-            reference=f"the model of {self._version.capitalize()}",
+            reference=MODEL_OF + self._version.capitalize(),
             aspect="lag of a consumer group" if found.field == "lag" else f"result of {family}",
             key=next(iter(keys_of(each.command)), b"").decode("latin-1"),
             expected=describe(found.expected),

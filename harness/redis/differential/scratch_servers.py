@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
+import shlex
 from collections.abc import Container, Sequence
 from dataclasses import replace
 from itertools import chain
@@ -41,6 +42,8 @@ _FAILED_ALLOCATION: Final = re.compile(r"Out Of Memory allocating \d+ bytes")
 _OUT_OF_RESOURCES: Final = re.compile(
     r"No space left|quota exceeded|already in use|Too many open|Memory allocating \d{1,9} bytes"
 )
+# The arguments of a --command that affect no reply to a data command.
+_PROCESS_SETTINGS: Final = ("bind", "daemonize", "enable-debug-command", "logfile", "pidfile")
 # Applied with CONFIG SET, as far as the server knows them. They make trials fast, and rule out
 # legitimate evictions, disconnections and refused writes.
 SETTINGS: Final = {
@@ -91,6 +94,29 @@ def _arguments(program: str) -> str:
     return program.strip().partition(" ")[2]
 
 
+def _settings_in(program: str) -> dict[str, str]:
+    """Return the `--name value` arguments of a --command, except for addresses, paths and logins.
+
+    A configuration file is a setting that CONFIG SET refuses, and so is listed as `include`.
+    """
+    settings: dict[str, list[str]] = {}
+    values: list[str] = []
+    for argument in shlex.split(re.sub(r"(?<!\S)\[.*\](?!\S)", "", program))[1:]:
+        if argument.startswith("--"):
+            name, _, value = argument[2:].partition("=")
+            values = settings[name] = [value] if value else []
+        elif argument.endswith(".conf"):
+            settings["include"] = [argument]
+        else:
+            values.append(argument)
+    return {
+        name: text
+        for name, values in settings.items()
+        if "{" not in (text := " ".join(values))
+        if name not in _PROCESS_SETTINGS and not is_secret_name(name)
+    }
+
+
 class PeerNotStarted(Interrupted):
     """The second binary did not start, or did not become ready."""
 
@@ -124,6 +150,8 @@ class ScratchServers:
         self.refused_settings: set[str] = set()
         self._pairs: dict[int, tuple[Node, Node]] = {}
         self._started_pairs: set[int] = set()
+        # Whether the second binary accepts the command line of the first; None until it is tried.
+        self._clones_peer: bool | None = None
         self._peer_options: Sequence[str] = ("--enable-debug-command", "local")
 
     async def pair(self, number: int) -> tuple[Node, Node]:
@@ -140,23 +168,54 @@ class ScratchServers:
                     raise
                 self._peer_options = ()  # before Redis 7.0, DEBUG needs no option
                 await self._start_empty(peer)
+            if self._clones_peer is None and self._may_lack_settings():
+                peer = await self._restart_as_clone(peer)
+                self._pairs[number] = twin, peer
             if not number:
                 for node in (twin, peer):  # a blocking command ends at the next tick
                     await node.admin.call("CONFIG", "SET", "hz", "500")
             self._started_pairs.add(number)
         return twin, peer
 
+    def _may_lack_settings(self) -> bool:
+        """Return whether CONFIG SET may not have made the second binary's settings equal."""
+        return bool(self.refused_settings) or self._run.spec.program is not None
+
+    async def _restart_as_clone(self, peer: Node) -> Node:
+        """Restart the second binary with the command line of the first, if it accepts that."""
+        peer.close()
+        await self._processes.kill(peer.name)
+        plain = self._specs[peer.name], self._peer_options
+        self._clones_peer, self._peer_options = True, ()
+        clone = self._peer(peer.name)
+        try:
+            await self._start_empty(clone)
+        except Interrupted:
+            clone.close()
+            if self._processes.state(peer.name) != "dead":
+                await self._processes.kill(peer.name)
+            self._clones_peer, (self._specs[peer.name], self._peer_options) = False, plain
+            await self._start_empty(peer, *self._peer_options)
+            return peer
+        self.refused_settings.clear()
+        return clone
+
     def _peer(self, name: str) -> Node:
-        """Return a server without the run's options, with which another version may not start."""
+        """Return a second binary. At first it lacks the run's options, which it may not know."""
+        if self._clones_peer:
+            node = self._clone(PEER, name.removeprefix(PEER))
+            argv = [str(self.second_binary), *self._specs[name].argv[1:]]
+            self._specs[name] = replace(self._specs[name], argv=argv)
+            return node
         port, folder = self._ports.take(), self._processes.data_dir(name)
         argv = [str(self.second_binary), "--bind", LOOPBACK, "--port", str(port), "--dir", folder]
         self._specs[name] = ProcessSpec(name=name, node=PEER, argv=argv)
         return Node(name, Pipeline((LOOPBACK, port), Credentials(), TIMEOUT_S))
 
     def _user_settings(self) -> dict[str, str]:
-        """Return the settings from --option and --config, except those of a login."""
+        """Return the settings from --option, --config or --command, except those of a login."""
         assert isinstance(self._run.target, RedisDatabase)
-        return {
+        return _settings_in(self._run.spec.program or "") | {
             each.name: each.value
             for each in self._run.target.configured_settings()
             if each.origin != SET_BY_HARNESS and not is_secret_name(each.name)
@@ -218,7 +277,8 @@ class ScratchServers:
         self._log_starts[name] = log_start
         await self._await_ready(node)
         settings = SETTINGS | SETTINGS_BY_ROLE[spec.node]
-        if spec.node == PEER:  # otherwise, their effects would count as differences of the binaries
+        # Otherwise, their effects would count as differences of the binaries.
+        if spec.node == PEER and not self._clones_peer:
             await self._apply_user_settings(node, overridden=settings)
         await node.admin.calls(*(("CONFIG", "SET", *each) for each in settings.items()))
 

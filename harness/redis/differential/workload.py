@@ -6,6 +6,7 @@ This module connects the rounds of the comparison to the phases and the history 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import random
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -44,6 +45,7 @@ FAULT_FREE_INTERVAL_NS: Final = 100_000_000
 DATABASES: Final = 3
 # The allowance for a batch's pipeline, which contains DEBUG SLEEP and blocking commands.
 BATCH_WAIT_S: Final = 0.25
+COMPARISON_MARGIN_S: Final = 0.25  # a batch's comparison ends this long before its timeout
 MARKER_WRITE, OUT_OF_MEMORY = "marker", "OOM"  # values of `Op.how`
 
 
@@ -176,6 +178,9 @@ class Differential(UsesCommands):
         rounds = self._session.rounds_on(shard)
         rounds.marker(shard)  # a replayed plan bypasses the generator
         now = asyncio.get_running_loop().time
+        # A timeout of the batch would count a slow replica as an outage of the primary.
+        timeout_s = self.options.timeout_s or self.least_timeout_s
+        compare_until = now() + max(timeout_s / 2, timeout_s - COMPARISON_MARGIN_S)
         try:
             rounds.take_longest_wait(shard)
             count = await rounds.write(shard)
@@ -183,7 +188,9 @@ class Differential(UsesCommands):
             sent = now()
             reply = await _set_in(connection, rounds.database, marker, op.index)
             write = Wait(now() - sent, sent)
-            await rounds.compare(shard)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout_at(compare_until):
+                    await rounds.compare(shard)
             waits = write, rounds.take_longest_wait(shard)
         except Interrupted as e:
             return op.completed("info", error=f"{e!s:.160}")

@@ -10,6 +10,7 @@ import asyncio
 import math
 from collections.abc import Callable, Sequence
 
+from harness.account.attempts import wait_test
 from harness.environments.protocol import runs_models
 from harness.history.operations import Op
 from harness.random_streams import stream
@@ -70,9 +71,12 @@ class WorkerFactory:
         parts = self._parts
         # With --client-processes, a workload has only some workers.
         concurrency = parts.workload.options.concurrency
+        # A timeout during a deliberate wait would not show whether the database was available.
+        awaits_results = parts.spec.max_unavailable_s is not None and parts.spec.timeout_s is None
         options = WorkerOptions(
             host=self._host(worker),
             timeout_s=self._timeout_s(worker),
+            wait_of=wait_test(parts.workload) if awaits_results else None,
             keys_of=self._keys_of,
             prefix=parts.prefix,
             leaderless=self._routing == "any",

@@ -9,7 +9,7 @@ from functools import partial
 from msgspec import Struct
 from msgspec.structs import replace
 
-from harness.checkers.deadlines import convergence_deadline
+from harness.checkers.deadlines import DEFAULT_RECOVERY_S, convergence_deadline
 from harness.checkers.durability.commits import DurableCommits
 from harness.environments.protocol import CanReplay, runs_models
 from harness.formats.run_history import read_run_history
@@ -52,6 +52,7 @@ FINAL_READS_TIMEOUT_S = 60.0  # or the run's time limit, if that is longer
 DEGRADED_READS_TIMEOUT_S = 5.0  # for a consensus group that may have lost its quorum permanently
 FIRST_SUCCESS_TIMEOUT_S = 2.0  # for the final reads of a run in which no operation has succeeded
 FIRST_REREAD_PAUSE_S = 0.5  # doubles, because every round reads the whole history
+MAX_REREAD_PAUSE_S = 8.0
 
 
 def _start_clock(run: RunContext) -> None:
@@ -224,7 +225,9 @@ async def _repeat_stale_reads(
 ) -> None:
     """Repeat the final reads that lack acknowledged writes, to distinguish lag from data loss.
 
-    The last round begins after the convergence deadline. `limit` bounds each round, in ns.
+    The last round begins after --max-recovery. By default, the rounds continue beyond the
+    convergence deadline, for as long as any other recovery may take. `limit` bounds each round, in
+    ns.
     """
     pause_s, is_last = FIRST_REREAD_PAUSE_S, False
     fenced = "fenced" in run.target.features.promises
@@ -233,12 +236,12 @@ async def _repeat_stale_reads(
         recorded, _ = read_run_history(run.folder.history, fenced=fenced)
         if (reads := stale_reads(recorded)) is None:
             return
-        deadline = convergence_deadline(recorded, run.spec.max_recovery_s)
+        deadline = convergence_deadline(recorded, run.spec.max_recovery_s or DEFAULT_RECOVERY_S)
         left_s = max(0.001, (deadline - run.now()) / 1e9)
         if pause_s == FIRST_REREAD_PAUSE_S:
             run.tell(f"acknowledged writes are missing; waiting up to {left_s:.0f} s for them")
         await asyncio.sleep(min(pause_s, left_s))
-        pause_s, is_last = 2 * pause_s, run.now() >= deadline
+        pause_s, is_last = min(2 * pause_s, MAX_REREAD_PAUSE_S), run.now() >= deadline
         await _run_generators(run, TimeLimit(reads, limit), "final/")
 
 

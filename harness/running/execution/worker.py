@@ -19,6 +19,7 @@ from typing import Final, Literal
 
 import msgspec
 
+from harness.account.attempts import WaitOf
 from harness.client import Client, ClientOptions, ConnectFailed, WriteConcern, WrongReply
 from harness.db import Database
 from harness.errors import UsageError
@@ -35,6 +36,7 @@ from harness.workloads.base import LINEARIZABLE_MODELS, Workload
 MAX_CONNECTING: Final = 16  # limits the concurrent connection attempts per node
 # pause after an error; otherwise a dead node would fill the history with failures
 BACKOFF_S: Final = 0.02
+WAIT_MARGIN_S: Final = 0.25  # the shortest default timeout
 
 
 def routing_of(spec: Spec, database: Database) -> Literal["stubborn", "following", "any"]:
@@ -106,6 +108,7 @@ class WorkerOptions:
         concern: The acknowledgements required for each write.
         limit: Limits concurrent connection attempts. Shared by all workers of the run.
         framing: The random stream that varies how requests are sent. None disables the variation.
+        wait_of: If set, an operation's timeout outlasts its deliberate wait by `WAIT_MARGIN_S`.
     """
 
     host: str
@@ -119,6 +122,7 @@ class WorkerOptions:
     concern: WriteConcern | None = None
     limit: ConnectLimit = field(default_factory=ConnectLimit)
     framing: random.Random | None = None
+    wait_of: WaitOf | None = None
 
 
 class Worker:
@@ -174,8 +178,11 @@ class Worker:
 
     async def _send(self, op: Op, node: str, client: Client) -> Op:
         self._workload.on_send(op)
+        timeout_s, wait_of = self._options.timeout_s, self._options.wait_of
+        if wait_of is not None and (wait_ns := wait_of(op)):
+            timeout_s = max(timeout_s, wait_ns / 1e9 + WAIT_MARGIN_S)
         try:
-            with Deadline(self._options.timeout_s):
+            with Deadline(timeout_s):
                 done = await client.invoke(op)
         except Exception as e:
             done = await self._complete_after_error(op, node, client, e)

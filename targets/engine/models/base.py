@@ -12,7 +12,7 @@ from harness.redis.resp import to_resp2
 from harness.redis.version import Version
 from targets.engine.frozen_state import UncertainExpiry
 from targets.engine.models.replies import reply_of
-from targets.engine.version import names_server_version, parse_version
+from targets.engine.version import last_tested, names_server_version, parse_version
 
 MAX_CACHED_STEPS: Final = 100_000
 WATCH: Final = "WATCH"
@@ -77,6 +77,11 @@ class EngineModel:
         model = cls(parse_version(server))
         model.is_engine = bool(server) and not names_server_version(server)
         return model
+
+    @property
+    def is_too_new(self) -> bool:
+        """Whether the server is newer than the last version whose replies this model knows."""
+        return last_tested(self.version) < self.version
 
     def _step_alternatives(self, state: Any, f: str, value: Any, known: bool) -> Any:
         if isinstance(state, AnyOf):

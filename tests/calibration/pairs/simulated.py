@@ -414,7 +414,8 @@ def primary_hangs(variant):
 
     variant.patch.setattr(RunContext, "begin_time", begin_time)
     break_process(variant, "n1", hang, after_s=3)
-    return variant.simulate(target=MODEL, workload="set", time_limit_s=12, rate=20, timeout_s=1)
+    load = {"workload": "set", "time_limit_s": 12, "rate": 20, "timeout_s": 1}
+    return variant.simulate(target=MODEL, max_recovery_s=6, **load)
 
 
 @fails("fails-over")

@@ -118,7 +118,7 @@ def test_only_the_time_beyond_an_intended_wait_is_an_outage(took: int, valid: bo
     run = overlapping([write(0, 1), write(100, 100 + took), write(2000, 2001)])
     assert Availability(0.5, wait_of=lambda op: 10**9).check(run).valid is valid
     run = overlapping([write(0, 1), write(100, 100 + took, "info")._replace(error="timeout")])
-    assert Availability(0.5, wait_of=lambda op: 10**9).check(run).valid == (valid or UNKNOWN)
+    assert Availability(0.5, wait_of=lambda op: 10**9).check(run).valid == UNKNOWN
 
 
 def test_an_outage_that_outlasts_a_deliberate_wait_may_have_begun_in_it() -> None:

@@ -188,3 +188,34 @@ def test_a_no_op_counts_if_it_overtakes_only_a_prompt_write():
     recorded = writes((0, 90, 1), (10, 11, 0), (200, 400, 2))
     found = PrimaryOperations(recorded, (), lambda op: (), None, lambda op: op.value[1] > 0, None)
     assert len(found._without_no_ops(found.writes)) == 3
+
+
+@table(
+    "successes, expected",
+    {"no write succeeds": ([], "unknown"), "other writes succeed": (range(500, 5000, 500), True)},
+)
+def test_timeouts_during_waits_do_not_show_that_the_database_was_available(successes, expected):
+    timeouts = [
+        call(at, "add", 2, until=at + 250, type="info", error="timeout")
+        for at in range(100, 5000, 250)
+    ]
+    steps = [*timeouts, *(call(at, "add", 1) for at in (0, *successes, 5200))]
+    check = Availability(2, wait_of=lambda op: 300 * MS * (op.value[1] == 2))
+    assert check.check(ShortRun("set", steps).recorded()).valid == expected
+
+
+@table(
+    "connection, until, is_valid",
+    {
+        "behind the wait": (1, 2050, True),
+        "long after the wait": (1, 2200, False),
+        "on another connection": (2, 2050, False),
+    },
+)
+def test_a_pipelined_request_is_due_when_the_wait_before_it_ends(connection, until, is_valid):
+    check = Performance(
+        0.1,
+        wait_of=lambda op: 5000 * MS * (op.value[1] == 1),
+        connection_of=lambda pair: connection if pair.value[1] == 2 else 1,
+    )
+    assert check.check(writes((0, 2000, 1), (1, until, 2))).valid is is_valid

@@ -3,10 +3,10 @@
 import pytest
 from msgspec.structs import replace
 
-from harness.history.events import ProcessEnded
+from harness.history.events import ProcessEnded, ReplicasCompared
 from harness.history.operations import DRIVER_TIMED_OUT
 from harness.history.record import EnvironmentInfo
-from tests.support.health_runs import HealthRun, blind, roles, stalled, table
+from tests.support.health_runs import FINAL_MS, HealthRun, blind, primaries, roles, stalled, table
 from tests.support.history_builders import MS
 from tests.support.judged_runs import INVALID, UNKNOWN, VALID
 
@@ -27,7 +27,8 @@ def hang(timeouts=HANG, error="timeout", replies=(), events=None, **options):
         run.read(since, until, error)
     for at, node, refusal in replies:
         run.read(at, error=refusal, node=node)
-    return run.finish()
+    run.finish(final_read=False).read(FINAL_MS + 1, node="n3")  # n1 would have recovered
+    return run
 
 
 SLOW = {"max_recovery_s": 10}
@@ -90,13 +91,60 @@ def test_unanswered_requests(options, code):
     hang(**options).assert_result("responsive", code)
 
 
+def recovery(replied_at=10_000, *events, **options):
+    """n1 times out from 3 s to 10 s, and then serves again."""
+    replies = [(replied_at, "n1", None)] if replied_at else []
+    return hang(series(3000, 10_000), replies=replies, events=[stalled(), *events], **options)
+
+
+RESUMES = roles((0, "n1", "primary"), (3000, "n1", None), (10_500, "n1", "primary"))
+RECOVERIES = table(
+    by_itself=(recovery(), VALID),
+    much_later=(recovery(50_000), VALID),
+    never=(recovery(None), INVALID),
+    beyond_the_users_limit=(recovery(max_recovery_s=6), INVALID),
+    beyond_a_limit_below_the_default=(recovery(max_recovery_s=1), INVALID),
+    when_the_clients_stopped=(
+        hang(series(50_000, 60_000), replies=[(FINAL_MS + 5, "n1", None)]),
+        INVALID,
+    ),
+    after_a_fault=(recovery(12_000, faults=[("slow", 10_500, 11_000)]), INVALID),
+    after_its_demotion=(recovery(12_000, primaries((9500, "n2"))), INVALID),
+    long_after_its_demotion=(recovery(12_000, primaries((5000, "n2"))), VALID),
+    before_its_demotion=(recovery(10_000, primaries((11_000, "n2"))), VALID),
+    in_its_old_role=(recovery(None, primaries((9500, "n2")), RESUMES), VALID),
+    in_the_final_comparison=(
+        recovery(None, ReplicasCompared(primary="n2", replicas=["n1"], held=1)),
+        VALID,
+    ),
+    not_in_that_comparison=(
+        recovery(None, ReplicasCompared(primary="n2", replicas=["n3"], held=1)),
+        INVALID,
+    ),
+)
+
+
+@pytest.mark.parametrize(("run", "code"), **RECOVERIES)
+def test_a_hang_that_ends_by_itself_fails_only_the_users_limit(run, code):
+    verdict = run.assert_result("responsive", code)
+    assert verdict.evidence.get("recovered_after_s") == (7 if code == VALID else None)
+
+
+def test_the_output_states_how_long_a_recovery_took():
+    results = recovery().judge()
+    assert results.claims["responsive"].brief == "recovered by itself after 7.0 s"
+    assert any("for 7.0 s" in each and "--max-recovery" in each for each in results.warnings)
+
+
+STRICT = {"max_recovery_s": 5}
 ROLE_QUERIES = table(
-    silent_for_5_s=("replica", 8000, {}, INVALID),
-    silent_for_less=("replica", 7999, {}, VALID),
+    silent_for_5_s=("replica", 8000, STRICT, INVALID),
+    silent_for_less=("replica", 7999, STRICT, VALID),
+    returns_by_itself=("replica", 30_000, {}, VALID),
     silent_until_healing=("replica", None, {}, INVALID),
     a_primary_is_checked_by_its_clients=("primary", 8000, {}, VALID),
-    a_fault_before_the_last_poll=("replica", 8000, {"faults": [("slow", 1000, 2000)]}, INVALID),
-    a_fault_near_the_last_poll=("replica", 8000, {"faults": [("slow", 1000, 2001)]}, VALID),
+    a_fault_before_the_last_poll=("replica", None, {"faults": [("slow", 1000, 2000)]}, INVALID),
+    a_fault_near_the_last_poll=("replica", None, {"faults": [("slow", 1000, 2001)]}, VALID),
     returns_within_max_recovery=("replica", 12_999, SLOW, VALID),
     returns_at_max_recovery=("replica", 13_000, SLOW, INVALID),
     returns_before_a_fault=("replica", 9000, {**SLOW, "faults": [("slow", 9000, 9500)]}, VALID),
@@ -115,7 +163,7 @@ def exit_at(at, node="n1"):
     return ProcessEnded(process=node, what="was killed", code=-9, at=at and at * MS)
 
 
-RECOVERS = {"replies": [(9000, "n1", None)]}
+RECOVERS = {"replies": [(9000, "n1", None)], **STRICT}
 EXITS = table(
     of_another_node=([exit_at(4000, "n2")], {}, "local", INVALID),
     at_an_unknown_time=([exit_at(None)], RECOVERS, "local", VALID),
@@ -146,7 +194,7 @@ def test_an_exit_excuses_only_a_silence_that_it_may_explain(exits, options, envi
 @pytest.mark.parametrize(("exited", "code"), [(1000, VALID), (8999, UNKNOWN), (9000, INVALID)])
 def test_a_replica_that_reported_its_role_again_had_not_exited(exited, code):
     changes = roles((0, "n2", "replica"), (3000, "n2", None), (9000, "n2", "replica"))
-    run = hang(timeouts=(), events=[stalled(), changes, exit_at(exited, "n2")])
+    run = hang(timeouts=(), events=[stalled(), changes, exit_at(exited, "n2")], **STRICT)
     run.record = replace(run.record, environment=EnvironmentInfo(environment="local"))
     run.assert_result("responsive", code, coverage=UNKNOWN, crashes=UNKNOWN)
 

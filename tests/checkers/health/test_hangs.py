@@ -56,7 +56,7 @@ def test_timeouts(requests, events, valid):
     assert Responsive().check(recorded).valid == valid
 
 
-@pytest.mark.parametrize(("back_at", "valid"), [([7], True), ([9], False), ([], False)])
+@pytest.mark.parametrize(("back_at", "valid"), [([7], True), ([9], True), ([], False)])
 def test_a_replica_without_clients_is_judged_by_its_role_queries(back_at, valid):
     roles = [(0, "replica"), (3, None), *((time, "replica") for time in back_at)]
     seen = RolesSeen(changes=[NodeRole(since=seconds(t), node="n2", role=r) for t, r in roles])

@@ -21,9 +21,9 @@ def took(ms, **fields):
 
 LATE = table(
     within_the_default=(took(60_000), {}, VALID),
-    beyond_the_default=(took(60_001), {}, INVALID),
+    beyond_the_default=(took(60_001), {}, VALID),
     within_the_servers_timeout=(took(70_000, usual_ms=70_000), {}, VALID),
-    beyond_the_servers_timeout=(took(70_001, usual_ms=70_000), {}, INVALID),
+    beyond_the_servers_timeout=(took(70_001, usual_ms=70_000), {}, VALID),
     a_short_timeout_does_not_shorten=(took(60_000, usual_ms=1000), {}, VALID),
     within_max_recovery=(took(10_000), LIMIT, VALID),
     beyond_max_recovery=(took(10_001, usual_ms=70_000), LIMIT, INVALID),
@@ -40,6 +40,15 @@ LATE = table(
 @pytest.mark.parametrize(("settled", "options", "code"), **LATE)
 def test_a_late_recovery(settled, options, code):
     HealthRun(**options).finish(settled).assert_result("recovers", code)
+
+
+@pytest.mark.parametrize(
+    ("settled", "late_s"),
+    [(took(60_000), None), (took(65_000), 65), (took(65_000, usual_ms=70_000), None)],
+)
+def test_a_recovery_after_the_default_deadline_is_reported(settled, late_s):
+    verdict = HealthRun().finish(settled).assert_result("recovers", VALID)
+    assert verdict.evidence.get("recovered_after_s") == late_s
 
 
 ABANDONED = table(
@@ -162,6 +171,12 @@ STILL_FAILING = table(
 @pytest.mark.parametrize(("options", "code"), **STILL_FAILING)
 def test_writes_that_still_fail_before_the_clients_stop(options, code):
     failing_writes(**options).assert_result("recovers", code)
+
+
+@pytest.mark.parametrize(("success", "code"), [(85_000, VALID), (None, INVALID)])
+def test_the_default_deadline_fails_only_clients_that_never_wrote_again(success, code):
+    run = failing_writes((80_001, 81_000, 82_000, 83_000), success=success, max_recovery_s=None)
+    assert run.assert_result("recovers", code).evidence.get("recovered_after_s") == (success and 65)
 
 
 @pytest.mark.parametrize(("found", "code"), [(1, VALID), (3, INVALID)])

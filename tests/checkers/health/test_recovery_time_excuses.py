@@ -3,7 +3,7 @@
 import pytest
 
 from harness.history.event_types.redundancy import DegradedPeriod, RedundancySeen
-from tests.support.health_runs import HealthRun, stalled, table
+from tests.support.health_runs import HealthRun, primaries, stalled, table
 from tests.support.history_builders import MS
 from tests.support.judged_runs import INVALID, UNKNOWN, VALID
 
@@ -37,7 +37,7 @@ SERVICE = table(
     ),
     overlapping_faults_count_once=(
         [LONG],
-        {"faults": [("slow", 13_000, 13_999), ("lossy", 13_000, 13_999)]},
+        {"faults": [("slow", 13_000, 13_999), ("cut-replication", 13_000, 13_999)]},
         UNKNOWN,
     ),
     another_fault_begins_at_the_limit=([LONG], {"faults": [("slow", 14_000, 14_500)]}, UNKNOWN),
@@ -63,6 +63,34 @@ def test_time_without_service(waits, options, code):
     for since, until in waits:
         run.write(since, until)
     run.finish().assert_result("recovers", code)
+
+
+@pytest.mark.parametrize(
+    ("faults", "code"),
+    [([], VALID), ([("slow", 30_000, 31_000)], VALID), ([("slow", 75_000, 79_000)], INVALID)],
+)
+def test_service_that_resumes_by_itself_fails_no_default_deadline(faults, code):
+    run = requested(faults=faults)
+    run.write(12_000, 80_000)
+    run.finish().assert_result("recovers", code)
+
+
+CAUSES = table(
+    the_primary_was_killed=(("kill", 9000, 30_000, {"node": "n1"}), UNKNOWN),
+    it_was_isolated=(("partition", 15_000, 16_000, {"grudge": {"n1": ["n2", "n3"]}}), UNKNOWN),
+    a_replica_was_killed=(("kill", 9000, 30_000, {"node": "n3"}), VALID),
+    traffic_was_delayed=(("slow", 9000, 30_000, {"node": "n1"}), VALID),
+    before_the_request=(("kill", 5000, 9999, {"node": "n1"}), VALID),
+    after_the_failover=(("kill", 20_001, 30_000, {"node": "n1"}), VALID),
+)
+
+
+@pytest.mark.parametrize(("fault", "code"), **CAUSES)
+def test_a_failover_that_another_fault_may_have_caused_confirms_no_request(fault, code):
+    run = requested(faults=[fault], events=[primaries((20_000, "n2"))])
+    run.write(40_000, node="n2")
+    verdict = run.finish().assert_result("coverage", code)
+    assert ("may have caused the failover" in verdict.why) is (code == UNKNOWN)
 
 
 def degraded(intact, since, until, restored=None):

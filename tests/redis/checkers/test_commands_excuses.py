@@ -121,3 +121,15 @@ def test_explained_replies_pass_a_compatibility_test():
     results = run_of(answers_as="redis-7.0").judge()
     assert_exit_code(results, "unlike-the-model", VALID)
     assert_exit_code(results, "linearizable", VALID)
+
+
+@table(
+    ("options", "reply", "expected"),
+    {
+        "a modelled version": ({"server": "redis 8.8.3"}, "2", INVALID),
+        "a newer version": ({"server": "redis 9.0.0"}, "2", UNKNOWN),
+        "a newer version that agrees": ({"server": "valkey 10.0.0"}, "1", VALID),
+    },
+)
+def test_a_newer_server_may_have_changed_a_reply(options, reply, expected):
+    assert_exit_code(run_of(("GET a", reply), **options).judge(), "linearizable", expected)

@@ -157,3 +157,11 @@ def test_a_write_must_wait_for_a_slow_fsync(began, healed, replied, expected):
     run = Dialogues(f"a 100-{replied} SET k 1 => OK", server="memorydb_py", promises=["log"])
     run.fault("slow-disk", began, healed, fsync_ms=50)
     assert_exit_code(run.judge(), "dialogues", expected)
+
+
+@table(
+    ("server", "expected"),
+    {"modelled": ("redis 8.8.0", INVALID), "newer": ("redis 9.0.0", UNKNOWN)},
+)
+def test_a_newer_server_may_have_changed_a_reply(server, expected):
+    assert_exit_code(Dialogues(STALE_READ, server=server).judge(), "dialogues", expected)

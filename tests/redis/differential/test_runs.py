@@ -27,8 +27,8 @@ from tests.support.exploration import soak
 from tests.support.fault_plans import plan_file
 
 
-def checks_of(folder: Path, server: Path, **fields) -> dict:
-    spec = Spec(workload="differential", binary=str(server), seed=1, **fields)
+def checks_of(folder: Path, server: Path | None, **fields) -> dict:
+    spec = Spec(workload="differential", binary=server and str(server), seed=1, **fields)
     run = plan_run(folder, spec.directory_name)
     pipeline.execute(spec, run)
     return pipeline.judge(run).results.claims
@@ -255,7 +255,8 @@ def test_a_second_binary_is_compared(tmp_path, redis_server, monkeypatch, is_cha
 @pytest.mark.real
 def test_the_second_binary_gets_the_users_settings(tmp_path, redis_server, monkeypatch) -> None:
     plant(monkeypatch, action("SET h:k v"))
-    commands = [*map(action, ("SET h:k v", "OBJECT FREQ h:k", "SETBIT h:bits 9000000 1"))]
+    lines = "SET h:k v", "OBJECT FREQ h:k", "SETBIT h:bits 9000000 1", "MOVE h:k 12"
+    commands = [*map(action, lines)]
     monkeypatch.setattr(scratch_rounds, "reply_round", lambda *_: commands)
     (config := tmp_path / "redis.conf").write_text("proto-max-bulk-len 1mb\nrequirepass secret\n")
     check = checks_of(
@@ -264,12 +265,52 @@ def test_the_second_binary_gets_the_users_settings(tmp_path, redis_server, monke
         nodes=1,
         time_limit_s=0.5,
         config=str(config),
-        options={"maxmemory-policy": "allkeys-lfu", "tcp-backlog": "100"},
+        options={"maxmemory-policy": "allkeys-lfu", "databases": "10"},
         workload_options={"compare-with": str(redis_server)},
     )["semantics"]
     assert check.valid is True, check.why
-    assert check.evidence["refused_settings"] == ["tcp-backlog"]
-    assert "refused CONFIG SET of tcp-backlog" in check.why
+    assert "refused_settings" not in check.evidence
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("accepts", [True, False])
+def test_the_second_binary_gets_the_arguments_of_command(
+    tmp_path, redis_server, monkeypatch, accepts
+) -> None:
+    plant(monkeypatch, action("SET h:k v"))
+    commands = [action("SET h:k v"), action("MOVE h:k 12")]
+    monkeypatch.setattr(scratch_rounds, "reply_round", lambda *_: commands)
+    refusal = "" if accepts else 'case "$*" in *--databases*) exit 1;; esac'
+    (peer := tmp_path / "peer").write_text(f'#!/bin/sh\n{refusal}\nexec {redis_server} "$@"\n')
+    peer.chmod(0o755)
+    check = checks_of(
+        tmp_path,
+        None,
+        program=f"{redis_server} --bind {{host}} --port {{port}} --dir {{dir}} --databases 10",
+        nodes=1,
+        time_limit_s=0.5,
+        workload_options={"compare-with": str(peer)},
+    )["semantics"]
+    assert check.valid == (accepts or "unknown"), check.why
+    assert check.evidence.get("refused_settings") == (None if accepts else ["databases"])
+
+
+@pytest.mark.real
+@pytest.mark.parametrize(
+    ("victim", "ms", "is_valid"),
+    [("n2", 3500, True), pytest.param("n1", 8000, False, marks=pytest.mark.soak)],
+)
+def test_only_a_silent_primary_is_an_outage(
+    tmp_path, redis_server, monkeypatch, victim, ms, is_valid
+) -> None:
+    plant(monkeypatch, action("SET h:k v"))
+    sleep = {"victim": victim, "ms": ms}
+    plan = plan_file(
+        tmp_path, PlannedFault(at_s=0.5, fault="debug-sleep", until_s=4, arguments=sleep)
+    )
+    limits = {"max_unavailable_s": 1.5, "timeout_s": 1, "time_limit_s": 4.5}
+    check = checks_of(tmp_path, redis_server, plan=str(plan), **limits)["availability"]
+    assert check.valid is is_valid, check.why
 
 
 @pytest.mark.real

@@ -35,6 +35,7 @@ def make_worker(
     primary: str | None = "n1",
     leaderless: bool = False,
     number: int = 0,
+    **settings: Any,
 ) -> Worker:
     options = WorkloadOptions(nodes=NODES, concurrency=3)
     workload = load("harness.workloads", name)(options)
@@ -50,7 +51,12 @@ def make_worker(
         database,
         workload,
         WorkerOptions(
-            host="c1", timeout_s=1.0, keys_of=workload.keys_of, number=number, leaderless=leaderless
+            host="c1",
+            timeout_s=1.0,
+            keys_of=workload.keys_of,
+            number=number,
+            leaderless=leaderless,
+            **settings,
         ),
     )
 
@@ -216,3 +222,14 @@ def test_a_neutral_workload_generates_only_its_documented_operations(
         seen.append((op.f, op.how))
     assert set(seen) == {(f, None) for f in kinds}
     assert set(workload.minimum) == kinds
+
+
+@pytest.mark.parametrize(("wait_s", "type"), [(0, "info"), (1.5, "info"), (2, "ok")])
+def test_a_timeout_outlasts_a_deliberate_wait(wait_s: float, type: str) -> None:
+    class Waits(Client):
+        async def invoke(self, op: Op) -> Op:
+            await asyncio.sleep(2)
+            return op.completed("ok")
+
+    (done,) = perform(make_worker(Waits, wait_of=lambda op: round(wait_s * 1e9)), WRITE)
+    assert done.type == type

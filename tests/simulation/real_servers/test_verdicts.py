@@ -98,16 +98,22 @@ def test_a_long_script_does_not_excuse_a_crash(tmp_path: Path) -> None:
     assert results.valid is results.claims["crashes"].valid is False
 
 
-@pytest.mark.parametrize(("seconds", "is_responsive"), [(8, False), (0.2, True)])
-def test_a_hung_server_is_a_finding(seconds: float, is_responsive: bool, tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("seconds", "limit_s", "is_responsive"), [(8, 6, False), (8, None, True), (300, None, False)]
+)
+def test_a_hung_server_is_a_finding(
+    seconds: float, limit_s: float | None, is_responsive: bool, tmp_path: Path
+) -> None:
     async def hang_later(run: RunContext) -> None:
         async def hang() -> None:
             await asyncio.sleep(2)
-            await run.target.ask("n1", "DEBUG", "SLEEP", seconds, timeout_s=20)
+            await run.target.ask("n1", "DEBUG", "SLEEP", seconds, timeout_s=2 * seconds)
 
         run.undo.callback(asyncio.create_task(hang()).cancel)
 
     run = Run(tmp_path / "run")
-    spec = spec_for(binary_named(REDIS_7), nodes=1, time_limit_s=12, timeout_s=1)
+    spec = spec_for(
+        binary_named(REDIS_7), nodes=1, time_limit_s=12, timeout_s=1, max_recovery_s=limit_s
+    )
     pipeline.execute(spec, run, phases=after(connect, hang_later))
     assert pipeline.judge(run).results.claims["responsive"].valid is is_responsive

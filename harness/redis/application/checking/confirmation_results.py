@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -21,6 +21,7 @@ from harness.history.recorded import Recorded
 from harness.history.schema.reasons import Reason
 from harness.redis.application.checking.formatting import describe_command, describe_reply
 from harness.redis.application.checking.operations import AppOperation
+from harness.redis.checkers.newer_servers import unknown_if_newer
 from harness.violations.checks import observations_of
 from harness.wording.sentences import format_count
 
@@ -58,11 +59,12 @@ class WithConfirmation:
     """Wraps a checker, and adds to its verdict whether a real server confirmed the violation.
 
     The confirmation replays the counterexample on a fault-free server. A verdict without a
-    violation becomes unknown if that replay revealed a defect in the model.
+    violation becomes unknown if that replay revealed a defect in the model. With `model`, a
+    server that is newer than that model fails only if the replay confirmed the violation.
     """
 
-    def __init__(self, checker: Checker) -> None:
-        self._checker = checker
+    def __init__(self, checker: Checker, model: Any = None) -> None:
+        self._checker, self._model = checker, model
         self.relies_on = observations_of(checker)
 
     def could_hide(self, spot: BlindSpot, recorded: Recorded) -> bool:
@@ -84,7 +86,9 @@ class WithConfirmation:
         if verdict.valid is False:
             outcome, text = _confirmation_outcome(recorded)
             evidence = {**verdict.evidence, "confirmation": outcome}
-            return replace(verdict, why=f"{verdict.why}; {text}", evidence=evidence)
+            verdict = replace(verdict, why=f"{verdict.why}; {text}", evidence=evidence)
+            is_proven = outcome == "confirmed" or self._model is None
+            return verdict if is_proven else unknown_if_newer(verdict, self._model)
         if (strict := verdict.strict) and strict.valid is False and recorded.events.of(Replayed):
             why = f"{strict.why}; {_confirmation_outcome(recorded)[1]}"
             verdict = replace(verdict, strict=replace(strict, why=why))
