@@ -7,8 +7,9 @@ this order, the operations on a key are linearizable, and the history need not s
 
 This pass never reports a violation. It *rejects* a key at the first reply that differs from the
 model's, and at the first operation that needs more than one execution of the model (no reply,
-WATCH, a script). The keys that were used together with a rejected key are rejected too. The full
-check then gets every operation on the rejected keys.
+WATCH, a script). The keys that were used together with a rejected key are rejected too, and so
+are those that pipelines tie to it (see `races`). The full check then gets every operation on the
+rejected keys.
 
 For example, if `SET a 1` and `GET a` get the expected replies, `a` is verified. If `INCR b` gets no
 reply, `b` is rejected, and so is `c` if the recording contains `MSET b 0 c 0`.
@@ -27,6 +28,7 @@ from harness.models.base import INCONSISTENT
 from harness.redis.application.checking.execution import execute_and_check, try_execute
 from harness.redis.application.checking.invisible_writes import may_be_invisible
 from harness.redis.application.checking.operations import AppOperation, reads_other_keys
+from harness.redis.application.checking.races import Races
 from harness.redis.application.recording.collector import OperationCollector
 from harness.redis.application.recording.command_classes import (
     BLOCKING,
@@ -63,6 +65,7 @@ class _Database:
         accepted: The keys verified so far, each mapped to whether it was written.
         changed: The keys that a write has changed. A pop from a missing list changes none.
         rejected: The keys that are left to the full check.
+        races: The keys that pipelines tie together.
     """
 
     def __init__(self, model: Any) -> None:
@@ -71,6 +74,7 @@ class _Database:
         self.accepted: dict[bytes, bool] = {}
         self.changed: set[bytes] = set()
         self.rejected: set[bytes] = set()
+        self.races = Races()
 
 
 class _Databases(dict[int, _Database]):
@@ -95,7 +99,7 @@ class StreamingVerifier:
         The keys that match a pattern in `excluded` are left to the full check.
         """
         self._excluded = [model.key_matcher(os.fsencode(pattern)) for pattern in excluded]
-        self.executed_ns = 0
+        self.executed_ns, self.pipelined_ns = 0, -1
         self.gave_up = self.in_final_read = self.observed = self.wrote = False
         self._model, self._ahead_ms = model, ahead_ms
         self._databases = _Databases(model)
@@ -121,6 +125,9 @@ class StreamingVerifier:
         writes = database.direct.is_write(name, args)
         if writes is not None and reply is not None and reply[0] not in b"-!":
             key = args[1]
+            if not self.in_final_read:
+                called, returned = exchange.called, exchange.returned
+                database.races.add(key, session.number, called, returned, writes, self.pipelined_ns)
             if key in database.rejected:
                 return None
             if writes or key not in database.accepted:
@@ -176,8 +183,15 @@ class StreamingVerifier:
         if any(reads_other_keys(map(to_history_arg, each.words)) for each in sent):
             self.gave_up = True
         is_special |= scripted or any(may_be_invisible(each.words) for each in sent)
-        if is_special or recorded[0].type != "ok" or not database.rejected.isdisjoint(keys):
+        if recorded[0].type != "ok":
             self.reject(number, keys)
+            return None
+        if not self.in_final_read:
+            times, writes = (exchange.called, exchange.returned), recorded[0].writes
+            for key in keys:
+                database.races.add(key, session.number, *times, writes, self.pipelined_ns)
+        if is_special or not database.rejected.isdisjoint(keys):
+            database.rejected |= keys
             return None
         if len(keys) > 1:
             self._used_together.join([self._used_together.number(number, key) for key in keys])
@@ -242,6 +256,8 @@ class StreamingVerifier:
     def reject(self, database: int, keys: Collection[bytes]) -> None:
         """Leave all operations on `keys` to the full check."""
         self._databases[database].rejected.update(keys)
+        # The effect of a WATCH or of an unanswered write extends beyond its interval.
+        self._databases[database].races.keys.update(keys)
 
     # --- executing operations
 
@@ -347,6 +363,9 @@ class StreamingVerifier:
         # If a key is left to the full check, so is every key that was used together with it,
         # directly or indirectly.
         together, databases = self._used_together, self._databases
+        for database, each in databases.items():
+            if each.rejected and each.races.keys:
+                together.join([together.number(database, key) for key in each.races.keys])
         groups = {
             together.first(number)
             for number, (database, key) in enumerate(together.names)

@@ -194,6 +194,8 @@ class _Connection:
             self._attach_script_traces(monitored, exchange)
         if self._check is not None:
             self._check.executed_ns = executed_ns
+            if self.conversation.pending and reply is not None:
+                self._check.pipelined_ns = exchange.returned
         if reply is not None and reply[0] not in b"-!":
             self._reader.executed[self._session.node, exchange.name] += 1
         activity = self.activity

@@ -104,6 +104,7 @@ class ReplyMatcher:
         on_subscription: Called for each confirmed change of a subscription, with the command's
             name, the channel, the time, and whether the client requested the change.
         on_push: Called for each other push message.
+        pending: The commands that await their replies.
     """
 
     def __init__(self, done: Callable[[Exchange], None]) -> None:
@@ -113,7 +114,7 @@ class ReplyMatcher:
         self.on_subscription: Callable[[bytes, bytes, int, bool], None] | None = None
         self.on_push: Callable[[], None] | None = None
         self._on_exchange = done
-        self._pending_commands: deque[Exchange] = deque()
+        self.pending: deque[Exchange] = deque()
         self._reply_count = 0  # number of replies and pushes received so far
         # Whether each reply simply belongs to the oldest pending command: no mode is active that
         # suppresses replies or sends messages that look like replies.
@@ -138,14 +139,14 @@ class ReplyMatcher:
         name = words[0].upper()
         if name in _REPLICATION_COMMANDS:
             self.replicates = True
-        self._pending_commands.append(Exchange(name, words, time, at))
+        self.pending.append(Exchange(name, words, time, at))
 
     def on_reply(self, data: bytes, time: int) -> None:
         """Process a reply or a push message from the server, received at `time`."""
         while data[0] == _ATTRIBUTES:
             data = data[parse_tree(data, 0)[1] :]
         self._reply_count += 1
-        pending = self._pending_commands
+        pending = self.pending
         if (
             self._fast_path_enabled
             and pending
@@ -176,11 +177,11 @@ class ReplyMatcher:
 
     def on_close(self) -> None:
         """Complete the pending commands without a reply, because the connection was closed."""
-        while self._pending_commands:
-            if self._is_reply_suppressed(self._pending_commands[0], b""):
+        while self.pending:
+            if self._is_reply_suppressed(self.pending[0], b""):
                 self._finish_without_reply()
             else:
-                self._on_exchange(self._pending_commands.popleft())
+                self._on_exchange(self.pending.popleft())
 
     # --- pushes
 
@@ -203,8 +204,8 @@ class ReplyMatcher:
             return False
         if data[0] == _PUSH or self._in_subscriber_mode() or self._last_sunsubscribe:
             return True
-        while self._pending_commands and self._pending_commands[0].name not in _SUBSCRIPTION_KINDS:
-            if not self._is_reply_suppressed(self._pending_commands[0], data):
+        while self.pending and self.pending[0].name not in _SUBSCRIPTION_KINDS:
+            if not self._is_reply_suppressed(self.pending[0], data):
                 return False
             self._finish_without_reply()
         return True
@@ -212,7 +213,7 @@ class ReplyMatcher:
     def _on_subscription_reply(self, data: bytes, time: int) -> None:
         """Process a subscription confirmation, and complete its command after the last channel."""
         kind, channel, _ = decode(data)
-        name, pending = kind.upper(), self._pending_commands
+        name, pending = kind.upper(), self.pending
         # CLIENT REPLY does not suppress subscription confirmations, so first complete the earlier
         # commands whose replies it did suppress.
         if any(each.name == name for each in pending):
@@ -249,7 +250,7 @@ class ReplyMatcher:
         ):
             self._last_sunsubscribe = None
             return False
-        if self._pending_commands and _is_moved_reply_for(data, self._pending_commands[0]):
+        if self.pending and _is_moved_reply_for(data, self.pending[0]):
             # The pending command will be redirected too, so assign this MOVED to it and drop the
             # next MOVED.
             return False
@@ -261,13 +262,13 @@ class ReplyMatcher:
     def _on_ordinary_reply(self, data: bytes, time: int) -> None:
         if self._redirects_sunsubscribe(data):
             return
-        while self._pending_commands and self._is_reply_suppressed(self._pending_commands[0], data):
+        while self.pending and self._is_reply_suppressed(self.pending[0], data):
             self._finish_without_reply()
-        if not self._pending_commands:
+        if not self.pending:
             if data[:1] != b"-":  # an unsolicited error is how a server rejects a connection
                 self.lost = "the server sent an unsolicited reply"
             return
-        oldest = self._pending_commands[0]
+        oldest = self.pending[0]
         if oldest.name == b"EXEC":
             self._on_exec_reply(data)
         elif oldest.name in _STATEFUL_COMMANDS and data[0] not in b"-!":
@@ -278,7 +279,7 @@ class ReplyMatcher:
         self._finish_with_reply(data, time)
 
     def _finish_with_reply(self, data: bytes, time: int) -> None:
-        oldest = self._pending_commands.popleft()
+        oldest = self.pending.popleft()
         oldest.reply, oldest.returned, oldest.number = data, time, self._reply_count
         self._skip_next_reply, self._confirmed_channels = False, 0
         self._on_exchange(oldest)
@@ -305,7 +306,7 @@ class ReplyMatcher:
 
     def _finish_without_reply(self) -> None:
         """Complete the oldest pending command, which gets no reply, as if it had succeeded."""
-        oldest = self._pending_commands.popleft()
+        oldest = self.pending.popleft()
         oldest.silent, self._skip_next_reply = True, False
         name = oldest.name
         if name in (b"RESET", b"MULTI", b"DISCARD") and len(oldest.words) > 1:

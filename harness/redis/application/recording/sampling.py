@@ -47,6 +47,8 @@ class StreamingCheck(Protocol):
 
     Attributes:
         executed_ns: When the next operation was probably executed. The caller sets it.
+        pipelined_ns: When a reply last arrived while a later command of its connection was in
+            flight. The caller sets it.
         gave_up: Whether an operation may involve any key, so that no key can be verified alone.
         in_final_read: Whether the operations belong to the harness's final read. The caller sets
             it.
@@ -55,6 +57,7 @@ class StreamingCheck(Protocol):
     """
 
     executed_ns: int
+    pipelined_ns: int
     gave_up: bool
     in_final_read: bool
     observed: bool

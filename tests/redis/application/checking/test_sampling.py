@@ -14,6 +14,7 @@ from harness.checkers.scope import scope_of, untested
 from harness.history.operations import History
 from harness.history.recorded import Recorded
 from harness.judging.selection import common_checkers
+from harness.redis.application.checking import races
 from harness.redis.application.checking.attempts import sent_writes
 from harness.redis.application.checking.streaming import StreamingVerifier
 from harness.redis.application.recording import frames
@@ -335,3 +336,70 @@ def test_no_generic_check_of_an_application_needs_every_operation(tmp_path):
     conditional = [name for name, each in CHECKS.items() if set(each.when) - impossible]
     assert "availability" in selected
     assert [name for name in (*selected, *conditional) if "everything" in CHECKS[name].sample] == []
+
+
+def pipelines(tape, *steps):
+    """Record steps such as `1 SET a 1`, which is a request, and `1 :5`, which is a reply."""
+    for step in steps:
+        connection, text = int(step[0]), step[2:]
+        if text[0] in "+:$":
+            tape.reply(text.replace(" ", "\r\n").encode() + b"\r\n", connection)
+        else:
+            tape.request(text, connection)
+
+
+@pytest.mark.parametrize(("a", "valid"), [("$1 1", True), ("$-1", False)])
+@pytest.mark.parametrize(
+    "steps",
+    [
+        "1 SET a 1|1 SET b 1|2 GET b|2 GET a|1 +OK|1 +OK|2 $1 1|2 {a}",
+        "1 SET a 1|1 SET b 1|2 GET b|2 GET a|2 $1 1|2 {a}|1 +OK|1 +OK",
+        "1 SET a 1|1 SET b 1|2 GET b|2 $1 1|2 GET a|2 {a}|1 +OK|1 +OK",
+        "2 GET b|2 GET a|1 SET a 1|1 +OK|1 SET b 1|1 +OK|2 $1 1|2 {a}",
+        "1 MSET a 1 c 1|1 SETEX b 900 1|2 GET b|2 GET a|1 +OK|1 +OK|2 $1 1|2 {a}",
+    ],
+)
+def test_a_reordered_pipeline_is_found(tmp_path, steps, a, valid):
+    tape = Tape(tmp_path / "traffic.bin", step=MS // 100)
+    tape.open(1)
+    tape.open(2)
+    for _ in range(20):
+        tape.exchange("SET other:1 1")
+    pipelines(tape, *steps.format(a=a).split("|"))
+    tape.exchange("GET other:1", b"$1\r\n1\r\n")
+    assert tape.recording(**sampling()).seen.verified.omitted
+    for options in {}, sampling():
+        claims = check_recording(tape, **options)
+        assert (claims["linearizable"].valid and claims["kept-writes"].valid) is valid
+
+
+@pytest.mark.parametrize("seed", seeds(4, 200))
+def test_sampling_changes_no_verdict_of_random_pipelines(tmp_path, monkeypatch, seed):
+    """The server executes each round's commands in any order, and replies in the order sent."""
+    monkeypatch.setattr(races, "MIN_REMEMBERED_KEYS", 1)
+    monkeypatch.setattr(races, "MEMORY_NS", seed % 2 * 100 * MS)
+    rng = random.Random(seed)
+    for number in range(10):
+        tape, values = Tape(tmp_path / f"traffic-{number}.bin"), {}
+        commands = [(c, rng.choice(("INCR", "GET")), rng.choice("abc")) for c in (1, 1, 2, 2, 3)]
+        replies = {}
+        for at in rng.sample(range(len(commands)), len(commands)):
+            _, name, key = commands[at]
+            value = values[key] = values.get(key, 0) + (name == "INCR")
+            replies[at] = f":{value}" if name == "INCR" else f"$1 {value}" if value else "$-1"
+        for connection in 1, 2, 3:
+            tape.open(connection)
+        pipelines(tape, *(f"{c} {name} {key}" for c, name, key in commands))
+        order = rng.sample((1, 2, 3), 3)
+        answered = sorted(range(len(commands)), key=lambda at: order.index(commands[at][0]))
+        pipelines(tape, *(f"{commands[at][0]} {replies[at]}" for at in answered))
+        whole, sampled = (check_recording(tape, **each) for each in ({}, sampling()))
+        for name in "kept-writes", "linearizable":
+            assert (sampled[name].valid is False) == (whole[name].valid is False)
+
+
+def test_keys_without_a_race_stay_sampled(tape):
+    pipelines(tape, "1 SET a 1", "1 SET b 1", "1 SET c 1", "2 GET b", "2 GET a")
+    pipelines(tape, "1 +OK", "1 +OK", "1 +OK", "2 $-1", "2 $-1")
+    verified = {key for _, key in tape.recording(**sampling()).verified_keys}
+    assert verified & {b"a", b"b", b"c"} == {b"c"}
