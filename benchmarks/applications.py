@@ -3,6 +3,7 @@
     python benchmarks/applications.py [--commands 1000000] [--connections 1 8 64]
     python benchmarks/applications.py --workload writes --commands 100000 --connections 8
         [--release FOLDER] [--max-unavailable 10s] [--rounds 3] [--run-options='--target cluster']
+    python benchmarks/applications.py --workload large --commands 100 --connections 1
     python benchmarks/applications.py --failover [bullmq rate-limiter] [--rate-factor 1 10]
 
 A shop sends pipelines of ten commands on sessions, carts, counters and queues: first directly to a
@@ -12,10 +13,11 @@ start, the recorder, the MONITOR observer, the final read, the checks and the re
 redis-server on PATH.
 
 With --workload writes, each connection sends one short SET at a time instead, which is the worst
-case for the position probes. "own s" is the CPU time of the harness's process alone, and "bytes" is
-the size of the recording for each command. --release also measures another checkout, which needs
-its own .venv, and --max-unavailable also measures a run with that limit. These variants take turns,
-and each row has the medians of its rounds.
+case for the position probes. With --workload large, each SET has a value of 1 MB. "own s" is the
+CPU time of the harness's process alone. "bytes" is the size of the recording, and "ms" the
+application's run time, for each command. --release also measures another checkout, which needs its
+own .venv, and --max-unavailable also measures a run with that limit. These variants take turns, and
+each row has the medians of its rounds.
 
 --failover measures `harness check` for the programs in libraries/ instead. Each runs without
 faults, and with a primary that is partitioned for 1.5 s and then replaced. The ratio compares the
@@ -44,12 +46,13 @@ from bug_reports import install
 
 USERS = 20_000
 PIPELINE_DEPTH = 10
+LARGE_VALUE_BYTES = 1_000_000
 HARNESS = sys.executable, "-m", "harness"
 PROGRAMS = Path(__file__).resolve().parent / "libraries"
 LIBRARY_PROGRAMS = {"bullmq": "bullmq_jobs.cjs", "rate-limiter": "rate_limiter.cjs"}
 PACKAGES = "bullmq@6.9.0", "ioredis@5.11.1", "rate-limiter-flexible@11.7.1"
 FAILOVER_ROW = "{:<14}{:>7}{:>10}{:>14}{:>9}{:>13}{:>9}{:>9}{:>7}{:>6}"
-OVERHEAD_ROW = "{:<19}{:>10}{:>13}{:>10}{:>9}{:>7}{:>7}{:>6}{:>7}"
+OVERHEAD_ROW = "{:<19}{:>10}{:>13}{:>10}{:>9}{:>7}{:>7}{:>6}{:>9}{:>8}"
 # Runs the harness, and stores the CPU time of its process, without that of its children.
 TIMED_HARNESS = """
 import atexit, pathlib, runpy, sys, time
@@ -60,7 +63,7 @@ runpy.run_module("harness", run_name="__main__")
 
 
 class Load(NamedTuple):
-    """The traffic of the application. `workload` is `shop` or `writes`."""
+    """The traffic of the application. `workload` is a key of `REQUESTS`."""
 
     workload: str
     commands: int
@@ -83,6 +86,7 @@ class Overhead(NamedTuple):
     own_s: float
     peak_mb: float
     recorded_bytes: float
+    elapsed_s: float
 
 
 def encode(command: str) -> bytes:
@@ -92,6 +96,10 @@ def encode(command: str) -> bytes:
 
 def random_write(rng: random.Random, number: int) -> bytes:
     return encode(f"SET session:{rng.randrange(USERS)} token{number}")
+
+
+def large_write(rng: random.Random, number: int) -> bytes:
+    return encode(f"SET page:{rng.randrange(10)} {number:x<{LARGE_VALUE_BYTES}}")
 
 
 def random_request(rng: random.Random, number: int) -> bytes:
@@ -111,9 +119,12 @@ def random_request(rng: random.Random, number: int) -> bytes:
     return encode(command)
 
 
+REQUESTS = {"shop": random_request, "writes": random_write, "large": large_write}
+
+
 def run_shop_workload(address: tuple[str, int], load: Load) -> None:
     rng = random.Random(1)
-    request = random_request if load.workload == "shop" else random_write
+    request = REQUESTS[load.workload]
     depth = PIPELINE_DEPTH if load.workload == "shop" else 1
     sockets = [socket.create_connection(address) for _ in range(load.connections)]
     readers = [each.makefile("rb") for each in sockets]
@@ -165,7 +176,7 @@ def measure_harness_overhead(load: Load, variant: Variant, folder: Path) -> Over
     shop = json.loads((folder / "shop.json").read_text())
     own_s = float((folder / "own-cpu").read_text())
     added_s = total_s - shop["cpu_s"] - server_s
-    return Overhead(server_s, added_s, own_s, peak_mb, shop["recorded_bytes"])
+    return Overhead(server_s, added_s, own_s, peak_mb, shop["recorded_bytes"], shop["elapsed_s"])
 
 
 def compare_variants(load: Load, variants: list[Variant], rounds: int) -> None:
@@ -186,15 +197,18 @@ def compare_variants(load: Load, variants: list[Variant], rounds: int) -> None:
             f"{median.own_s:.2f}",
             f"{median.peak_mb:.0f}",
             f"{median.recorded_bytes / load.commands:.0f}",
+            f"{median.elapsed_s / load.commands * 1e3:.3f}",
         )
         print(row, flush=True)
 
 
 def run_application(load: Load, folder: Path) -> None:
     """Act as the application. It measures the recording, which the harness deletes at the end."""
+    began = time.monotonic()
     run_shop_workload((os.environ["REDIS_HOST"], int(os.environ["REDIS_PORT"])), load)
+    measured = {"elapsed_s": time.monotonic() - began}
     (recording,) = {each.resolve() for each in folder.rglob("traffic.bin")}
-    measured = {"cpu_s": time.process_time(), "recorded_bytes": recording.stat().st_size}
+    measured |= {"cpu_s": time.process_time(), "recorded_bytes": recording.stat().st_size}
     (folder / "shop.json").write_text(json.dumps(measured))
 
 
@@ -280,7 +294,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--commands", type=int, nargs="+", default=[1_000_000])
     parser.add_argument("--connections", type=int, nargs="+", default=[1, 8, 64])
-    parser.add_argument("--workload", choices=("shop", "writes"), default="shop", help="[shop]")
+    parser.add_argument("--workload", choices=REQUESTS, default="shop", help="[shop]")
     parser.add_argument("--rounds", type=int, default=1, help="runs of each variant [1]")
     parser.add_argument("--release", type=Path, help="also measure this checkout")
     parser.add_argument("--max-unavailable", help="also measure a run with this limit")
@@ -311,7 +325,7 @@ def main() -> None:
         python = args.release.resolve() / ".venv/bin/python"
         variants.append(Variant("release", str(python), args.run_options))
     headings = "commands", "connections", "server s", "added s", "ratio", "own s", "MB", "bytes"
-    print(OVERHEAD_ROW.format("variant", *headings))
+    print(OVERHEAD_ROW.format("variant", *headings, "ms"))
     for commands in args.commands:
         for connections in args.connections:
             compare_variants(Load(args.workload, commands, connections), variants, args.rounds)

@@ -345,8 +345,12 @@ class Traffic:
         """Reset both sockets of all connections that are blocked permanently."""
     def set_commands(self, rows: list[Sequence[object]]) -> None:
         """Replace the command table; see `CommandRow`. Unlisted commands count as writes."""
-    def enable_probes(self, request: str) -> None:
+    def enable_probes(self, request: str, expects_wait: bool = False) -> None:
         """Send a RESP request as the position probe of the recorded connections from now on."""
+    def hold_large_requests(self, fd: int) -> None:
+        """Hold large recorded requests, and write a byte to the non-blocking `fd` for each."""
+    def release_large_requests(self) -> int:
+        """Forward the held and all later large requests; return how many there have been."""
     def add_rule(
         self,
         action: str,

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import random
 import re
 import socket
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -15,6 +17,7 @@ from harness.native._core import Traffic
 from harness.redis.application.recording import frames
 from harness.redis.application.recording.reply_matching import Exchange, ReplyMatcher
 from harness.redis.resp import pack, unpack
+from tests.support.conditions import wait_until
 from tests.support.environments.proxied_socket import (
     FULL_PROBE,
     SHORT_PROBE,
@@ -85,6 +88,64 @@ def recorded(wire: Wire, folder: Path) -> list[frames.Frame]:
 def test_placement(wire: Wire, chunks: str) -> None:
     for expected in chunks.split("|"):
         assert wire.request(PROBE_NAMES.sub("", expected)) == expected
+
+
+@pytest.mark.parametrize(
+    "chunks",
+    [
+        "<full>;BLPOP a 0;WAIT 1 0;<p>;|<p>;BLPOP a 0;|WAITAOF 0 1 0;<p>;",
+        "<full>;SET a 1;<p>;WAIT 1 0;|<p>;BLMOVE a b LEFT LEFT 0;|WAIT 1 0;<p>;",
+        "<full>;BLPOP a 0;<p>;|<p>;BLPOP a 0;<p>;|WAIT 1 0;|<p>;BLPOP a 0;|<p>;GET a;",
+    ],
+)
+def test_no_probe_separates_a_blocking_write_from_its_wait(wire: Wire, chunks: str) -> None:
+    test_placement(wire, chunks)
+
+
+@pytest.mark.parametrize(("reply", "probe"), [("*-1\r\n", ""), ("$1\r\nx\r\n", "<p>;")])
+def test_a_consumer_that_does_not_wait_is_probed_at_once(
+    wire: Wire, reply: str, probe: str
+) -> None:
+    assert wire.request("WAIT 1 0;BRPOPLPUSH a b 1;") == "WAIT 1 0;<full>;BRPOPLPUSH a b 1;"
+    wire.reply(":1\r\n", POSITION, reply)
+    assert wire.request("BRPOPLPUSH a b 1;") == f"<p>;BRPOPLPUSH a b 1;{probe}"
+
+
+def test_large_messages_keep_their_place(wire: Wire, tmp_path: Path) -> None:
+    value = random.Random(0).randbytes(3 << 20)
+    requests = [pack([b"SET", b"a", value]), pack([b"GET", b"a"])]
+    replies = [OK.encode(), b"$%d\r\n%b\r\n" % (len(value), value)]
+
+    def relay(sender: socket.socket, data: bytes, receiver: socket.socket, expected: bytes) -> None:
+        sender.settimeout(10)
+        receiver.settimeout(10)
+        with ThreadPoolExecutor(1) as pool, receiver.makefile("rb") as stream:
+            pool.submit(sender.sendall, data)
+            assert stream.read(len(expected)) == expected
+
+    relay(wire.client, requests[0], wire.server, FULL_PROBE + requests[0] + SHORT_PROBE)
+    wire.client.sendall(requests[1] + b"DEL a\r\n")
+    settle(wire.traffic)
+    position = POSITION.encode()
+    sent = position + replies[0] + position + replies[1] + position
+    relay(wire.server, sent, wire.client, b"".join(replies))
+    stored = recorded(wire, tmp_path)
+    assert [each.data for each in stored if each.kind == frames.REQUEST][:2] == requests
+    assert [each.data for each in stored if each.kind == frames.REPLY] == replies
+
+
+def test_a_stalled_disk_does_not_stall_the_proxy(tmp_path: Path) -> None:
+    os.mkfifo(disk := tmp_path / "traffic")
+    request, (server, other) = pack([b"SET", b"a", b"x" * (1 << 20)]), socket.socketpair()
+    server.settimeout(10)
+    reader = os.open(disk, os.O_RDONLY | os.O_NONBLOCK)
+    with server, proxied(disk, other) as (_, client), ThreadPoolExecutor(1) as pool:
+        try:
+            pool.submit(client.sendall, request * 2)
+            with server.makefile("rb") as stream:
+                assert stream.read(2 * len(request)) == request * 2
+        finally:
+            os.close(reader)
 
 
 def test_a_probe_never_splits_a_request(wire: Wire) -> None:
@@ -253,3 +314,33 @@ def test_probes_bracket_writes_and_change_no_reply(tmp_path: Path, version: str)
                     assert 0 <= before < ends[value] <= after, (value, requests)
                     checked += 1
     assert checked > 40
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("blocks", [False, True])
+def test_probes_do_not_hide_that_wait_ignores_a_blocked_write(tmp_path: Path, blocks: bool) -> None:
+    """Redis counts a replica that lacks the pop, but only if BLPOP had to wait."""
+    options = "--repl-diskless-sync", "no", "--repl-ping-replica-period", "3600"
+    with (
+        redis_server(tmp_path, *options, version="redis-7.0") as port,
+        contextlib.closing(Redis(port)) as replica,
+        contextlib.closing(Redis(port)) as admin,
+        proxied(tmp_path / "traffic", socket.create_connection(("127.0.0.1", port)), True) as ends,
+        ends[1].makefile("rb") as replies,
+    ):
+        client = ends[1]
+        replica.send("PSYNC", "?", "-1")
+        wait_until(lambda: b"state=online" in admin.call("INFO", "replication"))
+        client.sendall(b"WAIT 0 0\r\n")
+        replies.readline()
+        if not blocks:
+            admin.call("RPUSH", "q", "a")
+        offset = re.findall(rb"master_repl_offset:(\d+)", admin.call("INFO", "replication"))[0]
+        replica.send("REPLCONF", "ACK", offset.decode())
+        client.sendall(b"BLPOP q 0\r\n")
+        if blocks:
+            wait_until(lambda: b"blocked_clients:1" in admin.call("INFO", "clients"))
+            admin.call("RPUSH", "q", "a")
+        assert [replies.readline() for _ in range(5)][-1] == b"a\r\n"
+        client.sendall(b"WAIT 1 200\r\n")
+        assert replies.readline() == b":%d\r\n" % blocks

@@ -64,6 +64,7 @@ class ApplicationPorts:
         # If the endpoint is a host name: the port of each process that the name has led to.
         self._named_ports: dict[str, Port] = {}
         self._recording_path: str | None = None  # the recording to delete if the harness is killed
+        self._large_request_fd = -1
 
     async def do_public(self, source: str, sink: str, hosts: Sequence[str] | None) -> int:
         """Open a port on which applications reach the process `sink`, and return its number.
@@ -211,6 +212,16 @@ class ApplicationPorts:
     async def do_heard(self) -> tuple[int, int, int]:
         """Return the numbers of recorded connections, commands, and commands that may write."""
         return self._traffic.heard()
+
+    async def do_hold_large_requests(self, fifo: str | None = None) -> None:
+        """Hold large requests from now on, and write a byte for each to the last FIFO passed."""
+        if fifo is not None:
+            self._large_request_fd = os.open(fifo, os.O_WRONLY | os.O_NONBLOCK)
+        self._traffic.hold_large_requests(self._large_request_fd)
+
+    async def do_release_large_requests(self) -> int:
+        """Forward the held and all later large requests, and return how many there have been."""
+        return self._traffic.release_large_requests()
 
     async def do_origins(self) -> list[str]:
         """Return the source addresses of all connections that the proxy has opened to servers."""

@@ -276,8 +276,8 @@ class Proxy:
     async def do_set_commands(self, rows: list[Sequence[object]]) -> None:
         self.traffic.set_commands(rows)
 
-    async def do_enable_probes(self, request: str) -> None:
-        self.traffic.enable_probes(request)
+    async def do_enable_probes(self, request: str, expects_wait: bool) -> None:
+        self.traffic.enable_probes(request, expects_wait)
 
     async def do_add_rule(self, **rule: Any) -> int:
         """Start a `command` fault with the fields of `CommandRule`, and return its id."""

@@ -81,7 +81,10 @@ void bind_proxy(nb::module_& m) {
            nb::arg("permanently"))
       .def("reset_dead", without_gil(&Traffic::reset_dead))
       .def("set_commands", &set_commands, nb::arg("rows"))
-      .def("enable_probes", without_gil(&Traffic::enable_probes))
+      .def("enable_probes", without_gil(&Traffic::enable_probes), nb::arg("request"),
+           nb::arg("expects_wait") = false)
+      .def("hold_large_requests", without_gil(&Traffic::hold_large_requests), nb::arg("fd"))
+      .def("release_large_requests", without_gil(&Traffic::release_large_requests))
       .def("add_rule", &add_rule, nb::arg("action"), nb::arg("node"), nb::arg("commands"),
            nb::arg("key"), nb::arg("error"), nb::arg("delay_ms"), nb::arg("count"),
            nb::arg("probability"))

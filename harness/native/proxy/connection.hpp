@@ -41,7 +41,13 @@ struct ProxyContext : InterceptorSettings {
   std::mt19937_64 rng;
   std::set<std::pair<int64_t, Pipe*>> timers;  // (due time, pipe) for delayed bytes
   std::vector<Connection*> finished;           // connections that can be deleted
+  // While this descriptor is set, large requests are held, and each writes one byte to it.
+  int large_request_fd = -1;
+  uint64_t large_requests = 0;
 };
+
+// The owner of the pause of a large request; see `Pipe::pause`. No rule has this id.
+constexpr uint64_t LARGE_REQUEST = UINT64_MAX;
 
 // One of a connection's two sockets.
 struct ProxySocket {
@@ -88,14 +94,15 @@ class Pipe {
   bool wants_read() const { return !ended && !full_ && !sink_full_; }
   bool wants_write() const { return sink_full_; }
 
-  // Takes bytes from the source, and forwards or queues them.
-  void feed(std::string_view data) {
+  // Takes bytes from the source, and forwards or queues them. `shared` may own exactly `data`.
+  void feed(std::string_view data, const SharedBytes& shared = nullptr) {
     if (discards_) {
       flow_.dropped += static_cast<int64_t>(data.size());
       return;
     }
     // Without faults, write directly, and queue only what the socket does not accept.
-    if (queue_.empty() && sink.state == ProxySocket::OPEN && flow_.is_fault_free() && !silent) {
+    if (queue_.empty() && sink.state == ProxySocket::OPEN && flow_.is_fault_free() && !silent &&
+        !shared) {
       data.remove_prefix(write(data));
       if (data.empty() || sink.state != ProxySocket::OPEN) return;
     } else if (flow_.cut || silent) {
@@ -106,8 +113,11 @@ class Pipe {
     held_ += data.size();
     full_ = full_ || held_ > MAX_HELD_BYTES;
     // Coalesce small chunks, whose queue items would take far more memory than their data.
-    if (!flow_.is_shaped() && !queue_.empty() && queue_.back().termination == Termination::NONE &&
-        queue_.back().data.size() < MAX_COALESCED_BYTES)
+    if (shared)
+      enqueue({}, Termination::NONE, shared);
+    else if (!flow_.is_shaped() && !queue_.empty() &&
+             queue_.back().termination == Termination::NONE &&
+             queue_.back().bytes().size() < MAX_COALESCED_BYTES)
       queue_.back().data.append(data);
     else
       enqueue(std::string(data), Termination::NONE);
@@ -151,10 +161,10 @@ class Pipe {
         deliver_termination(how);
         break;
       }
-      size_t written = write(std::string_view(item.data).substr(head_sent_));
+      size_t written = write(item.bytes().substr(head_sent_));
       held_ -= written;
       head_sent_ += written;
-      if (head_sent_ < item.data.size()) break;
+      if (head_sent_ < item.bytes().size()) break;
       head_sent_ = 0;
       queue_.pop_front();
     }
@@ -186,10 +196,15 @@ class Pipe {
     std::string data;
     Termination termination;
     uint64_t paused_by = 0;  // if set, the item waits until it is due even without a network fault
+    SharedBytes shared = nullptr;  // takes the place of `data`
+
+    std::string_view bytes() const { return shared ? *shared : data; }
   };
   // Items due this soon are sent without a timer.
   static constexpr int64_t TIMER_SLACK_NS = 500'000;
   static constexpr size_t MAX_COALESCED_BYTES = 1 << 16;
+  // After this many bytes of one item, the other connections get their turn.
+  static constexpr size_t MAX_WRITE_BYTES = 1 << 20;
 
   Flow& flow_;
   ProxyContext& context_;
@@ -204,9 +219,10 @@ class Pipe {
 
   // Queues data or a close, with the delivery time that the injected delay and bandwidth limit
   // imply.
-  void enqueue(std::string data, Termination termination) {
-    last_due_ = flow_.arrival_time(monotonic_ns(), last_due_, data.size(), context_.rng);
-    queue_.push_back({last_due_, std::move(data), termination});
+  void enqueue(std::string data, Termination termination, const SharedBytes& shared = nullptr) {
+    size_t size = shared ? shared->size() : data.size();
+    last_due_ = flow_.arrival_time(monotonic_ns(), last_due_, size, context_.rng);
+    queue_.push_back({last_due_, std::move(data), termination, 0, shared});
   }
 
   void stop_timer() {
@@ -316,7 +332,7 @@ class Connection final : private InterceptedConnection {
     update_interest();
   }
 
-  // Ends the delays and drops that a `command` fault has caused.
+  // Ends the delays and drops that a `command` fault has caused, or the pause of `LARGE_REQUEST`.
   void on_rule_removed(uint64_t id) {
     if (finished_) return;
     if (interceptor_) interceptor_->on_rule_removed(id);
@@ -360,6 +376,7 @@ class Connection final : private InterceptedConnection {
 
  private:
   static constexpr size_t READ_BYTES = 1 << 16;
+  static constexpr int64_t MAX_HOLD_NS = 100'000'000;  // for a large request, if nobody releases it
 
   ProxyContext& context_;
   std::string node_;
@@ -423,6 +440,16 @@ class Connection final : private InterceptedConnection {
 
   void forward_replies(std::string_view bytes, bool lost) override {
     if (!lost) downstream_.feed(bytes);
+  }
+
+  void forward_shared(Sender sender, const SharedBytes& bytes) override {
+    (sender == Sender::CLIENT ? upstream_ : downstream_).feed(*bytes, bytes);
+  }
+
+  void on_large_request() override {
+    context_.large_requests++;
+    if (context_.large_request_fd >= 0 && ::write(context_.large_request_fd, "", 1) == 1)
+      upstream_.pause(LARGE_REQUEST, MAX_HOLD_NS);
   }
 
   void on_injected(CommandAction action) override {
@@ -498,7 +525,10 @@ class Connection final : private InterceptedConnection {
 inline size_t Pipe::write(std::string_view data) {
   size_t written = 0;
   while (written < data.size()) {
-    ssize_t sent = send(sink.fd, data.data() + written, data.size() - written, MSG_NOSIGNAL);
+    sink_full_ = written >= MAX_WRITE_BYTES;
+    if (sink_full_) break;
+    size_t size = std::min(data.size() - written, MAX_WRITE_BYTES);
+    ssize_t sent = send(sink.fd, data.data() + written, size, MSG_NOSIGNAL);
     if (sent < 0 && errno == EINTR) continue;
     if (sent < 0 && errno != EAGAIN) {
       sink.connection.on_reset(sink);

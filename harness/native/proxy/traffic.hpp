@@ -164,8 +164,25 @@ class Traffic {
   }
 
   // Sends position probes on the recorded connections that are accepted from now on.
-  void enable_probes(std::string request) {
-    run_on_thread([&] { context_.probe = request; });
+  void enable_probes(std::string request, bool expects_wait) {
+    run_on_thread([&] {
+      context_.probe = request;
+      context_.expects_wait = expects_wait;
+    });
+  }
+
+  // Holds large recorded requests from now on, and writes a byte to the non-blocking `fd` for each.
+  void hold_large_requests(int fd) {
+    run_on_thread([&] { context_.large_request_fd = fd; });
+  }
+
+  // Forwards the held and all later large requests. Returns how many there have been.
+  uint64_t release_large_requests() {
+    return run_on_thread([&] {
+      if (std::exchange(context_.large_request_fd, -1) >= 0)
+        for (auto& [number, each] : connections_) each->on_rule_removed(LARGE_REQUEST);
+      return context_.large_requests;
+    });
   }
 
   // Starts a `command` fault, and returns its id.

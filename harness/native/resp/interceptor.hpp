@@ -49,7 +49,9 @@ struct InterceptorSettings {
   CommandTable commands;
   CommandRules rules;
   AddressRewriteCallback rewrite_addresses;  // may be empty
-  std::string probe = {};  // the position probe of new recorded connections, if they get any
+  std::string probe = {};     // the position probe of new recorded connections, if they get any
+  bool expects_wait = false;  // whether the application is known to use WAIT or WAITAOF
+  bool runs_scripts = false;  // whether a recorded connection has called a script
 };
 
 // The connection on which a `CommandInterceptor` acts.
@@ -60,6 +62,12 @@ class InterceptedConnection {
   virtual void delay_requests(const CommandRule& rule) = 0;
   // Takes bytes of replies. With `lost`, the application must not receive them.
   virtual void forward_replies(std::string_view bytes, bool lost) = 0;
+  // Forwards a whole large message, in order with the other bytes of its sender.
+  virtual void forward_shared(Sender sender, const SharedBytes& bytes) {
+    sender == Sender::CLIENT ? forward_requests(*bytes) : forward_replies(*bytes, false);
+  }
+  // Announces a recorded request that MONITOR would slow down, before its last bytes are forwarded.
+  virtual void on_large_request() {}
   // Notes that a fault acts. For ERROR, the next reply is the injected one.
   virtual void on_injected(CommandAction action) = 0;
   // Closes the connection to the server, and resets the client's after the rule's delay. With
@@ -76,7 +84,7 @@ class CommandInterceptor {
   CommandInterceptor(InterceptedConnection& connection, InterceptorSettings& settings,
                      std::string node, ConnectionRecorder* recorder = nullptr)
       : connection_(connection), settings_(settings), node_(std::move(node)), recorder_(recorder) {
-    if (recorder && !settings.probe.empty()) prober_.emplace();
+    if (recorder && !settings.probe.empty()) prober_.emplace(settings.expects_wait);
   }
 
   // Takes bytes that the client sent.
@@ -108,6 +116,11 @@ class CommandInterceptor {
   };
   static constexpr size_t MAX_IDLE_BUFFER_BYTES = 1 << 17;
   static constexpr size_t HEAD_BYTES = 256;  // longer than any command name
+  static constexpr size_t MIN_SHARED_BYTES = 1 << 19;
+  static constexpr size_t MAX_STRING_BYTES = 1 << 29;  // the default limit of Redis
+  // MONITOR costs Redis about 60 ms for each MB of a request. It is suspended for requests of these
+  // sizes. The second applies once scripts run, because their check profits from MONITOR.
+  static constexpr size_t LARGE_REQUEST_BYTES = 1 << 14, LARGE_AMONG_SCRIPTS_BYTES = 1 << 18;
 
   InterceptedConnection& connection_;
   InterceptorSettings& settings_;
@@ -118,6 +131,7 @@ class CommandInterceptor {
   Stream requests_{MessageSplitter(Sender::CLIENT)}, replies_{MessageSplitter(Sender::SERVER)};
   bool copies_ = false;  // whether the current call forwards `output_` instead of its input
   std::string output_;   // the bytes to forward, of the current call
+  SharedBytes shared_;   // the message that is being handled, if it is large
   // The client's reply for each pending marker; empty if the marker ends the connection.
   std::map<size_t, std::string> markers_;
   size_t marker_count_ = 0;
@@ -162,12 +176,34 @@ class CommandInterceptor {
       std::string_view head =
           bytes.substr(0, HEAD_BYTES - std::min(HEAD_BYTES, stream.part.size()));
       stream.part += head;
-      if (needs_whole_message(stream)) stream.part += bytes.substr(head.size());
+      if (needs_whole_message(stream)) append_to_part(stream, bytes.substr(head.size()));
       bytes = stream.part;
     }
     if (!ends_message) return;
+    if (stream.part.size() >= MIN_SHARED_BYTES) {
+      shared_ = std::make_shared<const std::string>(std::move(stream.part));
+      bytes = *shared_;
+    }
     is_request ? handle_request(bytes) : handle_reply(bytes);
+    shared_.reset();
     clear(stream.part);
+  }
+
+  // Reserves the rest of a large string at once, because each reallocation would copy the message.
+  static void append_to_part(Stream& stream, std::string_view bytes) {
+    size_t size = stream.part.size() + bytes.size();
+    size_t missing = std::min<uint64_t>(stream.splitter.string_bytes_left(), MAX_STRING_BYTES);
+    if (size >= MIN_SHARED_BYTES && size + missing > stream.part.capacity())
+      stream.part.reserve(std::max(size + missing + MAX_IDLE_BUFFER_BYTES, 2 * size));
+    stream.part += bytes;
+  }
+
+  // Forwards the output so far, and then `shared_`.
+  void forward_shared(Sender sender) {
+    if (!output_.empty() && sender == Sender::CLIENT) connection_.forward_requests(output_);
+    if (!output_.empty() && sender == Sender::SERVER) connection_.forward_replies(output_, false);
+    clear(output_);
+    connection_.forward_shared(sender, shared_);
   }
 
   // The head of most messages is enough to match them, which saves copying large values.
@@ -214,7 +250,7 @@ class CommandInterceptor {
     const CommandFacts& facts = recorder_ || (requests_.is_held && has_rules())
                                     ? settings_.commands.find(*name, request)
                                     : settings_.commands.unknown;
-    if (recorder_) recorder_->add_request(*name, request, is_one_of(facts.category, "@write"));
+    if (recorder_) record_request(*name, request, facts);
     if (is_one_of(*name, "sync", "psync")) stop_inspecting("it follows the server as a replica");
     if (dropped_by_) return;
     if (is_one_of(*name, "multi", "exec", "discard", "reset")) sent_multi_ = *name == "multi";
@@ -222,6 +258,17 @@ class CommandInterceptor {
     if (requests_.is_held && has_rules()) rule = select_rule(*name, request, facts);
     if (!sent_multi_) drop_at_exec_.reset();
     rule ? apply(*rule, *name, request, facts) : forward(*name, request, facts);
+  }
+
+  void record_request(const std::string& name, std::string_view request,
+                      const CommandFacts& facts) {
+    recorder_->add_request(name, request, is_one_of(facts.category, "@write"), shared_);
+    if (name.starts_with("eval") || name.starts_with("fcall") ||
+        is_one_of(name, "script", "function"))
+      settings_.runs_scripts = true;
+    if (request.size() >=
+        (settings_.runs_scripts ? LARGE_AMONG_SCRIPTS_BYTES : LARGE_REQUEST_BYTES))
+      connection_.on_large_request();
   }
 
   // Returns the rule that acts on a request now, or nullptr.
@@ -242,7 +289,9 @@ class CommandInterceptor {
     bool rewrites =
         settings_.rewrite_addresses && is_one_of(name, "cluster", "role", "info", "sentinel");
     matcher_.expect(name, request, {rewrites ? ReplyRole::ADDRESSES : ReplyRole::ORDINARY});
-    if (requests_.is_held) output_ += request;
+    if (!requests_.is_held) return;
+    if (shared_) return forward_shared(Sender::CLIENT);
+    output_ += request;
   }
 
   void apply(const CommandRule& rule, const std::string& name, std::string_view request,
@@ -305,6 +354,11 @@ class CommandInterceptor {
       prober_->on_reply(static_cast<Probe>(marker), without_attributes(reply));
       return recorder_->add_position(reply);
     }
+    if (prober_ && role == ReplyRole::ORDINARY) prober_->on_result(without_attributes(reply));
+    if (replies_.is_held && shared_ && role == ReplyRole::ORDINARY && !dropped_by_) {
+      if (recorder_) recorder_->add_reply(reply, shared_);
+      return forward_shared(Sender::SERVER);
+    }
     if (replies_.is_held) {
       size_t from = output_.size();
       if (role == ReplyRole::MARKER)
@@ -314,7 +368,7 @@ class CommandInterceptor {
       if (output_.size() <= from) return;
       reply = std::string_view(output_).substr(from);
     }
-    if (recorder_) recorder_->add_reply(reply);
+    if (recorder_) recorder_->add_reply(reply, shared_);
   }
 
   void replace_marker(size_t number, std::string_view reply) {

@@ -11,6 +11,16 @@
 // block, or may leave the data unchanged in ways that its reply does not show. A probe always
 // adjoins a command of the application, because on Redis 7.0 every command advances the offset that
 // a later WAIT waits for.
+//
+// For the same reason, no probe may separate a blocking write from its WAIT: it would hide a server
+// whose WAIT ignores the write of a client that was blocked. The probe after such a write therefore
+// waits for the connection's next command, if that is expected to be WAIT.
+//
+//   to the server   P BLPOP q 0       WAIT 1 0 P
+//
+// A late probe bounds the write less tightly. So WAIT is expected only on a connection that has
+// sent it after a blocking write, or, if the application uses WAIT at all, until the connection has
+// followed a successful blocking write with another command.
 #pragma once
 
 #include <string>
@@ -26,9 +36,13 @@ enum class Probe { NONE, FULL, REPLICATION };
 
 class Prober {
  public:
+  // `expects_wait` is shared by all connections of the application, and must outlive this object.
+  explicit Prober(bool& expects_wait) : expects_wait_(expects_wait) {}
+
   // Notes a request that the server will receive, and returns the probe that must precede it.
   Probe before(std::string_view name, std::string_view request, const CommandFacts& facts) {
     bool writes = is_one_of(facts.category, "@write");
+    if (confirms_blocking_write(name)) return Probe::NONE;
     Binding binding = binding_of(name, request);
     // A write may follow these commands, and no probe can be sent in between.
     bool is_prefix = name == "multi" || binding != Binding::NONE;
@@ -48,7 +62,16 @@ class Prober {
   }
 
   // Returns the probe that must follow the requests so far, before they are sent to the server.
-  Probe before_flush() { return interval_ == Interval::NONE ? Probe::NONE : take_probe(); }
+  Probe before_flush() {
+    bool awaits_wait = after_blocking_write_ && expects_wait_ && habit_ != Habit::DOES_NOT_WAIT;
+    return interval_ == Interval::NONE || awaits_wait ? Probe::NONE : take_probe();
+  }
+
+  // Notes the reply to a command of the application.
+  void on_result(std::string_view reply) {
+    if (after_blocking_write_)
+      was_served_ = !is_error(reply) && !is_one_of(reply, "*-1\r\n", "$-1\r\n", "_\r\n");
+  }
 
   // Corrects the state that was predicted from requests, once no reply is pending. The server may
   // have refused MULTI or DISCARD, and CLIENT REPLY may have suppressed the reply to a full probe.
@@ -71,11 +94,30 @@ class Prober {
   enum class Identity { MISSING, REQUESTED, KNOWN };
   // The later command that a request applies to. A probe must not take that command's place.
   enum class Binding { NONE, NEXT_COMMAND, NEXT_NON_CLIENT_COMMAND };
+  // What the connection sends after a blocking write.
+  enum class Habit { UNKNOWN, WAITS, DOES_NOT_WAIT };
 
+  bool& expects_wait_;
+  Habit habit_ = Habit::UNKNOWN;
+  // Whether the latest request is a blocking write, and whether it has returned an element.
+  bool after_blocking_write_ = false, was_served_ = false;
   Interval interval_ = Interval::NONE;
   Identity identity_ = Identity::MISSING;
   Binding binding_ = Binding::NONE;
   bool in_multi_ = false, denied_ = false;
+
+  // Notes a request, and returns whether it is a WAIT that directly follows a blocking write.
+  bool confirms_blocking_write(std::string_view name) {
+    bool waits = is_one_of(name, "wait", "waitaof"), confirms = waits && after_blocking_write_;
+    if (waits) expects_wait_ = true;
+    if (confirms) habit_ = Habit::WAITS;
+    if (was_served_ && habit_ == Habit::UNKNOWN) habit_ = Habit::DOES_NOT_WAIT;
+    was_served_ = false;
+    after_blocking_write_ = !in_multi_ && binding_ == Binding::NONE &&
+                            is_one_of(name, "blpop", "brpop", "brpoplpush", "blmove", "blmpop",
+                                      "bzpopmin", "bzpopmax", "bzmpop", "xreadgroup");
+    return confirms;
+  }
 
   static Binding binding_of(std::string_view name, std::string_view request) {
     if (name == "asking") return Binding::NEXT_COMMAND;

@@ -34,6 +34,7 @@
 #include <vector>
 
 #include "resp/commands.hpp"
+#include "resp/file_writer.hpp"
 
 namespace harness {
 
@@ -80,23 +81,19 @@ class Recorder {
 
   // Takes ownership of the open file `fd`. Exceeding either limit stops the recording with EFBIG.
   explicit Recorder(int fd, uint64_t max_bytes = UINT64_MAX, uint64_t max_commands = UINT64_MAX)
-      : fd_(fd), bytes_left_(max_bytes), max_commands_(max_commands) {
-    buffer_.reserve(2 * BUFFER_BYTES);
-  }
+      : file_(fd), bytes_left_(max_bytes), max_commands_(max_commands) {}
   Recorder(const Recorder&) = delete;
   ~Recorder() { end(); }
 
-  // Appends a frame: a 17-byte header (kind, connection, time, size), followed by `bytes`.
-  void write(FrameKind kind, uint32_t connection, int64_t time, std::string_view bytes) {
+  // Appends a frame: a 17-byte header (kind, connection, time, size), followed by `bytes`. If they
+  // are the content of `shared`, they are not copied.
+  void write(FrameKind kind, uint32_t connection, int64_t time, std::string_view bytes,
+             const SharedBytes& shared = nullptr) {
     char head[17];
-    bool over_limit = totals.commands > max_commands_ || sizeof head + bytes.size() > bytes_left_;
-    if (fd_ < 0 || error_ != 0) return;
-    if (bytes.size() > UINT32_MAX || over_limit) {
-      flush(buffer_);
-      buffer_.clear();
-      if (error_ == 0) error_ = EFBIG;
-      return;
-    }
+    if (has_ended() || is_full_ || file_.error() != 0) return;
+    is_full_ = totals.commands > max_commands_ || sizeof head + bytes.size() > bytes_left_ ||
+               bytes.size() > UINT32_MAX;
+    if (is_full_) return flush();
     bytes_left_ -= sizeof head + bytes.size();
     auto size = static_cast<uint32_t>(bytes.size());
     head[0] = static_cast<char>(kind);
@@ -104,46 +101,33 @@ class Recorder {
     std::memcpy(head + 5, &time, 8);
     std::memcpy(head + 13, &size, 4);
     buffer_.append(head, sizeof head);
-    if (bytes.size() < BUFFER_BYTES) {
-      buffer_.append(bytes);
-    } else {
-      flush(buffer_);
-      flush(bytes);
-      buffer_.clear();
+    if (shared && shared->data() == bytes.data()) {
+      flush();
+      return file_.append(shared);
     }
-    if (buffer_.size() < BUFFER_BYTES) return;
-    flush(buffer_);
-    buffer_.clear();
+    buffer_.append(bytes);
+    if (buffer_.size() >= BUFFER_BYTES) flush();
   }
 
-  bool has_ended() const { return fd_ < 0; }
+  bool has_ended() const { return file_.has_ended(); }
 
   // Flushes and closes the file. Returns the errno of the first failure, or 0.
   int end() {
-    if (fd_ < 0) return error_;
-    flush(buffer_);
-    buffer_.clear();
-    if (close(fd_) != 0 && error_ == 0) error_ = errno;
-    fd_ = -1;
-    return error_;
+    flush();
+    file_.end();
+    return file_.error() == 0 && is_full_ ? EFBIG : file_.error();
   }
 
  private:
   static constexpr size_t BUFFER_BYTES = 1 << 17;
-  int fd_;
-  int error_ = 0;
+  FileWriter file_;
   uint64_t bytes_left_, max_commands_;
+  bool is_full_ = false;
   std::string buffer_;
 
-  // Writes `bytes` to the file, and remembers the first error.
-  void flush(std::string_view bytes) {
-    while (!bytes.empty() && error_ == 0) {
-      ssize_t written = ::write(fd_, bytes.data(), bytes.size());
-      if (written >= 0)
-        bytes.remove_prefix(static_cast<size_t>(written));
-      else if (errno != EINTR)
-        error_ = errno;
-    }
+  void flush() {
+    if (!buffer_.empty()) file_.append(std::make_shared<const std::string>(buffer_));
+    buffer_.clear();
   }
 };
 
@@ -201,7 +185,8 @@ class ConnectionRecorder {
   void on_received() { now_ = monotonic_ns(); }
 
   // Counts and records a request, with any password redacted. `name` must be in lower case.
-  void add_request(const std::string& name, std::string_view request, bool may_write) {
+  void add_request(const std::string& name, std::string_view request, bool may_write,
+                   const SharedBytes& shared = nullptr) {
     recorder_.totals.commands++;
     recorder_.totals.writes += may_write;
     if (may_contain_password(name)) {
@@ -210,16 +195,16 @@ class ConnectionRecorder {
       if (shown < args.size()) return write(FrameKind::REQUEST, encode_redacted(args, shown));
       sent_config_ = sent_config_ || name == "config";
     }
-    write(FrameKind::REQUEST, request);
+    write(FrameKind::REQUEST, request, shared);
   }
 
   // Records a reply or a push message, in the form in which the application is to receive it.
-  void add_reply(std::string_view reply) {
+  void add_reply(std::string_view reply, const SharedBytes& shared = nullptr) {
     if (recording_stopped_) return;
     if (sent_config_)
       write(FrameKind::REPLY, redact_config_reply(reply));
     else
-      write(FrameKind::REPLY, reply);
+      write(FrameKind::REPLY, reply, shared);
     reply_ends_.push_back(reply_bytes_ += reply.size());
   }
 
@@ -291,8 +276,8 @@ class ConnectionRecorder {
   // After a CONFIG command, `sent_config_` causes all replies to be scanned for passwords.
   bool sent_config_ = false, recording_stopped_ = false;
 
-  void write(FrameKind kind, std::string_view bytes) {
-    recorder_.write(kind, number_, now_, bytes);
+  void write(FrameKind kind, std::string_view bytes, const SharedBytes& shared = nullptr) {
+    recorder_.write(kind, number_, now_, bytes, shared);
   }
 };
 

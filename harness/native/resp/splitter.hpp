@@ -53,6 +53,9 @@ class MessageSplitter {
     return Result::INCOMPLETE;
   }
 
+  // Returns how many bytes of the current string have not arrived yet.
+  uint64_t string_bytes_left() const { return string_bytes_left_; }
+
  private:
   static constexpr size_t MAX_DEPTH = 1 << 10;
   static constexpr int MAX_DIGITS = 18;

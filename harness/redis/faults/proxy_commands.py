@@ -30,12 +30,17 @@ CONNECTION_COMMANDS: Final = frozenset(
 
 
 async def send_command_table(
-    target: Database, nodes: Sequence[str], *, probe: Sequence[bytes] = ()
+    target: Database,
+    nodes: Sequence[str],
+    *,
+    probe: Sequence[bytes] = (),
+    expects_wait: bool = False,
 ) -> CommandTable:
     """Send and return the table of the first of `nodes`, or else the bundled table.
 
     The proxy sends the position probe `probe` on all recorded connections that it accepts
     afterwards (see `prober.hpp`). A later call without `probe` leaves it enabled.
+    `expects_wait` says that the application confirms its writes with WAIT or WAITAOF.
     """
     env, reply = target.env, None
     if nodes and isinstance(target, RedisDatabase):
@@ -52,7 +57,10 @@ async def send_command_table(
         await env.proxy.send_command("set_commands", rows=rows_of(table))
         env.proxy.has_server_commands = reply is not None
         if probe:
-            await env.proxy.send_command("enable_probes", request=pack(probe).decode())
+            request = pack(probe).decode()
+            await env.proxy.send_command(
+                "enable_probes", request=request, expects_wait=expects_wait
+            )
     return table
 
 

@@ -28,13 +28,14 @@ import redis.exceptions as rx
 
 from harness.history.event_types.application import UnrecordedTrafficSeen
 from harness.inputs.addresses import format_server_address
-from harness.redis.client import ConnectFailed, RedisConnection
+from harness.redis.client import ConnectFailed, RedisConnection, WrongReply
 from harness.redis.command_table import WRITING_SCRIPTS
-from harness.redis.info import command_calls, parse_info_fields
+from harness.redis.info import command_calls, number_in, parse_info_fields
 from harness.redis.script_source import may_compute_commands
 
 POLL_INTERVAL_S: Final = 1.0
 TIMEOUT_S: Final = 2.0
+MAX_FAULT_DELAY_S: Final = 0.05  # for the poll before a fault, which a paused node never answers
 MAX_REPORTED_CLIENTS: Final = 20
 SCRIPT_COMMANDS: Final = frozenset(map(str.lower, WRITING_SCRIPTS))
 SENTINEL_NAME_PREFIX: Final = "sentinel-"
@@ -100,7 +101,12 @@ class BypassProbe:
         self._connects: Counter[str] = Counter()  # by node
         self._polled: set[str] = set()  # the run ids that the current poll has reached
         self._foreign_clients: dict[tuple[str, str], _ForeignClient] = {}
-        self._unavailable_reason: str | None = None
+        self._unavailable: dict[str, str] = {}  # why a node's counts are unknown
+        # By node and run id, when a process was last polled as a primary; and who now is one.
+        self._counted_ns: dict[tuple[str, str], int] = {}
+        self._primary_ids: dict[str, str | None] = {}
+        self._polls: dict[str, asyncio.Task[None]] = {}  # the latest poll of each node
+        self._as_replica: dict[str, Mapping[str, str]] = {}  # each replica's latest INFO, by run id
         self._run_ids: set[str] = set()
         self._began_s = time.monotonic()
         self._poller: asyncio.Task[None] | None = None
@@ -117,19 +123,36 @@ class BypassProbe:
             for connection in self._connections.values():
                 await connection.close()
 
+    async def before_fault(self) -> None:
+        """Poll the nodes once more, because a fault may destroy their counts or demote them."""
+        if self._poller is not None and not self._poller.done() and (polls := self._start_polls()):
+            await asyncio.wait(polls, timeout=MAX_FAULT_DELAY_S)
+
+    def last_polls(self) -> list[tuple[str, int]]:
+        """Return the node and the time of the last poll of each primary that has ended."""
+        counted = self._counted_ns.items()
+        return [(node, ns) for (node, run_id), ns in counted if self._primary_ids[node] != run_id]
+
     async def _stop_polling(self) -> None:
-        if self._poller is not None:
-            self._poller.cancel()
-            await asyncio.gather(self._poller, return_exceptions=True)
+        tasks = [*self._polls.values(), *filter(None, [self._poller])]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _poll_periodically(self) -> None:
         while True:
             await asyncio.sleep(POLL_INTERVAL_S)
-            await self._poll()
+            self._start_polls()
 
     async def _poll(self) -> None:
+        await asyncio.gather(*self._start_polls())
+
+    def _start_polls(self) -> list[asyncio.Task[None]]:
+        """Begin to poll each node whose previous poll has ended, and return the new polls."""
         self._polled.clear()
-        await asyncio.gather(*map(self._poll_node, self._periods))
+        idle = [n for n in self._periods if n not in self._polls or self._polls[n].done()]
+        self._polls |= {node: asyncio.create_task(self._poll_node(node)) for node in idle}
+        return [self._polls[node] for node in idle]
 
     async def _poll_node(self, node: str) -> None:
         """Record a node's command counts and clients, if it responds."""
@@ -146,10 +169,13 @@ class BypassProbe:
         fields = parse_info_fields(info)
         if not any(command_calls(fields)):
             why = f": {info}" if isinstance(info, Exception) else ""
-            self._unavailable_reason = (
+            self._unavailable[node] = (
                 f"{node} does not report command statistics (INFO commandstats){why}"
             )
             return
+        # A server has no statistics before its first command, and refuses INFO while it is busy.
+        if "permission" not in self._unavailable.get(node, ""):
+            self._unavailable.pop(node, None)
         run_id = run_id_of(fields)
         # The uptime is a difference of whole seconds.
         has_restarted = (
@@ -158,14 +184,29 @@ class BypassProbe:
             and float(fields.get("uptime_in_seconds", "inf")) < time.monotonic() - self._began_s + 1
         )
         self._run_ids.add(run_id)
+        self._primary_ids[node] = run_id if fields.get("role") == "master" else None
+        if run_id and self._primary_ids[node]:
+            self._counted_ns[node, run_id] = time.monotonic_ns()
         if fields.get("role") == "master" and (fields.get("run_id") or self._is_distinct(node)):
-            calls = parse_command_counts(info)
-            first = CallCounts() if has_restarted and was_always_primary(fields) else calls
+            calls = _command_counts(fields)
+            is_new = has_restarted and was_always_primary(fields)
+            first = CallCounts() if is_new else self._counts_at_promotion(fields) or calls
             self._period(node, fields, first).last = calls
+        elif fields.get("role") == "slave":
+            self._as_replica[run_id] = fields
         server = fields.get("run_id") or node
         if not isinstance(clients, Exception) and server not in self._polled:
             self._polled.add(server)
             await self._record_foreign_clients(server, str(clients))
+
+    def _counts_at_promotion(self, fields: Mapping[str, str]) -> CallCounts | None:
+        """Return a primary's last counts as a replica, if it replicated nothing afterwards."""
+        before = self._as_replica.get(run_id_of(fields), {})
+        offset = number_in(before, "master_repl_offset")
+        if offset is None or before.get("master_replid") != fields.get("master_replid2"):
+            return None
+        is_at_fork = offset + 1 == number_in(fields, "second_repl_offset")
+        return _command_counts(before) if is_at_fork else None
 
     async def _query_state(self, node: str) -> list[Any]:
         """Return INFO and CLIENT LIST, like `_query`. HELLO supplies the role if INFO lacks it."""
@@ -200,7 +241,7 @@ class BypassProbe:
                     self._connects[node] += 1
                     await connection.open()
                 return list(await connection.calls(*commands))
-        except ConnectFailed, rx.RedisError, OSError, TimeoutError:
+        except ConnectFailed, rx.RedisError, OSError, TimeoutError, WrongReply:
             if connection is not None:
                 await connection.close()
             return []
@@ -283,7 +324,7 @@ class BypassProbe:
             readers=[
                 _describe_foreign_client(foreign) for foreign in readers[:MAX_REPORTED_CLIENTS]
             ],
-            untold=self._unavailable_reason,
+            untold=next(iter(self._unavailable.values()), None),
         )
 
     def _unrecorded_commands(self, node: str, recorded: RecordedCalls) -> CallCounts:
@@ -339,8 +380,12 @@ def was_always_primary(fields: Mapping[str, str]) -> bool:
 
 def parse_command_counts(info: str, wanted: Callable[[str], bool] = bool) -> CallCounts:
     """Return the successful calls of each command, summed over its `wanted` subcommands."""
+    return _command_counts(parse_info_fields(info), wanted)
+
+
+def _command_counts(fields: Mapping[str, str], wanted: Callable[[str], bool] = bool) -> CallCounts:
     found: CallCounts = Counter()
-    for name, calls, failed in command_calls(parse_info_fields(info)):
+    for name, calls, failed in command_calls(fields):
         if wanted(name):
             found[_command_name(name)] += calls - failed
     return found

@@ -214,6 +214,7 @@ def test_foreign_write_is_reported_and_is_not_data_loss(tmp_path: Path, port: in
     ("denied", "why"),
     [
         ("command", "no server reports which commands are writes"),
+        ("info", "n1 does not report command statistics"),
         ("client|list", None),
     ],
 )
@@ -233,8 +234,8 @@ def test_foreign_activity_is_unknown_without_permission_to_query_it(
         else "no other program bypassed"
     )
     assert results.claims["others"].why.startswith(expected)
-    assert results.valid is True, results.why
-    assert ("covers only the recorded commands" in str(results.warnings)) == bool(why)
+    assert results.valid == ("unknown" if why else True), results.why
+    assert ("the ACL rules +info +command" in results.why) == bool(why)
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,9 @@ import socket
 from collections import Counter
 
 from harness.history.event_types.application import UnrecordedTrafficSeen
+from harness.redis.application.recording import frames
 from harness.redis.probes.bypass import BypassProbe, script_may_call
+from tests.redis.application.recording.recording_builder import Tape
 
 
 class FakeServerConnection:
@@ -87,3 +89,53 @@ def test_a_script_that_computes_a_name_may_call_any_command() -> None:
     assert may_increment("redis.call(ARGV[1], KEYS[1])")
     assert may_increment("server.pcall('in' .. ARGV[1], KEYS[1])")
     assert not may_increment("redis.call( 'SET', KEYS[1], redis.call('TIME')[1])")
+
+
+class ScriptedServer(FakeServerConnection):
+    """Replies to INFO with `info`, whose fields are separated by spaces."""
+
+    def __init__(self, info: str) -> None:
+        self.info = info
+
+    async def calls(self, *commands: tuple[str, ...]) -> list:
+        if commands[0][0] == "COMMAND":
+            return await super().calls(*commands)
+        return [self.info.replace(" ", "\r\n"), ""]
+
+
+def poll_states(first: str, *later: str) -> tuple[BypassProbe, UnrecordedTrafficSeen]:
+    server = ScriptedServer(first)
+    probe = BypassProbe(["n1"], lambda node: server, None)
+
+    async def poll() -> UnrecordedTrafficSeen:
+        async with probe.watched():
+            for server.info in later:
+                await probe.before_fault()
+            return await probe.seen({}, {}, ())
+
+    return probe, asyncio.run(poll())
+
+
+def test_a_promoted_replica_is_counted_from_its_last_poll_if_it_was_idle() -> None:
+    replica = "run_id:a role:slave master_replid:x master_repl_offset:9 cmdstat_set:calls=5"
+    primary = "run_id:a role:master master_replid:y master_replid2:x cmdstat_set:calls=6"
+    assert poll_states(replica, f"{primary} second_repl_offset:10")[1].written == {"n1": {"set": 1}}
+    assert poll_states(replica, f"{primary} second_repl_offset:40")[1].written == {}
+
+
+def test_a_busy_server_has_not_denied_its_statistics() -> None:
+    assert poll_states("BUSY", "run_id:a role:master cmdstat_set:calls=5")[1].untold is None
+
+
+def test_commands_after_the_last_poll_hide_no_unrecorded_writes(tmp_path) -> None:
+    old, new = (f"run_id:{name} role:master cmdstat_set:calls=1" for name in "ab")
+    assert poll_states(old, old)[0].last_polls() == []
+    assert [node for node, _ in poll_states(old, new)[0].last_polls()] == ["n1"]
+    tape, polls = Tape(tmp_path / "traffic.bin"), []
+    for connection in 1, 2:  # the second leads to the next process
+        tape.open(connection)
+        tape.add(frames.PORT, connection, b"5000")
+        tape.exchange("SET a 1", connection=connection)
+        polls = polls or [("n1", tape.time)]
+        tape.exchange("SET a 2", connection=connection)
+    assert tape.recording(last_polls=polls).executed == {("n1", b"SET"): 3}

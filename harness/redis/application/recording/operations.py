@@ -38,7 +38,12 @@ from harness.redis.application.recording.continuity.tracker import ContinuityTra
 from harness.redis.application.recording.final_read import FUNCTIONS
 from harness.redis.application.recording.frames import DELIVERED, HEAD_BYTES, REPLY, REQUEST, Batch
 from harness.redis.application.recording.memory_budget import MAX_BYTES, MemoryBudget
-from harness.redis.application.recording.monitor import Monitor, MonitoredConnection, Restart
+from harness.redis.application.recording.monitor import (
+    END_NS,
+    Monitor,
+    MonitoredConnection,
+    Restart,
+)
 from harness.redis.application.recording.ordering import (
     Operations,
     group_by_keys,
@@ -68,6 +73,7 @@ MAX_REASON_CHARS: Final = 80
 UNSEEN: Final = "another connection could not be followed from then on"
 # The longest time for which verification during reading waits for a command's reply.
 MAX_LAG_NS: Final = 500_000_000
+_SCRIPT_REFUSALS: Final = (b"-NOSCRIPT", b"-MOVED", b"-LOADING", b"-CLUSTERDOWN", b"-BUSY")
 Calls = Counter[tuple[str, bytes]]  # Counts of commands, by (node, command name).
 # Reads back the written keys after the application has ended, and returns that traffic in the
 # recording's format. Takes the (database, key) pairs and a connection number.
@@ -86,8 +92,8 @@ class Recording(NamedTuple):
         operations: The operations for the history.
         seen: The summary of the traffic that the history stores.
         executed: How often each node executed each command, by (node, command name).
-        unanswered: How often each command got no reply and may have been executed, by (node,
-            command name).
+        unanswered: How often else each node may have counted each command as executed, mostly
+            because it got no reply.
         keys: The (database, key) pairs that were used; None if scripts may have used any key.
         cut: The history time in ns at which the memory limit truncated the recording, if it did.
         verified_keys: The written keys for which the history has only a sample of the operations.
@@ -119,6 +125,7 @@ class _Connection:
         activity: Summarizes the connection for the client-side checks, if they concern it.
         continuity: Tracks the connection's session state for those checks.
         probes: Gives the connection's writes their positions.
+        counted_until: Later commands are missing from the last counts of the connection's server.
     """
 
     def __init__(
@@ -131,6 +138,7 @@ class _Connection:
             self.conversation.on_push = activity.message
         self.continuity: ConnectionContinuity | None = None
         self.monitored: MonitoredConnection | None = None
+        self.counted_until = END_NS
         self.time = 0  # timestamp of the connection's latest frame
         self.next_reply_is_injected = self.is_drained = self.is_closed_by_server = False
         self.probes = ConnectionProbes(reader.epochs, session.node)
@@ -180,7 +188,6 @@ class _Connection:
         if reply is None:
             executed_ns, exchange.returned = exchange.returned, self.time
             exchange.injected = self.is_drained and not exchange.silent
-            self._reader.unanswered[self._session.node, exchange.name] += 1
         elif self.next_reply_is_injected:
             executed_ns, exchange.injected = exchange.returned, True
             self.next_reply_is_injected = False
@@ -196,8 +203,11 @@ class _Connection:
             self._check.executed_ns = executed_ns
             if self.conversation.pending and reply is not None:
                 self._check.pipelined_ns = exchange.returned
-        if reply is not None and reply[0] not in b"-!":
-            self._reader.executed[self._session.node, exchange.name] += 1
+        if exchange.called <= self.counted_until:
+            if reply is not None and reply[0] not in b"-!":
+                self._reader.executed[self._session.node, exchange.name] += 1
+            elif reply is None or _may_count_as_success(exchange.name, reply):
+                self._reader.unanswered[self._session.node, exchange.name] += 1
         activity = self.activity
         if activity is not None and (
             reply is None
@@ -242,6 +252,13 @@ class _Connection:
                 exchange.traces = monitored.traces(exchange, calls)
 
 
+def _may_count_as_success(name: bytes, error: bytes) -> bool:
+    """Return whether some version of Redis omits an error from the command's `failed_calls`."""
+    if name in SCRIPT_CALLS:
+        return not error.startswith(_SCRIPT_REFUSALS)
+    return error.startswith(b"-UNBLOCKED")
+
+
 class _RecordingReader:
     """Reads a recording file once, and passes each frame to its connection.
 
@@ -253,6 +270,7 @@ class _RecordingReader:
         truncated_at: The time at which the memory limit was reached; None if it was not.
         activity: Summarizes the clients' activity; None if an earlier pass has done that.
         in_final_read: Whether new connections belong to the harness's final read.
+        last_polls: See `operations`.
     """
 
     def __init__(
@@ -280,6 +298,7 @@ class _RecordingReader:
         self.activity: ActivityTracker | None = None
         self.continuity = ContinuityTracker()
         self.in_final_read = False
+        self.last_polls: Sequence[tuple[str, int]] = ()
         self._monitor = monitor
         self._open: dict[int, _Connection] = {}
         self._at = 0  # file offset of the next frame
@@ -354,9 +373,12 @@ class _RecordingReader:
         if kind == DELIVERED:
             connection.mark_delivered(int.from_bytes(data, "little"))
             self._advance_check(batch.time)
-        elif kind == frames.PORT and self._monitor is not None:
+        elif kind == frames.PORT:
             since, node = self.opened[batch.connection]
-            connection.monitored = self._monitor.connection(node, data, since)
+            later = (ns for polled, ns in self.last_polls if polled == node and ns > batch.time)
+            connection.counted_until = min(later, default=END_NS)
+            if self._monitor is not None:
+                connection.monitored = self._monitor.connection(node, data, since)
         elif kind == frames.INJECTED and data == frames.INJECTED_ERROR:
             connection.next_reply_is_injected = True
         elif kind == frames.INJECTED and data == frames.INJECTED_DRAINED:
@@ -435,6 +457,7 @@ def operations(
     concern: WriteConcern | None = None,
     shards: Mapping[str, str] | None = None,
     epochs: EpochLog | None = None,
+    last_polls: Sequence[tuple[str, int]] = (),
 ) -> Recording:
     """Read a recording file and return its operations.
 
@@ -455,6 +478,8 @@ def operations(
         concern: The write concern whose unconfirmed writes are marked; see `waits`.
         shards: The shard of each node; see `ActivityTracker`.
         epochs: The epochs that the harness observed itself. Those of the probes are added.
+        last_polls: The node and the time of the last counts of each former primary. Its later
+            commands are omitted from `Recording.executed` and `Recording.unanswered`.
 
     Raises `HistoryError` if the file cannot be read or written.
     """
@@ -464,6 +489,7 @@ def operations(
 
     def read(check: StreamingCheck | None, *, summarize: bool = False) -> _RecordingReader:
         reader = _RecordingReader(server, monitor(), check, commands, epoch_log, concern)
+        reader.last_polls = last_polls
         reader.activity = ActivityTracker(server, shards or {}, clocks) if summarize else None
         if reader.sampler is not None:
             reader.sampler.first_final_connection = first_final_connection

@@ -142,6 +142,7 @@ async def track_foreign_activity(
         return None
     bypass_probe = new_bypass_probe(run)
     await run.undo.enter_async_context(bypass_probe.watched())
+    run.before_fault = bypass_probe.before_fault
     existing: ExistingKeys | None = {}
     for node in env.nodes if run.target.leaderless else run.target.topology().primaries:
         connection = control_connection(run, node)

@@ -9,6 +9,7 @@ MONITOR's order only speeds up the search for a valid order, and never proves a 
 from __future__ import annotations
 
 import contextlib
+import select
 import socket
 import tempfile
 import threading
@@ -43,6 +44,7 @@ RECEIVE_BYTES: Final = 1 << 20
 # A server flushes its output between commands. A flush below this size is assumed to have arrived
 # completely.
 MAX_COMPLETE_FLUSH_BYTES: Final = 1 << 15
+_HANG_UP: Final[int] = getattr(select, "POLLRDHUP", 0)  # only Linux has it
 CLOCK_SAMPLES: Final = 5  # a single reading is wrong if the thread is preempted during it
 
 
@@ -69,7 +71,11 @@ class WallClock:
 
 
 class _NodeObserver(threading.Thread):
-    """A thread that copies one node's MONITOR output to a file, and reconnects after a restart."""
+    """A thread that copies one node's MONITOR output to a file, and reconnects after a restart.
+
+    Attributes:
+        has_gap: Whether a process that was already monitored has run without MONITOR.
+    """
 
     def __init__(
         self,
@@ -82,7 +88,10 @@ class _NodeObserver(threading.Thread):
         super().__init__(daemon=True)
         self.attached, self.stopping = threading.Event(), threading.Event()
         self._connect, self._command, self._file = connect, command, file
-        self.was_accepted = False
+        self.was_accepted = self.has_gap = False
+        self._is_suspended = False
+        self._server: socket.socket | None = None  # the connection that has sent MONITOR
+        self._suspending = threading.Lock()  # guards the two attributes above
         self.restarts: list[Restart] = []
         self._node = node
         self._run_id = ""
@@ -95,8 +104,9 @@ class _NodeObserver(threading.Thread):
         while not self.stopping.is_set():
             attempt_ns = time.monotonic_ns()
             try:
-                with self._connect() as server:
-                    self._copy_monitor_output(server)
+                # CLIENT KILL closes the connection too, and the server then continues to execute.
+                while not (self._is_suspended or self.stopping.is_set()) and self._monitor():
+                    pass
             except ConnectionRefusedError:
                 self._no_successor_ns = attempt_ns
             except OSError, EnvironmentFailed:
@@ -105,9 +115,35 @@ class _NodeObserver(threading.Thread):
             self.attached.set()
             self.stopping.wait(RECONNECT_DELAY_S)
 
-    def _copy_monitor_output(self, server: socket.socket) -> None:
-        """Send MONITOR, and copy its output until the connection ends or the observer is
-        stopped."""
+    def suspend(self) -> None:
+        """Make the server close the connection after the output so far, and do not reconnect."""
+        with self._suspending, contextlib.suppress(OSError):
+            self._is_suspended = self.has_gap = True
+            if self._server is not None:
+                # A TLS socket's own method would stop decrypting.
+                socket.socket.shutdown(self._server, socket.SHUT_WR)
+
+    def resume(self) -> None:
+        self._is_suspended = False
+
+    def _monitor(self) -> bool:
+        """Monitor the node on one connection, and return whether the node accepted MONITOR."""
+        with self._connect() as server:
+            with self._suspending:
+                if self._is_suspended:
+                    return False
+                self._server = server
+            try:
+                return self._copy_monitor_output(server)
+            finally:
+                with self._suspending:
+                    self._server = None
+
+    def _copy_monitor_output(self, server: socket.socket) -> bool:
+        """Send MONITOR, and copy its output until the connection ends or the observer is stopped.
+
+        Returns whether the server accepted MONITOR.
+        """
         # Commands may have run while no connection was open, so mark that output may be missing
         # here.
         self._write(GAP)
@@ -115,15 +151,20 @@ class _NodeObserver(threading.Thread):
         server.sendall(pack([b"INFO", b"all"]) + pack([self._command.encode()]))
         info = _receive_text(server)
         # The server refused MONITOR, for example because of an ACL.
-        if server.recv(5) != b"+OK\r\n":
-            self.stopping.wait(ATTACH_TIMEOUT_S if self.attached.is_set() else 0)
-            return
+        if (reply := server.recv(5)) != b"+OK\r\n":
+            self.has_gap |= bool(reply)
+            self.stopping.wait(ATTACH_TIMEOUT_S if reply and self.attached.is_set() else 0)
+            return False
         self._note_process(info)
         self.was_accepted = True
         self.attached.set()
         tail = b""  # The most recent output since the last reply to PING.
+        server.settimeout(None)  # reconnecting to a paused node would leave a gap
+        closing = select.poll()
+        closing.register(server, _HANG_UP)
         while True:
-            is_stopping = self.stopping.wait(POLL_S)
+            closing.poll(POLL_S * 1000)
+            is_stopping = self.stopping.is_set()
             ping_ns = time.monotonic_ns()
             # When this PING appears in the MONITOR output, all earlier output is known to have
             # arrived.
@@ -136,17 +177,18 @@ class _NodeObserver(threading.Thread):
                 if not more and _ends_between_commands(tail):
                     self._write(CLOSED)
                 if not more or not self._write(more):
-                    return
+                    return True
                 received = received[-8:] + more
                 tail = (tail + more)[-MAX_COMPLETE_FLUSH_BYTES:]
             tail = tail.rpartition(b"+PONG\r\n")[2]
             self._no_successor_ns = ping_ns
             if is_stopping:
-                return
+                return True
 
     def _note_process(self, info: str) -> None:
         fields = parse_info_fields(info)
         previous, self._run_id = self._run_id, run_id_of(fields)
+        self.has_gap |= self.was_accepted and previous == self._run_id
         if previous not in ("", self._run_id) and was_always_primary(fields):
             self.restarts.append(
                 Restart(self._node, self._no_successor_ns, time.monotonic_ns(), info)
@@ -158,6 +200,7 @@ class _NodeObserver(threading.Thread):
         self._clock.poll()
         with self._writing:
             if self._detached or self._file.tell() > MAX_BYTES:
+                self.has_gap |= not self._detached
                 self.stopping.set()
                 return False
             self._file.write(data)
@@ -208,6 +251,7 @@ class MonitorObserver:
         self._clock = WallClock()
         assert isinstance(run.target, RedisDatabase)
         command = run.target.monitor_command
+        self.shows_values = bool(files) and command == "MONITOR"
         credentials = run.target.options.credentials
 
         def connect(node: str) -> socket.socket:
@@ -225,6 +269,20 @@ class MonitorObserver:
     @property
     def sees_all_nodes(self) -> bool:
         return bool(self._threads) and all(thread.was_accepted for thread in self._threads)
+
+    @property
+    def nodes_with_gaps(self) -> set[str]:
+        """The nodes on which MONITOR was interrupted, other than by a restart."""
+        threads = zip(self._files, self._threads, strict=True)
+        return {node for node, thread in threads if thread.has_gap}
+
+    def suspend(self) -> None:
+        for thread in self._threads:
+            thread.suspend()
+
+    def resume(self) -> None:
+        for thread in self._threads:
+            thread.resume()
 
     def stop(self) -> None:
         for thread in self._threads:

@@ -19,6 +19,7 @@ from typing import Any, Final
 from msgspec import structs
 
 from harness.environments.protocol import CanStart, ServesApplications
+from harness.environments.real import RealTimeEnvironment
 from harness.environments.shielded import shielded
 from harness.errors import EnvironmentFailed
 from harness.history import events
@@ -41,6 +42,7 @@ from harness.redis.application.running.existing_servers import (
     track_foreign_activity,
 )
 from harness.redis.application.running.final_read import read_final_state
+from harness.redis.application.running.large_requests import spare_large_requests
 from harness.redis.application.running.monitor_observer import MonitorObserver, observe_nodes
 from harness.redis.application.running.started_servers import BypassDetector
 from harness.redis.client import RedisConnection, replies
@@ -83,7 +85,9 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
     run.undo.push_async_callback(ancestry.stop)
     await _await_primaries(run)
     probe = await ancestry.start()
-    command_table = await send_command_table(run.target, env.nodes, probe=probe)
+    command_table = await send_command_table(
+        run.target, env.nodes, probe=probe, expects_wait=run.concern is not None
+    )
     start_history_clock(run)
     await run.probes.watch_clocks()
     ahead_ms = await _clock_ahead_ms(run)
@@ -99,6 +103,8 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
     if foreign_activity is not None and not stops_program:
         await foreign_activity.measure_background(SETTLE_S)
     observer = run.undo.enter_context(observe_nodes(run))
+    if observer.shows_values and isinstance(env, RealTimeEnvironment):
+        await run.undo.enter_async_context(spare_large_requests(env.proxy, observer))
     bypass = None if foreign_activity else BypassDetector(run, observer, command_table)
     if bypass is not None:
         await bypass.start()
@@ -248,6 +254,7 @@ async def write(
             concern=run.concern if run.workload.options.exposes else None,
             shards={node: s.name for s in run.target.topology().shards for node in s.nodes},
             epochs=epochs,
+            last_polls=bypass.last_polls() if bypass else (),
             server=model,
         )
     del check  # frees the model's keyspace

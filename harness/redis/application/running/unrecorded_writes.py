@@ -53,11 +53,11 @@ def blind_spot_of(seen: UnrecordedTrafficSeen) -> BlindSpot:
     return BlindSpot(observation=OPERATIONS, what=what, where=", ".join(seen.written))
 
 
-def unexamined(why: str, *, is_required: bool = False) -> BlindSpot:
+def unexamined(why: str, *, is_required: bool = True) -> BlindSpot:
     """Return the blind spot of a failed detection, which is only a warning unless required."""
     what = f"writes that bypass the recorder could not be detected, because {why}; "
     if is_required:
-        advice = "allow INFO and COMMAND, or MONITOR with --env local"
+        advice = "allow INFO and COMMAND INFO, with the ACL rules +info +command"
         return BlindSpot(observation=OPERATIONS, what=what + advice)
     return BlindSpot(
         observation=OTHER_CLIENTS, what=f"{what}the verdict covers only the recorded commands"
