@@ -15,8 +15,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import os
-import re
 import socket
 import time
 from collections import Counter
@@ -31,7 +31,7 @@ from harness.inputs.addresses import format_server_address
 from harness.redis.client import ConnectFailed, RedisConnection, WrongReply
 from harness.redis.command_table import WRITING_SCRIPTS
 from harness.redis.info import command_calls, number_in, parse_info_fields
-from harness.redis.script_source import may_compute_commands
+from harness.redis.script_source import max_calls
 
 POLL_INTERVAL_S: Final = 1.0
 TIMEOUT_S: Final = 2.0
@@ -39,7 +39,6 @@ MAX_FAULT_DELAY_S: Final = 0.05  # for the poll before a fault, which a paused n
 MAX_REPORTED_CLIENTS: Final = 20
 SCRIPT_COMMANDS: Final = frozenset(map(str.lower, WRITING_SCRIPTS))
 SENTINEL_NAME_PREFIX: Final = "sentinel-"
-_WORD: Final = re.compile(r"[a-z_]+")
 _REPLICATION_FLAGS: Final = frozenset("SM")  # CLIENT LIST flags of replica and primary links
 
 CallCounts = Counter[str]  # by command name
@@ -298,7 +297,7 @@ class BypassProbe:
         if not writers:
             recorded += Counter(unanswered)
             surplus = {node: self._unrecorded_commands(node, recorded) for node in self._periods}
-        may_be_from_script = script_may_call({*executed, *unanswered}, scripts)
+        from_scripts = max_script_calls(Counter(executed) + Counter(unanswered), scripts)
         written, uncertain = {}, set[str]()
         for node, calls in surplus.items():
             surplus_writes = {
@@ -307,10 +306,9 @@ class BypassProbe:
             # A node's command statistics also count commands inside scripts, which may be the
             # application's own.
             certain = {
-                name: n
+                name: int(n - from_scripts(name))
                 for name, n in calls.items()
-                if name in SCRIPT_COMMANDS
-                or (name in surplus_writes and not may_be_from_script(name))
+                if name in write_commands and n > from_scripts(name)
             }
             if surplus_writes and (certain or writers):
                 written[node] = certain or surplus_writes
@@ -395,19 +393,22 @@ def _command_name(name: str) -> str:
     return name.partition("|")[0]
 
 
-def script_may_call(
-    recorded: Collection[tuple[str, bytes]], scripts: Collection[str]
-) -> Callable[[str], bool]:
-    """Return a predicate: whether a recorded script may have called a given command."""
-    names = {name.decode("latin-1").lower() for _, name in recorded} & SCRIPT_COMMANDS
-    if not names:
-        return lambda name: False
-    source = "\n".join(scripts).lower()
-    words = set(_WORD.findall(source))
-    # If the source of a script is unknown, as for any function, it may call every command.
-    has_unknown_source = not words or "fcall" in names
-    computes_command = any(map(may_compute_commands, scripts))
-    return lambda name: has_unknown_source or computes_command or name in words
+def max_script_calls(recorded: RecordedCalls, scripts: Collection[str]) -> Callable[[str], float]:
+    """Return a function that bounds how often the recorded scripts called a given command."""
+    executions: CallCounts = Counter()
+    for (_, sent), count in recorded.items():
+        if (name := sent.decode("latin-1").lower()) in SCRIPT_COMMANDS:
+            executions[name] += count
+
+    def bound(command: str) -> float:
+        if not executions.total() or command in SCRIPT_COMMANDS:
+            return 0
+        # If the source of a script is unknown, as for any function, it may call every command.
+        if executions["fcall"] or not any(scripts):
+            return math.inf
+        return executions.total() * max(max_calls(source, command) for source in scripts)
+
+    return bound
 
 
 def _describe_foreign_client(foreign: _ForeignClient) -> str:

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import socket
 from collections import Counter
 
+import pytest
+
 from harness.history.event_types.application import UnrecordedTrafficSeen
 from harness.redis.application.recording import frames
-from harness.redis.probes.bypass import BypassProbe, script_may_call
+from harness.redis.probes.bypass import BypassProbe, max_script_calls
 from tests.redis.application.recording.recording_builder import Tape
 
 
@@ -76,15 +79,35 @@ def test_commands_without_a_reply_do_not_hide_foreign_writes() -> None:
 
 def test_commands_of_recorded_scripts_are_not_counted_as_foreign() -> None:
     assert probe_foreign_traffic(executed=56, answered=0, scripts=(56, 54)).written == {
-        "n1": {"eval": 2}
+        "n1": {"eval": 2, "set": 2}
     }
+    traffic = probe_foreign_traffic(executed=54, answered=0, scripts=(54, 54))
+    assert (traffic.written, traffic.of_scripts) == ({"n1": {"set": 54}}, ["set"])
+
+
+def test_more_calls_than_the_scripts_can_make_are_foreign() -> None:
     traffic = probe_foreign_traffic(executed=56, answered=0, scripts=(54, 54))
-    assert (traffic.written, traffic.of_scripts) == ({"n1": {"set": 56}}, ["set"])
+    assert (traffic.written, traffic.of_scripts) == ({"n1": {"set": 2}}, [])
+
+
+@pytest.mark.parametrize(
+    ("source", "bound"),
+    [
+        ("redis.call('get', 'for')", 0),
+        ("redis.call('set', KEYS[1], 1) -- for a while", 10),
+        ("if ARGV[1] then redis.call('SET', 1, 1) else redis.call(\"set\", 2, 2) end", 20),
+        ("for i = 1, 3 do redis.call('SET', i, 1) end", math.inf),
+        ("local function f() redis.call('SET', 1, 1) end f() f()", math.inf),
+        ("repeat redis.call('GET', 1) until true", 0),
+    ],
+)
+def test_only_a_script_without_repetition_has_a_bound(source, bound) -> None:
+    assert max_script_calls({("n1", b"EVALSHA"): 10}, [source])("set") == bound
 
 
 def test_a_script_that_computes_a_name_may_call_any_command() -> None:
     def may_increment(source: str) -> bool:
-        return script_may_call({("n1", b"EVAL")}, [source])("incr")
+        return max_script_calls({("n1", b"EVAL"): 1}, [source])("incr") > 0
 
     assert may_increment("redis.call(ARGV[1], KEYS[1])")
     assert may_increment("server.pcall('in' .. ARGV[1], KEYS[1])")

@@ -27,8 +27,8 @@ from harness.redis.command_table import CommandTable
 from harness.redis.database import CountsCommands, RedisDatabase
 from harness.redis.probes.bypass import (
     SCRIPT_COMMANDS,
+    max_script_calls,
     parse_command_counts,
-    script_may_call,
 )
 from harness.redis.probes.recovery import KEY_INFIX
 from harness.running.context import RunContext
@@ -100,11 +100,11 @@ class BypassDetector:
         writes = {name.lower() for name in self._table.named("write")} | SCRIPT_COMMANDS
         surplus: Calls = Counter()
         for restart, recorded in recording.unmonitored.items():
-            may_be_from_script = script_may_call(recorded, recording.seen.scripts.values())
+            from_scripts = max_script_calls(recorded, recording.seen.scripts.values())
             counted = {
-                (restart.node, name.upper().encode()): count
+                (restart.node, name.upper().encode()): int(count - from_scripts(name))
                 for name, count in parse_command_counts(restart.info, writes.__contains__).items()
-                if name in SCRIPT_COMMANDS or not may_be_from_script(name)
+                if count > from_scripts(name)
             }
             surplus += Counter(counted) - recorded
         return surplus
