@@ -5,8 +5,8 @@ no traffic, and the client may have switched its cache off, so no finding here p
 are three signs:
 
 - A new connection reads, without tracking, the keys that a broken connection read with tracking.
-- The application goes on, but no connection has tracking any more. This covers BCAST, under which
-  other connections read the keys, and a cache that never reads its keys again.
+- The application goes on, but no connection tracks the same prefixes any more. This covers BCAST,
+  under which other connections read the keys, and a cache that never reads its keys again.
 - A connection goes on redirecting its invalidations to a broken connection.
 """
 
@@ -17,6 +17,7 @@ import re
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 from harness.redis.application.recording.activity.queues import name_text
@@ -44,14 +45,19 @@ class _Tracking:
 
     Attributes:
         redirect: The connection that receives the invalidations, if it is a known other one.
+        prefixes: The prefixes of the keys that may be tracked. Only BCAST can narrow them.
         patterns: The patterns of the keys that were read with tracking, except under BCAST.
         replaced: When a presumed successor turned tracking on.
     """
 
     is_broadcast: bool = False
     redirect: ClientState | None = None
+    prefixes: set[bytes] = field(default_factory=set)
     patterns: set[bytes] = field(default_factory=set)
     replaced: int = -1
+
+    def covers(self, other: _Tracking) -> bool:
+        return all(each.startswith(tuple(self.prefixes)) for each in other.prefixes)
 
 
 class _Use(NamedTuple):
@@ -83,8 +89,9 @@ class ClientCaches:
         self._untracked_reads: dict[bytes, _Use | None] = {}
         self._first_uses: deque[_Use] = deque(maxlen=MAX_CONNECTIONS)
         self._in_use: set[ClientState] = set()  # the open connections in `_first_uses`
-        self._last_enabled = 0
-        self._tracked_until = 0.0  # until when a tracking connection is known to have worked
+        # By prefix, when tracking was last turned on, and until when it is known to have worked.
+        self._last_enabled: dict[bytes, int] = {}
+        self._tracked_until: dict[bytes, float] = {}
         self._misdirected: list[Suspicion] = []
 
     def exchange(self, state: ClientState, exchange: Exchange) -> None:
@@ -115,14 +122,22 @@ class ClientCaches:
         elif arguments[:2] == [b"TRACKING", b"OFF"]:
             self._tracked.pop(state, None)
         elif arguments[:2] == [b"TRACKING", b"ON"]:
-            if state not in self._tracked:
-                self._replace_predecessor(state, exchange.called)
             self.is_in_use = state.had_tracking = True
-            self._last_enabled = max(self._last_enabled, exchange.called)
+            is_new = state not in self._tracked
             tracking = self._tracked.setdefault(state, _Tracking())
+            for prefix in self._prefixes(exchange):
+                tracking.prefixes.add(prefix)
+                self._last_enabled[prefix] = max(self._last_enabled.get(prefix, 0), exchange.called)
+            if is_new:
+                self._replace_predecessor(state, exchange.called)
             tracking.is_broadcast = b"BCAST" in arguments
             ids = (at + 1 for at, each in enumerate(arguments[:-1]) if each == b"REDIRECT")
             tracking.redirect = next((self._by_id.get(arguments[at]) for at in ids), None)
+
+    def _prefixes(self, exchange: Exchange) -> list[bytes]:
+        """Return the prefixes that CLIENT TRACKING ON names, or else the empty one."""
+        pairs = pairwise(exchange.words) if len(self._last_enabled) < MAX_PATTERNS else ()
+        return [prefix for option, prefix in pairs if option.upper() == b"PREFIX"] or [b""]
 
     def _identify(self, state: ClientState, client_id: bytes) -> None:
         """Record an id. Nodes may assign equal ids, but a client uses the id that it just got."""
@@ -133,7 +148,10 @@ class ClientCaches:
         candidates = [
             old
             for old, tracking in self._tracked.items()
-            if tracking.replaced < old.last_reply and (old.ended or old.last_reply <= new.opened)
+            if old is not new
+            and tracking.replaced < old.last_reply
+            and (old.ended or old.last_reply <= new.opened)
+            and self._tracked[new].covers(tracking)
         ]
         if candidates:
             old = max(candidates, key=lambda each: (each.ended or 0, each.last_reply))
@@ -162,7 +180,8 @@ class ClientCaches:
         if (tracking := self._tracked.get(state)) is None:
             return
         until = state.last_reply if state.broken else state.ended or math.inf
-        self._tracked_until = max(self._tracked_until, until)
+        for prefix in tracking.prefixes:
+            self._tracked_until[prefix] = max(self._tracked_until.get(prefix, 0), until)
         # A correct client needs a moment to notice the loss of the other connection.
         target = tracking.redirect
         if target and target.ended and target.ended + RECONNECT_SPREAD_NS < state.last_reply:
@@ -174,6 +193,15 @@ class ClientCaches:
         elif len(self._tracked) > MAX_CONNECTIONS:
             del self._tracked[next(each for each in self._tracked if each.ended or each is state)]
 
+    def _outlives(self, prefix: bytes, old: ClientState) -> bool:
+        """Return whether another connection tracked the keys of a prefix after `old` had ended."""
+        assert old.ended is not None
+        return any(
+            enabled > old.last_reply or self._tracked_until.get(other, 0) > old.ended
+            for other, enabled in self._last_enabled.items()
+            if prefix.startswith(other)
+        )
+
     def suspicions(self) -> Iterator[Suspicion]:
         """Yield the findings, once all connections have ended."""
         yield from self._misdirected
@@ -181,8 +209,9 @@ class ClientCaches:
             if old.ended is None or tracking.replaced >= old.last_reply:
                 continue
             reads = filter(None, map(self._untracked_reads.get, sorted(tracking.patterns)))
-            is_last = self._last_enabled <= old.last_reply and self._tracked_until <= old.ended
-            uses = (use for use in self._first_uses if is_last and use.may_succeed(old))
+            is_last = not all(self._outlives(prefix, old) for prefix in tracking.prefixes)
+            untracked = (use for use in self._first_uses if is_last and not use.state.had_tracking)
+            uses = (use for use in untracked if use.may_succeed(old))
             if use := next((r for r in reads if r.may_succeed(old)), None):
                 what = f"read {name_text(use.key)} without CLIENT TRACKING"
             elif use := next(uses, None):

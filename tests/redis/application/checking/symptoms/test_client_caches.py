@@ -92,6 +92,21 @@ def test_a_broadcast_listener_needs_more_than_its_subscription(run, restores):
     assert run.result() == ("passed" if restores else "possible")
 
 
+@pytest.mark.parametrize("how", BREAKS)
+@pytest.mark.parametrize("lost", ["user:", "price:"])
+@pytest.mark.parametrize("restored", [None, "other:", "same", "all"])
+def test_each_broadcast_prefix_needs_tracking(run, how, lost, restored):
+    caches = {p: run.open(f"{ON} BCAST PREFIX {p}", f"GET {p}1") for p in ("user:", "price:")}
+    for connection in caches.values():
+        run.interrupt(connection, how)
+    (kept,) = caches.keys() - {lost}
+    run.open(f"{ON} BCAST PREFIX {kept}", f"GET {kept}1")
+    option = {"other:": " PREFIX other:", "same": f" PREFIX {lost}", "all": ""}.get(restored)
+    run.open(*[f"{ON} BCAST{option}"] * bool(restored), f"GET {lost}1")
+    run.open("GET result")
+    assert run.result() == ("passed" if restored in ("same", "all") else "possible")
+
+
 @pytest.mark.parametrize("restores", [False, True])
 def test_a_redirection_must_follow_the_listener(run, restores):
     listener = listen(run, 7)
