@@ -68,6 +68,7 @@ READERS_OF_SIMULATED = {
     "harness/checkers/replication/failover_promises.py": "a real machine may delay the timers",
     "harness/judging/judge.py": "labels latencies as modelled",
     "harness/nemesis/availability.py": "words the advice for a fault that is not available",
+    "harness/nemesis/clock.py": "only the simulator can stop the CPU's counter",
     "harness/nemesis/damaged_node.py": "the times of files are real, and would differ in a replay",
     "harness/nemesis/user_command.py": "a user's command cannot reach a simulated server",
     "harness/redis/differential/workload.py": "refuses the workload",
