@@ -86,6 +86,7 @@ def test_the_history_has_complete_faults_that_do_not_overlap(system: Any, seed: 
         probes=SimpleNamespace(compatibility=None),
         permit_fault=Mock(),
         records=True,
+        before_fault=None,
     )
     run.perform = partial(RunContext.perform, run)
 

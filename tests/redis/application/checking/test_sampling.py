@@ -370,7 +370,8 @@ def test_a_reordered_pipeline_is_found(tmp_path, steps, a, valid):
     assert tape.recording(**sampling()).seen.verified.omitted
     for options in {}, sampling():
         claims = check_recording(tape, **options)
-        assert (claims["linearizable"].valid and claims["kept-writes"].valid) is valid
+        verdicts = {claims[name].valid for name in ("linearizable", "kept-writes")}
+        assert (verdicts == {True}) if valid else (False in verdicts)
 
 
 @pytest.mark.parametrize("seed", seeds(4, 200))
