@@ -130,7 +130,8 @@ print(back)
 @pytest.mark.real
 def test_a_server_that_does_not_load_the_library_is_rejected_before_the_run(tmp_path: Path) -> None:
     command = f"env -u LD_PRELOAD {find_server('redis')} --port {{port}} --bind {{host}}"
-    result = harness(tmp_path, "--command", command, "--nodes", "1", "--nemesis", "power")
+    options = "--nodes", "1", "--nemesis", "power", "--env-option", "intercept=preload"
+    result = harness(tmp_path, "--command", command, *options)
     assert result.code == 254
     assert "n1 does not use the library" in result.error_lines()[0]
     assert not list(tmp_path.glob("*/*/history.jsonl"))
