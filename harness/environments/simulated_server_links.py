@@ -26,19 +26,26 @@ TIMING_OPTIONS: Final = {
     "links, such as 300ms. [default: 0ms]",
     "backoff": "With yes, TCP doubles its wait between retransmissions as on Linux, so a "
     "connection may stay silent long after a partition. [default: no]",
+    "short-reads": "With yes, half of a server's socket reads return only a part of the received "
+    "bytes, as when TCP splits a write into segments. [default: no]",
 }
 
 
 def parse_timings(options: Mapping[str, str]) -> UnevenTimings:
     """Return the timings that --env-option selects. Raises `UsageError`."""
-    backoff = options.get("backoff", "no")
-    if backoff not in ("yes", "no"):
-        raise UsageError(f"--env-option backoff={backoff}: expected yes or no")
     return UnevenTimings(
         replication_delay_ns=_parse_limited_ns("replication-delay", options),
         stagger_ns=_parse_limited_ns("stagger", options),
-        backoff=backoff == "yes",
+        backoff=_parse_yes_or_no("backoff", options),
+        short_reads=_parse_yes_or_no("short-reads", options),
     )
+
+
+def _parse_yes_or_no(name: str, options: Mapping[str, str]) -> bool:
+    value = options.get(name, "no")
+    if value not in ("yes", "no"):
+        raise UsageError(f"--env-option {name}={value}: expected yes or no")
+    return value == "yes"
 
 
 def _parse_limited_ns(name: str, options: Mapping[str, str]) -> int:

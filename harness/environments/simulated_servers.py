@@ -159,6 +159,8 @@ class SimulatedServers(SimulatedMachines, SimulatedDisks):
         except OSError as e:
             raise EnvironmentFailed(f"cannot start {spec.name}: {e}") from e
         server = SimulatedServer(spec.name, self.world.machines[spec.node], real, self.world, self)
+        if self._timings.short_reads:
+            server.shorten_reads()
         self._servers[spec.name], self._processes[spec.name] = server, server.process
         self._shutting_down.discard(spec.name)
 

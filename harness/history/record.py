@@ -177,17 +177,19 @@ class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class UnevenTimings(msgspec.Struct, frozen=True, kw_only=True):
-    """The timings with which a hunt leaves replicas at different offsets.
+    """The timings with which a hunt leaves replicas at different offsets, and splits messages.
 
     Attributes:
         replication_delay_ns: The largest further delay of a link between two nodes.
         stagger_ns: The time over which a fault reaches the links that it affects.
         backoff: Whether TCP doubles its wait between retransmissions.
+        short_reads: Whether a server's read may return only a part of the received bytes.
     """
 
     replication_delay_ns: int = 0
     stagger_ns: int = 0
     backoff: bool = False
+    short_reads: bool = False
 
 
 class SimulatedBinaries(msgspec.Struct, frozen=True, kw_only=True):

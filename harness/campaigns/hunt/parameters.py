@@ -29,6 +29,7 @@ UNEVEN_TIMINGS = {
     "replication-delay": ("0ms", "100ms", "300ms", "300ms"),
     "stagger": ("0ms", "100ms", "300ms", "300ms"),
     "backoff": ("no", "yes", "yes"),
+    "short-reads": ("no", "yes", "yes", "yes"),
 }
 
 

@@ -79,6 +79,8 @@ void begin_turn(void) {
       kernel->resumptions++;
     else if (message.kind == SIGNAL)
       post_signal(&kernel->tasks[0], message.number);
+    else if (message.kind == SHORTEN_READS)
+      kernel->shortens_reads = true;
     else
       apply_socket_event(&message);
   }

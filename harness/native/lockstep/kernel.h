@@ -47,6 +47,7 @@ struct Socket {
 struct Kernel {
   int64_t now_ns, wall_offset_ns, turn_began_ns, longest_computation_ns;
   bool needs_driver;  // a socket can send no more until the next turn
+  bool shortens_reads;
   uint64_t random_state;
   int64_t ip;
   int cpu;

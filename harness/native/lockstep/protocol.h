@@ -20,6 +20,7 @@ enum MessageKind {
   FAILED,
   WRITABLE,
   SIGNAL,
+  SHORTEN_READS,  // from now on, a read of a socket may return only a part of the received bytes
   // In both directions.
   DATA,
   // From the server. Each turn ends with WAIT, EXIT or ESCAPE.

@@ -125,10 +125,17 @@ int take_socket_error(struct Socket* socket) {
   return error;
 }
 
+// TCP may deliver one write in several segments, so a read can end at any byte. The remaining bytes
+// stay readable, as if their segment had arrived just after the read.
+static int64_t choose_read_size(int64_t available) {
+  bool is_short = kernel->shortens_reads && available > 1 && random_between(0, 1);
+  return is_short ? random_between(1, available - 1) : available;
+}
+
 ssize_t read_socket(struct Socket* socket, void* destination, size_t capacity) {
   // As on Linux, data that arrived before a reset is still delivered.
   if (!unread_bytes(socket) && socket->error) return fail_with(take_socket_error(socket));
-  int64_t size = smaller(capacity, unread_bytes(socket));
+  int64_t size = choose_read_size(smaller(capacity, unread_bytes(socket)));
   memcpy(destination, receive_buffer(socket) + socket->unread_begin, size);
   socket->unread_begin += size;
   socket->unreported_bytes += size;

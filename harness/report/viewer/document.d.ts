@@ -558,17 +558,19 @@ declare namespace data {
   }
 
   /**
-   * The timings with which a hunt leaves replicas at different offsets.
+   * The timings with which a hunt leaves replicas at different offsets, and splits messages.
    *
    * Attributes:
    *     replication_delay_ns: The largest further delay of a link between two nodes.
    *     stagger_ns: The time over which a fault reaches the links that it affects.
    *     backoff: Whether TCP doubles its wait between retransmissions.
+   *     short_reads: Whether a server's read may return only a part of the received bytes.
    */
   interface UnevenTimings {
     replication_delay_ns: number;
     stagger_ns: number;
     backoff: boolean;
+    short_reads: boolean;
   }
 
   /**

@@ -26,15 +26,16 @@ class Kind(IntEnum):
     FAILED = 5
     WRITABLE = 6
     SIGNAL = 7
-    DATA = 8
-    LISTEN = 9
-    CONNECT = 10
-    CONSUMED = 11
-    KEEPALIVE = 12
-    CLOSE = 13
-    WAIT = 14
-    EXIT = 15
-    ESCAPE = 16
+    SHORTEN_READS = 8
+    DATA = 9
+    LISTEN = 10
+    CONNECT = 11
+    CONSUMED = 12
+    KEEPALIVE = 13
+    CLOSE = 14
+    WAIT = 15
+    EXIT = 16
+    ESCAPE = 17
 
 
 _WITH_PAYLOAD: Final = frozenset({Kind.DATA, Kind.ESCAPE})

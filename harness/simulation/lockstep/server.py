@@ -92,6 +92,10 @@ class SimulatedServer:
         self._take_turn()
         await self._world.loop.create_future()
 
+    def shorten_reads(self) -> None:
+        """Let half of the server's socket reads end at a random byte, from its next turn on."""
+        self._inbox.append(encode(Kind.SHORTEN_READS))
+
     def send_signal(self, number: int) -> None:
         self._post(encode(Kind.SIGNAL, 0, number))
 

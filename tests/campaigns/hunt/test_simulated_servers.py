@@ -99,6 +99,7 @@ def test_runs_vary_the_network_the_timeouts_and_the_topology() -> None:
     latencies = {spec.env_options["latency"] for spec in specs}
     assert {".." in latency for latency in latencies} == {True, False}
     assert len({spec.env_options["jitter"] for spec in specs}) > 1
+    assert {spec.env_options["short-reads"] for spec in specs} == {"no", "yes"}
     assert len({spec.options["cluster-node-timeout"] for spec in specs}) > 1
     assert {spec.options.get("shards", "3") for spec in specs} == {"1", "3"}
     assert (

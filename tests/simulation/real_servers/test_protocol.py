@@ -24,6 +24,7 @@ FIELDS = {
     Kind.FAILED: ("number",),
     Kind.WRITABLE: ("flag",),
     Kind.SIGNAL: ("number",),
+    Kind.SHORTEN_READS: (),
     Kind.DATA: ("size",),
     Kind.LISTEN: ("addresses.local",),
     Kind.CONNECT: ("addresses.local", "addresses.peer"),

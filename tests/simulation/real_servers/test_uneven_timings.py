@@ -1,4 +1,4 @@
-"""The timings with which hunts leave replicas at different offsets."""
+"""The timings with which hunts leave replicas at different offsets, and split messages."""
 
 import asyncio
 import math
@@ -12,6 +12,7 @@ from harness.environments.simulated_server_links import ServerLinks, parse_timin
 from harness.errors import UsageError
 from harness.history.events import LagSeen
 from harness.simulation.world import World
+from tests.simulation.real_servers.bench import Bench
 from tests.simulation.real_servers.runs import failed_checks, fault, run_on
 from tests.support.exploration import seeds
 
@@ -59,10 +60,30 @@ def test_isolating_a_machine_leaves_the_partitions_as_they_were():
     world.run(main())
 
 
-@pytest.mark.parametrize("given", [{"backoff": "1"}, {"stagger": "1s"}, {"replication-delay": "x"}])
+@pytest.mark.parametrize(
+    "given",
+    [{"backoff": "1"}, {"short-reads": "1"}, {"stagger": "1s"}, {"replication-delay": "x"}],
+)
 def test_an_invalid_timing_is_refused(given):
     with pytest.raises(UsageError, match=next(iter(given))):
         parse_timings(given)
+
+
+@pytest.mark.simulated_servers
+def test_short_reads_split_commands_repeatably_and_lose_no_byte(binary, tmp_path):
+    async def count_reads(bench):
+        client = await bench.start("n1")
+        before = int(await client.info("total_reads_processed"))
+        for number in range(99):
+            assert await client.call("ECHO", f"{number:0100}") == f"{number:0100}"
+        return int(await client.info("total_reads_processed")) - before
+
+    def reads(name, **options):
+        return Bench(binary, tmp_path / name, **options).run(count_reads)
+
+    short = {"short-reads": "yes"}
+    assert reads("plain") == 100
+    assert 150 < reads("first", **short) == reads("second", **short)
 
 
 @pytest.mark.simulated_servers
