@@ -64,7 +64,7 @@ install(DIRECTORY docs/ DESTINATION harness/docs FILES_MATCHING
 if(CMAKE_SYSTEM_NAME STREQUAL "Linux" AND CMAKE_SIZEOF_VOID_P EQUAL 8)
   enable_language(C)
   set(DISK_SOURCES state.c paths.c journal.c contents.c mappings.c directories.c syncs.c operations.c
-    shortages.c)
+    shortages.c appends.c)
   list(TRANSFORM DISK_SOURCES PREPEND harness/native/preload/)
   add_library(harness-preload MODULE harness/native/preload/start.c harness/native/preload/clocks.c
     harness/native/preload/files.c harness/native/preload/names.c ${DISK_SOURCES}

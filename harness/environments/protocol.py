@@ -923,6 +923,14 @@ class CanSkewClocks(Environment, Protocol):
         ...
 
 
+class ZeroTail(NamedTuple):
+    """A file that a power loss left with zeros in place of its last appends."""
+
+    node: str
+    file: str
+    bytes: int
+
+
 class LostPower(NamedTuple):
     """The data that disks lost in a power loss.
 
@@ -932,12 +940,14 @@ class LostPower(NamedTuple):
         untracked_files: Files outside the data directories that were written, and survive.
         bypassed: Why the unsynced writes of some processes were not undone: it is unknown what
             those processes had synced.
+        zero_tails: The files that end with zeros.
     """
 
     bytes: int
     names: int
     bypassed: tuple[str, ...] = ()
     untracked_files: tuple[str, ...] = ()
+    zero_tails: tuple[ZeroTail, ...] = ()
 
 
 @runtime_checkable

@@ -103,7 +103,7 @@ def _details(event: StoryEvent, story: Story) -> str:
     # Only the detail of the fault's sentence has these other steps of a fault.
     detail = fault.sentence.detail if fault.wording is None and fault.happened else ""
     has_steps = fault.facts.has("alters-files") or detail.startswith(("while ", "after "))
-    text = f", {detail}" if detail and has_steps else ""
+    text = f", {detail}" if detail and (has_steps or "zero_tails" in fault.details) else ""
     if _overlaps_an_operation(event, fault.injected, story):
         state = "back by" if fault.facts.has("restarts") else "fully in effect at"
         text += f" ({state} {fault.injected / 1e9:.3f} s)"

@@ -565,7 +565,7 @@ class PowerLoss(Definition):
             groups=True,
         )
     }
-    records = ("nodes", "was_primary")
+    records = ("nodes", "was_primary", "zero_tails")
     measures = ("nodes", "lost_bytes", "lost_names", "bypassed", "untracked_files")
     effective_if = "all processes on the affected hosts were confirmed dead"
     sentence = "{nodes:list} lost power"
@@ -573,6 +573,16 @@ class PowerLoss(Definition):
         "Run the node in a virtual machine, and power that off without a shutdown; SIGKILL is no "
         "substitute, because the kernel still writes the unsynced data."
     )
+
+    @classmethod
+    def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
+        tails = [
+            f"{format_count(each['bytes'], 'zero byte')} at the end of {each['node']}'s "
+            f"{each['file']}"
+            for each in did.get("zero_tails", ())
+        ]
+        detail = f"which left {join_with_and(tails)}" if tails else ""
+        return FaultSentence(super().describe(did).what, detail)
 
     def hosts(self, system: System[CanCutPower, Database], arguments: Arguments) -> list[str]:
         """Return the hosts that lose power.
@@ -615,6 +625,8 @@ class PowerLoss(Definition):
         if lost is not None:
             discarded |= {"lost_bytes": lost.bytes, "lost_names": lost.names}
             discarded |= {"bypassed": list(lost.bypassed)} if lost.bypassed else {}
+            if lost.zero_tails:  # a node that refuses such a file leaves no measured effect
+                outage.did["zero_tails"] = [each._asdict() for each in lost.zero_tails]
             if lost.untracked_files:
                 discarded["untracked_files"] = list(lost.untracked_files)
         return outage

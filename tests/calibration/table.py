@@ -55,6 +55,8 @@ FENCED = Change("--workload-option resource=fenced")
 UNFENCED = Change("--workload-option resource=unfenced")
 CONSECUTIVE_TOKENS = edit("[database]", '[database]\npromises = ["consecutive-tokens"]')
 DURABLE = config("appendonly=yes", "appendfsync=always")
+# Zeros in the AOF would keep the server from restarting, and from showing its loss.
+NEVER_SYNCS = Change("--option appendfsync=no --env-option unsynced=lost")
 EVICTING = Change("--option maxmemory-policy=allkeys-random --value-size 10kB")
 WAIT_FOR_ALL = Change("--write-concern wait=2 --timeout 1")
 LOSSLESS = Change(f"{DURABLE.options} {WAIT_FOR_ALL.options}")
@@ -225,7 +227,7 @@ ROWS = [
 
     # Redis and Sentinel
     Row("redis-no-persistence", REDIS_KILLED, config("appendonly=no"), INVALID, "set"),
-    Row("redis-no-fsync", REDIS_POWER, config("appendfsync=no"), INVALID, "set"),
+    Row("redis-no-fsync", REDIS_POWER, NEVER_SYNCS, INVALID, "set"),
     Row("redis-waits-for-one", REDIS_FAILOVER, Change("--write-concern wait=1"), INVALID, "set"),
     # A server that reports evictions may drop keys, so a missing key proves nothing.
     Row("redis-evicts", REDIS_CACHE, config("maxmemory=8mb"), UNKNOWN, "linearizable"),

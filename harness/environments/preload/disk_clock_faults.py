@@ -20,13 +20,14 @@ from harness.environments.protocol import (
     LostPower,
     ProcessSpec,
     ResourceCall,
+    ZeroTail,
 )
 from harness.environments.shell import LocalShell, Shell
 from harness.errors import EnvironmentFailed, UsageError
 from harness.random_streams import stream
 
 MILLION = 10**6
-MAX_UNTRACKED_FILES, MAX_PATH_CHARS = 3, 300  # so that they fit into a line of the history
+MAX_LISTED_FILES, MAX_PATH_CHARS = 3, 300  # so that they fit into a line of the history
 FILE_SYSTEM_OPTION, FILE_SYSTEMS = "file-system", ("ext4", "xfs")
 INTERCEPT_OPTION, UNSYNCED_OPTION = "intercept", "unsynced"
 IGNORE_OPTION = "ignore-files"
@@ -328,12 +329,18 @@ class Preloading:
         self._power_losses += 1
         losses = await asyncio.gather(*(self._discard_unsynced(*each) for each in machines.items()))
         untracked = sorted({path for each in losses for path in each.untracked})
-        by_process = zip(machines, losses, strict=True)
+        by_process = dict(zip(machines, losses, strict=True)).items()
+        zero_tails = [
+            ZeroTail(process, name[-MAX_PATH_CHARS:], count)
+            for process, loss in by_process
+            for name, count in sorted(loss.zero_tails.items())[:MAX_LISTED_FILES]
+        ]
         return LostPower(
             sum(each.bytes for each in losses),
             sum(each.names for each in losses),
             tuple(f"{process}: {why}" for process, loss in by_process for why in loss.bypassed),
-            tuple(path[-MAX_PATH_CHARS:] for path in untracked[:MAX_UNTRACKED_FILES]),
+            tuple(path[-MAX_PATH_CHARS:] for path in untracked[:MAX_LISTED_FILES]),
+            tuple(zero_tails),
         )
 
     async def _discard_unsynced(self, process: str, machine: DiskClockController) -> power.Loss:
@@ -346,7 +353,7 @@ class Preloading:
         script = inspection.inspect_script(machine.data, self._data_dirs.get(process, ()))
         listed = await machine.shell.run(script)
         cache, files = inspection.parse_inspection(
-            listed, renames_write=self.given.own.get(FILE_SYSTEM_OPTION) != "xfs"
+            listed, is_ext4=self.given.own.get(FILE_SYSTEM_OPTION) != "xfs"
         )
         # The server wrote but was never seen to sync, so it may sync with direct system calls.
         if counters.unwatched and not counters.syncs and cache.audit.has_writes:

@@ -63,12 +63,10 @@ def bypasses_script(data: str) -> str:
     return f"awk '$1 == \"Z\"' {shlex.quote(data)}/{STATE_DIR}/journal 2>/dev/null || true\n"
 
 
-def parse_inspection(
-    output: str, *, renames_write: bool = True
-) -> tuple[PageCache, dict[str, FileStat]]:
+def parse_inspection(output: str, *, is_ext4: bool = True) -> tuple[PageCache, dict[str, FileStat]]:
     """Parse the output of `inspect_script` into the page cache's state and the files by name."""
     lines, _, listing = output.partition("FILES\n")
-    return journal.replay_journal(lines, renames_write=renames_write), parse_listing(listing)
+    return journal.replay_journal(lines, is_ext4=is_ext4), parse_listing(listing)
 
 
 def _parse_stat(state: str) -> FileStat:

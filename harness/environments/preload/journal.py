@@ -9,6 +9,7 @@ created with O_TMPFILE has none.
     F inode size [first end]: that sync failed
     Y inode size first end: a range is about to be written synchronously
     G inode size new-size: a file is about to be extended without a write
+    A inode size count: at the power loss, no sync had begun for `count` appends behind `size`
     D inode size: a directory was synced
     B: all names and files were synced
     C inode name: a file was created
@@ -35,8 +36,9 @@ order. Syncing a directory persists all of them, and syncing a file persists its
 Pillai et al., "All File Systems Are Not Created Equal", OSDI 2014. The module `dirty_ranges`
 models the contents of files.
 
-The two file systems differ when an unsynced file is renamed over another. ext4 writes the data
-first (auto_da_alloc); on XFS the name may end up referring to an empty file.
+The two file systems differ in two ways. When an unsynced file is renamed over another, ext4 writes
+the data first (auto_da_alloc); on XFS the name may end up referring to an empty file. And only ext4
+can make the size of an append durable before its data; see the module `power`.
 """
 
 from __future__ import annotations
@@ -81,6 +83,13 @@ class DirectoryChange(NamedTuple):
     exchanged: int | None = None
 
 
+class WaitingAppends(NamedTuple):
+    """The appends to a file for which no sync has begun. They begin at the offset `first`."""
+
+    first: int
+    writes: int
+
+
 @dataclass
 class PageCache:
     """The state of a data directory's page cache, given its recorded file operations.
@@ -91,6 +100,7 @@ class PageCache:
         is_known: Whether the recording lists the files that existed at its start.
         audit: The expected contents of the directory, for detecting unrecorded changes.
         opened_outside: The state of each untracked file before the server could write to it.
+        waiting: The appends whose size may be durable without their data, by inode.
     """
 
     files: dict[int, DurableFileState] = field(
@@ -100,6 +110,7 @@ class PageCache:
     is_known: bool = False
     audit: Audit = field(default_factory=Audit)
     opened_outside: dict[str, FileStat] = field(default_factory=dict)
+    waiting: dict[int, WaitingAppends] = field(default_factory=dict)
 
     def mark_durable(self, count: int) -> None:
         """Mark the first `count` directory changes as durable."""
@@ -109,11 +120,11 @@ class PageCache:
         del self.names[:count]
 
 
-def replay_journal(journal: str, *, renames_write: bool = True) -> PageCache:
+def replay_journal(journal: str, *, is_ext4: bool = True) -> PageCache:
     """Return the state of the page cache after replaying a journal of file operations.
 
     Args:
-        renames_write: Whether renaming a file over another writes its data first, as on ext4.
+        is_ext4: Whether to imitate ext4 instead of XFS.
     """
     cache = PageCache()
     lines = [line.split() for line in journal.splitlines()]
@@ -129,8 +140,10 @@ def replay_journal(journal: str, *, renames_write: bool = True) -> PageCache:
         elif kind == "E":
             if names[0] not in cache.opened_outside or not any(values):
                 cache.opened_outside[names[0]] = FileStat(*values)
+        elif kind == "A" and is_ext4:
+            cache.waiting[values[0]] = WaitingAppends(*values[1:])
         elif kind in "CLRUX":
-            _apply_directory_change(cache, kind, int(number), values, names, renames_write)
+            _apply_directory_change(cache, kind, int(number), values, names, is_ext4)
         elif kind in "FGSTWY":
             _apply_content_change(cache, kind, int(number), *values)
     cache.audit.with_dropped_pages = {
@@ -145,7 +158,7 @@ def _apply_directory_change(
     number: int,
     values: list[int],
     names: list[str],
-    renames_write: bool,
+    is_ext4: bool,
 ) -> None:
     inode = values[0]
     if kind == "C":
@@ -153,7 +166,7 @@ def _apply_directory_change(
     if not names:
         return
     old, new = None if kind in "CL" else names[0], None if kind == "U" else names[-1]
-    writes = values[1] if kind == "R" and renames_write else 0
+    writes = values[1] if kind == "R" and is_ext4 else 0
     exchanged = values[1] if kind == "X" else None
     cache.names.append(DirectoryChange(number, inode, old, new, writes, exchanged))
     if writes:

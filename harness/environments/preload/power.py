@@ -5,6 +5,10 @@ changes. The next change is cut at a sector boundary. For example, a file of 1,3
 100 were synced, is left with 100, 512, 1,024 or 1,300 bytes. Some later pages may survive too,
 because nothing orders write-back between two syncs.
 
+On ext4, lost appends can also leave zeros. An append to a block that is already on the disk updates
+the file's size in the file system's journal at once, and any program's sync commits that journal
+without the appended data. The file above may thus keep its 1,300 bytes, of which 1,200 are zeros.
+
 The changes are known from the journal of the LD_PRELOAD library. If anything bypassed that library,
 the journal may lack a sync, and undoing a write could destroy durable data. In that case nothing is
 undone, and `Loss.bypassed` gives the reasons.
@@ -21,9 +25,15 @@ from typing import Final, NamedTuple
 
 from harness.environments.preload.audit import FileStat
 from harness.environments.preload.control import STATE_DIR
-from harness.environments.preload.dirty_ranges import END_OF_FILE, Change, DurableFileState, Kind
+from harness.environments.preload.dirty_ranges import (
+    END_OF_FILE,
+    PAGE_BYTES,
+    Change,
+    DurableFileState,
+    Kind,
+)
 from harness.environments.preload.inspection import quote_path
-from harness.environments.preload.journal import DirectoryChange, PageCache
+from harness.environments.preload.journal import DirectoryChange, PageCache, WaitingAppends
 
 SECTOR_BYTES: Final = 512
 # A shell function that tests whether no part of a path is a symbolic link. A server may have
@@ -43,6 +53,7 @@ class Loss(NamedTuple):
         names: The number of directory changes lost.
         bypassed: Why nothing is undone, if some file operations were not recorded.
         untracked: The files that the server wrote elsewhere, and that survive.
+        zero_tails: The number of zeros that replace lost appends, by file name.
     """
 
     script: str
@@ -50,6 +61,7 @@ class Loss(NamedTuple):
     names: int
     bypassed: tuple[str, ...] = ()
     untracked: tuple[str, ...] = ()
+    zero_tails: Mapping[str, int] = {}
 
 
 def plan_power_loss(
@@ -67,13 +79,14 @@ def plan_power_loss(
     Args:
         data: The path of the data directory.
         listed: The files that the directory contains, by name.
-        rng: None discards every unsynced change.
+        rng: None discards every unsynced change, including those of sizes.
         written_by_harness: The files that the harness itself writes, and others that may change
             without the library.
     """
     files, lines = dict(listed), ["set -e", f"cd {shlex.quote(data)}", _DEFINE_HAS_NO_LINK]
     saved = {int(os.path.basename(name)): name for name in listed if _is_saved(name)}
     lost_bytes = lost_names = 0
+    zero_tails = {}
     _forget_reused_inodes(cache, listed)
     durable = {inode: file.clean for inode, file in cache.files.items()}
     bypassed = (
@@ -95,13 +108,16 @@ def plan_power_loss(
                 and inode not in cache.audit.untouched  # any change is another program's
             ):
                 handled_inodes.add(inode)
-                undone, count = _undo_unsynced(name, cache.files[inode], size, rng)
+                waiting = None if name in written_by_harness else cache.waiting.get(inode)
+                undone, count, zeros = _undo_unsynced(name, cache.files[inode], size, waiting, rng)
                 lines += undone
                 lost_bytes += count
+                if zeros:
+                    zero_tails[name] = zeros
     spent = {f"{STATE_DIR}/{name}" for name in ("journal", "before", "images")}
     spent.update(map(os.path.dirname, saved.values()))
     lines.append(f"rm -rf {' '.join(map(quote_path, sorted(spent)))}")
-    return Loss("\n".join(lines) + "\n", lost_bytes, lost_names, bypassed)
+    return Loss("\n".join(lines) + "\n", lost_bytes, lost_names, bypassed, zero_tails=zero_tails)
 
 
 def _is_saved(name: str) -> bool:
@@ -171,21 +187,47 @@ def _unless_linked(commands: Iterable[str], *names: str) -> str:
 
 
 def _undo_unsynced(
-    name: str, file: DurableFileState, size: int, rng: random.Random | None
-) -> tuple[list[str], int]:
-    """Return the commands that discard a file's unsynced data, and the number of bytes lost."""
+    name: str,
+    file: DurableFileState,
+    size: int,
+    waiting: WaitingAppends | None,
+    rng: random.Random | None,
+) -> tuple[list[str], int, int]:
+    """Return the commands that discard a file's unsynced data, the number of bytes lost, and the
+    number of zeros that are left at the file's end."""
     file.observe_size(END_OF_FILE, size)
     new_size, undone = _choose_loss(file, size, rng)
     restored = _merge_adjacent(each.within(0, new_size) for each in undone)
     if not restored and new_size == size:
-        return [], 0
+        return [], 0, 0
     lines, path = [], quote_path(name)
     for each in reversed(restored):
         source = "/dev/zero" if each.at is None else f"{STATE_DIR}/before skip={each.at}"
         count = each.end - each.first
         lines.append(f"{_DD} if={source} of={path} seek={each.first} count={count} 2>/dev/null")
     lost = sum(each.end - each.first for each in restored) + max(0, size - new_size)
-    return [_unless_linked([*lines, f"truncate -s {new_size} {path}"], name)], lost
+    lines.append(f"truncate -s {new_size} {path}")
+    is_restored = any(each.kind is Kind.TRUNCATION for each in undone)  # to a size before `waiting`
+    if zeros := 0 if is_restored else _choose_zeros(waiting, new_size, size, rng):
+        lines.append(f"truncate -s {new_size + zeros} {path}")
+    return [_unless_linked(lines, name)], lost, zeros
+
+
+def _choose_zeros(
+    waiting: WaitingAppends | None, surviving: int, size: int, rng: random.Random | None
+) -> int:
+    """Choose how many zeros follow the `surviving` bytes of a file that had `size` bytes.
+
+    The zeros replace the appends that waited for a sync, in half of the cases in which exactly
+    those are lost. They end with the last block on the disk, because ext4 allocates further blocks,
+    and records their size, only when it writes their data.
+
+    A commit of the journal takes far longer than the step from a write to its sync. So a single
+    waiting append is spared, because its sync may have been the server's next call.
+    """
+    if rng is None or waiting is None or waiting.writes < 2 or waiting.first != surviving:
+        return 0
+    return rng.choice((0, max(0, min(size - surviving, -surviving % PAGE_BYTES))))
 
 
 def _choose_loss(

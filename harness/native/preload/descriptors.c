@@ -1,10 +1,11 @@
 // Tracks file descriptors through the calls that open or duplicate data files. With that state, a
-// write to a socket or an append-only file needs no extra system call.
+// write to a socket needs no extra system call, and an append only one.
 #include "descriptors.h"
 
 #include <dirent.h>
 #include <stdarg.h>
 
+#include "appends.h"
 #include "intercept.h"
 #include "journal.h"
 #include "operations.h"
@@ -50,6 +51,18 @@ bool may_overwrite(int fd, int64_t offset) {
     set_fd_state(fd, state | TRACKED);
   if (!is_file) set_fd_state(fd, 0);
   return is_file && (offset < 0 ? lseek(fd, 0, SEEK_CUR) : offset) < file.st_size;
+}
+
+// Call before a write that overwrites nothing. Counts it, if the descriptor is of a data file.
+void count_append_to(int fd) {
+  struct stat file;
+  int saved_errno = errno;
+  if (!(fd_state(fd) & WRITABLE)) return;
+  if (raw_syscall(SYS_fstat, fd, &file) == 0 && S_ISREG(file.st_mode))
+    count_append(&file);
+  else
+    set_fd_state(fd, 0);
+  errno = saved_errno;
 }
 
 bool is_synchronous(int fd) {

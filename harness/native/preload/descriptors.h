@@ -6,6 +6,7 @@
 void init_descriptors(void);
 void track_inherited_descriptors(void);
 bool may_overwrite(int fd, int64_t offset);
+void count_append_to(int fd);
 bool is_synchronous(int fd);
 void mark_stream_seeked(int fd);
 bool is_stream_seeked(int fd);

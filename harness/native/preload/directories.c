@@ -3,6 +3,7 @@
 #include <dirent.h>
 #include <stdio.h>
 
+#include "appends.h"
 #include "contents.h"
 #include "journal.h"
 #include "paths.h"
@@ -64,6 +65,7 @@ static void record_listing(enum ListingReason listing, dev_t device) {
     is_listed = true;
   }
   if (is_listed && listing != POWERED_OFF) {
+    forget_all_appends();
     append_journal_line('B', number, NULL, 0, NULL, NULL);
     remove_preserved_files(number);
   }

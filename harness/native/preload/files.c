@@ -45,9 +45,12 @@ static bool should_fail_write_with(int flags, const void* bytes, int fd, int64_t
                                    size_t* length) {
   struct OpenFile file;
   struct Sync sync;
-  if (!disk || !(may_overwrite(fd, offset) || disk->full || flags || is_synchronous(fd)) ||
-      !is_data_file(fd, &file.state))
+  if (!disk) return false;
+  if (!(may_overwrite(fd, offset) || disk->full || flags || is_synchronous(fd))) {
+    if (*length) count_append_to(fd);
     return false;
+  }
+  if (!is_data_file(fd, &file.state)) return false;
   file.fd = fd;
   file.flags = flags | raw_syscall(SYS_fcntl, fd, F_GETFL);
   file.position = offset < 0 ? lseek(fd, 0, SEEK_CUR) : offset;

@@ -2,6 +2,7 @@
 
 #include <sys/mman.h>
 
+#include "appends.h"
 #include "directories.h"
 #include "journal.h"
 #include "mappings.h"
@@ -48,6 +49,7 @@ int before_write(const struct OpenFile* file, int64_t offset, size_t* length, st
       begin_synchronous_write(file->fd, range, file->flags & O_APPEND, from, sync))
     return SYNC_FIRST;
   record_overwrite(file->fd, &file->state, offset, *length, false);
+  if (range.end > file->state.st_size) count_append(&file->state);
   return PROCEED;
 }
 
@@ -76,6 +78,7 @@ void before_ftruncate(int fd, int64_t size) {
   struct stat file;
   if (size < 0 || !record_tracked_file(fd) || !is_data_file(fd, &file)) return;
   record_overwrite(fd, &file, size, file.st_size, true);
+  forget_appends(&file);
   record_extension(fd, size);
 }
 
@@ -161,6 +164,7 @@ void record_removal(int dir, const char* name) {
   if (!old || !is_file_at(dir, name, &file)) return;
   int64_t number = next_sequence_number(), inode = file_id(&file);
   preserve_file(path, number);
+  forget_appends(&file);
   append_journal_line('U', number, &inode, 1, old, NULL);
 }
 
@@ -187,7 +191,7 @@ bool before_rename(int from_dir, const char* from, int to_dir, const char* to, u
   } else if (moves_file && new) {
     if (replaces) record_stores_at(from_dir, from, BEFORE_CHANGE);  // ext4 writes the data first
     int64_t number = next_sequence_number();
-    if (replaces) preserve_file(names->to, number);
+    if (replaces) preserve_file(names->to, number), forget_appends(&replaced);
     append_journal_line('R', number, (int64_t[]){file_id(&file), replaces ? file.st_size : 0}, 2,
                         old, new);
   } else if (moves_file) {

@@ -21,6 +21,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "appends.h"
 #include "clocks.h"
 #include "descriptors.h"
 #include "direct.h"
@@ -52,7 +53,7 @@ static _Noreturn void run_control_command(const char* command) {
   if (IS_COMMAND("drift")) set_clocks(value, clocks->jumped_ns);
   if (IS_COMMAND("jump")) set_clocks(clocks->ppm, clocks->jumped_ns + value);
   if (IS_COMMAND("flush")) record_all_synced(ALL_DEVICES);
-  if (IS_COMMAND("stores")) record_all_stores();
+  if (IS_COMMAND("stores")) record_all_stores(), record_waiting_appends();
   if (IS_COMMAND("begin")) begin_journal(true);
   if (IS_COMMAND(
           "calm")) {  // Heal all faults. A monotonic clock cannot be set back, so its skew remains.

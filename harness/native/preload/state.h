@@ -22,6 +22,13 @@ enum { FILE_PAGE_BYTES = 4096 };  // the unit of write-back in the model, on eve
 // A value in a page that several processes map.
 typedef _Atomic int64_t SharedInt;
 
+// The appends to one file that no sync, finished or not, covers. `file` is 0 in an unused entry,
+// and `first` is the file's size before these appends.
+struct WaitingAppends {
+  SharedInt file, first, count;
+};
+enum { MAX_WAITING_FILES = 128 };
+
 // The disk faults and counters of a machine, in a shared memory page.
 struct DiskState {
   // Faults set by the harness:
@@ -43,7 +50,9 @@ struct DiskState {
   // `shortage` is set by the harness: a `Shortage`, plus a seed times SHORTAGE_KINDS. The counters
   // are of the calls that shortages have concerned, and of those that failed.
   SharedInt shortage, calls_in_shortage, failed_in_shortage;
+  struct WaitingAppends waiting[MAX_WAITING_FILES];
 };
+_Static_assert(sizeof(struct DiskState) <= 4096, "the state must fit into the shared page");
 
 extern struct DiskState* disk;  // NULL until `open_disk` is called
 // The tracked directories, with symlinks resolved. A zero byte ends each path, and an empty path

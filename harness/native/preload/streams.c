@@ -182,10 +182,11 @@ INTERCEPT_ALIAS(_IO_putc, fputc);
 INTERCEPT_FPUTC(fputc_unlocked)
 INTERCEPT_ALIAS(putc_unlocked, fputc_unlocked);
 
-#define INTERCEPT_FFLUSH(name)                  \
-  INTERCEPT(int, name, FILE* file) {            \
-    LOAD_ORIGINAL(name);                        \
-    return WRITE_STREAM(file, real(file), EOF); \
+#define INTERCEPT_FFLUSH(name)                                                  \
+  INTERCEPT(int, name, FILE* file) {                                            \
+    LOAD_ORIGINAL(name);                                                        \
+    if (disk && file && __fpending(file)) count_append_to(descriptor_of(file)); \
+    return WRITE_STREAM(file, real(file), EOF);                                 \
   }
 INTERCEPT_FFLUSH(fflush)
 INTERCEPT_FFLUSH(fflush_unlocked)

@@ -2,6 +2,7 @@
 
 #include <sys/mman.h>
 
+#include "appends.h"
 #include "directories.h"
 #include "journal.h"
 #include "mappings.h"
@@ -16,6 +17,7 @@ static void add_range(int fd, struct Range range, void* context) {
   record_stores(fd, range, sync->may_fail ? BEFORE_FAILING_SYNC : BEFORE_SYNC);
   struct SyncedRange added = {.number = next_sequence_number(), .range = range};
   if (raw_syscall(SYS_fstat, fd, &added.file) != 0) return;
+  forget_appends(&added.file);
   if (sync->count < MAX_SYNCED_RANGES)
     sync->ranges[sync->count++] = added;
   else
@@ -47,6 +49,7 @@ bool begin_syncfs(int fd, struct Sync* sync) {
   // On overlayfs, a file's device can differ from that of its directory.
   if (data_path_of_fd(fd, path)) exists_at(AT_FDCWD, directory_of(path), &file);
   init_sync(sync, OF_DEVICE);
+  forget_all_appends();
   sync->device = file.st_dev;
   return true;
 }

@@ -31,6 +31,7 @@ class PreloadedDisk:
         # The ways in which the program bypassed the LD_PRELOAD library, as reported at the last
         # power loss.
         self.bypassed: tuple[str, ...] = ()
+        self.zero_tails: dict[str, int] = {}
         folder.mkdir()
         self.machine = DiskClockController(
             shell=LocalShell(), library=str(control.library_path()), data=str(folder)
@@ -62,11 +63,11 @@ class PreloadedDisk:
         self.order("stores")
         shell, data = LocalShell(), str(self.data)
         cache, files = inspection.parse_inspection(
-            asyncio.run(shell.run(inspection.inspect_script(data))), renames_write=ext4
+            asyncio.run(shell.run(inspection.inspect_script(data))), is_ext4=ext4
         )
         loss = power.plan_power_loss(data, cache, files, rng or DropUnsynced())
         asyncio.run(shell.run(loss.script))
-        self.bypassed = loss.bypassed
+        self.bypassed, self.zero_tails = loss.bypassed, loss.zero_tails
         return self.files()
 
     def files(self) -> dict[str, bytes]:

@@ -74,6 +74,8 @@ def spec_of(target: str, seed: int, binary: str | None = None) -> Spec:
         nemesis=nemesis,
         fault_parameters=parameters,
         options=options,
+        # On ext4, a node that does not sync may refuse to restart, which hides its losses.
+        env_options={"file-system": "xfs"} if "power" in nemesis else {},
         concurrency=6,
         time_limit_s=TIME_LIMITS_S[target],
         **fixed,
