@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final
 
 from harness.redis.known_bugs import DELETED_PENDING_ENTRY, KNOWN_BUGS, RELATIVE_TTL, KnownBug
-from harness.redis.symptoms import commands, failovers, persistence, replication
+from harness.redis.symptoms import commands, failovers, migrations, persistence, replication
 from harness.redis.version import Version
 
 if TYPE_CHECKING:
@@ -121,6 +121,20 @@ SYMPTOMS: Final[Mapping[KnownBug, Callable[[FailureFacts], bool]]] = {
         reference="redis 4250",
         versions={"redis": "..8.9"},
     ): replication.new_primary_during_load,
+    # Atomic slot migrations
+    KnownBug(
+        id="split-import-command",
+        summary="a primary that receives the first command of a slot import in two reads corrupts "
+        "its replication stream, so a failover loses the migrated keys",
+        reference="docs/findings/valkey-split-import.md",
+        versions={"valkey": "9.0..9.2"},
+    ): migrations.split_import_command,
+    KnownBug(
+        id="failed-migration-fork",
+        summary="a primary aborts at the slot migration after a failed fork",
+        reference="docs/findings/valkey-migration-fork.md",
+        versions={"valkey": "9.0..9.0.9 9.1..9.1.5"},
+    ): migrations.failed_migration_fork,
     # Failovers
     KnownBug(
         id="sentinels-disagree",

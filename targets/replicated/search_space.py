@@ -339,8 +339,9 @@ def cluster(version: str) -> Hunting:
         _scenario("move-slots", "register", fault_parameters={"move-slots": SLOT_RANGE}),
     ]
     variants = list(common.variants)
-    if server.valkey >= (9, 0) or server.redis >= (8, 4):
-        atomic = {"moves": "atomic"}
+    has_atomic_migration = server.valkey >= (9, 0) or server.redis >= (8, 4)
+    if has_atomic_migration:
+        atomic = simulated_search.ATOMIC_MIGRATION
         scenarios.insert(2, _scenario("move-slots", "differential blocking set", atomic))
         variants.append(Variant(options=atomic, percent=40))
     real = replace(
@@ -354,7 +355,8 @@ def cluster(version: str) -> Hunting:
             "membership": SLOT_RANGE,
         },
     )
-    return _with_simulation(real, simulated_search.cluster, server)
+    adapt = partial(simulated_search.cluster, has_atomic_migration=has_atomic_migration)
+    return _with_simulation(real, adapt, server)
 
 
 def compatible() -> Hunting:

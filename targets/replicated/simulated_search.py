@@ -177,6 +177,11 @@ RESHARDINGS: Final = (
     _storm("move-replica,server-failover,partition", "set"),
     _cycles("partition-bus,move-slots", "ttl", OUTLASTING),
 )
+# The source of an atomic migration forks to send its snapshot.
+ATOMIC_MIGRATION: Final = {"moves": "atomic"}
+MIGRATION_WITHOUT_FORKS: Final = _storm(
+    "move-slots,full-disk:lacks=forks:victim=primary", "set", ATOMIC_MIGRATION
+)
 
 
 def _cheaper(scenario: HuntScenario) -> HuntScenario:
@@ -257,7 +262,7 @@ def _for_cluster(scenario: HuntScenario) -> HuntScenario:
     return replace(scenario, workloads=list(dict.fromkeys(names)))
 
 
-def cluster(real: Hunting, *, has_io_threads: bool) -> Hunting:
+def cluster(real: Hunting, *, has_io_threads: bool, has_atomic_migration: bool) -> Hunting:
     """Return the search space for a cluster.
 
     One shard is the cheapest topology, and its second replica has to follow each failover. An
@@ -269,6 +274,8 @@ def cluster(real: Hunting, *, has_io_threads: bool) -> Hunting:
     scenarios = interleaved(
         PLANNED_FAILOVERS, elections, RESHARDINGS, RESTARTS, SYNCHRONIZATIONS, SHORTAGES
     )
+    if has_atomic_migration:
+        scenarios.insert(scenarios.index(SHORTAGES[1]) + 1, MIGRATION_WITHOUT_FORKS)
     timeouts = (_one_of("cluster-node-timeout", 500, 700, 1500),)
     found = _adapted(real, scenarios, timeouts, has_io_threads=has_io_threads)
     topologies = (

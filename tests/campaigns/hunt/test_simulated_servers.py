@@ -61,6 +61,15 @@ def test_what_the_simulator_refuses_is_omitted_and_named(target, server, has_thr
     assert not any("differential" in scenario.workloads for scenario in hunting.trials)
 
 
+@pytest.mark.parametrize(
+    ("server", "count"), [("Valkey 9.0.0", 1), ("Redis 8.4.0", 1), ("Redis 8.2.0", 0)]
+)
+def test_atomic_migrations_meet_failed_forks(server: str, count: int) -> None:
+    scenarios = hunt_config_of("cluster", server=server).simulated.trials
+    atomic = [each for each in scenarios if each.options.get("moves") == "atomic"]
+    assert sum("lacks=forks" in each.nemesis for each in atomic) == count
+
+
 @pytest.mark.real
 @pytest.mark.parametrize("target", TARGETS)
 @pytest.mark.parametrize(("options", "timeout_s"), [({}, 60), ({"repl-timeout": "200"}, 200)])

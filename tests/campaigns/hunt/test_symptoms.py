@@ -116,7 +116,27 @@ REPAIR = SlotsRepaired(since=2 * S, until=7 * S, slots=1, node="n1", known=True)
 IMPORTING = "Importing slot 7 from node ba0a"
 DELETING = "I have keys for slot 7, but the slot is assigned to another node."
 REPROMOTED = log(DEMOTED, WON, DELETING)
+NO_FORK = "Can't begin slot migration snapshot in background: fork: Cannot allocate memory"
+MIGRATION_PIPE = "cluster_migrateslots.c:1599 'server.slot_migration_pipe_read == -1 && server"
+CREATED_ID, FOLLOWED_ID = BACKLOG, "Full resync from primary: a:0"
+IMPORT_JOB = "New slot import job created: {name: 9f69, operation: import, slots: 7-7}."
+EXPORT_JOB = "Slot migration {name: 9f69, operation: export, slots: 7-7} connection established."
+INLINE = "WARNING: Receiving inline protocol from primary, primary stream corruption? Closing the"
 ALWAYS = {"appendonly": "yes", "appendfsync": "always"}
+
+
+def import_logs(*replica, importer=(CREATED_ID, IMPORT_JOB), source=(EXPORT_JOB,)):
+    """Return the logs of a slot that migrates from n3 to n1 at 2 s, and of n1's replica n2."""
+    logs = {
+        "n1": log(*importer),
+        "n2": log(FOLLOWED_ID, *replica, since_s=1.1),
+        "n3": log(*source, since_s=2),
+    }
+    return {"logs": logs}
+
+
+def loss_window(node, since_s):
+    return {"check": "loss", "rank": "lost", "nodes": [node], "start_ns": round(since_s * S)}
 
 
 CASES = [
@@ -288,6 +308,56 @@ CASES = [
             "after the load": on_n1(LOADING, SYNCED, DEMOTED, PROTOCOL_ERROR),
             "after another load": on_n1(LOADING, DEMOTED, SYNCED, LOADING, SYNCED, PROTOCOL_ERROR),
             "a corrupt file": {"cause": "logged 'Wrong RDB checksum'"},
+        },
+    ),
+    Case(
+        "split-import-command",
+        VALKEY,
+        {"check": "damage", "cause": "logged 'stream corruption? Closing the'", "nodes": ["n2"]}
+        | import_logs(INLINE),
+        {
+            "no import": import_logs(INLINE, importer=[CREATED_ID]),
+            "a replicated import": import_logs(IMPORT_JOB, INLINE),
+            "a later import": import_logs(INLINE, importer=[CREATED_ID, READY, IMPORT_JOB]),
+            "a synchronization since the import": import_logs(FOLLOWED_ID, INLINE),
+            "a second error": import_logs(INLINE, FOLLOWED_ID, INLINE),
+            "another shard's import": import_logs(
+                INLINE, importer=[CREATED_ID], source=[IMPORT_JOB]
+            ),
+            "a corrupt file": {"cause": "logged 'Wrong RDB checksum'"},
+        },
+    ),
+    Case(
+        "split-import-command",
+        VALKEY,
+        lost(2.5) | import_logs(INLINE, WON),
+        {
+            "a write before the import": lost(1.5),
+            "a write after the promotion": lost(9),
+            "no promotion": import_logs(INLINE),
+            "a synchronization before the promotion": import_logs(INLINE, FOLLOWED_ID, WON),
+            "a stale read": {"rank": "wrong"},
+        },
+    ),
+    Case(
+        "split-import-command",
+        VALKEY,
+        loss_window("n3", 0.5) | import_logs(INLINE, WON),
+        {
+            "a write after the migration": loss_window("n3", 2.5),
+            "a restart of the source": import_logs(INLINE, WON, source=[EXPORT_JOB, START]),
+            "a failover of the source": import_logs(INLINE, WON, source=[EXPORT_JOB, DEMOTED]),
+            "a third shard": loss_window("n5", 0.5),
+        },
+    ),
+    Case(
+        "failed-migration-fork",
+        VALKEY,
+        crash(MIGRATION_PIPE) | on_n1(NO_FORK, MIGRATION_PIPE),
+        {
+            "no failed fork": on_n1(MIGRATION_PIPE),
+            "a restart since the fork": on_n1(NO_FORK, START, MIGRATION_PIPE),
+            "another crash": crash("SIGSEGV"),
         },
     ),
     Case(
