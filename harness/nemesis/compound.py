@@ -407,7 +407,8 @@ class CutAndKill(Compound):
     measures, effective_if = ("node", *Partition.measures), Partition.effective_if
     sentence, detail = "{partition}", "and {node} was killed"
     by_hand = (
-        "Drop the packets on the named links with a firewall, and then send SIGKILL to the node."
+        "Drop the packets on the named links with a firewall, and then send SIGKILL to the node "
+        "and its children."
     )
 
     @classmethod
@@ -446,7 +447,8 @@ class SplitAndKill(Compound):
     effective_if = Partition.effective_if
     sentence, detail = CutAndKill.sentence, CutAndKill.detail
     by_hand = (
-        "Drop the packets on the named links with a firewall, and then send SIGKILL to the node."
+        "Drop the packets on the named links with a firewall, and then send SIGKILL to the node "
+        "and its children."
     )
 
 
@@ -498,8 +500,8 @@ class PauseAndKill(Compound):
     effective_if = "the primary was confirmed dead, and no paused replica replied"
     sentence, detail = "{victim} was killed", "while {paused:were} paused"
     by_hand = (
-        "Send SIGSTOP to the replicas, SIGKILL to the primary, and SIGCONT to the replicas. Later "
-        "start the primary again with its files."
+        "Send SIGSTOP to the replicas, SIGKILL to the primary, and SIGCONT to the replicas, each "
+        "time including their children. Later start the primary again with its files."
     )
 
     @classmethod

@@ -150,7 +150,7 @@ class Kill(ProcessFault):
     effective_if = "the process was confirmed dead after the kill"
     sentence = "{victim} was killed"
     group_sentence = "{nodes:were} killed"
-    by_hand = "Send SIGKILL to the process, and later start it again with its files."
+    by_hand = "Send SIGKILL to the process and its children. Later start it again with its files."
     shell = FaultCommands(["stop KILL {}"], ["start {}"])
 
     async def inject_into(self, system: System[CanKill, Database], node: str) -> KilledProcess:
@@ -202,7 +202,7 @@ class Restart(Definition):
     effective_if = "the process was confirmed dead after the kill"
     sentence, detail = "{victim} was killed", "and restarted at once"
     group_sentence = Kill.group_sentence
-    by_hand = "Send SIGKILL to the process, and start it again at once with its files."
+    by_hand = "Send SIGKILL to the process and its children. Start it again at once with its files."
     shell = FaultCommands(["stop KILL {}", "start {}"])
 
     async def inject(self, system: System[CanKill, Database], arguments: Arguments) -> Injected:
@@ -322,7 +322,7 @@ class Pause(ProcessFault):
     effective_if = "the process was paused, and did not reply while paused"
     sentence, detail = "{victim} was paused", "with {queued} queued"
     group_sentence = "{nodes:were} paused"
-    by_hand = "Send SIGSTOP to the process, and SIGCONT to resume it."
+    by_hand = "Send SIGSTOP to the process and its children, and SIGCONT to resume them."
     shell = FaultCommands(["signal STOP {}"], ["signal CONT {}"])
 
     def draw(self, chance: DrawContext, system: System[Any, Any]) -> Arguments:

@@ -8,8 +8,9 @@ which each process has its own address. A target's `setup` defines these names f
     n1/data               the folder of its data, without its log
     send n1 PING          sends commands to a node over one connection
     start n1              starts a process, or restarts it with its files
-    signal STOP n1        sends a signal to a process
-    stop KILL n1          sends a signal, and waits until the process has exited
+    signal STOP n1        sends a signal to a process and its children
+    stop KILL n1          kills a process and its children, and waits until the process has exited
+    stop TERM n1          sends another signal to the process alone, and waits likewise
 """
 
 from __future__ import annotations

@@ -23,8 +23,12 @@ DEFAULT_PRIORITY: Final = 100  # the servers' default of replica-priority
 _CHOICE: Final = "elect the same replica as the original run"
 _STORING_COMMANDS: Final = ("SADD", "RPUSH", "XADD")  # their last argument is a value
 _FUNCTIONS: Final = r"""
-signal() {{ kill -"$1" "$(cat "$2/pid")"; }}
-stop() {{ local pid=$(cat "$2/pid"); kill -"$1" $pid; while kill -0 $pid 2>&-; do sleep 0.01; done; }}
+signal() {{ kill -"$1" -- -"$(cat "$2/pid")"; }}  # SIGNAL NAME: signal a process and its children
+stop() {{  # SIGNAL NAME: end a process, and wait for its exit
+  local pid=$(cat "$2/pid")
+  if [ $1 = KILL ]; then signal KILL $2; else kill -"$1" $pid; fi
+  while kill -0 $pid 2>&-; do sleep 0.01; done
+}}
 send() {{  # NODE COMMAND...: send the commands over one new connection, and print the replies
   local node=$1 IFS=';'; shift
   echo "$node  $* → $(printf '%s\n' "$@" | timeout 30 {cli} --no-raw -h ${{!node}} | paste -sd ';')" |

@@ -1,7 +1,9 @@
 """The page of a minimized run lets a reader reproduce the failure with plain servers."""
 
 import re
+import shutil
 import subprocess
+from collections import defaultdict
 from pathlib import Path
 
 import pytest
@@ -16,6 +18,7 @@ from harness.nemesis.process import Restart
 from harness.redis.bindings.literal_commands import literal_commands
 from harness.report.reproduction import reproduction_page
 from targets.replicated.config.syntax import Directive, split_arguments
+from targets.replicated.plain_servers import _FUNCTIONS
 from tests.support.conditions import closed_port, wait_until
 from tests.support.exploration import soak
 from tests.support.scripted_runs import fault, operation, partition, simulate
@@ -107,6 +110,17 @@ def test_a_script_has_every_step(workload, written, nemesis, lines, tmp_path):
     page = page_of(tmp_path, kill, target="redis", workload=workload, operations=[written])
     assert "incomplete" not in page
     assert re.search(".*".join(["(?s)# The steps", *map(re.escape, lines)]), page)
+
+
+@pytest.mark.skipif(not shutil.which("setsid"), reason="needs setsid")
+def test_a_scripted_kill_leaves_no_child(tmp_path):
+    """An orphaned child of BGSAVE could replace the restarted server's snapshot."""
+    functions = _FUNCTIONS.format_map(defaultdict(str))
+    # The child holds the pipe of the standard output, so it would print before `run` returns.
+    daemon = "setsid sh -c '(sleep 5; echo orphan) & echo $$ >n1/pid; wait' &"
+    steps = f"mkdir n1; {daemon} until [ -s n1/pid ]; do sleep 0.01; done; stop KILL n1"
+    command = ["bash", "-c", f"{functions}\n{steps}"]
+    assert subprocess.run(command, cwd=tmp_path, capture_output=True, check=True).stdout == b""
 
 
 @pytest.mark.simulated_servers
