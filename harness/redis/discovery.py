@@ -254,6 +254,7 @@ def _create_client(address: Address, login: Credentials) -> redis.Redis:
         *address,
         username=login.username,
         password=login.current_password,
+        protocol=2,
         decode_responses=True,
         socket_timeout=PROBE_TIMEOUT_S,
         socket_connect_timeout=PROBE_TIMEOUT_S,

@@ -65,7 +65,7 @@ class Server:
             )
 
     def client(self) -> redis.Redis:
-        return redis.Redis(port=self.port, socket_timeout=60)
+        return redis.Redis(port=self.port, protocol=2, socket_timeout=60)
 
     def check(self) -> None:
         """Raise `EnvironmentFailed` if one of the server's processes has exited."""
@@ -202,7 +202,7 @@ def _configure_memorydb(folder: Path, options: Sequence[str]) -> Server:
 
 def is_primary_serving(port: int) -> bool:
     """Return whether a primary serves at this port."""
-    with contextlib.suppress(rx.RedisError, OSError), redis.Redis(port=port) as client:
+    with contextlib.suppress(rx.RedisError, OSError), redis.Redis(port=port, protocol=2) as client:
         return bool(client.role()[0] == b"master")
     return False
 

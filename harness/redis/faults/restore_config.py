@@ -34,7 +34,7 @@ def main() -> None:
         tls_key=request.pop("ssl_keyfile", None),
         any_name=not request.pop("ssl_check_hostname", True),
     )
-    client = redis.Redis(password=password, socket_timeout=5, **request)
+    client = redis.Redis(password=password, protocol=2, socket_timeout=5, **request)
     if credentials.tls:
         enable_tls(client, credentials)
     if run_id is None or client.info("server").get("run_id") == run_id:

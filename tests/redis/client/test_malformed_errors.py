@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import random
-from collections.abc import AsyncIterator, Callable
 from typing import Any
 
-import hiredis
 import pytest
 import redis.exceptions as rx
 from redis._parsers import _AsyncRESP2Parser
@@ -25,8 +22,8 @@ from harness.redis.resp import error_text
 from harness.topology import SLOTS
 from targets.replicated.client_discovery import ClusterDiscovery
 from targets.replicated.discovery import make_query_function
-from tests.support.conditions import wait_until_async
 from tests.support.redis_plugin.fake_connections import RouterDefaults
+from tests.support.redis_plugin.fake_server import fake_server
 from tests.support.workers import redis_worker
 
 CODES = [b"MOVED", b"MOVED", b"ASK", b"ASK", b"REDIRECT", b"ERR", b"TRYAGAIN", b"", b"X" * 5000]
@@ -44,26 +41,6 @@ def error_replies(seed: int, count: int) -> list[bytes]:
         for _ in range(count)
     ]
     return [b"-%s\r\n" % text for text in (*fixed, *generated)]
-
-
-@contextlib.asynccontextmanager
-async def fake_server(reply_to: Callable[[list[bytes]], bytes]) -> AsyncIterator[Address]:
-    """Run a server that echoes PING and ECHO, and replies to other commands with `reply_to`."""
-    writers: list[asyncio.StreamWriter] = []
-
-    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        commands = hiredis.Reader()
-        writers.append(writer)
-        with contextlib.closing(writer):
-            while data := await reader.read(65536):
-                commands.feed(data)
-                while command := commands.gets():
-                    echoes = command[0] in (b"PING", b"ECHO")
-                    writer.write(b"+%s\r\n" % command[-1] if echoes else reply_to(command))
-
-    async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
-        yield server.sockets[0].getsockname()
-        await wait_until_async(lambda: all(writer.is_closing() for writer in writers))
 
 
 @pytest.mark.parametrize("with_hiredis", [True, False])
@@ -171,7 +148,7 @@ def test_discovery_reports_the_error() -> None:
                 client.execute_command("ROLE", i)
 
     def reply_to(command: list[bytes]) -> bytes:
-        # Other commands, such as HELLO, get the first error.
+        # Other commands, such as CLIENT SETINFO, get the first error.
         return errors[int(command[1]) if command[0] == b"ROLE" else 0]
 
     async def main() -> None:
