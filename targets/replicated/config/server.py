@@ -215,7 +215,8 @@ class ServerConfig(Config):
         self.is_config_get = True
         text = (
             "the output of CONFIG GET shows no renamed commands, ACL users, modules or Sentinel "
-            "settings, so the results do not cover them"
+            "settings, and no hidden settings such as repl-rdb-channel, so the results do not "
+            "cover them"
         )
         self._report(Kind.ASSUMPTION, self.origin, text)
         for directive in config_get.as_directives(settings):

@@ -129,6 +129,7 @@ def test_unused_settings_cause_no_findings_and_the_copy_has_no_password() -> Non
     config = read(piped(SETTINGS))
     (remark,) = config.findings
     assert "renamed commands, ACL users, modules or Sentinel settings" in remark.text
+    assert "no hidden settings" in remark.text
     assert not [*review.review_replication(config, None, {})]
     assert [each.name for each in config.replacements] == ["requirepass", "masterauth"]
     copy = config.effective_text()
