@@ -39,7 +39,7 @@ runs:
         EOF
     - id: cache
       if: inputs.package == ''
-      uses: actions/cache/restore@v4
+      uses: actions/cache/restore@v6
       with: {key: "${{ steps.wheel.outputs.key }}", path: "${{ steps.wheel.outputs.folder }}"}
     - if: inputs.package == '' && steps.cache.outputs.cache-hit != 'true'
       shell: bash
@@ -48,7 +48,7 @@ runs:
         "$RUNNER_TEMP/harness-venv/bin/python" -m pip wheel --no-deps --wheel-dir "$WHEELS" "$GITHUB_ACTION_PATH"
     # Save before the run: `actions/cache` saves only after a successful job, and a violation fails it.
     - if: inputs.package == '' && steps.cache.outputs.cache-hit != 'true'
-      uses: actions/cache/save@v4
+      uses: actions/cache/save@v6
       with: {key: "${{ steps.wheel.outputs.key }}", path: "${{ steps.wheel.outputs.folder }}"}
     # Only `harness` is added to PATH, so that later steps keep their own `python` and `pip`.
     - shell: bash

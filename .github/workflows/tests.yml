@@ -11,13 +11,13 @@ jobs:
     container: {image: "python:3.14-bookworm", options: --privileged}
     env: {CI: "1"}
     steps:
-      - uses: actions/checkout@v4
-      - uses: mamba-org/setup-micromamba@v2  # for servers that Debian lacks
+      - uses: actions/checkout@v7
+      - uses: mamba-org/setup-micromamba@v3  # for servers that Debian lacks
         with: {micromamba-version: 2.9.0-0, init-shell: none}
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v7
         with: {node-version: 26}
       - run: .ci/run
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: always()
         with: {name: reports, path: build/reports}
   # The README's two commands on the newest supported Python, in an image without servers.
@@ -27,5 +27,5 @@ jobs:
     container: {image: "python:3.15-bookworm"}
     env: {CI: "1"}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: make run test

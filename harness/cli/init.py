@@ -78,8 +78,8 @@ jobs:
   consistency:
     runs-on: ubuntu-latest
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
         with: {{python-version: "{python}"}}
       - run: sudo apt-get update && sudo apt-get install --yes redis-server
       # harness is not on PyPI. Build a wheel on Linux with the Python version above, and commit it:
@@ -87,7 +87,7 @@ jobs:
       - run: pip install wheels/consistency_harness-*.whl
       # The step fails if the verdict is invalid or unknown, or if an application does not pass.
       - run: {command}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: always()
         with: {{name: harness, path: "results\\n!results/**/latest\\nharness.xml"}}
 """

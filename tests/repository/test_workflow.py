@@ -155,8 +155,8 @@ class Job:
 
     def _use_cache(self, step: dict) -> dict[str, str]:
         script = {
-            "actions/cache/restore@v4": '! [ -d "cache/$key" ] || cp -rv "cache/$key" "$path"',
-            "actions/cache/save@v4": 'cp -r "$path" "cache/$key"',
+            "actions/cache/restore@v6": '! [ -d "cache/$key" ] || cp -rv "cache/$key" "$path"',
+            "actions/cache/save@v6": 'cp -r "$path" "cache/$key"',
         }[step["uses"]]
         restored = run_step(self.runner, script, **self._expand(step["with"]))
         return {"cache-hit": "true"} if restored else {}
