@@ -39,6 +39,14 @@ class LogLine(NamedTuple):
     text: str
 
 
+class ZeroTail(NamedTuple):
+    """A node's file at whose end a power failure left zeros, and that failure's time in ns."""
+
+    time: int
+    node: str
+    file: str
+
+
 class _RunFacts(NamedTuple):
     """The facts that all violations of a run share. A run may have hundreds of violations."""
 
@@ -69,6 +77,7 @@ class FailureFacts(msgspec.Struct, frozen=True, kw_only=True):
         repairs: The owners of slots that the harness had to correct.
         logs: The log of each process.
         power_failures: When each power failure had been injected, in ns.
+        zero_tails: The files in which those failures left zeros.
         operations: The counterexample.
         lost: The acknowledged write that is missing, if the violation identifies one.
         unanswered: The operations on the violation's keys whose outcome is unknown.
@@ -96,6 +105,7 @@ class FailureFacts(msgspec.Struct, frozen=True, kw_only=True):
     repairs: Sequence[SlotsRepaired] = ()
     logs: Mapping[str, Sequence[LogLine]] = {}
     power_failures: Sequence[int] = ()
+    zero_tails: Sequence[ZeroTail] = ()
     operations: Sequence[Pair] = ()
     lost: Pair | None = None
     unanswered: Sequence[Pair] = ()
@@ -222,6 +232,11 @@ def _facts_of(
         repairs=[each.what for each in recorded.events.of(SlotsRepaired)],
         logs=run.logs,
         power_failures=[each.injected for each in faults.tagged("cuts-power")],
+        zero_tails=[
+            ZeroTail(each.injected, tail["node"], tail["file"])
+            for each in faults.tagged("cuts-power")
+            for tail in each.details.get("zero_tails", ())
+        ],
         operations=operations,
         lost=None if lost is None else recorded.by_index[lost],
         unanswered=[each for key in keys for each in run.unanswered_by_key.get(key, ())],

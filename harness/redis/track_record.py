@@ -60,6 +60,14 @@ SYMPTOMS: Final[Mapping[KnownBug, Callable[[FailureFacts], bool]]] = {
         versions=_SINCE_REDIS_7,
     ): persistence.aof_hole,
     KnownBug(
+        id="aof-zero-tail",
+        summary="a power failure on ext4 can leave zeros in the AOF, which stop the server from "
+        "starting; repair the last incremental file with redis-check-aof --fix, or on Redis 8.4 "
+        "and later set aof-load-corrupt-tail-max-size 4096",
+        reference="docs/findings/aof-zero-tail.md",
+        versions={"redis": "..8.9", "valkey": "..9.2"},
+    ): persistence.aof_zero_tail,
+    KnownBug(
         id="aof-deleted-base",
         summary="a failed rewrite deletes the base file that its manifest names",
         reference="docs/findings/aof-deleted-base.md",

@@ -13,6 +13,7 @@ import msgspec
 
 from harness.account.blocked_failovers import LOSS_WARNING
 from harness.checkers.coverage import AlwaysFailed
+from harness.checkers.health.crashes import REFUSED_AFTER_ZEROS
 from harness.checkers.health.longest_outage import blocked_failover_of
 from harness.history.limit_durations import LimitDurations
 from harness.history.record import RunRecord
@@ -67,6 +68,7 @@ def advice(record: RunRecord, results: Results) -> list[Advice]:
             else _settings_advice(record, results)
         )
         settings = [*_disable_bug_advice(record), *_loss_policy_advice(record, results), *remedies]
+        settings = [*zero_tail_advice(record, results)] or settings
         is_diagnosed = is_explained_loss(results) and any(each.states_cause for each in settings)
         smaller = [*minimization]
         if not is_diagnosed:
@@ -359,6 +361,14 @@ def _disable_bug_advice(record: RunRecord) -> Iterator[Advice]:
     if record.spec.bug is not None:
         text = f"The bug {record.spec.bug} was enabled deliberately. Repeat the run without it."
         yield from _suggest(record, text, bug=None)
+
+
+def zero_tail_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
+    """Yield the target's advice on syncs, if a server refused a file that ends with zeros."""
+    crashes = results.claims.get("crashes")
+    if crashes is not None and REFUSED_AFTER_ZEROS in crashes.evidence:
+        for text in fsync_remedies(record):
+            yield Advice(text=text, command=_command_with_options(record, text), states_cause=True)
 
 
 def _is_outage_only(results: Results) -> bool:

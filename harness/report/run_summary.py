@@ -10,7 +10,13 @@ from harness.history.record import RunRecord
 from harness.history.results import PrincipalResult, Results, Scope
 from harness.judging.limits import lack_of_failovers
 from harness.printing import command_line, display_path
-from harness.report.advice import Advice, failover_step, minimization_advice, next_step
+from harness.report.advice import (
+    Advice,
+    failover_step,
+    minimization_advice,
+    next_step,
+    zero_tail_advice,
+)
 from harness.verdicts import FAILED
 from harness.wording.conclusion import Conclusion, conclude
 from harness.wording.sentences import format_count
@@ -38,7 +44,8 @@ class Summary(Conclusion, frozen=True, kw_only=True):
 def summarize(record: RunRecord, results: Results, folder: Path | None = None) -> Summary:
     """Return the summary of a run, under the options in `record.applied`.
 
-    With the run's `folder`, the next step after a failure is to minimize it.
+    With the run's `folder`, the next step after a failure is to minimize it, unless its cause is
+    known.
     """
     from harness.judging.principal import under_gate  # too slow to import for `harness run --help`
 
@@ -48,6 +55,8 @@ def summarize(record: RunRecord, results: Results, folder: Path | None = None) -
         for each in minimization_advice(record, results.gated_claims.get(conclusion.check)):
             command = each.command.replace("FOLDER", command_line([display_path(folder)]))
             step = Advice(text=each.text, command=command)
+    if conclusion.code == FAILED:
+        step = next(zero_tail_advice(record, results), step)
     return Summary(
         **msgspec.structs.asdict(conclusion),
         principal=results.principal,

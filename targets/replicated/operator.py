@@ -37,7 +37,11 @@ ASYNC_REPLICATION_ADVICE = Suggestion(
 )
 FSYNC_ALWAYS_ADVICE = Suggestion(
     "With appendfsync everysec, the default, a node that loses power can lose the last one or two "
-    "seconds of writes. With {options}, a write is synced to disk before it is acknowledged.",
+    "seconds of writes. On ext4, its AOF can also end with zeros, and the node then refuses to "
+    "start. Remove the zeros with redis-check-aof --fix on the last incremental file, or on "
+    "Redis 8.4 and later with "
+    "aof-load-corrupt-tail-max-size 4096 (docs/findings/aof-zero-tail.md). "
+    "With {options}, a write is synced to disk before it is acknowledged.",
     {"appendfsync": "always"},
 )
 MIN_REPLICAS_ADVICE = Suggestion(

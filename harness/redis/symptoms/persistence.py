@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import os
 import re
 from typing import TYPE_CHECKING, Final
 
 from harness.checkers.accesses import is_transaction
 from harness.redis.symptoms.logs import (
+    READY,
     STARTING,
     episodes,
     follows,
@@ -28,6 +30,7 @@ _SHORT_READ: Final = "short read while loading the AOF"
 _REWRITTEN: Final = "Background AOF rewrite finished successfully"
 _SOLVED: Final = "AOF write error looks solved"
 _LOADED: Final = "DB loaded from append only file"
+_BAD_FORMAT: Final = "Bad file format reading the append only file"
 _WRITES_BLOCKED: Final = "Errors writing to the AOF file"
 
 
@@ -113,14 +116,27 @@ def _is_transaction(value: object) -> bool:
 def aof_hole(failure: FailureFacts) -> bool:
     """A node logs `Bad file format` for a file to which a write had failed: `Short write`, or
     `AOF write error looks solved`."""
-    unloadable = "Bad file format reading the append only file"
     # The server logs one write error in 30 s, but the end of every such error.
     failed_write = f"Short write while writing to the AOF file|{_SOLVED}"
     # Only a rewrite that starts after the short write replaces the file with the hole.
     started = "Background append only file rewriting started"
     unrepaired = f"{without(started)}(?:{started}{without(_REWRITTEN)})?"
-    pattern = f"(?:{failed_write}){unrepaired}{unloadable}"
-    return stopped_with(failure, unloadable) and logged(failure, pattern)
+    pattern = f"(?:{failed_write}){unrepaired}{_BAD_FORMAT}"
+    return stopped_with(failure, _BAD_FORMAT) and logged(failure, pattern)
+
+
+def aof_zero_tail(failure: FailureFacts) -> bool:
+    """A power failure leaves zeros at the end of a node's AOF, and the node logs `Bad file format`
+    for that file instead of starting."""
+    if not stopped_with(failure, _BAD_FORMAT):
+        return False
+    for tail in (each for each in failure.zero_tails if each.node in failure.nodes):
+        later = text_of([line for line in failure.logs.get(tail.node, ()) if line.time > tail.time])
+        # Redis 6 has only one such file, and does not name it.
+        refusal = rf"{_BAD_FORMAT}(?::| \S*{re.escape(os.path.basename(tail.file))})"
+        if READY not in later and re.search(refusal, later):
+            return True
+    return False
 
 
 def deleted_base_file(failure: FailureFacts) -> bool:

@@ -37,6 +37,13 @@ def _has_aof(values: Values) -> bool:
     return values.get("appendonly") == "yes"
 
 
+def _may_refuse_zeros(values: Values) -> bool:
+    is_synced = values.get("appendfsync") == "always"
+    is_deferred = not is_synced or values.get("no-appendfsync-on-rewrite") == "yes"
+    cuts_tail = values.get("aof-load-corrupt-tail-max-size", "0") != "0"
+    return _has_aof(values) and is_deferred and not cuts_tail
+
+
 _EXPOSURES: Final = (
     _Exposure(
         _RECOGNIZED["io-threads-reply-before-fsync"],
@@ -51,6 +58,12 @@ _EXPOSURES: Final = (
         "appendonly",
         "appendonly yes",
         _has_aof,
+    ),
+    _Exposure(
+        _RECOGNIZED["aof-zero-tail"],
+        "appendonly",
+        "an AOF that is not synced at every write",
+        _may_refuse_zeros,
     ),
     _Exposure(
         _RECOGNIZED["unsynced-directory"],

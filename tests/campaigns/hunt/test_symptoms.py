@@ -10,7 +10,7 @@ from typing import NamedTuple
 import pytest
 from msgspec.structs import replace
 
-from harness.campaigns.clues import FailureFacts, LogLine
+from harness.campaigns.clues import FailureFacts, LogLine, ZeroTail
 from harness.history.event_types.differential import Mismatch
 from harness.history.events import SlotsRepaired
 from harness.history.operations import Op, Pair
@@ -442,6 +442,20 @@ CASES = [
         REDIS,
         crash(IN_PAUSE) | on_n1(PAUSED, IN_PAUSE) | {"fault_tags": {"reshards"}},
         {"no migration": {"fault_tags": set()}, "another pause": on_n1(IN_PAUSE)},
+    ),
+    Case(
+        "aof-zero-tail",
+        REDIS,
+        crash(BAD_FORMAT)
+        | on_n1(READY, START, BAD_FORMAT)
+        | {"zero_tails": [ZeroTail(1.5 * S, "n1", "appendonlydir/a.2.incr.aof")]},
+        {
+            "no zeros": {"zero_tails": []},
+            "zeros in another file": {"zero_tails": [ZeroTail(1.5 * S, "n1", "a.1.incr.aof")]},
+            "zeros on another node": {"zero_tails": [ZeroTail(1.5 * S, "n2", "a.2.incr.aof")]},
+            "zeros that were cut off": on_n1(READY, START, READY, START, BAD_FORMAT),
+            "another crash": crash("SIGSEGV"),
+        },
     ),
     Case(
         "damaged-nodes-conf",

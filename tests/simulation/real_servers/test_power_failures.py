@@ -6,9 +6,13 @@ from pathlib import Path
 
 import pytest
 
+from harness.account.faults import Faults
+from harness.campaigns.clues import clues_of
 from harness.campaigns.replay import replay
 from harness.campaigns.shrinking.shrink import shrink
 from harness.judging.checked_run import CheckedRun
+from harness.judging.violations import violations
+from harness.report.run_summary import summarize
 from harness.results import Run
 from tests.simulation.real_servers.binaries import REDIS_7, REDIS_8, binary_named
 from tests.simulation.real_servers.runs import effective_faults, failed_checks, fault, run_on
@@ -39,6 +43,8 @@ def test_only_appendfsync_always_survives_power_failures(
         environment=environment,
         nodes=1,
         options={"appendonly": "yes", "appendfsync": appendfsync},
+        # On ext4, a server that does not sync may refuse to restart, which hides its losses.
+        env_options={} if is_durable else {"file-system": "xfs"},
         time_limit_s=10.5,
         rate=60,
     )
@@ -46,6 +52,41 @@ def test_only_appendfsync_always_survives_power_failures(
     print(f"\n{environment}, {appendfsync}, {rewrites=}: {results.claims['loss'].why}")
     assert effective_faults(checked) == {each.fault for each in faults}
     assert results.valid is results.claims["set"].valid is is_durable, results.why
+
+
+def run_with_everysec(folder: Path, options: dict[str, str]) -> CheckedRun:
+    """Execute a short form of the run of docs/findings/aof-zero-tail.md."""
+    return run_on(
+        binary_named(REDIS_8),
+        folder,
+        nodes=1,
+        nemesis="power",
+        options={"appendonly": "yes", **options},
+        max_loss_s=3,
+        rate=30,
+        rest_s=1.5,
+        hold_s=0.2,
+        time_limit_s=20,
+    )
+
+
+@pytest.mark.simulated_servers
+def test_zeros_keep_a_server_from_starting_and_the_run_names_the_repair(tmp_path: Path) -> None:
+    checked = run_with_everysec(tmp_path, {})
+    found = violations(checked.results, checked.recorded)
+    refusal = next(each for each in found if each.claim == "crashes")
+    assert refusal.id == "data-refused"
+    assert clues_of(refusal, checked).bug.startswith("aof-zero-tail")
+    step = summarize(checked.record, checked.results, checked.run.path).next
+    assert "aof-load-corrupt-tail-max-size 4096" in step.text
+    assert "--option appendfsync=always" in step.command
+
+
+@pytest.mark.simulated_servers
+def test_a_server_that_may_cut_the_tail_survives_the_zeros(tmp_path: Path) -> None:
+    checked = run_with_everysec(tmp_path, {"aof-load-corrupt-tail-max-size": "4096"})
+    assert any("zero_tails" in each.details for each in Faults.of(checked.recorded))
+    assert checked.results.valid is True, checked.results.why
 
 
 def run_with_io_threads(count: int, folder: Path) -> CheckedRun:
