@@ -9,6 +9,7 @@ from statistics import mode
 from typing import Final, NamedTuple
 
 from harness.checkers.health.available_time import fault_share_suffix
+from harness.checkers.health.crashes import has_failed_restart
 from harness.checkers.health.longest_outage import LONGEST_OUTAGE
 from harness.errors import HarnessError
 from harness.history.fault_table import facts_of
@@ -28,6 +29,7 @@ from harness.wording.simulation import describe_assumed_times
 
 MAX_VARIANTS_SIDE_BY_SIDE: Final = 3  # more do not fit into 100 columns
 NOT_MEASURED: Final = "not measured"
+NEEDS_REPAIR: Final = "needs repair"
 REPAIRED_MARK: Final = " (repaired)"
 CONFIRMED_MARK: Final = "*"
 CONFIRMED_REMARK: Final = (
@@ -68,6 +70,11 @@ class Column(NamedTuple):
         return self.run.lost or (check.evidence.get("lost", 0) if check and self.was_evicted else 0)
 
     @property
+    def needs_repair(self) -> bool:
+        """Whether a node could not start again. Its files may still hold every write."""
+        return "crashes" in self.checks and has_failed_restart(self.checks["crashes"])
+
+    @property
     def is_lossless(self) -> bool:
         check = self.checks.get("loss")
         has_no_loss = check is not None and check.valid is True and not self.lost_writes
@@ -76,7 +83,7 @@ class Column(NamedTuple):
     @property
     def missing_hazard(self) -> str:
         """Why a run without a loss shows nothing about its scenario; "" if it does."""
-        if self.lost_writes or not self.record or not self.tested:
+        if self.lost_writes or self.needs_repair or not self.record or not self.tested:
             return ""
         return missing_hazard(self.checks.get("loss"), self.tested, self.record)
 
@@ -275,6 +282,7 @@ def _severity(column: Column) -> tuple[int, ...]:
     ranks = -VERDICTS.index(tone_of(column.run)), -VERDICTS.index(column.run.verdict)
     return (
         *ranks,
+        column.needs_repair,
         column.run.lost or 0,
         shown.count(False),
         shown.count(UNKNOWN),

@@ -1,6 +1,7 @@
 """Concludes from a table's rows when a configuration loses data, and which change prevents it.
 
-Only lost writes and availability count. Latencies vary with the machine's load, or are modelled.
+Only lost writes, failed restarts and availability count. Latencies vary with the machine's load, or
+are modelled.
 """
 
 from __future__ import annotations
@@ -48,8 +49,12 @@ def has_config(column: Column) -> bool:
 
 
 def kept_writes(column: Column) -> bool:
-    """Return whether a run is evidence that its variant loses no acknowledged write."""
-    return column.is_lossless and column.run.verdict != "unknown"
+    """Return whether a run is evidence that its variant restarts with every acknowledged write."""
+    return column.is_lossless and not column.needs_repair and column.run.verdict != "unknown"
+
+
+def _is_harmed(column: Column) -> bool:
+    return bool(column.lost_writes) or column.needs_repair
 
 
 def _record(column: Column) -> RunRecord:
@@ -76,6 +81,9 @@ def _sentences(nodes: int, scenarios: Rows) -> Iterator[str]:
         yield f"{where}, {subject} lost acknowledged writes in {_quoted(losing)}{others}."
     elif safe:
         yield f"{where}, {subject} lost no acknowledged write in {_quoted(safe)}."
+    if broken := [title for title, each in originals.items() if each.needs_repair]:
+        start = "It" if losing or safe else f"{where}, {subject}"
+        yield f"{start} left a node unable to start in {_quoted(broken)}."
     if possible := [title for title in safe if _record(originals[title]).volatile is not None]:
         yield f"Its settings still allow a loss in {_quoted(possible)} if a disk or a replica lags."
     untested = {
@@ -83,11 +91,12 @@ def _sentences(nodes: int, scenarios: Rows) -> Iterator[str]:
     }
     for reason in dict.fromkeys(untested.values()):
         titles = _quoted([title for title, each in untested.items() if each == reason])
-        start = "It" if losing or safe else f"{where}, {subject}"
+        start = "It" if losing or safe or broken else f"{where}, {subject}"
         yield f"{start} was {NOT_TESTED} in {titles}, because {reason}."
-    if undecided := [title for title in originals if title not in (*losing, *safe, *untested)]:
+    harmed = [title for title, each in originals.items() if _is_harmed(each)]
+    if undecided := [title for title in originals if title not in (*harmed, *safe, *untested)]:
         yield f"It is unknown whether {subject} loses writes in {_quoted(undecided)}."
-    yield from _remedies(losing, scenarios)
+    yield from _remedies(harmed, scenarios)
 
 
 def name_nodes(nodes: int) -> str:
@@ -118,7 +127,7 @@ def _smallest_changes(scenarios: Rows) -> Iterator[tuple[Mapping[str, Column], l
     """Yield the rows of each recommended variant, and the scenarios whose loss it prevents."""
     variants = _tested_variants(scenarios).values()
     lossless = [rows for rows in variants if all(map(kept_writes, rows.values()))]
-    remaining = [title for title, rows in scenarios.items() if rows[0].lost_writes]
+    remaining = [title for title, rows in scenarios.items() if _is_harmed(rows[0])]
 
     def covered(rows: Mapping[str, Column]) -> list[str]:
         return [title for title in remaining if title in rows]
@@ -144,7 +153,8 @@ def _tested_variants(scenarios: Rows) -> dict[str, dict[str, Column]]:
 
 
 def _remedies(losing: Sequence[str], scenarios: Rows) -> Iterator[str]:
-    """Yield the smallest changes that together lost nothing in the `losing` scenarios."""
+    """Yield the smallest changes that together lost nothing in the `losing` scenarios, and let
+    every node restart."""
     has_untested = any(each.missing_hazard for title in losing for each in scenarios[title])
     remaining = list(losing)
     for rows, titles in _smallest_changes(scenarios):
@@ -152,14 +162,18 @@ def _remedies(losing: Sequence[str], scenarios: Rows) -> Iterator[str]:
         changes = _changes(_record(scenarios[titles[0]][0]), _record(column))
         scope = "" if titles == losing else f" in {_quoted(titles)}"
         details = "" if changes in ([], [column.name]) else f" ({'; '.join(changes)})"
-        yield f'The smallest change that lost none{scope} is "{column.name}"{details}.'
+        is_loss = any(scenarios[title][0].lost_writes for title in titles)
+        benefit = "lost none" if is_loss else "let every node restart"
+        yield f'The smallest change that {benefit}{scope} is "{column.name}"{details}.'
         yield from _availability_cost(rows, scenarios)
         remaining = [title for title in remaining if title not in titles]
     if remaining and (_tested_variants(scenarios) or has_untested):
         scope = "" if remaining == losing else f" in {_quoted(remaining)}"
         path = _record(scenarios[remaining[0]][0]).spec.config
         which = "tested variant" if has_untested else "variant"
-        yield f"No other {which} of {path} avoided every loss{scope}."
+        has_broken = any(each.needs_repair for title in remaining for each in scenarios[title])
+        harm = "loss and failed restart" if has_broken else "loss"
+        yield f"No other {which} of {path} avoided every {harm}{scope}."
 
 
 def _steps_to_apply(tables: Iterable[Rows], columns: Sequence[Column]) -> Iterator[str]:
@@ -234,7 +248,7 @@ def _unexercised_risks(columns: Sequence[Column]) -> Iterable[str]:
 
 
 def _known_bugs(columns: Sequence[Column]) -> Iterable[str]:
-    """Return the bugs that the version has with any variant's settings. No row provokes them."""
+    """Return the bugs that the version has with any variant's settings. A row may miss them."""
     findings = (each for column in columns for each in column.run.findings)
     texts = dict.fromkeys(each.text for each in findings if each.kind == Kind.KNOWN_BUG)
     return [f"Also note that {text}." for text in texts]

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from harness.history.results import NOT_TESTED
 from harness.history.schema.config_findings import Effect
-from harness.report.comparison import REPAIRED_MARK, Column, Comparison
+from harness.report.comparison import NEEDS_REPAIR, REPAIRED_MARK, Column, Comparison
 from harness.report.variant_conclusion import has_config, kept_writes, name_nodes, name_original
 from harness.verdicts import UNKNOWN
 from harness.wording.sentences import format_count
@@ -64,6 +64,8 @@ def answer_of(compared: Sequence[Comparison]) -> Answer:
     if any(column.has_write_concern for table in compared for column in table.columns):
         legend += " With WAIT, only the confirmed writes count as acknowledged."
     columns = [column for table in compared for column in table.columns]
+    if any(column.needs_repair for column in columns):
+        legend += f" {NEEDS_REPAIR}: a node could not start again, which by itself loses no write."
     names = {column.name for column in columns if has_config(column)}
     first = next(column.name for column in columns if column.name in names)
     own = [column for column in columns if column.name == first]
@@ -79,8 +81,9 @@ def _grid(title: str, tables: Sequence[Comparison]) -> Grid:
 
 
 def _cell(column: Column) -> GridCell:
-    if column.lost_writes:
-        return GridCell("evicted" if column.was_evicted else LOST, "invalid", column)
+    harms = ["evicted" if column.was_evicted else LOST] if column.lost_writes else []
+    if harms := harms + [NEEDS_REPAIR] * column.needs_repair:
+        return GridCell(", ".join(harms), "invalid", column)
     if column.missing_hazard:
         return GridCell(NOT_TESTED, "unknown", column)
     differs = any(each.effect in _UNREPRESENTATIVE for each in column.run.findings)
@@ -91,8 +94,13 @@ def _cell(column: Column) -> GridCell:
 
 def _headline(subject: str, cells: Sequence[GridCell]) -> str:
     verdicts, total = [each.verdict for each in cells], format_count(len(cells), "scenario")
-    if losing := verdicts.count("invalid"):
-        return f"{subject} lost acknowledged writes in {losing} of {total}"
+    columns = [each.column for each in cells if each.column]
+    broken = sum(each.needs_repair for each in columns)
+    if losing := sum(bool(each.lost_writes) for each in columns):
+        repairs = f", and left a node unable to start in {broken}" if broken else ""
+        return f"{subject} lost acknowledged writes in {losing} of {total}{repairs}"
+    if broken:
+        return f"{subject} left a node unable to start in {broken} of {total}"
     if undecided := verdicts.count(UNKNOWN):
         return f"It is unknown whether {subject} loses writes in {undecided} of {total}"
     return f"{subject} lost no acknowledged write in {total}"

@@ -13,6 +13,7 @@ from harness.history.schema.reasons import Reason
 from harness.judging.principal import LOSS_WINDOW, WRITE_LATENCY
 from harness.report.comparison import (
     CONFIRMED_MARK,
+    NEEDS_REPAIR,
     NOT_MEASURED,
     REPAIRED_MARK,
     Column,
@@ -169,7 +170,8 @@ def _remarks(compared: Sequence[Comparison]) -> list[str]:
 
 def shows_failure(run: Entry) -> bool:
     """Return whether the figures in a variant's row show why its run is invalid."""
-    return run.verdict == "invalid" and (bool(run.lost) or "linearizable" in run.failed)
+    is_shown = bool(run.lost) or "linearizable" in run.failed
+    return run.verdict == "invalid" and is_shown and "crashes" not in run.failed
 
 
 def is_noted_as_unknown(column: Column) -> bool:
@@ -195,7 +197,10 @@ def _lost_writes(column: Column) -> Cell:
     check = column.checks.get("loss") or column.checks.get("kept-writes")
     if lost:
         how = "evicted" if column.was_evicted else "lost"
-        return Cell(f"{lost:,} {how}{mark}", "invalid", column.anchor_of("loss"))
+        repair = f", {NEEDS_REPAIR}" if column.needs_repair else ""
+        return Cell(f"{lost:,} {how}{mark}{repair}", "invalid", column.anchor_of("loss"))
+    if column.needs_repair:
+        return Cell(NEEDS_REPAIR, "invalid", column.anchor_of("crashes"))
     if check is None:
         return Cell(NOT_MEASURED)
     if column.missing_hazard:

@@ -24,7 +24,7 @@ VARIANTS = ("as it is", FSYNC, MIN_REPLICAS, "WAIT 1", "WAIT 2", "all remedies",
 FAULTS = ("partition-primary", "partition", "kill", "restart", "power-all")
 SINGLE_VARIANTS, SINGLE_FAULTS = (
     ("as it is", "appendonly yes", FSYNC),
-    ("kill", "terminate", "power"),
+    ("kill", "terminate", "power", "power"),
 )
 
 

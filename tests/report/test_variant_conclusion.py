@@ -37,6 +37,16 @@ def test_a_change_must_lose_nothing_in_any_of_its_scenarios() -> None:
     assert 'lost none is "always" (appendonly yes; appendfsync always).\nTo apply "always"' in text
 
 
+def test_a_variant_that_needs_repair_is_no_remedy_but_gets_one() -> None:
+    rows = [row(name, 0, 1, crash="data-refused") for name in ("as it is", "appendonly yes")]
+    assert conclude_variants([Comparison("power", [*rows, row("always", 0, 1)], [])])[0] == (
+        'On a single server, r.conf left a node unable to start in "power". The smallest change '
+        'that let every node restart is "always" (appendonly yes; appendfsync always).'
+    )
+    text = conclude_variants([Comparison("power", rows, [])])[0]
+    assert text.endswith("No other variant of r.conf avoided every loss and failed restart.")
+
+
 def test_an_unknown_row_is_neither_safe_nor_a_remedy() -> None:
     text = conclude(crash={"as it is": 5, "always": None}, power={"as it is": None})
     assert 'It is unknown whether r.conf loses writes in "power".' in text

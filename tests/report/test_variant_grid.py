@@ -56,6 +56,24 @@ def test_a_run_that_differs_from_the_deployment_does_not_reassure(effect, text) 
     assert cell_of(row("as it is", 5, 3, findings)) == "lost"
 
 
+@pytest.mark.parametrize("crash", ["data-refused", "restart-failed"])
+@pytest.mark.parametrize("lost", [0, None, NO_FAILOVER])
+def test_a_node_that_cannot_start_is_neither_a_loss_nor_a_pass(lost, crash) -> None:
+    column = row("as it is", lost, 3, crash=crash)
+    assert cell_of(column) == "needs repair"
+    found = answer(power=[column])
+    assert found.headline == "r.conf left a node unable to start in 1 of 1 scenario"
+    assert "needs repair: a node could not start again" in found.legend
+
+
+def test_a_loss_and_a_repair_do_not_hide_each_other() -> None:
+    column = row("as it is", 5, 3, crash="data-refused")
+    assert cell_of(column) == "lost, needs repair"
+    assert answer(power=[column], stop=[row("as it is", 5, 3)]).headline == (
+        "r.conf lost acknowledged writes in 2 of 2 scenarios, and left a node unable to start in 1"
+    )
+
+
 def test_an_inconclusive_run_is_unknown() -> None:
     column = row("as it is", 0, 3)
     assert cell_of(column._replace(run=replace(column.run, verdict="unknown"))) == "unknown"

@@ -29,8 +29,9 @@ CHANGES = {
 EVICTED, NO_FAILOVER = "evicted", "no failover"
 
 
-def row(name, lost, nodes, findings=(), available=0.9) -> Column:
-    """`lost` is a number, EVICTED, NO_FAILOVER, or None if the run cannot tell."""
+def row(name, lost, nodes, findings=(), available=0.9, crash="") -> Column:
+    """`lost` is a number, EVICTED, NO_FAILOVER, or None if the run cannot tell. `crash` is the id
+    of a violation of the check `crashes`."""
     tested = None
     if lost == NO_FAILOVER:
         faults = {"kill": FaultCoverage(injected=1, effective=1)}
@@ -57,7 +58,10 @@ def row(name, lost, nodes, findings=(), available=0.9) -> Column:
         faults=["kill"],
         asked=None,
     )
-    return Column(name, run, checks={"loss": loss}, record=record, tested=tested)
+    checks = {"loss": loss}
+    if crash:
+        checks["crashes"] = Verdict(valid=False, why="", evidence={"violations_by_id": {crash: 1}})
+    return Column(name, run, checks=checks, record=record, tested=tested)
 
 
 NAMES = ["as it is", "min-replicas-to-write 1", "WAIT 1", "<b>|c"]
