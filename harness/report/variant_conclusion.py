@@ -125,7 +125,10 @@ def _repairs(where: str, originals: Sequence[Column]) -> Iterator[str]:
 
 def _smallest_changes(scenarios: Rows) -> Iterator[tuple[Mapping[str, Column], list[str]]]:
     """Yield the rows of each recommended variant, and the scenarios whose loss it prevents."""
-    variants = _tested_variants(scenarios).values()
+    variants = [
+        {title: each for title, each in rows.items() if not _is_unavoidable(each, scenarios[title])}
+        for rows in _tested_variants(scenarios).values()
+    ]
     lossless = [rows for rows in variants if all(map(kept_writes, rows.values()))]
     remaining = [title for title, rows in scenarios.items() if _is_harmed(rows[0])]
 
@@ -141,6 +144,14 @@ def _smallest_changes(scenarios: Rows) -> Iterator[tuple[Mapping[str, Column], l
         best = min(candidates, key=cost)
         yield best, covered(best)
         remaining = [title for title in remaining if title not in best]
+
+
+def _is_unavoidable(column: Column, scenario: Sequence[Column]) -> bool:
+    """Return whether a run only needs a repair, in a scenario that harms every variant.
+
+    Such a run, as with a damaged nodes.conf, says nothing against its variant in other scenarios.
+    """
+    return column.needs_repair and not column.lost_writes and all(map(_is_harmed, scenario))
 
 
 def _tested_variants(scenarios: Rows) -> dict[str, dict[str, Column]]:

@@ -310,5 +310,6 @@ def test_the_advice_for_a_cluster_does_not_depend_on_the_seed(options, advice, c
     init()
     assert run_command(["matrix", "test.toml", "--env=simulated", *options]) == 1
     output = " ".join(capsys.readouterr().out.split())
-    assert re.findall('The smallest change that lost none is "(.*?)"', output) == advice
+    # The advice excludes the partial write if that has damaged nodes.conf, as Redis 7.0 allows.
+    assert re.findall('The smallest change that lost none.*? is "(.*?)"', output) == advice
     assert "not tested" not in output.partition("Conclusion")[0]

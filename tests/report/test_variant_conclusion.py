@@ -47,6 +47,14 @@ def test_a_variant_that_needs_repair_is_no_remedy_but_gets_one() -> None:
     assert text.endswith("No other variant of r.conf avoided every loss and failed restart.")
 
 
+def test_a_repair_that_no_variant_avoids_does_not_hide_the_remedy_for_a_loss() -> None:
+    crash = Comparison("crash", [row("as it is", 5, 1), row("always", 0, 1)], [])
+    rows = [row("as it is", 5, 1), row("always", None, 1, crash="data-refused")]
+    text = conclude_variants([crash, Comparison("power", rows, [])])[0]
+    assert 'The smallest change that lost none in "crash" is "always"' in text
+    assert text.endswith('avoided every loss and failed restart in "power".')
+
+
 def test_an_unknown_row_is_neither_safe_nor_a_remedy() -> None:
     text = conclude(crash={"as it is": 5, "always": None}, power={"as it is": None})
     assert 'It is unknown whether r.conf loses writes in "power".' in text

@@ -74,7 +74,17 @@ PROGRAMS = {
     "kill",
     "wait",
 }
-PROGRAMS_NOT_RUN = {"apt", "make", "python3", "pip", "npm", "docker", "dask", "strace"}
+PROGRAMS_NOT_RUN = {
+    "apt",
+    "make",
+    "python3",
+    "pip",
+    "npm",
+    "docker",
+    "dask",
+    "strace",
+    "redis-check-aof",
+}
 REMOTE = re.compile(
     r"--hosts|--env (docker|netns)|--compose-project|--label|--image|--scheduler|--listen 0\.|://"
     r"|\b(ssh|docker|pip|npm|npx|curl|wget) |redis-cli(?!( -\w)* -p \d)"
