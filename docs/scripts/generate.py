@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import inspect
 import re
+import tomllib
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from pathlib import Path
@@ -250,6 +251,22 @@ def _merged_option_rows(options: Mapping[str, Mapping[str, str]]) -> list[list[s
     return [[", ".join(owners), f"`{option}`", text] for (option, text), owners in rows.items()]
 
 
+def differences_from_linux_table() -> str:
+    """Return a row for each socket scenario in which an imitation of TCP differs from Linux."""
+    path = ROOT / "tests/environments/sockets/scenarios.toml"
+
+    def describe(results: list[str]) -> str:
+        return ", then ".join(results).replace("..", " to ").replace("|", " or ")
+
+    rows = [
+        [each["event"], describe(each["linux"]), name, describe(own["results"]), own["reason"]]
+        for each in tomllib.loads(path.read_text()).values()
+        for name in ("proxy", "simulator")
+        if (own := each.get(name))
+    ]
+    return markdown_table(("event", "on Linux", "imitation", "its result", "reason"), rows)
+
+
 def fields_table(struct: type[msgspec.Struct]) -> str:
     """Return a row for each JSON field of a struct, from the attributes in its docstring.
 
@@ -297,6 +314,7 @@ TABLES: Mapping[str, Callable[[], str]] = {
     "safe steps": safe_steps_table,
     "recognized bugs": recognized_bugs_table,
     "environment options": environment_options_table,
+    "differences from linux": differences_from_linux_table,
     "history fields": partial(fields_table, Op),
     "result fields": partial(fields_table, Results),
     "check fields": partial(fields_table, Verdict),

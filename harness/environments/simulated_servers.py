@@ -79,6 +79,7 @@ class SimulatedServers(SimulatedMachines, SimulatedDisks):
             self.world, self._timings.stagger_ns, options.seed
         )
         self.world.network.backs_off = self._timings.backoff
+        self.world.network.closed_end_can_win = False  # so that a plan agrees with --env local
         self._delay_replication(self._timings.replication_delay_ns)
         self._hashes: dict[str, str] = {}
         self._servers: dict[str, SimulatedServer] = {}  # those that are alive

@@ -131,6 +131,8 @@ class Clock:
 NANOS: int
 START_NS: int  # the start time of a simulation
 RETRANSMIT_NS: int  # TCP's initial retransmission timeout
+SEGMENT_BYTES: int  # TCP's maximum segment size on Ethernet
+SEND_BUFFER_BYTES: int  # what a socket accepts during a partition
 LOOPBACK_NS: int  # the latency within a host
 
 class TraceText:
@@ -195,6 +197,8 @@ class Endpoint:
     silent_since: int | None  # when the retransmission timer started
     acks_held: int  # bytes whose acknowledgement is held back by a partition
     high_water: int  # writing pauses above this number of unacknowledged bytes
+    undelivered: int  # bytes that have arrived, and wait for a busy or paused process
+    is_raw_socket: bool  # whether the process writes to the kernel's buffer
     gone: bool  # whether the kernel has closed this end
     reading: bool
     eof_sent: bool
@@ -213,8 +217,12 @@ class Endpoint:
     def write(self, data: Any) -> None: ...
     def send(self, segment: bytes | str, /) -> None:
         """Send a segment once the sender's simulated CPU is free, after earlier segments."""
-    def send_from_kernel(self, segment: bytes | str, /) -> None:
-        """Send a segment now, unless a fault holds it back."""
+    def send_from_kernel(self, segment: bytes | str, later: int, /) -> None:
+        """Send a segment `later` nanoseconds from now, unless a fault holds it back."""
+    def reopen_window(self) -> None:
+        """Reset the congestion window, because acknowledgements arrive again."""
+    def is_buffer_full(self) -> bool:
+        """Return whether a raw socket has filled its send buffer during a partition."""
     def transmit(self, segment: bytes | str, later: int, /) -> None:
         """Put a segment on the link `later` nanoseconds from now, and schedule its arrival."""
     def receive(self, segment: bytes | str, /) -> None:
@@ -369,8 +377,8 @@ class Traffic:
         """Block exactly these flows, and heal all others."""
     def shape(self, flow: int, delay_s: float, jitter_s: float, bytes_per_s: float) -> None: ...
     def close_after(self, flow: int, bytes: int) -> int: ...
-    def drop(self, flow: int) -> None:
-        """Drop the held bytes of a flow, and all later bytes of its existing connections."""
+    def on_sender_killed(self, flow: int, drops_all: bool) -> None:
+        """Drop the held bytes of a flow that exceed a socket's buffer, or all of them."""
     def stats(self, flow: int) -> tuple[int, int, int, int, int]:
         """Return the bytes passed, held in total, delayed, held now, and dropped."""
     def rename(self, rename: Callable[[str, bytes], bytes]) -> None:

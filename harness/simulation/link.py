@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from harness.native import _core
-from harness.native._core import NANOS, TraceText
+from harness.native._core import NANOS, SEGMENT_BYTES, TraceText
 
 OPERATOR = "operator"  # the source of the harness's admin connections
 
@@ -37,7 +37,6 @@ class Delays(msgspec.Struct, frozen=True, kw_only=True):
             raise ValueError(f"invalid delays: {self}")
 
 
-MSS = 1460  # TCP's maximum segment size on Ethernet, in bytes
 # limits the time that the transmission of one segment takes
 MAX_SEGMENT_S = 0.05
 
@@ -102,4 +101,4 @@ def _max_segment_bytes(bytes_per_s: float) -> int:
     Large writes are split so that a slow link delivers data steadily, instead of appearing dead
     until the whole write has been transmitted.
     """
-    return max(MSS, round(bytes_per_s * MAX_SEGMENT_S))
+    return max(SEGMENT_BYTES, round(bytes_per_s * MAX_SEGMENT_S))

@@ -1,9 +1,10 @@
 """Simulates TCP between machines, and the faults of their links.
 
 A connection is two ordered streams of segments. A partitioned (`cut`) link does not close a
-connection: its segments are held, and sent once the link heals. A connection is ended by a running
-kernel (FIN, RST) or by a timer: keep-alive where it is enabled, or 924 s of retransmission. Lost
-segments are retransmitted, so a lossy link is only a slow one.
+connection: its segments are held, and sent once the link heals. The opposite stream soon stalls
+too, for lack of acknowledgements. A connection is ended by a running kernel (FIN, RST) or by a
+timer: keep-alive where it is enabled, or 924 s of retransmission. Lost segments are retransmitted,
+so a lossy link is only a slow one. Only a reset is never retransmitted.
 """
 
 from __future__ import annotations
@@ -13,12 +14,12 @@ import errno
 import os
 import random
 import socket
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Sequence
 from contextvars import copy_context
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from harness.native._core import NANOS, RETRANSMIT_NS, Callback
+from harness.native._core import NANOS, RETRANSMIT_NS, SEND_BUFFER_BYTES, Callback
 from harness.simulation.link import OPERATOR, Delays, Link
 from harness.simulation.loop import SimulatedLoop
 from harness.simulation.process import PROCESS, Listener, Process
@@ -28,6 +29,8 @@ from harness.simulation.transport import Endpoint, Segment, size_of, timed_out
 RETRANSMIT_LIMIT_NS = 924 * NANOS  # Linux' tcp_retries2 of 15
 MAX_RETRANSMIT_WAIT_NS = 120 * NANOS  # Linux' TCP_RTO_MAX
 SYN_TRIES = 7  # with timeouts of 1, 2, 4, … s: 127 s in total
+# Segments queue behind any segment that is held back, so this empty one blocks a single connection.
+SILENCED = b""
 
 
 class Hosts(Protocol):
@@ -106,6 +109,9 @@ class SimulatedNetwork:
             the links are first used.
         backs_off: Whether the wait between retransmissions doubles, as on Linux. Otherwise held
             segments arrive within 200 ms of healing.
+        closed_end_can_win: Whether a closed end may deliver its held segments before those of its
+            peer, which would reset it. Without this and `backs_off`, the peer is always first, as
+            with the fault proxy.
     """
 
     def __init__(
@@ -125,6 +131,7 @@ class SimulatedNetwork:
         self.port_names: dict[int, str] = {}
         self.own_delays: dict[tuple[str, str], Delays] = {}
         self.backs_off = False
+        self.closed_end_can_win = True
 
     def link(self, source: str, sink: str) -> Link:
         found = self._links.get((source, sink))
@@ -233,12 +240,23 @@ class SimulatedNetwork:
         if link.backlog:
             self._transmit_backlog(link)
 
+    def reset_in_partition(self, end: Endpoint) -> None:
+        """Discard the held segments of an end, and send a reset, which a blocked link loses."""
+        self.truncate_held(end, 0)
+        end.held[:] = [segment for segment in end.held if segment == SILENCED]
+        if not _is_blocked(end):
+            self.split_and_queue(end, "rst", 0)
+
     def receive_at_closed_end(self, end: Endpoint, segment: Segment) -> None:
         """Reply with a reset, even if the process is paused, unless its machine has no power."""
         if end.process is not None and not end.process.machine.powered:
             self._start_retransmit_timer(end.peer)
+        elif segment == "fin" and "fin" in end.held:
+            return  # the socket still exists, and only data resets it
         elif segment != "rst" and not end.peer.gone:
-            end.send_from_kernel("rst")
+            if _is_blocked(end):  # the reset is lost, so the peer will retransmit its segment
+                self._start_retransmit_timer(end.peer)
+            end.send_from_kernel("rst", 0)
 
     # --- timeouts
 
@@ -279,9 +297,7 @@ class SimulatedNetwork:
                 self._fail_connection(end, timed_out())
                 return
         elif end.peer.gone:
-            self._fail_connection(
-                end, ConnectionResetError(errno.ECONNRESET, "Connection reset by peer")
-            )
+            self._fail_connection(end, end.reset_error())
             return
         else:
             end.failed_probes = 0
@@ -313,13 +329,33 @@ class SimulatedNetwork:
             was, link.cut = link.cut, self._is_cut(link)
             if was and not link.cut:
                 healed.append(link)
-        for link in healed:
-            for end in self._live_ends():
-                if end.link is link:
-                    self._release_held_segments(end)
-                elif end.peer.link is link and end.acks_held:
-                    end.acknowledge(self._events.now + RETRANSMIT_NS, end.acks_held)
-                    end.acks_held = 0
+        ends = [e for e in self._live_ends() if e.link in healed or e.peer.link in healed]
+        for end in ends:
+            if end.peer.link in healed:
+                end.reopen_window()
+        self._resume([end for end in ends if not _is_blocked(end)])
+        for end in ends:
+            if end.peer.link in healed and end.acks_held:
+                end.acknowledge(self._events.now + RETRANSMIT_NS, end.acks_held)
+                end.acks_held = 0
+
+    def _resume(self, ends: Sequence[Endpoint]) -> None:
+        """Let connection ends retransmit, because a fault no longer blocks them."""
+        for end in ends:
+            if end.peer.gone and not end.peer.held and not end.held:
+                if end.unacknowledged() or end.silent_since is not None:
+                    self._retransmit_to_closed_end(end)
+            elif end.gone and end.held and self._loses_race(end):
+                self.reset_in_partition(end)
+        for end in ends:
+            self._release_held_segments(end)
+
+    def _loses_race(self, closed: Endpoint) -> bool:
+        """Return whether the peer's held data reaches a closed end before that end retransmits."""
+        peer = closed.peer
+        if self.backs_off or peer.link.cut or not any(map(size_of, peer.held)):
+            return False
+        return not self.closed_end_can_win or closed.link.rng.getrandbits(1) == 0
 
     def _release_held_segments(self, end: Endpoint) -> None:
         """Send the segments that a partition held back, at the next retransmission."""
@@ -330,27 +366,24 @@ class SimulatedNetwork:
             return
         # The segments stay held until then, because another partition or a power failure may
         # still stop them.
-        end.held[:] = filter(None, end.held)
         due = _next_retransmission(end.silent_since, self._events.now)
         self._events.at(due, end.link.source, self._retransmit, end, end.silent_since)
 
     def _retransmit(self, end: Endpoint, since: int) -> None:
-        is_blocked = end.link.cut or b"" in end.held  # see `silence`
-        if end.silent_since == since and not is_blocked:
+        if end.silent_since == since and not _is_blocked(end):
             self._send_held(end, 0)
 
     def _send_held(self, end: Endpoint, later: int) -> None:
         held = end.held.copy()
         self.forget_held(end)
         end.silent_since = None
-        for segment in filter(None, held):
-            self.split_and_queue(end, segment, later)
+        for segment in held:
+            end.send_from_kernel(segment, later)
 
     def silence(self, source: str, sink: str, *, silent: bool) -> None:
         """Block or unblock the existing connections from `source` to `sink`.
 
-        New connections are not affected. Segments queue behind any segment that is held back, so
-        holding back an empty segment in each direction blocks the connection.
+        New connections are not affected.
         """
         self._note(f"silence {source}>{sink} {silent}")
         for end in self._live_ends():
@@ -358,25 +391,39 @@ class SimulatedNetwork:
             if end.number % 2 == 0 and (end.link.sender, end.link.receiver) == (source, sink):
                 for side in (end, end.peer):
                     if silent:
-                        side.held.append(b"")
-                    elif not side.link.cut:
-                        self._release_held_segments(side)
+                        side.held.append(SILENCED)
+                    else:
+                        side.held[:] = [each for each in side.held if each != SILENCED]
+                if not silent:
+                    self._resume([side for side in (end, end.peer) if not side.link.cut])
 
     def drop_held(self, source: str) -> None:
-        """Drop a dead process's segments that a partition holds back, except for resets."""
+        """Drop the data of a dead process that a partition holds back."""
         for end in self._live_ends():
-            if end.link.sender == source and end.held:
-                reset = [segment for segment in end.held if segment == "rst"]
-                end.link.dropped += self.forget_held(end)
-                end.held.extend(reset)
+            if end.link.sender == source:
+                self.truncate_held(end, 0)
 
     @staticmethod
-    def forget_held(end: Endpoint) -> int:
-        """Drop the segments that a partition holds back at `end`; return their size in bytes."""
-        size = sum(map(size_of, end.held))
-        end.link.held_now -= size
+    def truncate_held(end: Endpoint, limit: int) -> None:
+        """Drop the data that a partition holds back at `end`, except for its first bytes."""
+        segments: list[Segment] = []
+        dropped = 0
+        for segment in end.held:
+            if isinstance(segment, bytes) and len(segment) > limit:
+                dropped += len(segment) - limit
+                segments += [segment[:limit]] if limit else []
+            else:
+                segments.append(segment)
+            limit = max(0, limit - size_of(segment))
+        end.held[:] = segments
+        end.link.held_now -= dropped
+        end.link.dropped += dropped
+
+    @staticmethod
+    def forget_held(end: Endpoint) -> None:
+        """Drop the segments that a partition holds back at `end`."""
+        end.link.held_now -= sum(map(size_of, end.held))
         end.held.clear()
-        return size
 
     def reset(self, source: str, sink: str) -> int:
         """Reset the connections that `source` opened to `sink`; return their number."""
@@ -385,8 +432,7 @@ class SimulatedNetwork:
             if end.number % 2 == 0 and (end.link.sender, end.link.receiver) == (source, sink):
                 count += 1
                 for side in (end, end.peer):
-                    error = ConnectionResetError(errno.ECONNRESET, "Connection reset by peer")
-                    self._fail_connection(side, error)
+                    self._fail_connection(side, side.reset_error())
         self._note(f"reset {source}>{sink} {count}")
         return count
 
@@ -394,14 +440,17 @@ class SimulatedNetwork:
         """Close the connections and listeners of a dead process.
 
         Args:
-            silent: Whether the machine is down too, so that its kernel sends no resets.
+            silent: Whether the machine is down too, so that its kernel sends nothing.
         """
+        for end in self._live_ends():
+            if end.process is process and end.held:  # the rest was still in the process
+                self.truncate_held(end, SEND_BUFFER_BYTES)
         for number in sorted(process.connections):
             end = process.connections[number]
             process.holds.append(end)
             end.gone = True
             if not silent:
-                end.send("rst")
+                end.send_close()
         process.connections.clear()
         process.listeners.clear()
 
@@ -423,18 +472,22 @@ class SimulatedNetwork:
         booted = frozenset(names)
         for end in self._live_ends():
             if end.link.receiver in booted and end.peer.gone and end.silent_since is not None:
-                if self.backs_off:
-                    at = _next_retransmission(end.silent_since, self._events.now)
-                else:
-                    at = self._events.now + end.link.rng.randrange(RETRANSMIT_NS)
-                self._events.at(at, end.link.source, self._reset_stale, end)
+                self._retransmit_to_closed_end(end)
+
+    def _retransmit_to_closed_end(self, end: Endpoint) -> None:
+        """Schedule the next retransmission of data that the peer's kernel will reject."""
+        self._start_retransmit_timer(end)
+        if self.backs_off and end.silent_since is not None:
+            at = _next_retransmission(end.silent_since, self._events.now)
+        else:
+            at = self._events.now + end.link.rng.randrange(RETRANSMIT_NS)
+        self._events.at(at, end.link.source, self._reset_stale, end)
 
     def _reset_stale(self, end: Endpoint) -> None:
-        """Reset a connection whose peer has rebooted, unless a partition separates the two."""
-        if not (end.link.cut or end.peer.link.cut):
-            self._fail_connection(
-                end, ConnectionResetError(errno.ECONNRESET, "Connection reset by peer")
-            )
+        """Reset a connection whose peer's socket is gone, if that peer's kernel can reply."""
+        is_blocked = _is_blocked(end) or _is_blocked(end.peer)
+        if not is_blocked and self.hosts.machine_powered(end.link.receiver):
+            self._fail_connection(end, end.reset_error())
 
     def established(self, ends: tuple[Endpoint, Endpoint]) -> None:
         """Register both ends of a new connection."""
@@ -577,6 +630,11 @@ class _ConnectAttempt:
                 self._context,
             ),
         )
+
+
+def _is_blocked(end: Endpoint) -> bool:
+    """Return whether a fault blocks the segments that an end sends."""
+    return end.link.cut or SILENCED in end.held
 
 
 def _next_retransmission(first_sent: int, now: int) -> int:

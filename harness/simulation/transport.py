@@ -18,7 +18,7 @@ from contextvars import Context
 from typing import Any, Literal, Protocol
 
 from harness.native import _core
-from harness.native._core import Callback
+from harness.native._core import SEND_BUFFER_BYTES, Callback
 from harness.simulation.link import Link
 from harness.simulation.loop import SimulatedLoop
 from harness.simulation.process import Process
@@ -40,14 +40,22 @@ class Wire(Protocol):
         """Transmit a segment that is too large for its link, or must wait for a throttled link."""
         ...
 
+    def reset_in_partition(self, end: Endpoint) -> None:
+        """Send a reset while a fault blocks one or both directions of the connection."""
+        ...
+
     def receive_at_closed_end(self, end: Endpoint, segment: Segment) -> None: ...
 
     def keep_alive(self, end: Endpoint) -> None:
         """Start keep-alive probes."""
         ...
 
-    def forget_held(self, end: Endpoint) -> int:
-        """Drop the segments that a partition holds back at `end`; return their size in bytes."""
+    def truncate_held(self, end: Endpoint, limit: int) -> None:
+        """Drop the data that a partition holds back at `end`, except for its first bytes."""
+        ...
+
+    def forget_held(self, end: Endpoint) -> None:
+        """Drop the segments that a partition holds back at `end`."""
         ...
 
 
@@ -98,6 +106,7 @@ class Endpoint(_core.Endpoint):
     Attributes:
         process: The process that owns this end; None for the harness's clients.
         transport: The interface that the process uses.
+        has_buffered_data: Whether a real server has not yet read all data that its protocol got.
     """
 
     network: Wire
@@ -123,28 +132,37 @@ class Endpoint(_core.Endpoint):
         """
         super().__init__(network, network.loop.events, number, process, link, context)
         self.failed_probes = 0
+        self.has_buffered_data = self.has_received_fin = False
         self.unread: list[Segment] = []
         self.low_water = self.high_water // 4
         self.transport = Transport(self, addresses)
 
     def close(self) -> None:
-        if self.gone:
-            return
-        if self.unread:  # Linux resets a connection that is closed with unread data
+        if not self.gone:
+            self.send_close()
+            self._close_end(None)
+
+    def send_close(self) -> None:
+        """Send a FIN, or a reset if any data is unread, as Linux does."""
+        if self.has_buffered_data or self.undelivered or any(map(size_of, self.unread)):
             self.send("rst")
         elif not self.eof_sent:
             self.send("fin")
-        self._close_end(None)
 
     def abort(self) -> None:
-        if not self.gone:
-            self.send("rst")
-            self._close_end(None)
+        """Close as asyncio does, which discards its own buffer but not that of the kernel."""
+        self.network.truncate_held(self, SEND_BUFFER_BYTES)
+        self.close()
 
     def fail(self, error: OSError) -> None:
         """End the connection with an error, unless it is closed."""
         if not self.gone:
             self._close_end(error)
+
+    def reset_error(self) -> OSError:
+        """Return the error that a reset causes. After the peer's FIN, Linux reports EPIPE."""
+        number = errno.EPIPE if self.has_received_fin else errno.ECONNRESET
+        return OSError(number, os.strerror(number))
 
     def _close_end(self, error: OSError | None) -> None:
         self.gone = True
@@ -174,10 +192,11 @@ class Endpoint(_core.Endpoint):
             if isinstance(segment, bytes) and not self.peer.gone:
                 self.send("rst")
         elif segment == "rst":
-            self.fail(ConnectionResetError(errno.ECONNRESET, "Connection reset by peer"))
+            self.fail(self.reset_error())
         elif not self.reading:
             self.unread.append(segment)
         else:
+            self.has_received_fin = True
             eof_received = self.protocol.eof_received
             try:
                 if not eof_received():
@@ -192,7 +211,8 @@ class Endpoint(_core.Endpoint):
 
     def resume_writing(self) -> None:
         """Resume the protocol's writing if enough bytes were acknowledged."""
-        if self.unacknowledged() <= self.low_water and self.paused and not self.gone:
+        has_room = self.unacknowledged() <= self.low_water and not self.is_buffer_full()
+        if has_room and self.paused and not self.gone:
             self.paused = False
             self.protocol.resume_writing()
 

@@ -204,7 +204,7 @@ def test_held_bytes_of_a_killed_process_are_dropped_on_request(tmp_path: Path) -
         await proxy.apply(BOTH_DIRECTIONS)
         writer.write(b"lost")
         await wait_for_held_bytes(proxy, 4)
-        await proxy.send_command("drop", source="c")
+        await proxy.handle_killed("c", drop_held=True)
         await proxy.heal()
         assert await stays_silent(reader)
         assert bytes(echo.seen) == b"x"

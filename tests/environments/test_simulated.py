@@ -156,8 +156,7 @@ def test_a_kill_may_drop_the_bytes_that_links_hold(tmp_path: Path) -> None:
             await env.kill("n1", drop_held=drop)
             await env.network.heal()
             await asyncio.sleep(1)
-            assert client.data == left
-            assert isinstance(client.lost[0], ConnectionResetError)
+            assert (client.data, client.eof) == (left, True)
             await system.target.restart("n1")
             await asyncio.sleep(0.1)
         assert [e.expected for e in env.exits] == [True, True]

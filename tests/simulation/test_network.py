@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import errno
 import random
+from functools import partial
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from harness.native._core import SEGMENT_BYTES, SEND_BUFFER_BYTES
 from harness.simulation.link import Delays
 from harness.simulation.loop import Livelock
 from harness.simulation.process import PROCESS
@@ -121,7 +123,7 @@ def test_retransmissions_back_off(partitions, arrives_s) -> None:
     w.run(main())
 
 
-def test_a_one_way_partition_leaves_the_other_direction_open() -> None:
+def test_a_one_way_partition_lets_a_first_segment_pass_in_the_other_direction() -> None:
     w = world()
     accepted: list[Echo] = []
 
@@ -194,7 +196,7 @@ def test_connecting_fails_without_a_listener_a_host_or_power() -> None:
     w.run(main())
 
 
-def test_a_killed_process_resets_its_connections_and_refuses_new_ones() -> None:
+def test_a_killed_process_closes_its_connections_and_refuses_new_ones() -> None:
     w = world()
 
     async def main() -> None:
@@ -203,7 +205,7 @@ def test_a_killed_process_resets_its_connections_and_refuses_new_ones() -> None:
         client = await connect(w)
         w.kill(a)
         await asyncio.sleep(0.1)
-        assert isinstance(client.lost[0], ConnectionResetError)
+        assert client.eof
         with pytest.raises(ConnectionRefusedError):
             await connect(w)
 
@@ -275,7 +277,7 @@ def test_keep_alive_notices_a_silent_peer() -> None:
     w.run(main())
 
 
-def test_close_flushes_written_bytes_and_abort_resets_the_connection() -> None:
+def test_close_flushes_written_bytes_and_abort_only_those_in_the_kernel() -> None:
     w = world()
     accepted: list[Echo] = []
 
@@ -291,9 +293,12 @@ def test_close_flushes_written_bytes_and_abort_resets_the_connection() -> None:
         assert accepted[0].eof
         assert accepted[0].lost == client.lost == [None]
         client = await connect(w)
+        w.cut([("c1", "a")])
+        client.transport.write(b"x" * 100_000)
         client.transport.abort()
+        w.cut([])
         await asyncio.sleep(1)
-        assert isinstance(accepted[1].lost[0], ConnectionResetError)
+        assert (len(accepted[1].data), accepted[1].eof) == (SEND_BUFFER_BYTES, True)
 
     w.run(main())
 
@@ -332,8 +337,7 @@ def test_held_bytes_of_a_dead_process_can_be_dropped() -> None:
         w.network.drop_held("a")
         w.cut([])
         await asyncio.sleep(1)
-        assert client.data == b""
-        assert isinstance(client.lost[0], ConnectionResetError)
+        assert (client.data, client.eof) == (b"", True)
         assert w.network.link("a", "c1").stats()["dropped"] == 5
 
     w.run(main())
@@ -392,10 +396,11 @@ def test_partitions_and_paused_readers_cause_backpressure() -> None:
         client.transport.write(b"x" * 200_000)
         await asyncio.sleep(5)
         assert events[4:] == ["pause"]
-        assert len(accepted[0].data) == 600_000
+        assert len(accepted[0].data) == 400_000 + 10 * SEGMENT_BYTES
         w.cut([])
         await asyncio.sleep(5)
         assert events[4:] == ["pause", "resume"]
+        assert len(accepted[0].data) == 600_000
 
     w.run(main())
 
@@ -493,6 +498,88 @@ def test_no_byte_is_lost_duplicated_or_reordered(steps, seed: int) -> None:
         await asyncio.sleep(10)
         assert client.data == made[0].data == sent
         assert client.lost == made[0].lost == []
+
+    w.run(main())
+
+
+@pytest.mark.parametrize("backs_off", [False, True])
+@pytest.mark.parametrize("seed", seeds(40))
+def test_a_writer_gets_a_prefix_from_a_killed_peer_and_notices_its_end(seed, backs_off) -> None:
+    """Whichever packets the faults block, no connection stays open with unacknowledged data."""
+    w, rng, accepted = world(seed=seed), random.Random(seed), []
+    w.network.backs_off = backs_off
+    directions = [("a", "c1"), ("c1", "a")]
+
+    async def change_faults() -> None:
+        w.cut(rng.sample(directions, rng.randint(0, 2)))
+        w.network.silence("c1", "a", silent=rng.random() < 0.2)
+        await asyncio.sleep(rng.choice([0, 0.01, 0.5]))
+
+    async def main() -> None:
+        a = start(w, "a", server(Sink, accepted))
+        await asyncio.sleep(0.1)
+        client, sent = await connect(w, Sink), b""
+        await asyncio.sleep(0.1)
+        for _ in range(rng.randint(1, 5)):
+            await change_faults()
+            sent += (data := rng.randbytes(rng.choice([10, 5000, 60_000])))
+            accepted[0].transport.write(data)
+        steps = [partial(w.kill, a), partial(client.transport.write, b"request")]
+        if rng.random() < 0.5:
+            steps = [partial(w.pause, a), *reversed(steps)]
+        for step in steps:
+            step()
+            await change_faults()
+        w.cut([])
+        w.network.silence("c1", "a", silent=False)
+        await asyncio.sleep(30)
+        assert sent.startswith(client.data)
+        assert client.lost
+        assert [link.held_now for link in w.network.links()] == [0, 0]
+
+    w.run(main())
+
+
+@pytest.mark.parametrize(("can_win", "outcomes"), [(True, {b"", b"reply"}), (False, {b""})])
+def test_the_held_bytes_of_a_killed_process_race_with_those_of_its_peer(can_win, outcomes) -> None:
+    def received(seed: int) -> bytes:
+        w, accepted = world(seed=seed), []
+        w.network.closed_end_can_win = can_win
+
+        async def main() -> bytes:
+            a = start(w, "a", server(Sink, accepted))
+            await asyncio.sleep(0.1)
+            client = await connect(w, Sink)
+            await asyncio.sleep(0.1)
+            w.cut([("a", "c1"), ("c1", "a")])
+            accepted[0].transport.write(b"reply")
+            client.transport.write(b"request")
+            w.kill(a)
+            w.cut([])
+            await asyncio.sleep(1)
+            return client.data
+
+        return w.run(main())
+
+    assert set(map(received, range(20))) == outcomes
+
+
+def test_a_fin_does_not_discard_the_held_bytes_of_a_closed_peer() -> None:
+    w, accepted = world(), []
+
+    async def main() -> None:
+        start(w, "a", server(Sink, accepted))
+        await asyncio.sleep(0.1)
+        client = await connect(w, Sink)
+        await asyncio.sleep(0.1)
+        w.cut([("a", "c1")])
+        accepted[0].transport.write(b"reply")
+        accepted[0].transport.close()
+        client.transport.write_eof()
+        await asyncio.sleep(1)
+        w.cut([])
+        await asyncio.sleep(1)
+        assert (client.data, client.eof) == (b"reply", True)
 
     w.run(main())
 

@@ -113,7 +113,7 @@ def test_a_process_that_exits_is_reported_with_its_exit_code(how: str, code: int
         client = await connect(w)
         await asyncio.sleep(1)
         assert started.state == "dead"
-        assert isinstance(client.lost[0], ConnectionResetError)
+        assert client.eof
 
     w.run(main())
     assert exits == [("a", code, False)]
@@ -280,7 +280,7 @@ def test_an_error_in_a_callback_goes_to_the_log_of_its_process() -> None:
         client = await connect(w)
         client.transport.write(b"x")
         await asyncio.sleep(1)
-        assert isinstance(client.lost[0], ConnectionResetError), "asyncio ends such a connection"
+        assert client.eof, "asyncio ends such a connection"
 
     w.run(main())
     assert logs[0].startswith("a#1 ")

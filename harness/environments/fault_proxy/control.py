@@ -228,14 +228,13 @@ class ProxyControl:
         await self.send_command("reopen")
 
     async def handle_killed(self, process: str, *, drop_held: bool) -> None:
-        """Refuse new connections to a killed process.
+        """Refuse new connections to a killed process, and discard the bytes that died with it.
 
         Args:
             drop_held: Also discard the bytes that the process sent and a partition is holding back.
         """
         await self.refuse(process, refuse=True)
-        if drop_held:
-            await self.send_command("drop", source=process)
+        await self.send_command("killed", source=process, drop_held=drop_held)
 
     async def update_address(self, sink: str, to: Address) -> None:
         """Forward new connections for `sink` to the address `to`, as after a restart."""

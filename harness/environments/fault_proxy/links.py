@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import socket
 import struct
+import sys
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
@@ -15,7 +16,7 @@ from harness.environments.fault_proxy.tls import TlsTerminator
 from harness.environments.ports import LOOPBACK
 from harness.host import Address
 from harness.inputs.addresses import format_server_address, is_socket
-from harness.native._core import Traffic
+from harness.native._core import SEGMENT_BYTES, SEND_BUFFER_BYTES, Traffic
 
 BACKLOG: Final = 512
 ACCEPT_RETRY_S: Final = 1.0
@@ -72,6 +73,7 @@ class Port:
             sock = socket.socket()
             try:
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                _limit_buffers(sock, self.host)
                 sock.bind((self.host, self.number))
             except OSError:
                 sock.close()
@@ -151,6 +153,19 @@ class Port:
             self._bound_socket().close()
             self._listening = self._socket = self._dropped = None
             self._refuse()
+
+
+def _limit_buffers(sock: socket.socket, host: str) -> None:
+    """Limit the buffers of a loopback connection to about those of an Ethernet connection.
+
+    They would otherwise accept many megabytes during a partition, or for a paused peer. Linux
+    derives the peer's send buffer from the segment size and the receive window. Connections to
+    other hosts keep their buffers, because their round trips need them.
+    """
+    if sys.platform == "linux" and host == LOOPBACK:
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, SEGMENT_BYTES)
+        for option in (socket.SO_RCVBUF, socket.SO_SNDBUF):
+            sock.setsockopt(socket.SOL_SOCKET, option, SEND_BUFFER_BYTES)
 
 
 def set_dropping(sock: socket.socket, drop: bool) -> None:
@@ -263,6 +278,7 @@ async def connect_socket(to: Address) -> socket.socket:
         sock = socket.socket(family, kind, protocol)
         sock.setblocking(False)
         try:
+            _limit_buffers(sock, address[0])
             await loop.sock_connect(sock, address)
         except OSError as e:
             error = e

@@ -6,11 +6,12 @@ exits. As a separate process it takes no time from the clients' event loop.
 
 A link (a, b) is all connections that a has opened to b. They carry two directed flows, (a, b) and
 (b, a). A blocked flow holds its bytes while the connection stays open, as in a network partition:
-after healing they arrive in order, even if the sender has closed meanwhile. A connection attempted
-during a partition is established once the partition heals.
+after healing they arrive in order, unless the connection is reset. A connection attempted during a
+partition is established once the partition heals.
 
 For example, the replica n2 connects to the primary n1, which uses the link (n2, n1). Blocking the
-flow (n1, n2) holds back the replication stream, while n2's acknowledgements still reach n1.
+flow (n1, n2) holds back the replication stream. It also blocks TCP's acknowledgements of the flow
+(n2, n1), which therefore stalls after a few segments.
 
 Python accepts connections and identifies the connecting process. C++ code copies, holds and records
 the bytes (`harness/native/proxy/traffic.hpp`), at a fraction of asyncio's cost for each request.
@@ -286,12 +287,12 @@ class Proxy:
     async def do_remove_rule(self, rule: int) -> tuple[int, int]:
         return self.traffic.remove_rule(rule)
 
-    async def do_drop(self, source: str) -> None:
-        """Discard the bytes that a killed process sent and a partition is holding back."""
+    async def do_killed(self, source: str, drop_held: bool) -> None:
+        """Discard the held bytes of a killed process that exceed a socket's buffer, or all."""
         ends = {link_end_name(source, name) for name in self.port_names}
         for (a, _), flow in self.flows.items():
             if a in ends:
-                self.traffic.drop(flow.number)
+                self.traffic.on_sender_killed(flow.number, drop_held)
 
     async def do_stats(self) -> list[tuple[str, str, dict[str, int]]]:
         """Return the traffic counters of each (source, destination) pair.

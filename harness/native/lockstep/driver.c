@@ -95,6 +95,7 @@ void begin_turn(void) {
 }
 
 void end_turn(int64_t deadline_ns) {
+  report_unread_data();
   int64_t charged_ns = kernel->now_ns - kernel->turn_began_ns;
   send_message(
       (struct Message){WAIT, .wait = {deadline_ns, charged_ns, kernel->longest_computation_ns}});

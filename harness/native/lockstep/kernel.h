@@ -36,6 +36,7 @@ struct Socket {
   int references;  // descriptors in all processes
   enum { SOCKET_UNCONNECTED, SOCKET_LISTENING, SOCKET_CONNECTING, SOCKET_CONNECTED } state;
   bool awaits_accept, has_ended, is_congested;
+  bool has_reported_unread;  // the flag of the last UNREAD message
   int error;
   PackedAddress local, peer;
   int64_t receive_timeout_ns, send_timeout_ns;  // 0 for none

@@ -7,8 +7,11 @@
 #include <stdint.h>
 
 enum { DRIVER_FD = 0 };
-// The size of a socket's receive buffer, and the most that a socket sends in one turn.
+// The size of a socket's receive buffer.
 enum { SOCKET_BUFFER_BYTES = 256 << 10 };
+// The most that a socket sends in one turn. Only the driver knows whether a partition blocks the
+// socket, so this is the `SEND_BUFFER_BYTES` of ../tcp.hpp.
+enum { TURN_SEND_BYTES = 78000 };
 
 enum MessageKind {
   // From the driver. START is the first message of a process, and RUN is the last of each turn.
@@ -27,6 +30,7 @@ enum MessageKind {
   LISTEN,
   CONNECT,
   CONSUMED,
+  UNREAD,  // whether the receive buffer has data; sent at the end of a turn, if that has changed
   KEEPALIVE,
   CLOSE,
   WAIT,
@@ -65,7 +69,7 @@ struct Message {
     } wait;
     int64_t size;    // DATA and ESCAPE, which that many bytes follow; CONSUMED
     int64_t number;  // the error of FAILED; the signal of SIGNAL
-    int64_t flag;    // WRITABLE; CLOSE, if data was left unread
+    int64_t flag;    // WRITABLE; UNREAD; CLOSE, if data was left unread
   };
 };
 _Static_assert(sizeof(struct Message) == 32, "the driver reads messages of 32 bytes");

@@ -38,6 +38,15 @@ void disconnect_socket(struct Socket* socket) {
   socket->has_ended = true;
 }
 
+void report_unread_data(void) {
+  FOR_EACH_SOCKET(each) {
+    bool has_unread = unread_bytes(each) > 0;
+    if (each->state != SOCKET_CONNECTED || has_unread == each->has_reported_unread) continue;
+    send_message((struct Message){UNREAD, each->id, .flag = has_unread});
+    each->has_reported_unread = has_unread;
+  }
+}
+
 void release_socket(struct Socket* socket) {
   enter_kernel();
   if (--socket->references > 0) return;
@@ -111,7 +120,7 @@ int socket_events(const struct Socket* socket, int wanted) {
       return 0;
     case SOCKET_CONNECTED: {
       bool can_read = unread_bytes(socket) > 0 || socket->has_ended;
-      bool can_write = !socket->is_congested && socket->sent_in_turn < SOCKET_BUFFER_BYTES;
+      bool can_write = !socket->is_congested && socket->sent_in_turn < TURN_SEND_BYTES;
       return wanted & ((can_read ? POLLIN : 0) | (can_write ? POLLOUT : 0));
     }
     default:
@@ -133,8 +142,10 @@ static int64_t choose_read_size(int64_t available) {
 }
 
 ssize_t read_socket(struct Socket* socket, void* destination, size_t capacity) {
-  // As on Linux, data that arrived before a reset is still delivered.
-  if (!unread_bytes(socket) && socket->error) return fail_with(take_socket_error(socket));
+  // As on Linux, data that arrived before a reset is still delivered, and so is the end of the
+  // stream, after which a reset causes EPIPE.
+  if (!unread_bytes(socket) && socket->error && socket->error != EPIPE)
+    return fail_with(take_socket_error(socket));
   int64_t size = choose_read_size(smaller(capacity, unread_bytes(socket)));
   memcpy(destination, receive_buffer(socket) + socket->unread_begin, size);
   socket->unread_begin += size;
@@ -152,7 +163,7 @@ ssize_t write_socket(struct Socket* socket, const struct iovec* parts, int count
     return fail_with(socket->error ? take_socket_error(socket) : EPIPE);
   int64_t size = 0;
   for (int i = 0; i < count; i++) size += parts[i].iov_len;
-  size = smaller(size, SOCKET_BUFFER_BYTES - socket->sent_in_turn);
+  size = smaller(size, TURN_SEND_BYTES - socket->sent_in_turn);
   send_message((struct Message){DATA, socket->id, .size = size});
   for (int64_t left = size; left > 0; parts++) {
     int64_t part = smaller(left, parts->iov_len);
@@ -161,7 +172,7 @@ ssize_t write_socket(struct Socket* socket, const struct iovec* parts, int count
   }
   // Only the driver knows whether the peer keeps up, so it must run before the socket sends more.
   socket->sent_in_turn += size;
-  if (socket->sent_in_turn == SOCKET_BUFFER_BYTES) kernel->needs_driver = true;
+  if (socket->sent_in_turn == TURN_SEND_BYTES) kernel->needs_driver = true;
   charge(WRITE_NS + size);
   return size;
 }

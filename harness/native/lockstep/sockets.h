@@ -8,6 +8,8 @@ struct Socket* create_socket(int id);
 void release_socket(struct Socket* socket);
 // Ends the connection, although descriptors may still refer to the socket.
 void disconnect_socket(struct Socket* socket);
+// Keeps the driver informed of unread data, with which a kill resets a connection.
+void report_unread_data(void);
 void apply_socket_event(const struct Message* event);
 // Returns the listener's oldest connection that has not been accepted, or NULL.
 struct Socket* oldest_unaccepted(const struct Socket* listener);

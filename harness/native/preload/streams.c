@@ -182,11 +182,17 @@ INTERCEPT_ALIAS(_IO_putc, fputc);
 INTERCEPT_FPUTC(fputc_unlocked)
 INTERCEPT_ALIAS(putc_unlocked, fputc_unlocked);
 
-#define INTERCEPT_FFLUSH(name)                                                  \
-  INTERCEPT(int, name, FILE* file) {                                            \
-    LOAD_ORIGINAL(name);                                                        \
-    if (disk && file && __fpending(file)) count_append_to(descriptor_of(file)); \
-    return WRITE_STREAM(file, real(file), EOF);                                 \
+// A stream that was repositioned may be overwriting data instead.
+static void count_flushed_append(FILE* file) {
+  if (disk && file && __fpending(file) && !is_stream_seeked(descriptor_of(file)))
+    count_append_to(descriptor_of(file));
+}
+
+#define INTERCEPT_FFLUSH(name)                  \
+  INTERCEPT(int, name, FILE* file) {            \
+    LOAD_ORIGINAL(name);                        \
+    count_flushed_append(file);                 \
+    return WRITE_STREAM(file, real(file), EOF); \
   }
 INTERCEPT_FFLUSH(fflush)
 INTERCEPT_FFLUSH(fflush_unlocked)

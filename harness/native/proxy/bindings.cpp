@@ -93,7 +93,8 @@ void bind_proxy(nb::module_& m) {
       .def("shape", without_gil(&Traffic::shape), nb::arg("flow"), nb::arg("delay_s"),
            nb::arg("jitter_s"), nb::arg("bytes_per_s"))
       .def("close_after", without_gil(&Traffic::close_after), nb::arg("flow"), nb::arg("bytes"))
-      .def("drop", without_gil(&Traffic::drop), nb::arg("flow"))
+      .def("on_sender_killed", without_gil(&Traffic::on_sender_killed), nb::arg("flow"),
+           nb::arg("drops_all"))
       .def("stats", without_gil(&Traffic::stats), nb::arg("flow"))
       .def(
           "rename",

@@ -1,8 +1,4 @@
 // A proxied connection: two sockets, and a byte queue (`Pipe`) in each direction between them.
-//
-// A blocked pipe buffers its bytes while the sockets stay open, as TCP does in a network partition.
-// After healing, the bytes arrive in order, even if the sender has closed or reset the connection
-// in the meantime. The close or reset arrives last.
 #pragma once
 
 #include <netinet/in.h>
@@ -11,18 +7,15 @@
 #include <unistd.h>
 
 #include <cerrno>
-#include <deque>
 #include <memory>
 #include <optional>
-#include <random>
-#include <set>
 #include <string>
 #include <string_view>
 #include <utility>
-#include <vector>
 
 #include "proxy/flow.hpp"
 #include "proxy/packet_filter.hpp"
+#include "proxy/pipe.hpp"
 #include "proxy/poller.hpp"
 #include "resp/interceptor.hpp"
 #include "resp/recorder.hpp"
@@ -32,209 +25,6 @@
 #endif
 
 namespace harness {
-
-class Connection;
-
-// State that all connections of the proxy share. Only the proxy thread uses it.
-struct ProxyContext : InterceptorSettings {
-  Poller poller;
-  std::mt19937_64 rng;
-  std::set<std::pair<int64_t, Pipe*>> timers;  // (due time, pipe) for delayed bytes
-  std::vector<Connection*> finished;           // connections that can be deleted
-  // While this descriptor is set, large requests are held, and each writes one byte to it.
-  int large_request_fd = -1;
-  uint64_t large_requests = 0;
-};
-
-// The owner of the pause of a large request; see `Pipe::pause`. No rule has this id.
-constexpr uint64_t LARGE_REQUEST = UINT64_MAX;
-
-// One of a connection's two sockets.
-struct ProxySocket {
-  // PENDING: not connected yet. GONE: closed by the proxy.
-  enum State { PENDING, OPEN, GONE };
-
-  Connection& connection;
-  State state = PENDING;
-  int fd = -1;
-  bool reads = false, writes = false;  // the events that the poller waits for
-};
-
-// How the sender in one direction of a connection ended its stream, if it has.
-enum class Termination : uint8_t { NONE, CLOSED, RESET };
-
-// One direction of a connection. It forwards bytes from the source socket to the sink socket, and
-// queues them while a fault blocks or delays them.
-class Pipe {
- public:
-  // With more queued bytes, the pipe stops reading its source, as with a full TCP window.
-  static constexpr size_t MAX_HELD_BYTES = 16 << 20;
-
-  ProxySocket &source, &sink;
-  bool ended = false;  // the source closed or was reset
-  // Whether this connection alone is blocked, even if other traffic between the two processes
-  // passes.
-  bool silent = false;
-
-  Pipe(Flow& flow, ProxySocket& from, ProxySocket& to, ProxyContext& context)
-      : source(from), sink(to), flow_(flow), context_(context) {
-    flow.pipes.push_back(this);
-  }
-  Pipe(const Pipe&) = delete;
-  ~Pipe() {
-    stop_timer();
-    std::erase(flow_.pipes, this);
-  }
-
-  Flow& flow() const { return flow_; }
-  // The number of queued bytes.
-  size_t held_bytes() const { return held_; }
-  // Returns whether nothing more can reach the receiving socket.
-  bool is_done() const { return closed_ || sink.state == ProxySocket::GONE; }
-  bool wants_read() const { return !ended && !full_ && !sink_full_; }
-  bool wants_write() const { return sink_full_; }
-
-  // Takes bytes from the source, and forwards or queues them. `shared` may own exactly `data`.
-  void feed(std::string_view data, const SharedBytes& shared = nullptr) {
-    if (discards_) {
-      flow_.dropped += static_cast<int64_t>(data.size());
-      return;
-    }
-    // Without faults, write directly, and queue only what the socket does not accept.
-    if (queue_.empty() && sink.state == ProxySocket::OPEN && flow_.is_fault_free() && !silent &&
-        !shared) {
-      data.remove_prefix(write(data));
-      if (data.empty() || sink.state != ProxySocket::OPEN) return;
-    } else if (flow_.cut || silent) {
-      flow_.held_total += static_cast<int64_t>(data.size());
-    } else if (!flow_.is_fault_free()) {
-      flow_.delayed += static_cast<int64_t>(data.size());
-    }
-    held_ += data.size();
-    full_ = full_ || held_ > MAX_HELD_BYTES;
-    // Coalesce small chunks, whose queue items would take far more memory than their data.
-    if (shared)
-      enqueue({}, Termination::NONE, shared);
-    else if (!flow_.is_shaped() && !queue_.empty() &&
-             queue_.back().termination == Termination::NONE &&
-             queue_.back().bytes().size() < MAX_COALESCED_BYTES)
-      queue_.back().data.append(data);
-    else
-      enqueue(std::string(data), Termination::NONE);
-    deliver_due();
-  }
-
-  // Holds everything that is fed from now on for `delay_ns`, or until `resume(owner)`. `owner` must
-  // not be 0.
-  void pause(uint64_t owner, int64_t delay_ns) {
-    queue_.push_back({monotonic_ns() + delay_ns, {}, Termination::NONE, owner});
-  }
-
-  void resume(uint64_t owner) {
-    for (QueuedItem& item : queue_)
-      if (item.paused_by == owner) item.due = 0;
-  }
-
-  // Queues the sender's close or reset behind the bytes that are still queued.
-  void end(Termination how) {
-    if (ended) return;
-    ended = true;
-    enqueue({}, how);
-    deliver_due();
-  }
-
-  // Delivers the queued items that are due.
-  void deliver_due() {
-    stop_timer();
-    while (!queue_.empty() && sink.state == ProxySocket::OPEN && !flow_.cut && !silent &&
-           !sink_full_) {
-      QueuedItem& item = queue_.front();
-      bool waits = item.paused_by != 0 || !flow_.is_fault_free();
-      if (waits && item.due > monotonic_ns() + TIMER_SLACK_NS) {
-        timer_ = item.due;
-        context_.timers.emplace(timer_, this);
-        break;
-      }
-      if (item.termination != Termination::NONE) {
-        Termination how = item.termination;
-        queue_.pop_front();
-        deliver_termination(how);
-        break;
-      }
-      size_t written = write(item.bytes().substr(head_sent_));
-      held_ -= written;
-      head_sent_ += written;
-      if (head_sent_ < item.bytes().size()) break;
-      head_sent_ = 0;
-      queue_.pop_front();
-    }
-    // Reading resumes only at half the limit, so that it does not toggle with every write.
-    full_ = full_ && held_ >= MAX_HELD_BYTES / 2;
-  }
-
-  // Called when the sink's socket becomes writable again.
-  void continue_writing() {
-    sink_full_ = false;
-    deliver_due();
-  }
-
-  // Drops the queued bytes and all later ones, because the sending process was killed. A queued
-  // close or reset is still delivered.
-  void drop() {
-    std::erase_if(queue_,
-                  [](const QueuedItem& item) { return item.termination == Termination::NONE; });
-    flow_.dropped += static_cast<int64_t>(held_);
-    held_ = head_sent_ = 0;
-    discards_ = true;
-    full_ = false;
-  }
-
- private:
-  // A queued chunk of bytes, or a queued close or reset, with the time at which it is due.
-  struct QueuedItem {
-    int64_t due;
-    std::string data;
-    Termination termination;
-    uint64_t paused_by = 0;  // if set, the item waits until it is due even without a network fault
-    SharedBytes shared = nullptr;  // takes the place of `data`
-
-    std::string_view bytes() const { return shared ? *shared : data; }
-  };
-  // Items due this soon are sent without a timer.
-  static constexpr int64_t TIMER_SLACK_NS = 500'000;
-  static constexpr size_t MAX_COALESCED_BYTES = 1 << 16;
-  // After this many bytes of one item, the other connections get their turn.
-  static constexpr size_t MAX_WRITE_BYTES = 1 << 20;
-
-  Flow& flow_;
-  ProxyContext& context_;
-  std::deque<QueuedItem> queue_;
-  size_t held_ = 0, head_sent_ = 0;  // bytes queued; bytes of the first item already sent
-  // The due time of the last item, and of the active timer or 0.
-  int64_t last_due_ = 0, timer_ = 0;
-  bool full_ = false;       // too much is held, so the source is not being read
-  bool sink_full_ = false;  // the sink's socket buffer is full
-  bool discards_ = false;   // the source was killed, and its remaining bytes are dropped
-  bool closed_ = false;     // the close or reset was delivered to the sink
-
-  // Queues data or a close, with the delivery time that the injected delay and bandwidth limit
-  // imply.
-  void enqueue(std::string data, Termination termination, const SharedBytes& shared = nullptr) {
-    size_t size = shared ? shared->size() : data.size();
-    last_due_ = flow_.arrival_time(monotonic_ns(), last_due_, size, context_.rng);
-    queue_.push_back({last_due_, std::move(data), termination, 0, shared});
-  }
-
-  void stop_timer() {
-    if (timer_ != 0) context_.timers.erase({timer_, this});
-    timer_ = 0;
-  }
-
-  // Sends as much of `data` as the sink accepts, and returns the number of bytes sent.
-  inline size_t write(std::string_view data);
-  // Delivers the source's close or reset to the sink.
-  inline void deliver_termination(Termination how);
-};
 
 // What a connection has if its client is an application under test.
 struct ApplicationSide {
@@ -260,8 +50,8 @@ class Connection final : private InterceptedConnection {
         tcp_fd_(application.tcp_fd),
         client_{*this},
         server_{*this},
-        upstream_(upstream, client_, server_, context),
-        downstream_(downstream, server_, client_, context) {
+        upstream_(upstream, downstream, client_, server_, context, is_recorded()),
+        downstream_(downstream, upstream, server_, client_, context, is_recorded()) {
     if (is_application())
       interceptor_.emplace(static_cast<InterceptedConnection&>(*this), context, node_,
                            recorder_.get());
@@ -305,7 +95,11 @@ class Connection final : private InterceptedConnection {
   }
 
   // Delivers the due items of both directions, after a timer has fired or a fault has changed.
+  //
+  // If one peer has closed during a partition, the other peer's bytes go first. They cause a reset,
+  // which discards the closed peer's bytes. On Linux, the retransmission timers decide this race.
   void deliver_due() {
+    if (upstream_.ended) downstream_.deliver_due();
     upstream_.deliver_due();
     downstream_.deliver_due();
     update_interest();
@@ -341,25 +135,29 @@ class Connection final : private InterceptedConnection {
     deliver_due();
   }
 
-  // Drops the queued bytes and all later bytes in one direction: the one from the sender of `flow`
-  // to its receiver.
-  void drop(Flow& flow) {
+  // Calls `Pipe::on_source_killed` for the direction of `flow`, if the connection has it.
+  void on_sender_killed(Flow& flow, bool drops_all) {
     for (Pipe* pipe : {&upstream_, &downstream_})
-      if (&pipe->flow() == &flow) pipe->drop();
+      if (&pipe->flow() == &flow) pipe->on_source_killed(drops_all);
     update_interest();
   }
 
   // Called when a socket has accepted `bytes` bytes for sending.
-  void on_sent(const ProxySocket& end, size_t bytes) {
-    if (recorder_ && &end == &client_) recorder_->on_delivered(bytes);
+  void on_sent(ProxySocket& end, size_t bytes) {
+    // The replies to an application that has closed are recorded for as long as possible.
+    if (recorder_ && &end == &client_) return recorder_->on_delivered(bytes);
+    // A peer that has closed replies to data with a reset. Its socket is no longer polled, but on a
+    // local connection the reset has already arrived.
+    if (pipe_from(end).ended && send(end.fd, "", 0, MSG_NOSIGNAL) < 0 && errno != EAGAIN)
+      on_reset(end);
   }
 
-  // Handles a reset by the peer of `end`. The bytes that it sent earlier are still delivered.
+  // Handles a reset by the peer of `end`.
   void on_reset(ProxySocket& end) {
     if (end.state != ProxySocket::OPEN) return;
     record_close(end);
     close_socket(end, false);
-    pipe_from(end).end(Termination::RESET);
+    pipe_from(end).on_source_reset();
   }
 
   // Closes one socket with a TCP reset.

@@ -235,11 +235,10 @@ class Traffic {
     });
   }
 
-  // Drops the queued bytes from one process to another, and all later bytes in that direction on
-  // their existing connections.
-  void drop(size_t flow) {
+  // Drops the unsent bytes of a killed process; see `Pipe::on_source_killed`.
+  void on_sender_killed(size_t flow, bool drops_all) {
     run_on_thread([&] {
-      for (auto& [number, each] : connections_) each->drop(*flows_.at(flow));
+      for (auto& [number, each] : connections_) each->on_sender_killed(*flows_.at(flow), drops_all);
     });
   }
 

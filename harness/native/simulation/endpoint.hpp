@@ -12,6 +12,7 @@
 
 #include "simulation/events.hpp"
 #include "simulation/link.hpp"
+#include "tcp.hpp"
 
 namespace harness {
 
@@ -31,6 +32,10 @@ class Endpoint {
   int64_t number;
   int64_t acks_held = 0;  // bytes whose acknowledgement is held back by a partition
   int64_t high_water = 65536;
+  int64_t undelivered = 0;  // bytes that have arrived, and wait for a busy or paused process
+  CongestionWindow window;
+  // Whether the process writes to the kernel's buffer. An asyncio transport has one of its own.
+  bool is_raw_socket = false;
   bool gone = false, reading = true, eof_sent = false, paused = false;
 
   Endpoint(nb::object network, nb::object events, int64_t number, nb::object process,
@@ -52,9 +57,16 @@ class Endpoint {
     if (end.gone || !size_of(data)) return;
     end.unacknowledged_ += size_of(data);
     send(self, data);
-    if (end.unacknowledged_ > end.high_water && !end.paused &&
-        end.unacknowledged() > end.high_water)
-      self.attr("pause_writing")();
+    bool is_above_limit =
+        end.unacknowledged_ > end.high_water && end.unacknowledged() > end.high_water;
+    if (!end.paused && (is_above_limit || end.is_buffer_full())) self.attr("pause_writing")();
+  }
+
+  // Returns whether a raw socket has filled its send buffer during a partition.
+  bool is_buffer_full() {
+    constexpr auto limit = static_cast<int64_t>(SEND_BUFFER_BYTES);
+    return is_raw_socket && unacknowledged_ >= limit && is_partitioned() &&
+           unacknowledged() >= limit;
   }
 
   // Sends a segment once the sender's simulated CPU is free, after earlier segments.
@@ -73,18 +85,20 @@ class Endpoint {
         return;
       }
     }
-    send_from_kernel(self, segment);
+    send_from_kernel(self, segment, 0);
   }
 
-  // Sends a segment now, unless a fault holds it back or its size requires splitting it.
-  static void send_from_kernel(nb::handle self, nb::handle segment) {
+  // Sends a segment `later` nanoseconds from now, unless a fault holds it back.
+  static void send_from_kernel(nb::handle self, nb::handle segment, int64_t later) {
     Endpoint& end = of(self);
-    if (end.link_.cut || PyList_GET_SIZE(end.held.ptr()))
+    if (!end.is_partitioned()) return send_on_link(self, segment, later);
+    if (of(end.peer).link_.cut) end.window.start_timer(end.events_.now);
+    if (segment.equal(nb::str("rst")))
+      end.network.attr("reset_in_partition")(self);
+    else if (end.link_.cut || end.has_held())
       end.network.attr("hold")(self, segment);
-    else if (end.link_.is_queueing() || size_of(segment) > end.link_.max_segment_bytes)
-      end.network.attr("split_and_queue")(self, segment, 0);
     else
-      transmit(self, segment, 0);
+      send_within_window(self, segment, later);
   }
 
   // Puts a segment on the link `later` nanoseconds from now, and schedules its arrival.
@@ -174,6 +188,35 @@ class Endpoint {
     return PyBytes_CheckExact(segment.ptr()) ? PyBytes_GET_SIZE(segment.ptr()) : 0;
   }
 
+  bool has_held() const { return PyList_GET_SIZE(held.ptr()) > 0; }
+
+  // Returns whether a fault blocks this end's segments, or their acknowledgements.
+  bool is_partitioned() const { return link_.cut || has_held() || of(peer).link_.cut; }
+
+  static void send_on_link(nb::handle self, nb::handle segment, int64_t later) {
+    Endpoint& end = of(self);
+    if (end.link_.is_queueing() || size_of(segment) > end.link_.max_segment_bytes)
+      end.network.attr("split_and_queue")(self, segment, later);
+    else
+      transmit(self, segment, later);
+  }
+
+  // Sends as much of a segment as needs no acknowledgement, and holds the rest back.
+  static void send_within_window(nb::handle self, nb::handle segment, int64_t later) {
+    Endpoint& end = of(self);
+    auto size = static_cast<size_t>(size_of(segment));
+    size_t admitted = end.window.admit(end.events_.now, size);
+    if (size ? admitted == size : end.window.admit_close(end.events_.now))
+      return send_on_link(self, segment, later);
+    nb::object rest = nb::borrow(segment);
+    if (admitted) {
+      const char* data = PyBytes_AS_STRING(segment.ptr());
+      send_on_link(self, nb::bytes(data, admitted), later);
+      rest = nb::bytes(data + admitted, size - admitted);
+    }
+    end.network.attr("hold")(self, rest);
+  }
+
   static Work work(Step step, nb::handle self, nb::handle segment) {
     return {nb::borrow(self), step, nb::borrow(segment), of(self).context};
   }
@@ -187,7 +230,7 @@ class Endpoint {
   static void send_deferred(nb::handle self, nb::handle) {
     nb::object segment = std::move(of(self).unsent_.front());
     of(self).unsent_.pop_front();
-    send_from_kernel(self, segment);
+    send_from_kernel(self, segment, 0);
   }
 
   // Receives a segment in the kernel. On a machine without power, every end is gone.
@@ -197,8 +240,14 @@ class Endpoint {
       end.network.attr("receive_at_closed_end")(self, segment);
       return;
     }
-    of(end.peer).silent_since = nb::none();
-    end.events_.deliver(end.process, work(receive, self, segment));
+    if (!of(end.peer).is_partitioned()) of(end.peer).silent_since = nb::none();
+    end.undelivered += size_of(segment);
+    end.events_.deliver(end.process, work(deliver, self, segment));
+  }
+
+  static void deliver(nb::handle self, nb::handle segment) {
+    of(self).undelivered -= size_of(segment);
+    receive(self, segment);
   }
 
   static void on_last_ack(nb::handle self, nb::handle none) {

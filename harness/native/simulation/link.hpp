@@ -9,6 +9,7 @@
 #include <utility>
 
 #include "simulation/trace.hpp"
+#include "tcp.hpp"
 
 namespace harness {
 
@@ -16,8 +17,6 @@ namespace nb = nanobind;
 
 // The latency between a sender and a receiver on the same host.
 constexpr int64_t LOOPBACK_NS = 20'000;
-// TCP's initial retransmission timeout
-constexpr int64_t RETRANSMIT_NS = 200'000'000;
 
 // Computes when each TCP segment on a simulated link arrives, and writes it to the trace.
 class Link {

@@ -48,6 +48,8 @@ void bind_endpoint(nb::module_& m) {
       .def_rw("silent_since", &Endpoint::silent_since, nb::arg().none())
       .def_rw("acks_held", &Endpoint::acks_held)
       .def_rw("high_water", &Endpoint::high_water)
+      .def_ro("undelivered", &Endpoint::undelivered)
+      .def_rw("is_raw_socket", &Endpoint::is_raw_socket)
       .def_rw("gone", &Endpoint::gone)
       .def_rw("reading", &Endpoint::reading)
       .def_rw("eof_sent", &Endpoint::eof_sent)
@@ -56,6 +58,8 @@ void bind_endpoint(nb::module_& m) {
       .def("write", &Endpoint::write, "data"_a.none())
       .def("send", &Endpoint::send)
       .def("send_from_kernel", &Endpoint::send_from_kernel)
+      .def("reopen_window", [](Endpoint& self) { self.window.reopen(); })
+      .def("is_buffer_full", &Endpoint::is_buffer_full)
       .def("transmit", &Endpoint::transmit)
       .def("receive", &Endpoint::receive)
       .def("acknowledge", &Endpoint::acknowledge)
@@ -79,6 +83,8 @@ void harness::bind_simulation(nb::module_& m) {
   m.attr("NANOS") = NANOS;
   m.attr("START_NS") = START_NS;
   m.attr("RETRANSMIT_NS") = RETRANSMIT_NS;
+  m.attr("SEGMENT_BYTES") = SEGMENT_BYTES;
+  m.attr("SEND_BUFFER_BYTES") = SEND_BUFFER_BYTES;
   m.attr("LOOPBACK_NS") = LOOPBACK_NS;
   nb::class_<Clock>(m, "Clock")
       .def(nb::init<int64_t>(), "epoch_ns"_a)

@@ -11,8 +11,9 @@ from harness.host import Address
 from harness.simulation.lockstep.protocol import SOCKET_BUFFER_BYTES, Kind, encode, pack_address
 from harness.simulation.transport import Transport
 
-# The bytes that a socket may have in flight. Linux grows a busy socket's buffer to about this size.
-SEND_BUFFER_BYTES = 4 * SOCKET_BUFFER_BYTES
+# The bytes that a socket may have in flight, unless a partition blocks it. Linux grows a busy
+# socket's buffer to about this size.
+MAX_IN_FLIGHT_BYTES = 4 * SOCKET_BUFFER_BYTES
 
 
 class Connection(asyncio.Protocol):
@@ -59,20 +60,25 @@ class Connection(asyncio.Protocol):
             if not self._overflow:
                 self.transport.resume_reading()
 
+    def note_unread_data(self, *, has_unread_data: bool) -> None:
+        """Record the state of the receive buffer, which decides what peers get after a kill."""
+        if self.transport is not None:
+            self.transport.end.has_buffered_data = has_unread_data
+
     def close(self, *, has_unread_data: bool) -> None:
         if self.transport is None:
             if self._connecting is not None:
                 self._connecting.cancel()
-        elif has_unread_data or self._overflow:  # Linux then resets the connection
-            self.transport.abort()
         else:
+            self.note_unread_data(has_unread_data=has_unread_data or bool(self._overflow))
             self.transport.close()
 
     # --- events of the network
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(Transport, transport)
-        self.transport.set_write_buffer_limits(SEND_BUFFER_BYTES)
+        self.transport.set_write_buffer_limits(MAX_IN_FLIGHT_BYTES)
+        self.transport.end.is_raw_socket = True
         for option in self._options:
             self.set_option(*option)
         local = pack_address(transport.get_extra_info("sockname"))

@@ -31,11 +31,12 @@ class Kind(IntEnum):
     LISTEN = 10
     CONNECT = 11
     CONSUMED = 12
-    KEEPALIVE = 13
-    CLOSE = 14
-    WAIT = 15
-    EXIT = 16
-    ESCAPE = 17
+    UNREAD = 13
+    KEEPALIVE = 14
+    CLOSE = 15
+    WAIT = 16
+    EXIT = 17
+    ESCAPE = 18
 
 
 _WITH_PAYLOAD: Final = frozenset({Kind.DATA, Kind.ESCAPE})

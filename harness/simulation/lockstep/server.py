@@ -80,6 +80,7 @@ class SimulatedServer:
             Kind.LISTEN: self._listen,
             Kind.CONNECT: self._connect,
             Kind.CONSUMED: self._consume,
+            Kind.UNREAD: self._note_unread_data,
             Kind.KEEPALIVE: self._set_option,
             Kind.CLOSE: self._close,
         }
@@ -177,6 +178,9 @@ class SimulatedServer:
 
     def _consume(self, call: Message) -> None:
         self._connection(call.socket).consume(call.values[0])
+
+    def _note_unread_data(self, call: Message) -> None:
+        self._connection(call.socket).note_unread_data(has_unread_data=bool(call.values[0]))
 
     def _set_option(self, call: Message) -> None:
         self._connection(call.socket).set_option(*call.values)

@@ -13,7 +13,7 @@ import pytest
 from redis.exceptions import ResponseError
 
 from harness.native._core import NANOS
-from harness.simulation.lockstep.connection import SEND_BUFFER_BYTES
+from harness.simulation.lockstep.connection import MAX_IN_FLIGHT_BYTES
 from tests.simulation.real_servers.bench import PORT, Bench, Client
 
 MILLISECOND = NANOS // 1000
@@ -191,7 +191,7 @@ async def sigterm(bench: Bench) -> None:
 
 async def large_values(bench: Bench) -> None:
     client = await bench.start("n1")
-    value = "".join(f"{number:08}" for number in range(SEND_BUFFER_BYTES // 8)) * 3
+    value = "".join(f"{number:08}" for number in range(MAX_IN_FLIGHT_BYTES // 8)) * 3
     await client.call("SET", "key", value)
     assert await client.call("GET", "key") == value
 
@@ -205,7 +205,7 @@ async def slow_reader(bench: Bench) -> None:
     writer.write(b"GET key\r\n" * count)
     await asyncio.sleep(1)
     buffered = max(map(int, re.findall(r" omem=(\d+)", await client.call("CLIENT", "LIST"))))
-    assert buffered > size * count - 2 * SEND_BUFFER_BYTES
+    assert buffered > size * count - 2 * MAX_IN_FLIGHT_BYTES
     reply = b"$%d\r\n%s\r\n" % (size, b"x" * size)
     received = bytearray()
     while len(received) < len(reply) * count:

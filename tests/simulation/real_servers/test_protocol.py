@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.native._core import SEND_BUFFER_BYTES
 from harness.simulation.lockstep import protocol
 from harness.simulation.lockstep.protocol import Kind, Message
 from tests.conftest import ROOT
@@ -29,6 +30,7 @@ FIELDS = {
     Kind.LISTEN: ("addresses.local",),
     Kind.CONNECT: ("addresses.local", "addresses.peer"),
     Kind.CONSUMED: ("size",),
+    Kind.UNREAD: ("flag",),
     Kind.KEEPALIVE: ("option.level", "option.name", "option.value"),
     Kind.CLOSE: ("flag",),
     Kind.WAIT: ("wait.deadline_ns", "wait.charged_ns", "wait.computing_ns"),
@@ -51,6 +53,7 @@ def test_both_sides_encode_every_message_alike(tmp_path: Path) -> None:
         #include <stdio.h>
         #include "{HEADER}"
         _Static_assert(SOCKET_BUFFER_BYTES == {protocol.SOCKET_BUFFER_BYTES}, "buffer");
+        _Static_assert(TURN_SEND_BYTES == {SEND_BUFFER_BYTES}, "send buffer");
         _Static_assert(INT64_MAX == {protocol.NEVER}, "no deadline");
         _Static_assert((0x0A000002L << PORT_BITS | 6379) == {protocol.pack_address(ADDRESS)}, "ip");
         static void put(struct Message message) {{

@@ -1,0 +1,1 @@
+"""Compares the fault proxy and the simulator with TCP on Linux."""
