@@ -77,6 +77,8 @@ def disrupted_until(fault: FaultSpan, primaries: Primaries) -> int:
     if reconnects_at_once(fault):
         return fault.injected
     healed, failovers = OPEN if fault.healed is None else fault.healed, primaries.failovers
+    if "sides" in fault.details:  # some of the application's processes cannot reach any new primary
+        return healed
     endings = failovers if _is_ended_by_promotion(fault) else []
     if hanging := fault.details.get("hanging"):  # the processes that clients cannot reach
         endings = [each for each in failovers if each.old in hanging and each.new not in hanging]

@@ -7,7 +7,7 @@ from dataclasses import asdict, dataclass
 from typing import NamedTuple, Protocol, runtime_checkable
 
 from harness.environments.fault_proxy.control import ProxyControl
-from harness.environments.protocol import ServesApplications
+from harness.environments.protocol import Environment, ServesApplications
 
 
 @runtime_checkable
@@ -59,6 +59,15 @@ class SilencedConnections(NamedTuple):
 
     connections: int
     answering: int
+
+
+async def watch_application(env: Environment, tester: int | None = None) -> None:
+    """Identify the processes that connect from now on, so that a partition can split them.
+
+    They are the descendants of the user's programs, or of the process `tester`.
+    """
+    if isinstance(env, ProxiesApplications) and env.admits:
+        await env.proxy.send_command("watch_application", tester=tester)
 
 
 async def add_rule(proxy: ProxyControl, rule: CommandRule) -> int:

@@ -158,6 +158,25 @@ def _excluded_nodes(recorded: Recorded) -> Iterator[str]:
         )
 
 
+def _unsplit_application(recorded: Recorded) -> Iterator[str]:
+    """Yield a caveat if partitions split the servers, but none could split the application."""
+    details = [each.details for each in Faults.of(recorded)]
+    reasons = {each["unsplit"] for each in details if "unsplit" in each}
+    if not reasons or any("sides" in each for each in details):
+        return
+    start = "no partition put the application's processes on both sides, because"
+    if "one-process" in reasons:
+        yield (
+            f"{start} only one process was connected, not counting its fork; to test two, as for "
+            "a lock, pass --application \"sh -c 'app & app & wait'\""
+        )
+    else:
+        yield (
+            f"{start} the harness could not tell them apart; to split them, start them with "
+            "--application on Linux, outside containers"
+        )
+
+
 def run_caveats(recorded: Recorded, record: RunRecord, bug_hits: int | None) -> Iterator[str]:
     """Yield the caveats to print with the verdict. `bug_hits` counts the triggers of `--bug`."""
     spec = record.spec
@@ -178,6 +197,7 @@ def run_caveats(recorded: Recorded, record: RunRecord, bug_hits: int | None) -> 
                 f"the {each.fault} fault at {each.began / 1e9:.1f} s had no effect: "
                 f"{describe_fault_effect({REPLIED: replied})}"
             )
+    yield from _unsplit_application(recorded)
     yield from idle_steps(recorded, record)
     yield from missed_overlaps(recorded, record)
     for name, facts in record.asked.facts.items() if record.asked else ():

@@ -325,7 +325,16 @@ class Traffic:
     def __init__(self, seed: int) -> None: ...
     def flow(self) -> int:
         """Create a flow (one direction of the traffic between two processes), and return its id."""
-    def accept(self, fd: int, there: int, back: int, node: str, tcp_fd: int = -1) -> int:
+    def accept(
+        self,
+        fd: int,
+        there: int,
+        back: int,
+        node: str,
+        tcp_fd: int = -1,
+        pid: int = 0,
+        process: str = "",
+    ) -> int:
         """Take ownership of a client's socket, and return the id of the new connection.
 
         Args:
@@ -375,6 +384,8 @@ class Traffic:
         """End a `command` fault. Return how many commands it matched, and how many it acted on."""
     def cut(self, flows: list[int]) -> None:
         """Block exactly these flows, and heal all others."""
+    def separate(self, pairs: list[tuple[int, str]]) -> None:
+        """Block exactly the connections between these pids of an application and these nodes."""
     def shape(self, flow: int, delay_s: float, jitter_s: float, bytes_per_s: float) -> None: ...
     def close_after(self, flow: int, bytes: int) -> int: ...
     def on_sender_killed(self, flow: int, drops_all: bool) -> None:

@@ -32,6 +32,7 @@ from harness.environments.protocol import CanAnnounce, Environment, Grudge, HasN
 from harness.errors import UsageError
 from harness.history.fault_timeline import BUS_LINK_SUFFIX, FaultSpan, process_at
 from harness.nemesis import grudges, victims
+from harness.nemesis.application_sides import describe_sides, rejoin_application, split_application
 from harness.nemesis.availability import (
     ANY_LINKS,
     APPLICATIONS,
@@ -349,7 +350,7 @@ class Partition(Definition):
             optional=True,
         ),
     }
-    records = ("kind", "primaries", "grudge", "hanging")
+    records = ("kind", "primaries", "grudge", "hanging", "sides", "unsplit")
     measures = (
         "bytes_held",
         "by_link",
@@ -370,7 +371,8 @@ class Partition(Definition):
     @classmethod
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
         detail = "while connection attempts got no reply" if "hanging" in did else ""
-        return FaultSentence(grudges.describe(did["grudge"]), detail)
+        what = describe_sides(did["sides"]) if "sides" in did else grudges.describe(did["grudge"])
+        return FaultSentence(what, detail)
 
     @classmethod
     def commands_by_hand(cls, fault: FaultSpan) -> FaultCommands:
@@ -431,6 +433,7 @@ class Partition(Definition):
         async with rolled_back_on_failure(partition):
             if arguments.get("connect") == "hang":
                 await partition.hang_connects()
+            await partition.split_application(grudge)
             await system.network.apply(system.grudge())
         return partition
 
@@ -556,6 +559,13 @@ class ActivePartition:
         self._hanging_proxy, self.did["hanging"] = env.proxy, isolated
         await env.proxy.start_hanging(self._number, isolated)
 
+    async def split_application(self, grudge: Grudge) -> None:
+        """Put an application's processes on both sides, if the partition splits the servers."""
+        self.did |= await split_application(self._system, self._number, grudge)
+        if "sides" in self.did:  # their held bytes are counted on the application's links
+            host = self._system.env.client_hosts[:1]
+            self._blocked_links |= grudges.blocked_links(grudges.split(host, list(grudge)))
+
     async def heal(self) -> Effect:
         """Heal the partition. Its effect is the number of bytes held on the blocked links."""
         network = self._system.network
@@ -570,7 +580,9 @@ class ActivePartition:
             # Remove the grudge only once: on a retry, its number may belong to another partition.
             if not self._is_healed:
                 self._system.grudges.pop(self._number, None)
-            self._is_healed = True
+                self._is_healed = True
+                if "sides" in self.did:
+                    await rejoin_application(self._system, self._number)
             await network.apply(self._system.grudge())
         held = {
             pair: after[pair]["held_total"]

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import msgspec
 from msgspec.structs import replace
 
-from harness.generators import NANOS, Context, Generator, Later, Step, invocation
+from harness.generators import NANOS, Context, Later, invocation
 from harness.history import events
 from harness.history.events import FaultBegan, FaultEnded
 from harness.history.operations import Op
@@ -45,7 +45,7 @@ class FaultSchedule(msgspec.Struct, frozen=True):
     began: dict[int, int] = {}
     beginning: int | None = None  # the number of the fault whose injection is in flight
 
-    def next(self, ctx: Context, /) -> Step:
+    def next(self, ctx: Context, /) -> tuple[Op | Later, FaultSchedule] | None:
         if not self.steps:
             return None
         step = self.steps[0]
@@ -73,7 +73,7 @@ class FaultSchedule(msgspec.Struct, frozen=True):
         began = {**self.began, step.number: ctx.time}
         return op, replace(self, steps=remaining, began=began, beginning=step.number)
 
-    def update(self, ctx: Context, op: Op, /) -> Generator:
+    def update(self, ctx: Context, op: Op, /) -> FaultSchedule:
         if op.type == "invoke" or self.beginning is None:
             return self
         steps = self.steps
@@ -83,6 +83,30 @@ class FaultSchedule(msgspec.Struct, frozen=True):
         if postponed := events.postponed_ns(op):
             began = {**began, self.beginning: began[self.beginning] + postponed}
         return replace(self, steps=steps, began=began, beginning=None)
+
+    def postponed(self, from_s: float, by_s: float, limit_s: float) -> FaultSchedule:
+        """Return a schedule in which everything from `from_s` on occurs `by_s` later.
+
+        All faults end by `limit_s`. One that has not begun is omitted if less than half of it fits.
+        """
+
+        def moved(time_s: float) -> float:
+            return time_s + by_s if time_s >= from_s else time_s
+
+        faults = [
+            replace(each, at_s=moved(each.at_s), until_s=min(moved(each.until_s), limit_s))
+            for each in self.faults
+        ]
+        omitted = {
+            number
+            for number, each in self.unstarted_faults()
+            if moved(each.at_s) + (each.until_s - each.at_s) / 2 > limit_s
+        }
+        remaining = {
+            (step.number, step.begins) for step in self.steps if step.number not in omitted
+        }
+        steps = (s for s in schedule_faults(faults).steps if (s.number, s.begins) in remaining)
+        return replace(self, faults=tuple(faults), steps=tuple(steps))
 
     def unstarted_faults(self) -> list[tuple[int, PlannedFault]]:
         """Return the faults that have not begun, with their numbers."""

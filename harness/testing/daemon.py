@@ -30,6 +30,7 @@ import uvicorn
 
 from harness import errors, pipeline
 from harness.db import TARGETS
+from harness.environments.application_faults import watch_application
 from harness.environments.protocol import ServesApplications
 from harness.errors import EnvironmentFailed, HarnessError, Unreachable, UsageError
 from harness.history.record import Plan
@@ -317,6 +318,7 @@ async def _start_and_serve(
         run.folder.path.mkdir(parents=True, exist_ok=True)
         await unrecorded.configure_proxy(run)
         await run.env.open()
+        await watch_application(run.env, tester=os.getppid())
         await spare_full_servers(run)
         await run.target.start()
         run.show_destination()

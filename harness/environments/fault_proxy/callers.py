@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import socket
 import struct
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from harness.environments.process_tree import ProcessTree
@@ -31,19 +31,26 @@ def identify_caller(
     # clients with short timeouts abandon those too.
     if not inode:
         return None
-    socket_link = f"socket:[{inode}]"
-    if (
-        leader := next((pid for pid in groups if _has_open_file(pid, socket_link)), None)
-    ) is not None:
+    link = f"socket:[{inode}]"
+    if (leader := next((pid for pid in groups if find_descriptor(pid, link)), None)) is not None:
         return groups[leader]
     # The server may be a child of the group leader, if that is a launcher.
     for pid, group in _group_members(groups):
-        if _has_open_file(pid, socket_link):
+        if find_descriptor(pid, link):
             return groups[group]
     for tree in trees:  # The server may be a daemon that has left the process group.
-        if any(_has_open_file(pid, socket_link) for pid in tree.members()):
+        if any(find_descriptor(pid, link) for pid in tree.members()):
             return groups[tree.leader]
     return None
+
+
+def socket_link(accepted: socket.socket) -> str:
+    """Return how /proc names the other end of a connection; "" if no local process has it."""
+    try:
+        inode = _socket_inode(accepted.getpeername(), accepted.getsockname())
+    except OSError:  # the connection was reset, or this system has no /proc
+        return ""
+    return f"socket:[{inode}]" if inode else ""
 
 
 def is_caller_connected(peer: Address, own: Address) -> bool:
@@ -85,13 +92,15 @@ def _group_members(groups: Mapping[int, str]) -> Iterable[tuple[int, int]]:
                 continue
 
 
-def _has_open_file(pid: int, link: str) -> bool:
-    """Return whether one of a process's file descriptors links to `link`."""
+def find_descriptor(pid: int, link: str, among: Sequence[str] = ()) -> str | None:
+    """Return the number of a process's descriptor that links to `link`, by default among all."""
+    folder = f"{PROC}/{pid}/fd"
     try:
-        with os.scandir(PROC / str(pid) / "fd") as files:
-            return any(_link_target(file.path) == link for file in files)
+        numbers = among or os.listdir(folder)
     except OSError:
-        return False
+        return None
+    # A new connection usually has a high number.
+    return next((n for n in reversed(numbers) if _link_target(f"{folder}/{n}") == link), None)
 
 
 def _link_target(path: str) -> str:

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from harness.environments.fault_proxy.refusals import RefusalRecorder
+from harness.environments.fault_proxy.sides import AppProcess, Sides
 from harness.environments.fault_proxy.tls import TlsTerminator
 from harness.environments.ports import LOOPBACK
 from harness.host import Address
@@ -186,6 +187,7 @@ class Link:
         back: The flow in the opposite direction.
         to: The destination's address.
         on_refused: Receives the destination's name if it refuses an application's connection.
+        sides: Identifies the processes of an application, and blocks those that a split separates.
     """
 
     def __init__(self, traffic: Traffic, there: Flow, back: Flow, to: Address) -> None:
@@ -194,6 +196,7 @@ class Link:
         self.back = back
         self.to = to
         self.on_refused: Callable[[str], Awaitable[None]] | None = None
+        self.sides: Sides | None = None
         self.origins: set[str] = set()  # local addresses of the outgoing connections
         self.recorded_ports: set[int] = set()  # the local ports of those that are recorded
         self._healed = asyncio.Event()
@@ -208,10 +211,11 @@ class Link:
             secured: Terminates TLS, if the client must use it.
         """
         tcp_fd = -1
+        owner = self.sides.owner_of(sock) if self.sides is not None and recorded_as else None
         if secured is not None:
-            if self.there.cut or self.back.cut:  # the recording would otherwise lack this attempt
+            if self._is_blocked(owner, recorded_as):  # the recording would lack this attempt
                 self._traffic.record_refused(recorded_as, 1)
-            await self._wait_for_healing()
+            await self._wait_for_healing(owner, recorded_as)
             try:
                 with sock.dup() as tcp_socket:
                     sock = await secured.from_program(sock)
@@ -219,8 +223,9 @@ class Link:
             except OSError:  # the client rejected the certificate, or does not use TLS
                 return
         flows = self.there.number, self.back.number
-        connection = self._traffic.accept(sock.detach(), *flows, recorded_as, tcp_fd)
-        if await self._wait_for_healing() and not self._traffic.waits(connection):
+        pid, name = (0, "") if owner is None else (owner.pid, owner.name)
+        connection = self._traffic.accept(sock.detach(), *flows, recorded_as, tcp_fd, pid, name)
+        if await self._wait_for_healing(owner, recorded_as) and not self._traffic.waits(connection):
             self._traffic.reset(connection)  # the client has given up
             return
         try:
@@ -252,10 +257,14 @@ class Link:
             return isinstance(e, NOT_LISTENING)
         return False
 
-    async def _wait_for_healing(self) -> bool:
+    def _is_blocked(self, owner: AppProcess | None, server: str) -> bool:
+        is_separated = self.sides is not None and self.sides.separates(owner, server)
+        return self.there.cut or self.back.cut or is_separated
+
+    async def _wait_for_healing(self, owner: AppProcess | None, server: str) -> bool:
         """Wait until no partition blocks either direction. Return whether waiting was necessary."""
         waited = False
-        while self.there.cut or self.back.cut:
+        while self._is_blocked(owner, server):
             waited = True
             self._healed.clear()
             await self._healed.wait()

@@ -40,6 +40,7 @@ from harness.environments.fault_proxy.hanging import HangingConnects
 from harness.environments.fault_proxy.links import AcceptHandler, Flow, Link, Pair, Port
 from harness.environments.fault_proxy.liveness import Liveness
 from harness.environments.fault_proxy.refusals import RefusalRecorder
+from harness.environments.fault_proxy.sides import Side, Sides
 from harness.environments.nodes import CLIENT, link_end_name, link_end_names
 from harness.environments.process_tree import ProcessTree
 from harness.native._core import Traffic
@@ -68,6 +69,7 @@ class Proxy:
             self.traffic, self.links, self._open_application_port, self.liveness.update_ports
         )
         self.hanging = HangingConnects(self.traffic, self._application_ports)
+        self.sides = Sides(self.guarded, self._separate)
         self.starting = 0  # the number of processes that are starting and not yet registered
 
     def flow(self, source: str, sink: str) -> Flow:
@@ -80,8 +82,23 @@ class Proxy:
         source, sink = link_end_names(pair, port_name)
         flows = self.flow(source, sink), self.flow(sink, source)
         link = self.links[source, sink] = Link(self.traffic, *flows, to)
-        link.on_refused = self.liveness.refused
+        link.on_refused, link.sides = self.liveness.refused, self.sides
         return link
+
+    def _separate(self, pairs: list[tuple[int, str]]) -> None:
+        self.traffic.separate(pairs)
+        for link in self.links.values():
+            link.notify_healed()
+
+    async def do_watch_application(self, tester: int | None) -> None:
+        self.sides.is_enabled, self.sides.tester = True, tester
+
+    async def do_split(self, partition: int, servers: list[list[str]]) -> list[Side] | str | None:
+        """See `Sides.split`. Return None if no application is being watched."""
+        return self.sides.split(partition, servers) if self.sides.is_enabled else None
+
+    async def do_rejoin(self, partition: int) -> None:
+        self.sides.heal(partition)
 
     async def _refuses(self, process: str) -> bool:
         link = next(link for (_, sink), link in self.links.items() if sink == process)

@@ -1,6 +1,7 @@
 // Python bindings of the fault proxy's data path and its recorder.
 #include "proxy/bindings.hpp"
 
+#include <nanobind/stl/pair.h>
 #include <nanobind/stl/string.h>
 #include <nanobind/stl/tuple.h>
 #include <nanobind/stl/vector.h>
@@ -71,7 +72,8 @@ void bind_proxy(nb::module_& m) {
       .def(nb::init<uint64_t>(), nb::arg("seed"))
       .def("flow", without_gil(&Traffic::create_flow))
       .def("accept", without_gil(&Traffic::accept), nb::arg("fd"), nb::arg("there"),
-           nb::arg("back"), nb::arg("node"), nb::arg("tcp_fd") = -1)
+           nb::arg("back"), nb::arg("node"), nb::arg("tcp_fd") = -1, nb::arg("pid") = 0,
+           nb::arg("process") = "")
       .def("waits", without_gil(&Traffic::is_client_connected), nb::arg("connection"))
       .def("connect", without_gil(&Traffic::connect), nb::arg("connection"), nb::arg("fd"))
       .def("reset", without_gil(&Traffic::reset), nb::arg("connection"))
@@ -90,6 +92,7 @@ void bind_proxy(nb::module_& m) {
            nb::arg("probability"))
       .def("remove_rule", without_gil(&Traffic::remove_rule), nb::arg("rule"))
       .def("cut", without_gil(&Traffic::cut), nb::arg("flows"))
+      .def("separate", without_gil(&Traffic::separate), nb::arg("pairs"))
       .def("shape", without_gil(&Traffic::shape), nb::arg("flow"), nb::arg("delay_s"),
            nb::arg("jitter_s"), nb::arg("bytes_per_s"))
       .def("close_after", without_gil(&Traffic::close_after), nb::arg("flow"), nb::arg("bytes"))

@@ -9,6 +9,7 @@
 #include <cerrno>
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -32,7 +33,11 @@ struct ApplicationSide {
   std::unique_ptr<ConnectionRecorder> recorder;
   // With TLS, the client's socket is a local relay. This is then an owned copy of the TCP socket.
   int tcp_fd = -1;
+  int pid = 0;  // of the process that opened the connection; 0 if it is unknown
 };
+
+// Pairs of an application's pid and a node, between which a partition blocks both directions.
+using Separations = std::set<std::pair<int, std::string>>;
 
 // A client's connection through the proxy to a server. An application's traffic passes through
 // a `CommandInterceptor`.
@@ -48,6 +53,7 @@ class Connection final : private InterceptedConnection {
         node_(std::move(application.node)),
         recorder_(std::move(application.recorder)),
         tcp_fd_(application.tcp_fd),
+        pid_(application.pid),
         client_{*this},
         server_{*this},
         upstream_(upstream, downstream, client_, server_, context, is_recorded()),
@@ -119,6 +125,12 @@ class Connection final : private InterceptedConnection {
     deliver_due();
   }
 
+  // Blocks this connection if it is among `separations`, and unblocks it otherwise.
+  void separate(const Separations& separations) {
+    upstream_.separated = downstream_.separated = separations.contains({pid_, node_});
+    deliver_due();
+  }
+
   // Blocks this connection permanently. The client never receives anything again, not even a reset.
   void silence_permanently() {
     silence(true);
@@ -180,7 +192,7 @@ class Connection final : private InterceptedConnection {
   std::string node_;
   std::unique_ptr<ConnectionRecorder> recorder_;
   std::optional<CommandInterceptor> interceptor_;
-  int tcp_fd_;
+  int tcp_fd_, pid_;
   ProxySocket client_, server_;
   Pipe upstream_, downstream_;
   bool finished_ = false, reached_server_ = false, drops_packets_ = false;

@@ -61,6 +61,8 @@ class Pipe {
   // Whether this connection alone is blocked, even if other traffic between the two processes
   // passes.
   bool silent = false;
+  // Whether a partition separates the application's process from the server.
+  bool separated = false;
 
   // `reverse` is the flow in the opposite direction, which carries the acknowledgements.
   Pipe(Flow& flow, const Flow& reverse, ProxySocket& from, ProxySocket& to, ProxyContext& context,
@@ -98,7 +100,7 @@ class Pipe {
         !is_partitioned() && !shared) {
       data.remove_prefix(write(data));
       if (data.empty() || sink.state != ProxySocket::OPEN) return;
-    } else if (flow_.cut || silent) {
+    } else if (is_blocked()) {
       flow_.held_total += static_cast<int64_t>(data.size());
     } else if (!flow_.is_fault_free()) {
       flow_.delayed += static_cast<int64_t>(data.size());
@@ -154,8 +156,7 @@ class Pipe {
       window_.reopen();
     else if (held_ > 0)
       window_.start_timer(monotonic_ns());
-    while (!queue_.empty() && sink.state == ProxySocket::OPEN && !flow_.cut && !silent &&
-           !sink_full_) {
+    while (!queue_.empty() && sink.state == ProxySocket::OPEN && !is_blocked() && !sink_full_) {
       QueuedItem& item = queue_.front();
       bool waits = item.paused_by != 0 || !flow_.is_fault_free();
       if (waits && item.due > monotonic_ns() + TIMER_SLACK_NS) {
@@ -234,8 +235,9 @@ class Pipe {
   // Whether the queue has items that a partition kept from reaching the sink.
   bool awaits_retransmission_ = false;
 
+  bool is_blocked() const { return flow_.cut || silent || separated; }
   // Returns whether a fault blocks the pipe's bytes, or their acknowledgements.
-  bool is_partitioned() const { return flow_.cut || reverse_.cut || silent; }
+  bool is_partitioned() const { return is_blocked() || reverse_.cut; }
 
   // Returns the number of queued bytes at which the pipe stops reading its source. A recording
   // needs the time of each command and of the close, so its pipes keep reading in a partition.

@@ -68,17 +68,20 @@ class Traffic {
   //
   // `node` names the destination if the client is an external application, and is empty otherwise.
   // Only such connections are recorded, intercepted and have their addresses rewritten. For
-  // `tcp_fd`, see `ApplicationSide`.
+  // `tcp_fd` and `pid`, see `ApplicationSide`. `process` is the recorded name of that process.
   uint64_t accept(int fd, size_t upstream, size_t downstream, const std::string& node,
-                  int tcp_fd = -1) {
+                  int tcp_fd = -1, int pid = 0, const std::string& process = "") {
     return run_on_thread([&] {
-      ApplicationSide application{node, nullptr, tcp_fd};
+      ApplicationSide application{node, nullptr, tcp_fd, pid};
       if (recorder_ && !node.empty())
         application.recorder = std::make_unique<ConnectionRecorder>(*recorder_, node);
+      if (application.recorder && !process.empty())
+        application.recorder->note(FrameKind::PROCESS, process);
       uint64_t number = ++accepted_;
       connections_.emplace(number, std::make_unique<Connection>(number, fd, *flows_.at(upstream),
                                                                 *flows_.at(downstream), context_,
                                                                 std::move(application)));
+      if (!separations_.empty()) connections_.at(number)->separate(separations_);
       if (recorder_ && recorder_->has_ended() && !node.empty()) connections_.at(number)->reset();
       return number;
     });
@@ -215,6 +218,14 @@ class Traffic {
     });
   }
 
+  // Blocks exactly the connections between these processes of an application and these nodes.
+  void separate(const std::vector<std::pair<int, std::string>>& pairs) {
+    run_on_thread([&] {
+      separations_ = {pairs.begin(), pairs.end()};
+      for (auto& [number, each] : connections_) each->separate(separations_);
+    });
+  }
+
   // Sets the delay, jitter and bandwidth limit of the traffic from one process to another. Zero
   // disables each.
   void shape(size_t flow, double delay_s, double jitter_s, double bytes_per_s) {
@@ -302,6 +313,7 @@ class Traffic {
   std::unique_ptr<Recorder> recorder_;
   std::vector<std::unique_ptr<Flow>> flows_;
   std::unordered_map<uint64_t, std::unique_ptr<Connection>> connections_;
+  Separations separations_;
   uint64_t accepted_ = 0, rules_added_ = 0;
   bool stopping_ = false;
   // A pipe that wakes the proxy thread when a task is queued.

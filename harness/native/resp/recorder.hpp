@@ -65,7 +65,8 @@ enum class FrameKind : uint8_t {
   HALF_OPEN,
   CLOSING,
   POSITION,
-  SERVER_CLOSED
+  SERVER_CLOSED,
+  PROCESS
 };
 
 // Running totals of a recording. `writes` counts the commands that may write.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Final, cast
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -13,7 +13,7 @@ from harness.history import events
 from harness.history.operations import Op
 from harness.history.record import PlannedFault
 from harness.nemesis.requested_failover import request_timeout_s
-from harness.nemesis.schedule import FaultSchedule, schedule_faults
+from harness.nemesis.schedule import schedule_faults
 from harness.running.building.request_plan import traffic_before_s
 from harness.running.context import RunContext
 from harness.running.events import PhaseBegan
@@ -64,11 +64,11 @@ class RequestSchedule:
             timeout_s = request_timeout_s(request.arguments)
             self._run.tell(f"{request.fault}: waiting up to {timeout_s:g} s for a new primary")
             self._run.emit(PhaseBegan(self._phase, "waiting for a new primary", timeout_s))
-        self._plan = cast(FaultSchedule, step[1])
+        self._plan = step[1]
         return step[0], self
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
-        self._plan = cast(FaultSchedule, self._plan.update(ctx, op))
+        self._plan = self._plan.update(ctx, op)
         found = events.fault_of(op)
         if op.type == "invoke" or found is None or found[1] not in self._names:
             return self

@@ -9,6 +9,7 @@ from typing import Final
 from harness.account.attempts import PROMPT_NS, Attempt
 from harness.account.outages import MIN_OUTAGE_NS
 from harness.account.service import POLL_DELAY_NS, ServiceState
+from harness.account.splits import Split, splits
 from harness.history.event_types.client_activity import ClientActivity
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
@@ -42,7 +43,31 @@ def application_attempts(
             and state.working_throughout(write.began, write.ended) is not None
         )
 
-    return [*_failure_periods(recorded), *(w for pair, w in writes if not is_abandoned(pair, w))]
+    found = [*_failure_periods(recorded), *(w for pair, w in writes if not is_abandoned(pair, w))]
+    for split in splits(recorded):
+        found = [kept for each in found if (kept := _without_cut_off_time(each, split))]
+    return found
+
+
+def _without_cut_off_time(attempt: Attempt, split: Split) -> Attempt | None:
+    """Return the part of an attempt that did not fail or wait only because its process was cut off.
+
+    Some connections fail throughout a split, so only the whole application's outages count then.
+    """
+    over = split.healed + PROMPT_NS  # the held requests and replies arrive after healing
+    if attempt.ended < split.began or attempt.began > over:
+        return attempt
+    attempt = attempt._replace(connection=None)
+    if attempt.ok:
+        was_held = split.served_since < split.healed and split.healed - PROMPT_NS <= attempt.ended
+        return attempt._replace(began=min(attempt.ended, over)) if was_held else attempt
+    if attempt.ended <= split.served_since:
+        return attempt
+    if attempt.ended > over:
+        return attempt._replace(began=over)
+    return (
+        attempt._replace(ended=split.served_since) if attempt.began < split.served_since else None
+    )
 
 
 def sent_writes(

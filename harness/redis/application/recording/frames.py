@@ -43,6 +43,9 @@ CLOSING: Final = 13  # which side has closed first; `CLOSED` follows when both s
 # lines that differ.
 POSITION: Final = 14
 SERVER_CLOSED: Final = 15  # no data; the server has closed or reset its side of the connection
+# The name of the process that opened the connection, such as `worker.py (pid 4711)`. It follows
+# `OPENED`, if the proxy has identified that process.
+PROCESS: Final = 16
 NO_CONNECTION: Final = 0
 CHANGES_PREFIX: Final = b"\n"  # no RESP message begins with this byte
 INJECTED_ERROR: Final = b"error"
@@ -63,7 +66,7 @@ class Frame(msgspec.Struct, frozen=True, gc=False):
     """One event on a recorded connection.
 
     Attributes:
-        kind: One of the constants `OPENED` to `SERVER_CLOSED`.
+        kind: One of the constants `OPENED` to `PROCESS`.
         connection: The connection number, starting at 1.
         time: A reading of `time.monotonic_ns()`.
         data: The payload, whose meaning depends on `kind`.
@@ -156,7 +159,7 @@ def _parse_batches(path: Path, file: IO[bytes]) -> Iterator[Batch]:
         last_header_offset = chunk_size - HEAD_BYTES
         while offset <= last_header_offset:
             kind, connection, time, size = _HEADER.unpack_from(chunk, offset)
-            if not OPENED <= kind <= SERVER_CLOSED:
+            if not OPENED <= kind <= PROCESS:
                 raise HistoryError(
                     f"{path} is damaged or is not a traffic recording: invalid frame at byte "
                     f"{chunk_offset + offset} (kind {kind})"

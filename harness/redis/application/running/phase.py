@@ -18,15 +18,16 @@ from collections.abc import AsyncIterator
 from typing import Final
 
 from harness.checkers.deadlines import observation_s
+from harness.environments.application_faults import watch_application
 from harness.environments.docker.services import ApplicationServices
 from harness.environments.protocol import ServesApplications, TrafficCounts
 from harness.environments.real import RealTimeEnvironment
 from harness.generators import TimeLimit
 from harness.history.event_types.application import ApplicationEnded
 from harness.history.events import Doubt
-from harness.nemesis.schedule import schedule_faults
 from harness.redis.application.checking.symptoms.recovery import CATCH_UP_NS, SECOND_NS
 from harness.redis.application.running.background import inject, report_progress, wait
+from harness.redis.application.running.longer_partitions import application_schedule
 from harness.redis.application.running.program import Program
 from harness.redis.application.running.traffic import recorded
 from harness.redis.application.running.variables import variables
@@ -75,6 +76,7 @@ async def apply(run: RunContext) -> None:
     if notice := observation_notice(run.spec, has_faults=bool(run.parts.plan.faults)):
         run.tell(notice)
     run.begin("apply", "running the application")
+    await watch_application(env)
     services = await _divert_services(run)
     async with recorded(run, env):
         application = _ApplicationRun(run, env, program)
@@ -104,6 +106,7 @@ async def _divert_services(run: RunContext) -> ApplicationServices | None:
 async def record_user_programs(run: RunContext) -> AsyncIterator[None]:
     """Record the programs that the user starts during the block, as with `harness up`."""
     env = environment_of(run)
+    await watch_application(env)
     async with recorded(run, env):
         yield
         if not (counts := await env.heard()).writes:
@@ -239,7 +242,7 @@ class _ApplicationRun:
                 if not self._finished.is_set():
                     until.reschedule(loop.time())
             return
-        faults = schedule_faults(self._run.parts.plan.faults)
+        faults = application_schedule(spec, self._run.parts.plan)
         if spec.repeat_s is None:
             until.reschedule(loop.time() + limit_s)
             await inject(self._run, faults, self._finished)

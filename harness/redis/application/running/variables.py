@@ -84,7 +84,9 @@ def variables(
     if credentials.password:
         values["REDIS_PASSWORD"] = credentials.password
     if sentinels := target.features.sentinels:
-        values["REDIS_SENTINELS"] = _address_list(env, sentinels)
+        # The first Sentinel shares the first primary's host. Most clients ask the Sentinels in
+        # order, and would never learn of a failover from one that is isolated with the primary.
+        values["REDIS_SENTINELS"] = _address_list(env, [*sentinels[1:], sentinels[0]])
         values["REDIS_SENTINEL_MASTER"] = (
             target.watched_as if isinstance(target, RedisDatabase) else ""
         )

@@ -14,6 +14,7 @@ from harness.account.service import (
     reconnects_at_once,
     without_primary,
 )
+from harness.account.splits import splits
 from harness.checkers.deadlines import max_recovery_of
 from harness.history.event_types import client_activity
 from harness.history.event_types.application import ApplicationEnded
@@ -81,6 +82,13 @@ class Recovery:
             healed = fault.injected if reconnects_at_once(fault) else fault.possibly_until
             down_until = disrupted_until(fault, self.primaries)
             yield Fault(fault.fault, fault.began, down_until, healed, fault.facts)
+
+    def reachable_at(self, time: int) -> int:
+        """Return from when every process of the application could learn of an event at `time`."""
+        for split in splits(self.recorded):
+            if split.began <= time < split.healed:
+                time = min(split.healed, max(time, self.until))
+        return time
 
     def was_primary(self, node: str, time: int) -> bool:
         """Return whether clients were routed to a node at `time`, or shortly before."""

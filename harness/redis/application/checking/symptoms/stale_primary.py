@@ -39,30 +39,30 @@ class StalePrimary(ClientCheck):
 
     def symptoms(self, activity: ClientActivity, recovery: Recovery) -> Iterator[Symptom]:
         for promotion in recovery.promotions:
-            first, lasted = _stale_writes(promotion, activity, recovery)
+            since, first, lasted = _avoidable_writes(promotion, activity, recovery)
             if lasted < MIN_GRACE_NS:
                 continue
             old, new = promotion.old, promotion.new
             if old == new:
                 old, new = f"the old primary behind {old}", "another server"
-            sentence = (
-                f"the client kept writing to {old} for {secs(lasted)} after "
-                f"{new} was promoted (announced at {secs(promotion.time)})"
-            )
+            event = f"{new} was promoted (announced at {secs(promotion.time)})"
+            if since > promotion.time:
+                event += f" and the partition was healed (at {secs(since)})"
+            sentence = f"the client kept writing to {old} for {secs(lasted)} after {event}"
             if not activity.discovers:
                 sentence += ", but it uses no topology discovery that would have reported it"
             # A client that was idle may need its first write to learn of the promotion.
             proven = activity.discovers and lasted - first >= MIN_GRACE_NS
             unless = "the writer uses a fixed address on purpose, or cannot reach the discovery"
-            found = symptom(sentence, promotion.time, lasted, proven=proven, unless=unless)
-            has_ended = _has_switched(promotion, promotion.time + lasted, activity, recovery)
+            found = symptom(sentence, since, lasted, proven=proven, unless=unless)
+            has_ended = _has_switched(promotion, since + lasted, activity, recovery)
             yield with_deadline(found, recovery, has_ended=has_ended, idle_ns=first)
 
     def unexamined(self, recovery: Recovery) -> str:
         moves = (each for each in recovery.promotions if each.old == each.new)
         if any(unverified_failover_windows(recovery.recorded)):
             cause = "only a probe confirmed the failover"
-        elif any(_stale_writes_by_server(each, recovery) is None for each in moves):
+        elif any(_stale_writes_by_server(each, recovery, each.time) is None for each in moves):
             cause = "the recording does not show which server behind one name received each write"
         else:
             return ""
@@ -72,10 +72,25 @@ class StalePrimary(ClientCheck):
         return len(recovery.promotions)
 
     def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
-        longest = max(_stale_writes(each, activity, recovery)[1] for each in recovery.promotions)
+        longest = max(_avoidable_writes(p, activity, recovery)[2] for p in recovery.promotions)
+        if any(recovery.reachable_at(each.time) > each.time for each in recovery.promotions):
+            return (
+                f"writes to an old primary ended within {secs(longest)} of the time at which every "
+                "process could reach the new one"
+            )
         if longest:
             return f"writes to an old primary ended within {secs(longest)} of each promotion"
         return "no old primary accepted a write after a promotion"
+
+
+def _avoidable_writes(
+    promotion: Failover, activity: ClientActivity, recovery: Recovery
+) -> tuple[int, int, int]:
+    """Return from when every process could learn of a promotion, and the times from then to the
+    first and the last write to the old primary."""
+    since = recovery.reachable_at(promotion.time)
+    first, last = _stale_writes(promotion, activity, recovery, since)
+    return since, first, last
 
 
 def _has_switched(
@@ -90,7 +105,7 @@ def _has_switched(
     return recovery.has_resumed(last_stale) and max(ends, default=0) > last_stale
 
 
-def _stale_writes_by_server(promotion: Failover, recovery: Recovery) -> Span | None:
+def _stale_writes_by_server(promotion: Failover, recovery: Recovery, since: int) -> Span | None:
     """Return `_stale_writes` from the epoch that each connection reported; None if unknown."""
     recorded, time = recovery.recorded, promotion.time
     traffic = next((event.what for event in recorded.events.of(TrafficSeen)), TrafficSeen())
@@ -107,24 +122,26 @@ def _stale_writes_by_server(promotion: Failover, recovery: Recovery) -> Span | N
     if traffic.unmeasured is not None or not replaced:
         return None
     old = replaced[min(replaced)]
-    if old.until <= time:  # a probe follows every write
+    if old.until <= since:  # a probe follows every write
         return 0, 0
     stale = [
-        p.invoke.time - time
+        p.invoke.time - since
         for p in recorded.pairs
-        if p.type == "ok" and p.invoke.f != "read" and p.invoke.time > time
+        if p.type == "ok" and p.invoke.f != "read" and p.invoke.time > since
         if p.outcome.position is not None and epochs[p.outcome.position.epoch] is old
     ]
     first, last = min(stale, default=0), max(stale, default=0)
-    if traffic.verified is not None and old.until - time >= MIN_GRACE_NS > last - first:
+    if traffic.verified is not None and old.until - since >= MIN_GRACE_NS > last - first:
         return None  # the history is a sample, which may omit the stale writes
     return first, last
 
 
-def _stale_writes(promotion: Failover, activity: ClientActivity, recovery: Recovery) -> Span:
-    """Return the times from a promotion to the first and the last write to the old primary."""
+def _stale_writes(
+    promotion: Failover, activity: ClientActivity, recovery: Recovery, since: int
+) -> Span:
+    """Return the times from `since` to the first and the last later write to the old primary."""
     if promotion.old == promotion.new:  # the writes are summarized by name, not by server
-        return _stale_writes_by_server(promotion, recovery) or (0, 0)
+        return _stale_writes_by_server(promotion, recovery, since) or (0, 0)
     # Once the node is a replica, it serves only scripts that do not write. Once it is promoted
     # again, the writes are in the right place.
     demoted = (since for since, _ in recovery.primaries.reported(promotion.old, "replica"))
@@ -139,7 +156,7 @@ def _stale_writes(promotion: Failover, activity: ClientActivity, recovery: Recov
     ):
         return 0, 0
     writes = activity.writes.get(promotion.old, ())
-    stale = [(start, end) for start, end in writes if start < until and end > promotion.time]
-    if not stale:
+    stale = [(start, end) for start, end in writes if start < until and end > since]
+    if not stale or until <= since:
         return 0, 0
-    return max(0, stale[0][0] - promotion.time), int(min(stale[-1][1], until)) - promotion.time
+    return max(0, stale[0][0] - since), int(min(stale[-1][1], until)) - since
