@@ -13,6 +13,7 @@ from harness.history import History, Op
 from harness.history.event_types.application import DriverCalled, TrafficSeen, Verified
 from harness.history.event_types.client_activity import ClientActivity, ItemSummary
 from harness.history.event_types.differential import Mismatch, MismatchFound
+from harness.history.event_types.lock_usage import LockUsage
 from harness.history.event_types.session_continuity import SessionContinuity
 from harness.history.events import Ended, FaultBegan, FaultEnded, LogRead, operations, read
 from harness.history.migrations.evidence import missing_evidence
@@ -49,7 +50,8 @@ FORMAT_1_FAULTS = {
         {"kind": "one-way", "grudge": {"n1": ["n2"]}},
     ),
 }
-CURRENT_RECORDING = TrafficSeen(epochs=[]), ClientActivity(items=ItemSummary()), SessionContinuity()
+CURRENT_ACTIVITY = ClientActivity(items=ItemSummary(), locks=LockUsage())
+CURRENT_RECORDING = TrafficSeen(epochs=[]), CURRENT_ACTIVITY, SessionContinuity()
 SPEC = {
     "target": "targets.memorydb_py:MemoryDB",
     "workload": "transactions",
@@ -189,8 +191,9 @@ def test_a_wrong_reply_gains_the_command_that_its_aspect_names() -> None:
         ),
         (
             [*CURRENT_RECORDING[::2], ClientActivity(), Ended()],
-            {"lost-items", "duplicate-deliveries"},
+            {"lost-items", "duplicate-deliveries", "two-holders"},
         ),
+        ([*CURRENT_RECORDING[::2], ClientActivity(items=ItemSummary()), Ended()], {"two-holders"}),
     ],
 )
 def test_missing_evidence_names_the_checks_that_need_it(events: list, checks: set[str]) -> None:

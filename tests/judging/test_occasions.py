@@ -8,6 +8,7 @@ import pytest
 from harness.cli.commands import run_command
 from harness.history.event_types.application import DriverCall, DriverCalled
 from harness.history.event_types.client_activity import QueueActivity
+from harness.history.event_types.lock_usage import LockUsage
 from harness.history.event_types.redundancy import RedundancySeen
 from harness.history.event_types.session_continuity import SessionContinuity
 from harness.history.events import StalePrimaryProbes
@@ -87,6 +88,10 @@ def consumer(occurs):
     return ClientRun({"queues": [QUEUE] if occurs else []})
 
 
+def lock_holder(occurs):
+    return ClientRun({"locks": LockUsage(acquisitions=2, in_use=[(0, ns(20 if occurs else 5))])})
+
+
 def client_in_a_failover(occurs):
     run = ClientRun()
     if occurs:
@@ -123,6 +128,7 @@ RUNS = {
     "ttl": expiring_keys,
     "callers": library,
     "stale-primary": client_in_a_failover,
+    "two-holders": lock_holder,
     "connection-leak": client_under_three_faults,
     **dict.fromkeys(("stalled", "lost-items", "duplicate-deliveries"), consumer),
     **dict.fromkeys(("stuck", "resubscribed", "session-state", "sent-again"), client_under_a_fault),

@@ -21,7 +21,13 @@ from tests.support.runs.archives import unpack_archive
 pytestmark = pytest.mark.slow
 ARCHIVE = Path(__file__).with_name("applications-f63831ef.tar.xz")
 WITHOUT_LEDGER = ["stalled", "resubscribed"]
-ADDED_LATER = ("lost-items", "duplicate-deliveries", "session-state", "connection-leak")
+ADDED_LATER = (
+    "lost-items",
+    "duplicate-deliveries",
+    "session-state",
+    "connection-leak",
+    "two-holders",
+)
 # The release also counted the writes that the restart lost against `linearizable`.
 CORRECTED = {"counter-kill": {"linearizable"}}
 

@@ -2,7 +2,8 @@
 
 The operations of a history are not enough for those checks: a large recording keeps only a sample,
 and pub/sub commands and connection attempts are not operations. The summary has a bounded size, and
-contains the names of commands, keys and channels but no values. All times are history times in ns.
+contains the names of commands, keys and channels but no values except the start of a lock's token.
+All times are history times in ns.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from typing import ClassVar, Final, Literal
 
 import msgspec
 
+from harness.history.event_types.lock_usage import LockUsage
 from harness.history.event_types.observations import CONNECTION_ATTEMPTS, BlindSpot
 
 # Failures that have no error code, because the server sent no reply.
@@ -280,6 +282,24 @@ class HiddenScript(msgspec.Struct, frozen=True, kw_only=True):
     until: int
 
 
+# Why repeated deliveries cannot be counted:
+#   unidentified  a script took items, but neither its reply nor its commands contained a payload
+#   untraced      a script returned data, and its commands were never observed
+#   unrecorded    clients received a payload repeatedly whose additions were not recorded
+#   forgotten     a client received an item that the ledger may have forgotten
+Obstacle = Literal["unidentified", "untraced", "unrecorded", "forgotten"]
+
+
+class UncountedDeliveries(msgspec.Struct, frozen=True, kw_only=True):
+    """Deliveries from `since` to `until` that may be duplicates. An untraced script has no key."""
+
+    obstacle: Obstacle
+    since: int
+    until: int
+    key: str = ""
+    script: str = ""
+
+
 class ItemSummary(msgspec.Struct, frozen=True, kw_only=True):
     """What became of the items in the application's queues.
 
@@ -297,6 +317,7 @@ class ItemSummary(msgspec.Struct, frozen=True, kw_only=True):
     balances: list[QueueBalance] | None = None
     never_traced: list[str] = []
     hidden: list[HiddenScript] = []
+    uncounted: list[UncountedDeliveries] = []
 
 
 # Why a subscription delivered nothing: the server ended it, the client closed its connection
@@ -359,6 +380,7 @@ class ClientActivity(msgspec.Struct, frozen=True, kw_only=True):
         writes: By node, the intervals in which it was sent writes that it did not refuse.
         unavailable: By node, the intervals in which it replied with errors such as LOADING.
         items: The result of the ledger of items.
+        locks: The acquisitions of locks, and their overlaps.
     """
 
     NAME: ClassVar[str] = "clients"
@@ -377,3 +399,4 @@ class ClientActivity(msgspec.Struct, frozen=True, kw_only=True):
     gaps: list[SubscriptionGap] = []
     commands: list[CommandActivity] = []
     items: ItemSummary | None = None
+    locks: LockUsage | None = None

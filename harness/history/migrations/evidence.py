@@ -64,5 +64,7 @@ def _of_clients(events: Events) -> Iterator[MissingEvidence]:
         yield MissingEvidence("a ledger of items", of_items)
         if any(each.happened for each in events.of(FaultBegan)):  # else they have no occasion
             yield MissingEvidence("a ledger of items", of_consumers, of_application=True)
+    if activity is None or activity.locks is None:  # up to release 0.9
+        yield MissingEvidence("the application's locks", ("two-holders",))
     if not events.of(SessionContinuity):  # up to release 0.4
         yield MissingEvidence("the clients' reconnections", ("session-state", "connection-leak"))

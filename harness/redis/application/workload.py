@@ -35,6 +35,7 @@ from harness.redis.application.checking.symptoms.stale_primary import StalePrima
 from harness.redis.application.checking.symptoms.stalled import StalledConsumer
 from harness.redis.application.checking.symptoms.stuck import StuckOnError
 from harness.redis.application.checking.symptoms.time_to_recover import TimeToRecover
+from harness.redis.application.checking.symptoms.two_holders import TwoHolders
 from harness.redis.application.confirmation.step import confirm
 from harness.redis.application.recording.compaction import InterningDecoder, remove_long_values
 from harness.redis.application.running.phase import apply, environment_of, record_user_programs
@@ -147,6 +148,7 @@ class Application(UsesCommands):
             "resubscribed": Resubscribed(),
             "lost-items": LostItems(self.analyzer),
             "duplicate-deliveries": DuplicateDeliveries(self.analyzer),
+            "two-holders": TwoHolders(),
             **self.claims_of_connections(),
             "session-state": SessionState(),
             "connection-leak": ConnectionLeak(),

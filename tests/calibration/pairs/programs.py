@@ -138,6 +138,20 @@ def handle_lost_replies(broken):
     assert redis("LPOP", "jobs") or redis("LPOP", "lossy:taken"), "a job was lost"
 
 
+def lock_across_restart(broken):
+    """One worker holds a lock during a restart, after which another one tries to acquire it."""
+    redis = Connection()
+    redis("SET", "lock", "first", "NX", "PX", 600_000)
+    repeat_until_error(redis, "GET", "other")
+    redis = reconnect()
+    redis("SET", "lock", "second", "NX", "PX", 600_000)
+    while "flags=O" not in redis("CLIENT", "LIST"):  # an unobserved script disables sampling
+        time.sleep(0.05)
+    release = "if redis.call('GET', KEYS[1]) == ARGV[1] then redis.call('DEL', KEYS[1]) end"
+    for token in "second", "first":
+        redis("EVAL", release, 1, "lock", token)
+
+
 def replace_connections(broken):
     """Open a new connection after each error. If broken, leave the old connection open."""
     connections = []

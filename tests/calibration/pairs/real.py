@@ -88,6 +88,13 @@ def client_mishandles_lost_replies(variant):
     return application(variant, "handle_lost_replies", drops, fail_on=warnings)
 
 
+@fails("two-holders")
+def restart_forgets_a_lock(variant):
+    restart = fault("kill", 0.3, 0.4, victim="primary")
+    fields = {"options": {} if variant.broken else DURABLE, "fail_on": ("two-holders",)}
+    return application(variant, "lock_across_restart", restart, **fields)
+
+
 @fails("connection-leak")
 def client_leaks_connections(variant):
     errors = [

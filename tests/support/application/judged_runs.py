@@ -2,6 +2,7 @@
 
 from harness.history.event_types.application import ApplicationEnded, Epoch, TrafficSeen
 from harness.history.event_types.client_activity import ClientActivity, ItemSummary
+from harness.history.event_types.lock_usage import LockUsage
 from harness.history.events import Primaries
 from harness.history.operations import Position
 from harness.judging.application_result import check_result
@@ -97,8 +98,8 @@ class ClientRun(ApplicationRun):
         super().__init__(application_must_pass=True, **spec)
         if outage:
             self.fault(fault, outage[0] * 1000, outage[1] * 1000, node="n1")
-        fields = {"until": ns(EXIT_S), "items": ItemSummary(), **(activity or {})}
-        self.event(61_900, ClientActivity(**fields))
+        fields = {"until": ns(EXIT_S), "items": ItemSummary(), "locks": LockUsage()}
+        self.event(61_900, ClientActivity(**fields | (activity or {})))
 
 
 def assert_result(run, check, expected):

@@ -69,6 +69,6 @@ in `periods`. `key_histories` bounds when a key vanished, and `unobserved` finds
 which no reply would have shown an eviction.
 
 In `symptoms`, begin with `base` (symptoms to verdicts) and `recovery` (when the database worked).
-The checks are in `stalled`, `items`, `stuck`, `stale_primary`, `resubscribed`, `continuity` and
-`time_to_recover`. `item_account` gives each queued item one outcome.
+The checks are in `stalled`, `items`, `stuck`, `stale_primary`, `resubscribed`, `continuity`,
+`two_holders` and `time_to_recover`. `item_account` gives each queued item one outcome.
 """

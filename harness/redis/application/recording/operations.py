@@ -37,6 +37,10 @@ from harness.redis.application.recording.continuity.connection import Connection
 from harness.redis.application.recording.continuity.tracker import ContinuityTracker
 from harness.redis.application.recording.final_read import FUNCTIONS
 from harness.redis.application.recording.frames import DELIVERED, HEAD_BYTES, REPLY, REQUEST, Batch
+from harness.redis.application.recording.locks.connection import ConnectionLocks
+from harness.redis.application.recording.locks.effects import Client
+from harness.redis.application.recording.locks.summary import lock_usage
+from harness.redis.application.recording.locks.tracker import LockTracker
 from harness.redis.application.recording.memory_budget import MAX_BYTES, MemoryBudget
 from harness.redis.application.recording.monitor import (
     END_NS,
@@ -124,6 +128,7 @@ class _Connection:
         monitored: The connection's lines in the MONITOR output, if its node was monitored.
         activity: Summarizes the connection for the client-side checks, if they concern it.
         continuity: Tracks the connection's session state for those checks.
+        locks: Tracks the connection's locks for those checks.
         probes: Gives the connection's writes their positions.
         counted_until: Later commands are missing from the last counts of the connection's server.
     """
@@ -137,6 +142,7 @@ class _Connection:
             self.conversation.on_subscription = self._on_subscription
             self.conversation.on_push = activity.message
         self.continuity: ConnectionContinuity | None = None
+        self.locks: ConnectionLocks | None = None
         self.monitored: MonitoredConnection | None = None
         self.counted_until = END_NS
         self.time = 0  # timestamp of the connection's latest frame
@@ -160,11 +166,14 @@ class _Connection:
     def end(self) -> None:
         """Finish the pending commands, and mark the replies that the application never received."""
         answered = len(self._operations)
-        self.conversation.on_close()
         # A server that does not answer probes may be a proxy, whose backend can still execute the
         # commands.
+        is_closed = self.is_closed_by_server and self.probes.has_answer
+        if self.locks is not None:
+            self.locks.is_closed_by_server = is_closed
+        self.conversation.on_close()
         for unanswered in self._operations[answered:]:
-            unanswered.is_closed = self.is_closed_by_server and self.probes.has_answer
+            unanswered.is_closed = is_closed
         if self.activity is not None:
             self.activity.closed(self.time)
         if self.continuity is not None:
@@ -218,6 +227,8 @@ class _Connection:
             activity.exchange(exchange, self._session.database)
         if self.continuity is not None:
             self.continuity.exchange(exchange, self._session.database)
+        if self.locks is not None:
+            self.locks.exchange(exchange, self._session.database)
         recorded = self._operations
         previous_count = len(recorded)
         self._session.process_exchange(exchange)
@@ -297,6 +308,7 @@ class _RecordingReader:
         self.truncated_at: int | None = None
         self.activity: ActivityTracker | None = None
         self.continuity = ContinuityTracker()
+        self.locks = LockTracker()
         self.in_final_read = False
         self.last_polls: Sequence[tuple[str, int]] = ()
         self._monitor = monitor
@@ -370,6 +382,8 @@ class _RecordingReader:
             connection.activity.event(kind, data, batch.time)
         if connection.continuity is not None:
             connection.continuity.event(kind, data, batch.time)
+        if connection.locks is not None:
+            connection.locks.event(kind, data, batch.time)
         if kind == DELIVERED:
             connection.mark_delivered(int.from_bytes(data, "little"))
             self._advance_check(batch.time)
@@ -405,12 +419,16 @@ class _RecordingReader:
         self.opened[batch.connection] = batch.time, node
         session = Session(batch.connection, node, self.sampler or self.collected)
         activity: ConnectionActivity | None = None
+        source = None
         if self.activity is not None and self.in_final_read:
             activity = FinalReadActivity(self.activity)
         elif self.activity is not None:
             source = self.activity.attempted(batch.connection, node, batch.time)
             activity = None if source is None else ConnectionActivity(self.activity, source)
         connection = self._open[batch.connection] = _Connection(session, self, activity)
+        if source is not None:
+            client = Client(source.number, node, source.shard)
+            connection.locks = ConnectionLocks(self.locks, client, self.collected.scripts)
         if self.activity is not None and not self.in_final_read:
             connection.continuity = ConnectionContinuity(
                 self.continuity, session.number, batch.time
@@ -505,6 +523,7 @@ def operations(
     reader.end()
     assert reader.activity is not None
     activity = reader.activity.summary(since, whole=reader.until is None)
+    activity = replace(activity, locks=lock_usage(reader.locks, since))
     blind_spots = list(reader.activity.blind_spots(activity, since))
     continuity = reader.continuity.summary(since)
     blind_spots += reader.continuity.blind_spots()

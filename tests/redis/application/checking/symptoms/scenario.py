@@ -19,6 +19,7 @@ from harness.redis.application.checking.symptoms.stale_primary import StalePrima
 from harness.redis.application.checking.symptoms.stalled import StalledConsumer
 from harness.redis.application.checking.symptoms.stuck import StuckOnError
 from harness.redis.application.checking.symptoms.time_to_recover import TimeToRecover
+from harness.redis.application.checking.symptoms.two_holders import TwoHolders
 from harness.redis.application.recording import frames
 from harness.redis.application.recording.operations import operations
 from harness.redis.resp import encode, pack
@@ -33,6 +34,7 @@ SHARDS = {"n1": "s1", "n2": "s1", "n3": "s1", "n4": "s2"}
 CHECKS = {
     "session-state": SessionState(),
     "connection-leak": ConnectionLeak(),
+    "two-holders": TwoHolders(),
     "stuck": StuckOnError(),
     "stale-primary": StalePrimary(),
     "resubscribed": Resubscribed(),

@@ -1,0 +1,1 @@
+"""Tests of the check `two-holders`, with scripted recordings and with real lock programs."""
