@@ -11,7 +11,13 @@ from msgspec.structs import replace
 
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.event_types.application import TrafficSeen
-from harness.history.event_types.client_activity import ClientActivity, ItemIncident, ItemSummary
+from harness.history.event_types.client_activity import (
+    ClientActivity,
+    ItemIncident,
+    ItemSummary,
+    Obstacle,
+    UncountedDeliveries,
+)
 from harness.history.recorded import Recorded
 from harness.history.schema.reasons import Reason
 from harness.judging.application_result import UNTESTED
@@ -24,7 +30,7 @@ from harness.redis.application.checking.symptoms.base import (
     symptom,
     with_deadline,
 )
-from harness.redis.application.checking.symptoms.item_account import ItemAccount
+from harness.redis.application.checking.symptoms.item_account import MAX_LISTED_QUEUES, ItemAccount
 from harness.redis.application.checking.symptoms.recovery import (
     Fault,
     Recovery,
@@ -39,6 +45,16 @@ _EXPLANATIONS: Final = {
     "stranded": "taken by a reply that never arrived, and still pending but never read again",
     "vanished": "missing after a pop that got no reply",
     "skipped": "skipped by the readers of the stream",
+}
+_OBSTACLES: Final[dict[Obstacle, str]] = {
+    "unidentified": "the script {script} takes items from {key} without returning them as they "
+    "were added; let the script also return each item's payload or id",
+    "untraced": "the script {script} may take items, but its commands were not observed; "
+    + HOW_TO_TRACE,
+    "unrecorded": "clients received equal items from {key} whose additions were not recorded; "
+    "add the items during the run",
+    "forgotten": "{key} delivered an item that the ledger of items does not know, and may have "
+    "forgotten; add fewer items per second",
 }
 
 
@@ -171,20 +187,48 @@ class DuplicateDeliveries(_ItemCheck):
         groups = defaultdict(list)
         for item, fault in _duplicates(self.account(activity, recovery), recovery):
             groups[item.key].append((item.until, fault))
+        uncounted = _uncounted(activity, recovery)
         for key, found in groups.items():
             time, fault = min(found)
             sentence = (
-                f"clients received {format_count(len(found), 'duplicate')} from {key} "
+                f"clients received {'at least ' if uncounted else ''}"
+                f"{format_count(len(found), 'duplicate')} from {key} "
                 f"(first at {secs(time)}, after the {fault.name} fault)"
             )
+            if uncounted:
+                sentence += f"; {_cannot_count(uncounted[0])}"
             yield symptom(sentence, time, 0, proven=False, allowed_ns=0)
+
+    def gaps(self, activity: ClientActivity, recovery: Recovery) -> Iterator[EvidenceGap]:
+        yield from super().gaps(activity, recovery)
+        if not _duplicates(self.account(activity, recovery), recovery):
+            for each in _uncounted(activity, recovery):
+                yield EvidenceGap(_cannot_count(each), Reason.BLIND_SPOT)
 
     def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
         return "no fault made a queue deliver an item twice"
 
     def measurements(self, activity: ClientActivity, recovery: Recovery) -> dict[str, Any]:
         count = len(_duplicates(self.account(activity, recovery), recovery))
-        return super().measurements(activity, recovery) | {"duplicates": count}
+        evidence: dict[str, Any] = {"duplicates": count}
+        if uncounted := _uncounted(activity, recovery):
+            evidence["uncounted"] = list(map(_cannot_count, uncounted[:MAX_LISTED_QUEUES]))
+        return super().measurements(activity, recovery) | evidence
+
+
+def _uncounted(activity: ClientActivity, recovery: Recovery) -> list[UncountedDeliveries]:
+    """Return the deliveries among which a fault may have caused duplicates unnoticed."""
+    return [
+        each
+        for each in (activity.items or ItemSummary()).uncounted
+        if recovery.fault_between(each.since, each.until)
+        and (each.obstacle != "untraced" or may_take_items(each.script, recovery.recorded))
+    ]
+
+
+def _cannot_count(deliveries: UncountedDeliveries) -> str:
+    why = _OBSTACLES[deliveries.obstacle].format(key=deliveries.key, script=deliveries.script)
+    return f"the check cannot count all duplicates, because {why}"
 
 
 def _duplicates(account: ItemAccount, recovery: Recovery) -> list[tuple[ItemIncident, Fault]]:

@@ -14,7 +14,7 @@ from harness.redis.application.recording.activity.queue_commands import (
     Step,
 )
 from harness.redis.application.recording.activity.queues import Call
-from harness.redis.application.recording.activity.sightings import MAX_PAYLOAD_BYTES
+from harness.redis.application.recording.activity.sightings import MAX_PAYLOAD_BYTES, is_ambiguous
 from harness.redis.resp import Command
 
 MAX_ANONYMOUS: Final = 1_000  # per stream
@@ -37,8 +37,10 @@ class Additions:
         at = _first_score_index(words)
         options = [word.upper() for word in words[2:at]]
         account.is_ranking |= b"INCR" in options
+        # A member that seems to be stored may be on another primary only.
+        are_new = b"NX" in options and step.reply == len(words[at::2])
         for score, member in zip(words[at::2], words[at + 1 :: 2], strict=True):
-            if (b"NX" if hash(member) in account.stored else b"XX") not in options:
+            if are_new or (b"NX" if hash(member) in account.stored else b"XX") not in options:
                 self._add(step, account, member, float(score))
 
     def append(self, step: Step) -> None:
@@ -68,6 +70,17 @@ class Additions:
             item.prefix = payload[:MAX_PAYLOAD_BYTES]
         item.unacknowledged += 1
         step.receipts.append(partial(_acknowledge, account, item, payload, step.call.returned))
+        if step.script is not None and payload not in step.script.taken:
+            keys = ((step.call.database, key) for key in step.script.sources - {account.key})
+            sources = filter(None, map(self._accounts.by_key.get, keys))
+            if origins := [
+                each.items[item.digest] for each in sources if item.digest in each.items
+            ]:
+                step.receipts.append(partial(_transfer, origins, item))
+        if score is not None and step.script is None:
+            item.lease = self._deliveries.lease_of(payload)
+        if account.released is not None:
+            step.receipts.append(partial(_requeue, account, item, payload, step.call))
         if account.unidentified:
             self._deliveries.identify(account, payload, step.call)
 
@@ -83,6 +96,34 @@ def _first_score_index(words: Command) -> int:
     while words[at].upper() in ZADD_OPTIONS:
         at += 1
     return at
+
+
+def _transfer(origins: list[Item], item: Item) -> None:
+    """Record an addition with which a script transferred an item from another key.
+
+    It repeats an earlier addition if two primaries transferred the same copy, as when both promote
+    a delayed job.
+    """
+
+    def copies_left(origin: Item) -> int:
+        return origin.acknowledged + origin.unacknowledged + origin.moved - origin.forwarded
+
+    origin = max(origins, key=copies_left)
+    item.repeated += origin.lease is None and origin.forwarded > 0 and copies_left(origin) <= 0
+    origin.forwarded += 1
+
+
+def _requeue(account: Account, item: Item, payload: bytes, call: Call) -> None:
+    """Record an addition whose script or transaction also removed an interrupted job's record."""
+    for removal, record, taken in account.released or ():
+        if removal is call and (
+            record == payload or (record in payload and not is_ambiguous(record))
+        ):
+            if record == payload or item.first_seen <= taken:
+                item.repeated += 1
+            else:
+                item.requeued = taken
+            return
 
 
 def _acknowledge(account: Account, item: Item, payload: bytes, answered: int) -> None:

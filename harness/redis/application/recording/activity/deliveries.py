@@ -11,7 +11,13 @@ from harness.history.event_types.client_activity import (
     MIN_GRACE_NS,
 )
 from harness.redis.application.recording.activity.accounts import Accounts
-from harness.redis.application.recording.activity.items import Account, Item, Pop
+from harness.redis.application.recording.activity.items import (
+    Account,
+    Item,
+    Lease,
+    Pop,
+    Unidentified,
+)
 from harness.redis.application.recording.activity.queue_commands import (
     MOVES,
     POPS,
@@ -25,11 +31,18 @@ from harness.redis.application.recording.activity.queue_commands import (
     strings,
 )
 from harness.redis.application.recording.activity.queues import Call, Failure
-from harness.redis.application.recording.activity.sightings import MAX_PAYLOAD_BYTES, Sightings
+from harness.redis.application.recording.activity.script_pops import ScriptPops, consume
+from harness.redis.application.recording.activity.sightings import (
+    MAX_PAYLOAD_BYTES,
+    Sightings,
+    is_ambiguous,
+)
 from harness.redis.resp import Command
 
 MAX_UNIDENTIFIED: Final = 32  # per queue, the latest replies of scripts without a known item
 MAX_PRESUMED: Final = 2_000  # per queue; further items that scripts did not return are removed
+MAX_LATEST: Final = 16
+END_BYTES: Final = 1_024  # a job's id is searched for at both ends of a larger payload
 OVERDUE_NS: Final = 20_000_000  # most replies are delivered sooner, and need no search
 
 
@@ -38,7 +51,9 @@ class Deliveries:
 
     def __init__(self, accounts: Accounts) -> None:
         self.sightings = Sightings()
+        self.script_pops = ScriptPops(accounts)
         self._accounts = accounts
+        self._latest: deque[tuple[bytes, Account, Call]] = deque(maxlen=MAX_LATEST)
         self._taken: deque[tuple[int, Account, Item]] = deque()  # in the last `OVERDUE_NS`
 
     def search_overdue(self, now: float) -> None:
@@ -79,8 +94,7 @@ class Deliveries:
             return
         accounts = self._accounts.queues_of(step.name, step.words, step.call)
         if step.script is not None:
-            account = next((each for each in accounts if each.stored), accounts[0])
-            self._pop_in_script(step, step.script, account)
+            self._pop_in_script(step, step.script, _source(step.script, accounts))
             return
         key, payloads = payloads_popped(step)
         for account in accounts:
@@ -113,18 +127,22 @@ class Deliveries:
     def _pop_in_script(self, step: Step, script: Script, account: Account) -> None:
         """Take the items that the script returned. Otherwise assume that it removed the oldest."""
         account.scripts.add(script.name)
+        script.sources.add(account.key)
         if not script.is_answered:
             self.unanswered(step.words, step.call, has_backup=any(map(may_store, script.commands)))
             return
-        count, texts = pop_count(step.words), list(strings(script.reply))
-        if returned := [each for each in texts if account.recall(hash(each))]:
-            for payload in returned[:count]:
+        count = pop_count(step.words)
+        if returned := self.script_pops.returned(step, script, account, count):
+            for payload in returned:
                 self.take(step, account, payload)
             return
         self.progress(step, account)
-        if texts:
+        if self.script_pops.not_returned(step, script, account, count):
             step.receipts.append(lambda: None)  # shows `identify` that the reply is in transit
-            account.unidentified = [*account.unidentified[1 - MAX_UNIDENTIFIED :], (step, texts)]
+            texts = list(strings(script.reply))
+            account.unidentified.append(Unidentified(step, texts, bool(account.stored)))
+            if len(account.unidentified) > MAX_UNIDENTIFIED:
+                self.script_pops.give_up(account, account.unidentified.pop(0))
         for _ in range(min(count, len(account.stored))):
             item = next(iter(account.stored.values()))
             account.is_exact &= script.reply is None and account.received > 0
@@ -135,16 +153,18 @@ class Deliveries:
             elif added:
                 item.removed += 1
             if step.name in MOVES:
-                self._accounts.open(step.call, step.words[2]).add(item.digest, step.call)
+                self._accounts.open(step.call, step.words[2]).add_moved(item.digest, step.call)
 
     def identify(self, account: Account, payload: bytes, added: Call) -> None:
         """Take a new item if a script returned it before the reply to its addition was recorded."""
-        for step, texts in account.unidentified:
+        for step, texts, _ in account.unidentified:
             if added.called <= step.call.returned and step.call is not added and payload in texts:
                 texts.remove(payload)
                 is_delivered = not step.receipts
+                if step.script is not None:
+                    step.script.taken.add(payload)
                 self.take(step, account, payload)
-                if is_delivered:
+                while is_delivered and step.receipts:
                     step.receipts.pop()()
                 return
 
@@ -158,10 +178,13 @@ class Deliveries:
         account.is_emptied |= added is not None and not account.stored
         if step.name in MOVES:
             item.holder = self._accounts.open(call, step.words[2])
-            item.holder.add(item.digest, call)
+            item.holder.add_moved(item.digest, call).lease = account.lease(call)
             account.destinations.add(item.holder)
-            was_read |= item.holder is account  # a rotation delivers its items again on purpose
-        if was_read:
+        # A rotation delivers its items again on purpose.
+        is_rotation = step.name in MOVES and item.holder is account
+        if was_read and not is_rotation:
+            consume(step, account, (payload,))
+        if was_read or is_rotation:
             step.receipts.append(partial(self.progress, step, account))
             return
         if step.script is not None:
@@ -170,7 +193,17 @@ class Deliveries:
         item.taken_by, item.prefix = step.name, payload[:MAX_PAYLOAD_BYTES]
         if item.holder is None:
             self._taken.append((call.returned, account, item))
+            if len(payload) > 2 * END_BYTES:
+                payload = payload[:END_BYTES] + payload[-END_BYTES:]
+            self._latest.append((payload, account, call))
         step.receipts.append(partial(self._receive, step, account, item, added))
+
+    def lease_of(self, member: bytes) -> Lease | None:
+        """Return a lease if a new member is the id of a job that a worker has just taken."""
+        for payload, account, call in reversed(self._latest):
+            if member in payload and member != payload and not is_ambiguous(member):
+                return account.lease(call)
+        return None
 
     def _receive(self, step: Step, account: Account, item: Item, added: Call | None) -> None:
         item.in_transit.remove(step.call)
@@ -182,6 +215,7 @@ class Deliveries:
                 self.sightings.stop(item.search)
             item.search, item.prefix = None, b""
         item.received += 1
+        item.consumed += 1
         account.received += 1
         self.progress(step, account, item, added)
         copy = item.holder.stored.get(item.digest) if item.holder else None
@@ -230,3 +264,18 @@ class Deliveries:
                 account.received += 1
             if account.is_stream:
                 account.discard(item)
+        if is_poll and not account.is_stream and (account.is_queue or account.held):
+            account.polled[step.call.node] = step
+
+
+def _source(script: Script, accounts: list[Account]) -> Account:
+    """Return the queue from which a script's pop of several keys has most probably taken."""
+    digests = list(map(hash, strings(script.reply))) if accounts[1:] else []
+    return max(
+        accounts,
+        key=lambda each: (
+            any(digest in each.stored for digest in digests),
+            any(digest in each.items for digest in digests),
+            bool(each.stored),
+        ),
+    )

@@ -10,7 +10,7 @@ later reply showed to exist from those that were only added.
 from __future__ import annotations
 
 import math
-from collections import Counter, OrderedDict
+from collections import Counter, OrderedDict, deque
 from collections.abc import Iterator
 from itertools import islice
 from typing import Final, NamedTuple
@@ -18,14 +18,16 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from harness.history.event_types.client_activity import MIN_GRACE_NS, QueueActivity, Span
+from harness.history.event_types.client_activity import MIN_GRACE_NS, Obstacle, QueueActivity, Span
 from harness.redis.application.recording.activity.queue_commands import Step
 from harness.redis.application.recording.activity.queues import Call, Consumers, name_text
+from harness.redis.application.recording.activity.script_replies import Positions
 from harness.redis.application.recording.activity.sightings import Sample, Search
 from harness.redis.application.recording.activity.spans import Clock
 
 MAX_ARRIVALS: Final = 100
 MAX_DELETIONS: Final = 20
+MAX_RELEASED: Final = 256
 MAX_SUSPECTS: Final = 100  # at each end of a queue, the items that an unanswered pop may have taken
 ANONYMOUS: Final = -1  # the digest of the stream entries that scripts add; no hash has this value
 # A score is a due time if it is near the present in seconds, ms, µs or ns since 1970.
@@ -58,6 +60,21 @@ class Surplus(NamedTuple):
     returned: int
 
 
+class Unidentified(NamedTuple):
+    """A script's pop whose reply has the strings `texts`, none of which is a known payload."""
+
+    step: Step
+    texts: list[bytes]
+    had_items: bool
+
+
+class Lease(NamedTuple):
+    """Marks a record of a job in progress, which a worker took from `queue` by the call `taken`."""
+
+    queue: Account
+    taken: Call
+
+
 class Cursor(msgspec.Struct):
     """A consumer group has passed the entries that were added from `since` until `drained`.
 
@@ -85,6 +102,15 @@ class Item(msgspec.Struct):
         cleared: The addition of a copy that seemed to wait when its key was deleted, and that time.
         answered: When the server answered the first and the last acknowledged addition.
         early: The copies that were taken before the reply to their addition was recorded.
+        consumed: The delivered replies that took a copy. Unlike `received`, this count does not
+            depend on which copies seem to be stored, which two primaries disagree about.
+        lease: Set if the item records that a job of another key is in progress.
+        requeued: When a worker took the job that this payload repeats in another envelope.
+        moved: The copies that moves added.
+        forwarded: The copies that scripts transferred to another key.
+        repeated: The acknowledged additions that only transferred an earlier copy once more.
+        is_implied: There was one addition, although no reply to it was recorded.
+        is_constant: A script returns the payload in place of an item, such as "empty".
         is_resent: The payload was added again while its only copy was, or may have been, taken.
         is_scripted: A script added the payload.
         has_backup: A script may have stored the payload elsewhere.
@@ -115,6 +141,14 @@ class Item(msgspec.Struct):
     early: int = 0
     acknowledged: int = 0
     received: int = 0
+    consumed: int = 0
+    lease: Lease | None = None
+    requeued: int = 0
+    moved: int = 0
+    forwarded: int = 0
+    repeated: int = 0
+    is_implied: bool = False
+    is_constant: bool = False
     score: float | None = None
     is_resent: bool = False
     is_scripted: bool = False
@@ -128,8 +162,20 @@ class Item(msgspec.Struct):
     requested: int = 0
 
     @property
+    def deliveries(self) -> int:
+        return max(self.received, self.consumed)
+
+    @property
+    def supplied(self) -> int:
+        """The number of deliveries that the application asked for; 0 if that is unknown."""
+        if self.acknowledged:
+            return max(1, self.acknowledged - self.repeated)
+        return self.moved or int(self.is_implied or self.unacknowledged > 0)
+
+    @property
     def duplicates(self) -> int:
-        return self.received - self.acknowledged if self.received > self.acknowledged > 0 else 0
+        supplied = self.supplied
+        return max(0, self.deliveries - supplied + bool(self.requeued)) if supplied else 0
 
 
 class Account:
@@ -153,7 +199,17 @@ class Account:
         totals: The items that were `added`, and the settled items by outcome.
         destinations: The keys to which items were moved.
         scripts: The scripts that took items.
-        unidentified: The latest pops of scripts without a known item, and the returned strings.
+        unidentified: The latest pops of scripts without a known item.
+        unidentified_replies: By script and node, the connection and the hash of the last such reply
+            that was given up.
+        positions: Where the replies of scripts have contained items.
+        uncounted: By obstacle and script, the interval of the deliveries that may be duplicates.
+        forgot: A time shortly before the first acknowledged item was forgotten; 0 if none was.
+        last_entries: The id of the last entry that a group had read two sweeps ago, one sweep ago
+            and now. Entries up to the first id may be forgotten.
+        released: The latest removals of records of interrupted jobs: the removal, the record's
+            payload and when the job was taken. None if no job of this queue had a record.
+        polled: By node, the last read of a consumer that has not yet removed what it read.
         presumed: The missing copies that such pops are presumed to have taken.
         pending: By group, the digests that the final read found among the pending entries.
         node: The node that last added an item.
@@ -177,11 +233,13 @@ class Account:
     # Without slots, CPython is slower to access an object that has more than 30 attributes.
     __slots__ = (
         "_ending", "_read_lead", "_waits", "clocks", "consumers", "cursors", "deletions",
-        "destinations", "drained", "final", "final_ids", "groups", "held", "horizon", "is_batched",
-        "is_emptied", "is_exact", "is_popped", "is_queue", "is_ranking", "is_retired", "is_stream",
-        "items", "key", "last_delivered", "last_read", "node", "omitted", "pending", "poll",
-        "presumed", "reading", "received", "reclaimed", "reread", "sample", "scripts", "stored",
-        "totals", "unanswered", "unanswered_additions", "undelivered", "unidentified", "untraced",
+        "destinations", "drained", "final", "final_ids", "forgot", "groups", "held", "horizon",
+        "is_batched", "is_emptied", "is_exact", "is_popped", "is_queue", "is_ranking", "is_retired",
+        "is_stream", "items", "key", "last_delivered", "last_entries", "last_read", "node",
+        "omitted", "pending", "poll", "polled", "positions", "presumed", "reading", "received",
+        "reclaimed", "released", "reread", "sample", "scripts", "stored", "totals", "unanswered",
+        "unanswered_additions", "uncounted", "undelivered", "unidentified", "unidentified_replies",
+        "untraced",
     )  # fmt: skip
 
     def __init__(self, key: bytes, clocks: Clocks) -> None:
@@ -200,7 +258,14 @@ class Account:
         self.totals = {"added": 0, "received": 0, "waiting": 0, "removed": 0}
         self.destinations: set[Account] = set()
         self.scripts: set[str] = set()
-        self.unidentified: list[tuple[Step, list[bytes]]] = []
+        self.unidentified: list[Unidentified] = []
+        self.positions = Positions()
+        self.unidentified_replies: dict[tuple[str, str], tuple[int, int]] = {}
+        self.uncounted: dict[tuple[Obstacle, str], Span] = {}
+        self.forgot = 0
+        self.last_entries = [b""] * 3
+        self.released: deque[tuple[Call, bytes, int]] | None = None
+        self.polled: dict[str, Step] = {}
         self.pending: dict[bytes, set[int]] = {}
         self.node = ""
         self.drained = self.untraced = self.received = self.omitted = 0
@@ -238,6 +303,26 @@ class Account:
             item.removed += 1
         item.early, self.stored[digest] = 0, item
         return item
+
+    def add_moved(self, digest: int, call: Call) -> Item:
+        item = self.add(digest, call)
+        item.moved += 1
+        return item
+
+    def consumed(self, payload: bytes, call: Call) -> None:
+        """Record that a reply which took a copy has reached its client."""
+        item = self.item(hash(payload), call)
+        item.consumed += 1
+        item.last_taken = max(item.last_taken, call.returned)
+
+    def lease(self, taken: Call) -> Lease:
+        if self.released is None:
+            self.released = deque(maxlen=MAX_RELEASED)
+        return Lease(self, taken)
+
+    def cannot_count(self, obstacle: Obstacle, since: int, until: int, script: str = "") -> None:
+        first, last = self.uncounted.get((obstacle, script), (since, until))
+        self.uncounted[obstacle, script] = min(first, since), max(last, until)
 
     def hold(self, item: Item) -> None:
         """Record that a client has read a waiting copy."""

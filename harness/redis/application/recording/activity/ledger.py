@@ -38,7 +38,11 @@ from harness.redis.application.recording.activity.queue_commands import (
 )
 from harness.redis.application.recording.activity.queues import Call, Failure
 from harness.redis.application.recording.activity.removals import Removals
-from harness.redis.application.recording.activity.settlement import balance_of, duplicates_of
+from harness.redis.application.recording.activity.settlement import (
+    balance_of,
+    duplicates_of,
+    uncounted_of,
+)
 from harness.redis.application.recording.activity.stream_reads import StreamReads
 from harness.redis.command_table import DATABASE_WRITES
 from harness.redis.resp import Command, decode
@@ -174,18 +178,26 @@ class Ledger:
         self.omitted["queues"] = sum(wait.may_stall for wait in waits[MAX_QUEUES:])
         self.omitted["queues"] += sum(queue.omitted > 0 for queue in queues)
         self.omitted["items"] = sum(queue.omitted for queue in queues)
+        for queue in queues:
+            for pop in queue.unidentified:
+                self.deliveries.script_pops.give_up(queue, pop)
         duplicates = [each for queue in queues for each in duplicates_of(queue)]
+        balances = [balance_of(*each) for each in queues.items()]
+        uncounted = [each for queue in queues for each in uncounted_of(queue)]
+        uncounted += self.scripts.uncounted(self._clock)
         hidden = list(self.scripts.hidden(self._clock))
         self.omitted["duplicates"] = len(duplicates[MAX_INCIDENTS:])
+        self.omitted["duplicates"] += len(uncounted[MAX_INCIDENTS:])
         self.omitted["items"] += len(hidden[MAX_INCIDENTS:])
         return waits[:MAX_QUEUES], ItemSummary(
             queues=len(queues),
             received=sum(queue.received for queue in queues),
             untraced=self._clock(self._untraced) if self._untraced else 0,
             incidents=duplicates[:MAX_INCIDENTS],
-            balances=list(self._within_limits([balance_of(*each) for each in queues.items()])),
+            balances=list(self._within_limits(balances)),
             never_traced=self.scripts.never_traced(),
             hidden=hidden[:MAX_INCIDENTS],
+            uncounted=uncounted[:MAX_INCIDENTS],
         )
 
     def _within_limits(self, balances: list[QueueBalance]) -> Iterator[QueueBalance]:

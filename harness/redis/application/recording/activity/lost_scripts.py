@@ -8,6 +8,8 @@ from typing import Final
 
 from harness.history.event_types.client_activity import (
     HiddenScript,
+    Span,
+    UncountedDeliveries,
 )
 from harness.redis.application.recording.activity.accounts import Accounts
 from harness.redis.application.recording.activity.items import Pop
@@ -15,6 +17,7 @@ from harness.redis.application.recording.activity.queue_commands import (
     Script,
     Step,
     may_store,
+    strings,
 )
 from harness.redis.application.recording.activity.queues import Call
 from harness.redis.application.recording.activity.spans import Clock
@@ -30,6 +33,7 @@ class LostScripts:
     def __init__(self) -> None:
         self._stores: dict[str, bool] = {}  # by traced script, whether it may keep what it takes
         self._untraced: set[str] = set()  # the scripts with an answered call that has no trace
+        self._with_data: dict[str, Span] = {}  # the untraced calls that returned strings
         self._calls: dict[object, tuple[str, Command, Call]] = {}
 
     def traced(self, script: Script) -> None:
@@ -39,12 +43,23 @@ class LostScripts:
     def never_traced(self) -> list[str]:
         return sorted(self._untraced - self._stores.keys())
 
+    def uncounted(self, clock: Clock) -> Iterator[UncountedDeliveries]:
+        """Yield the untraced calls that returned data, which may have been items."""
+        for name, (since, until) in self._with_data.items():
+            if name not in self._stores:
+                yield UncountedDeliveries(
+                    obstacle="untraced", since=clock(since), until=clock(until), script=name
+                )
+
     def untraced(self, name: str, step: Step, *, is_empty: bool = False) -> None:
         """Remember a call until its reply is delivered, unless that reply is empty."""
         if step.name.endswith(b"_RO"):
             return
         if (is_empty or step.reply is not None) and len(self._untraced) < MAX_UNTRACED_NAMES:
             self._untraced.add(name)
+        if name in self._untraced and any(strings(step.reply)):
+            since, _ = self._with_data.get(name, (step.call.called, 0))
+            self._with_data[name] = since, step.call.returned
         if not is_empty:
             self._calls[token := object()] = name, step.words, step.call
             step.receipts.append(partial(self._calls.__delitem__, token))

@@ -98,6 +98,7 @@ class Postings:
         elif sent.name in SCRIPT_CALLS:
             self._ledger.untraced(sent.words, call)
             self._ledger.scripts.untraced(_name_of(sent), step, is_empty=reply in (None, []))
+            self._ledger.deliveries.script_pops.untraced(_name_of(sent), step)
         elif sent.name in LEDGER_COMMANDS:
             self._ledger.executed(step)
         if self._sightings.wanted and type(reply) in (bytes, list):

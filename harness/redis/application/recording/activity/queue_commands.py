@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import hashlib
+import re
 from collections.abc import Callable, Iterator, Sequence
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from typing import Any, Final
 
 import msgspec
@@ -27,16 +28,35 @@ STREAM_READS: Final = names("XREAD XREADGROUP")
 READS: Final = names("LINDEX LRANGE XRANGE XREVRANGE ZRANGE ZRANGEBYSCORE ZREVRANGEBYSCORE")
 _PAIR_READS: Final = names("HGETALL HSCAN ZSCAN")
 _MEMBER_READS: Final = READS | STREAM_READS | names("HKEYS SDIFF SMEMBERS SPOP SRANDMEMBER SSCAN")
+_STREAM_ID: Final = re.compile(rb"\d{1,20}-\d{1,20}")
 ZADD_OPTIONS: Final = names("CH GT INCR LT NX XX")
 
 
-class Script(msgspec.Struct):
-    """A traced script. MONITOR shows its commands, but only the script's own reply is known."""
+class Script(msgspec.Struct, dict=True):
+    """A traced script. MONITOR shows its commands, but only the script's own reply is known.
+
+    Attributes:
+        taken: The payloads that the script is known to have taken for its client.
+        ranked: By key, the payloads of the reply that further pops may have taken, the best last.
+        sources: The keys from which the script has popped or removed items.
+    """
 
     name: str
     commands: Sequence[Command]
     reply: Any
     is_answered: bool
+    taken: set[bytes] = set()
+    ranked: dict[bytes, list[bytes]] = {}
+    sources: set[bytes] = set()
+
+    @cached_property
+    def popped_keys(self) -> set[bytes]:
+        return {
+            words[at]
+            for words in self.commands
+            if (name := words[0].upper()) in POPS
+            for at in ((1,) if name in ONE_KEY_POPS else COMMANDS.find(words).key_positions(words))
+        }
 
 
 class Step(msgspec.Struct):
@@ -96,6 +116,17 @@ def payloads_read(name: bytes, words: Command, reply: Any) -> Sequence[bytes]:
         return [entry[0] for entry in reply]
     parts = list(strings(reply))
     return parts[::2] if b"WITHSCORES" in map(bytes.upper, words[4:]) else parts
+
+
+def entry_ids(reply: Any) -> Iterator[bytes]:
+    """Yield the ids of the stream entries that a script's reply contains at any depth."""
+    pending = [reply]
+    while pending:
+        match pending.pop():
+            case [bytes(text), [bytes(), *_]] if _STREAM_ID.fullmatch(text):
+                yield text
+            case list(parts):
+                pending += reversed(parts)
 
 
 def stream_id(text: bytes) -> tuple[int, ...]:

@@ -84,6 +84,9 @@ class Consumers:
             self._failures.append(Failure(time, time))
             self._interrupted = time
 
+    def have_failed_since(self, time: int) -> bool:
+        return bool(self._failures) and self._failures[-1].ended >= time
+
     def with_failures(self, wait: QueueActivity, clock: Clock) -> QueueActivity:
         """Complete a wait at the end: a hung attempt is known only when its connection ends."""
         until = wait.resumed or wait.deleted

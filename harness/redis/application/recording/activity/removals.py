@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 
 import msgspec
 
@@ -17,6 +18,7 @@ from harness.redis.application.recording.activity.queue_commands import (
     strings,
 )
 from harness.redis.application.recording.activity.queues import Call
+from harness.redis.application.recording.activity.script_pops import consume
 from harness.redis.resp import Command
 
 
@@ -39,6 +41,11 @@ class Removals:
         if self._take_batch(step, account):
             return
         had_read = bool(account.held)
+        _release(step, account)
+        if step.script is None:
+            _consume_polled(step, account)
+        elif step.name in (b"LREM", b"ZREM"):
+            step.script.sources.add(account.key)
         if step.script is not None and any(
             words[0].upper() in READS and words[1] == account.key for words in step.script.commands
         ):
@@ -56,13 +63,24 @@ class Removals:
             account.is_queue, account.poll = True, account.last_read
 
     def _take_returned(self, step: Step, script: Script, account: Account) -> None:
-        """Apply a script's ZREM as a pop of the members that the script returned."""
+        """Apply the removal of a script that has read the key as a pop of what it returned."""
+        returned = set(strings(script.reply))
+        # A script that also pops only prepares its queue here, as by promoting delayed jobs.
+        is_delivery = bool(returned) and not script.popped_keys and not account.is_stream
         if step.name == b"ZREM":
             account.scripts.add(script.name)
-            returned = set(strings(script.reply))
-            for member in step.words[2:]:
-                if member in returned and hash(member) in account.stored:
-                    self._deliveries.take(step, account, member)
+        for payload in (named := _named_payloads(step)):
+            if step.name == b"ZREM" and payload in returned and hash(payload) in account.stored:
+                self._deliveries.take(step, account, payload)
+            elif is_delivery:
+                consume(step, account, (payload,))
+            if is_delivery:
+                script.taken.add(payload)
+        is_window = step.name == b"ZREMRANGEBYSCORE" and not any(
+            words[0].upper() in READS and words[1:4] == step.words[1:4] for words in script.commands
+        )
+        if is_delivery and not named and not is_window:
+            self._deliveries.script_pops.removed_range(step, script, account)
 
     def _take_batch(self, removal: Step, account: Account) -> bool:
         """Apply a removal as a pop if it was sent with its read, in a transaction or pipeline."""
@@ -115,6 +133,40 @@ class Removals:
                 account.is_exact = False
                 if account.is_batched:
                     account.unanswered.append(Pop(name, call))
+
+
+def _named_payloads(removal: Step) -> Sequence[bytes]:
+    if removal.name == b"LREM":
+        return removal.words[3:]
+    return removal.words[2:] if removal.name == b"ZREM" else ()
+
+
+def _release(removal: Step, account: Account) -> None:
+    """Note the removed records of jobs whose workers a failover or a failure has interrupted."""
+    for payload in _named_payloads(removal):
+        if (item := account.items.get(hash(payload))) and item.lease:
+            queue, taken = item.lease
+            has_failed = queue.consumers.have_failed_since(taken.called)
+            if queue.released is not None and (has_failed or taken.node != removal.call.node):
+                queue.released.append((removal.call, payload, taken.called))
+
+
+def _consume_polled(removal: Step, account: Account) -> None:
+    """Count the items that a consumer has read, and now removes."""
+    if not account.is_poll(account.last_read) or not removal.reply:
+        return
+    if payloads := _named_payloads(removal):
+        is_complete = removal.reply >= len(set(payloads))
+        read = [
+            payload
+            for payload in dict.fromkeys(payloads)
+            if (item := account.items.get(hash(payload)))
+            and item.reader is not None
+            and (is_complete or item.held)
+        ]
+        consume(removal, account, read[: removal.reply])
+    elif poll := account.polled.pop(removal.call.node, None):
+        consume(removal, account, removed_by(poll, removal) or ())
 
 
 def _count_restored(step: Step, account: Account) -> None:

@@ -17,6 +17,7 @@ from harness.history.event_types.client_activity import (
     ItemIncident,
     LostPop,
     QueueBalance,
+    UncountedDeliveries,
 )
 from harness.redis.application.recording.activity.items import Account, Item, Pop
 from harness.redis.application.recording.activity.queue_commands import (
@@ -31,7 +32,7 @@ def forget_settled(account: Account, before: int) -> int:
     Returns:
         The number of older items that remain unsettled, which the next call must examine again.
     """
-    remembered, unsettled = {}, 0
+    remembered, unsettled, forgot = {}, 0, account.forgot
     for digest, item in account.items.items():
         if item.last_taken >= before:
             remembered[digest] = item
@@ -48,7 +49,9 @@ def forget_settled(account: Account, before: int) -> int:
             unsettled += 1
         else:
             _settle(account, item)
-    account.items = remembered
+            forgot = forgot or (before if item.acknowledged else 0)
+    account.items, account.forgot = remembered, forgot
+    account.last_entries = [*account.last_entries[1:], account.last_entries[-1]]
     return unsettled
 
 
@@ -95,13 +98,36 @@ def balance_of(account: Account, database: int) -> QueueBalance:
 
 def duplicates_of(account: Account) -> Iterator[ItemIncident]:
     for item in account.items.values():
+        item.is_implied |= item.digest in account.unanswered_additions
         if item.duplicates:
-            found = _incident(account, item, "duplicated", item.first_seen, item.last_taken)
+            since = item.requeued or item.first_seen
+            found = _incident(account, item, "duplicated", since, item.last_taken)
             yield from [found] * item.duplicates
+
+
+def uncounted_of(account: Account) -> Iterator[UncountedDeliveries]:
+    """Yield the deliveries that may be further duplicates. Call this after `balance_of`."""
+    key, clock = name_text(account.key), account.clocks.history
+    for (obstacle, script), (since, until) in account.uncounted.items():
+        yield UncountedDeliveries(
+            obstacle=obstacle, since=clock(since), until=clock(until), key=key, script=script
+        )
+
+
+def _note_unknown_origin(account: Account, item: Item) -> None:
+    """Record the deliveries of a payload without a known addition, if they may be duplicates."""
+    if item.is_constant or account.is_stream:
+        return
+    if item.deliveries > 1:
+        account.cannot_count("unrecorded", item.first_seen, item.last_taken)
+    elif 0 < account.forgot < item.first_seen and item.digest not in account.unanswered_additions:
+        account.cannot_count("forgotten", account.consumers.first, item.last_taken)
 
 
 def _settle(account: Account, item: Item) -> list[ItemIncident]:
     """Add a payload's copies to the totals, except for the copies whose incidents are returned."""
+    if not item.acknowledged and not item.supplied and item.deliveries:
+        _note_unknown_origin(account, item)
     if item.received and item.received >= item.acknowledged:  # true of almost every item
         lost = _lost_by_group(account, item) if account.is_stream and item.acknowledged else []
         account.totals["received"] += item.acknowledged - len(lost)

@@ -26,6 +26,11 @@ Field = tuple[bytes, bytes]  # a label, and the word that follows it
 Mark = int | bytes | Field  # the hash of a whole payload, or an identifier
 
 
+def is_ambiguous(payload: bytes) -> bool:
+    """Return whether a payload is so short or numeric that other data may equal it."""
+    return _AMBIGUOUS.fullmatch(payload) is not None
+
+
 def _fields(payload: bytes) -> Iterator[Field]:
     return pairwise([b"", *_WORD.findall(payload, 0, MAX_PAYLOAD_BYTES)])
 
@@ -59,7 +64,7 @@ class Sample:
                 if len(set(words)) >= MIN_DISTINCT * max(2, len(words), len(self.payloads) / 2)
             }
         for label, word in _fields(payload):
-            if label in self._labels and not _AMBIGUOUS.fullmatch(word):
+            if label in self._labels and not is_ambiguous(word):
                 yield word
             elif label in self._labels and label:
                 yield label, word
@@ -87,8 +92,8 @@ class Sightings:
         self.wanted: dict[Mark, set[Search]] = {}
 
     def start(self, digest: int, payload: bytes, sample: Sample, key: bytes | None) -> Search:
-        is_ambiguous = bool(_AMBIGUOUS.fullmatch(payload)) or sample.payloads.count(payload) > 1
-        search = Search(digest, key, {digest, *sample.identifiers(payload)}, is_ambiguous)
+        is_common = is_ambiguous(payload) or sample.payloads.count(payload) > 1
+        search = Search(digest, key, {digest, *sample.identifiers(payload)}, is_common)
         # A producer that retries may have sent an earlier copy in another envelope.
         earlier = (each for each in sample.received if each != payload)
         if any(not search.marks.isdisjoint(sample.identifiers(each)) for each in earlier):

@@ -10,8 +10,12 @@ from harness.redis.application.recording.activity.accounts import Accounts
 from harness.redis.application.recording.activity.deliveries import Deliveries
 from harness.redis.application.recording.activity.items import ANONYMOUS, Account, Item, Pop
 from harness.redis.application.recording.activity.queue_commands import (
+    Script,
     Step,
+    entry_ids,
     leaves_pending,
+    stream_id,
+    strings,
 )
 from harness.redis.application.recording.replies import to_resp2_shape
 
@@ -38,6 +42,8 @@ class StreamReads:
                 account.reread[group] = max(account.reread.get(group, 0), step.call.called)
             if step.script is not None:
                 self._deliveries.progress(step, account)
+                if step.name == b"XREADGROUP":
+                    self._read_in_script(step, step.script, account, is_shared=bool(accounts[1:]))
                 account.keep_newest(0)
             elif found := entries.get(account.key):
                 self._take_entries(step, account, found, are_new=start == b">")
@@ -55,10 +61,27 @@ class StreamReads:
     def claim(self, step: Step) -> None:
         account = self._accounts.open(step.call, step.words[1])
         account.reclaimed.add(step.words[2])
-        if step.reply and step.words[-1].upper() != b"JUSTID":
+        if step.words[-1].upper() == b"JUSTID":
+            return
+        if step.script is not None:
+            self._read_in_script(step, step.script, account, is_shared=False)
+        elif step.reply:
             self._take_entries(
                 step, account, step.reply if step.name == b"XCLAIM" else step.reply[1]
             )
+
+    def _read_in_script(
+        self, step: Step, script: Script, account: Account, *, is_shared: bool
+    ) -> None:
+        """Count the entries that a script returned. `is_shared`: it also read other streams."""
+        call, ids = step.call, list(entry_ids(script.reply))
+        if not ids and account.stored and any(strings(script.reply)):
+            account.cannot_count("unidentified", call.called, call.returned, script.name)
+        for entry in ids:
+            if entry not in script.taken and (not is_shared or hash(entry) in account.items):
+                script.taken.add(entry)
+                item = _entry(step, account, entry)
+                step.receipts.append(partial(_receive_from_script, step, item))
 
     def _take_entries(
         self, step: Step, account: Account, entries: Sequence[Any], *, are_new: bool = False
@@ -66,7 +89,7 @@ class StreamReads:
         account.is_stream, group = True, step.words[2]
         read = Pop(step.name, step.call, has_backup=not are_new or leaves_pending(step.words))
         for entry in filter(None, entries):
-            item = account.item(hash(entry[0]), step.call)
+            item = _entry(step, account, entry[0])
             if step.name != b"XREAD":  # which leaves the entry available to the same request
                 item.in_transit, item.taken_by = [step.call], step.name
                 account.undelivered.setdefault(item.digest, {})[group] = read
@@ -100,3 +123,23 @@ class StreamReads:
             account.drained = max(account.drained, added.called)
         if anonymous := account.stored.get(ANONYMOUS):
             account.discard(anonymous)
+
+
+def _entry(step: Step, account: Account, entry: bytes) -> Item:
+    """Return the item of an entry that a client read. An id proves exactly one addition."""
+    if step.name != b"XREAD":
+        forgotten = account.last_entries[0]
+        is_unknown = hash(entry) not in account.items
+        if forgotten and is_unknown and stream_id(entry) <= stream_id(forgotten):
+            account.cannot_count("forgotten", account.consumers.first, step.call.returned)
+        account.last_entries[-1] = entry
+    item = account.item(hash(entry), step.call)
+    item.is_implied = True
+    return item
+
+
+def _receive_from_script(step: Step, item: Item) -> None:
+    group, item.last_taken = step.words[2], step.call.returned
+    item.consumed = item.deliveries + (group in item.groups or not item.deliveries)
+    if group not in item.groups:
+        item.groups += (group,)
