@@ -69,9 +69,12 @@ class Removals:
         is_delivery = bool(returned) and not script.popped_keys and not account.is_stream
         if step.name == b"ZREM":
             account.scripts.add(script.name)
+        requeued = self._requeued(step, script) if is_delivery else set()
         for payload in (named := _named_payloads(step)):
             if step.name == b"ZREM" and payload in returned and hash(payload) in account.stored:
                 self._deliveries.take(step, account, payload)
+            elif payload in requeued:
+                continue
             elif is_delivery:
                 consume(step, account, (payload,))
             if is_delivery:
@@ -81,6 +84,17 @@ class Removals:
         )
         if is_delivery and not named and not is_window:
             self._deliveries.script_pops.removed_range(step, script, account)
+
+    def _requeued(self, step: Step, script: Script) -> set[bytes]:
+        """Return what a script pushes onto queues, which count the deliveries of those items."""
+        return {
+            payload
+            for words in script.commands
+            if words[0].upper() in (b"LPUSH", b"RPUSH")
+            and (queue := self._accounts.by_key.get((step.call.database, words[1])))
+            and queue.is_popped
+            for payload in words[2:]
+        }
 
     def _take_batch(self, removal: Step, account: Account) -> bool:
         """Apply a removal as a pop if it was sent with its read, in a transaction or pipeline."""

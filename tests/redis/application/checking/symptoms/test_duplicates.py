@@ -213,6 +213,15 @@ def test_a_worker_may_requeue_its_unacknowledged_job(tmp_path, again, node, dupl
     assert world.verdict().evidence["duplicates"] == duplicates
 
 
+def test_a_script_that_lists_the_jobs_that_it_requeues_delivers_none(tmp_path):
+    world = backlog(tmp_path, "7")
+    world.send("n1", *script(b"7", "RPOPLPUSH q busy"))
+    for node in "n1", "n2":
+        trace = "LRANGE busy 0 -1", "LREM busy 1 7", "RPUSH q 7"
+        world.send(node, *script([b"7"], *trace, name="requeue"))
+    assert world.verdict().evidence["duplicates"] == 0
+
+
 def test_a_job_is_repeated_in_the_queue_to_which_it_was_moved(tmp_path):
     world = backlog(tmp_path, "7")
     world.send("n1", "LMOVE q ready LEFT LEFT", b"7")
