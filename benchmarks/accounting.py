@@ -3,7 +3,9 @@
     python benchmarks/accounting.py [--programs celery rq] [--targets sentinel] [--seeds 1 2 3]
 
 Celery, RQ, BullMQ, a stream group and an evicting cache run while their primary is killed twice.
-Each program in libraries/ logs its own jobs. The script fails if an account contradicts a ledger,
+The four queues also work through a backlog while their primary is partitioned, with one worker
+process and with two. Each program in libraries/ logs its own jobs. The script fails if an account
+contradicts a ledger, if `duplicate-deliveries` differs from the repeated jobs by more than a tenth,
 or if more than two runs are unknown. Needs redis-server and Node.js, and installs the libraries
 with pip and npm.
 """
@@ -39,10 +41,18 @@ class Program(NamedTuple):
 
 
 class Target(NamedTuple):
-    """Options of `harness run`, and how long a killed primary stays down."""
+    """A database and its faults.
 
+    Attributes:
+        options: Options of `harness run`.
+        down_s: How long the primary stays killed or partitioned.
+        workers: The processes that work through a backlog in a partition; 0 for kills.
+    """
+
+    name: str
     options: tuple[str, ...]
     down_s: float
+    workers: int = 0
 
 
 class Run(NamedTuple):
@@ -80,23 +90,32 @@ APPLICATIONS = {
 }
 # With replicas, the primary stays down for long enough to be replaced.
 TARGETS = {
-    "redis": Target(("--nodes", "1", *DURABLE), 0.5),
-    "sentinel": Target(DURABLE, 3.5),
-    "memorydb": Target((), 2),
+    "redis": Target("redis", ("--nodes", "1", *DURABLE), 0.5),
+    "sentinel": Target("sentinel", DURABLE, 3.5),
+    "memorydb": Target("memorydb", (), 2),
+    "sentinel-backlog": Target("sentinel", (), 8, workers=1),
+    "sentinel-split": Target("sentinel", (), 8, workers=2),
+    "memorydb-split": Target("memorydb", (), 8, workers=2),
 }
 SECONDS = 14
+BACKLOG = 120  # about 12 s of work
+BACKLOG_SECONDS = 30  # Sentinel demotes the old primary about 10 s after the partition
+TOLERANCE = 0.1  # of the repeated jobs
 MAX_UNKNOWN_RUNS = 2
 ITEM_CHECKS = "lost-items", "stalled", "duplicate-deliveries"
 
 
 def fault_plan(run: Run, slow_ms: int) -> list[dict[str, Any]]:
-    """Return two kills of the primary at random times, optionally on a slow network."""
-    rng = random.Random(str(run))
+    """Return a partition, or two kills on an optionally slow network, at random times."""
+    rng, target = random.Random(str(run)), TARGETS[run.target]
+    if target.workers:
+        at_s = 5 + 2 * rng.random()
+        return [{"fault": "partition-primary", "at_s": at_s, "until_s": at_s + target.down_s}]
     plan = []
     for earliest_s in 2, 7.5:
         at_s = earliest_s + rng.random()
         victim = {"victim": "primary"}
-        until_s = at_s + TARGETS[run.target].down_s
+        until_s = at_s + target.down_s
         if slow_ms:
             slow = {"fault": "slow", "arguments": {**victim, "delay_ms": slow_ms}}
             plan.append({**slow, "at_s": at_s - 0.5, "until_s": until_s})
@@ -106,11 +125,15 @@ def fault_plan(run: Run, slow_ms: int) -> list[dict[str, Any]]:
 
 def record(run: Run, folder: Path, imports: Path | None, args: argparse.Namespace) -> float:
     """Run a program in a new folder, and return the CPU seconds of all processes."""
-    program = APPLICATIONS[run.program]
+    program, target = APPLICATIONS[run.program], TARGETS[run.target]
     # Node.js prefers the nearest node_modules to NODE_PATH, so the program must leave the project.
     shutil.copytree(PROGRAMS, folder)
     (folder / "plan.json").write_text(json.dumps(fault_plan(run, args.slow_ms)))
-    application = ["env", f"SECONDS={SECONDS}", "RQ_KEY_PREFIX={jobs}"]
+    application = ["env", "RQ_KEY_PREFIX={jobs}"]
+    if target.workers:
+        application += [f"SECONDS={BACKLOG_SECONDS}", f"{BACKLOG=}", f"WORKERS={target.workers}"]
+    else:
+        application += [f"{SECONDS=}"]
     if program.file.endswith(".py"):
         application += [f"PYTHONPATH={imports or ''}", sys.executable, program.file]
     else:
@@ -119,15 +142,15 @@ def record(run: Run, folder: Path, imports: Path | None, args: argparse.Namespac
         *([args.harness.absolute()] if args.harness else HARNESS),
         "run",
         "--target",
-        run.target,
-        *TARGETS[run.target].options,
+        target.name,
+        *target.options,
         *program.options.split(),
         "--plan",
         "plan.json",
         "--seed",
         str(run.seed),
         "--time-limit",
-        "60",
+        "90",
         "--application",
         shlex.join(application),
     ]
@@ -162,6 +185,20 @@ def compare_jobs(ledger: list[Entry], queue: str, evidence: dict[str, Any]) -> I
         yield f"no worker got {', '.join(sorted(missed))}, but {counts['waiting']} items wait"
 
 
+def repetitions(ledger: list[Entry], event: str) -> int:
+    """Return how often an event happened to a job to which it had happened before."""
+    jobs = [entry.job for entry in ledger if entry.event == event]
+    return len(jobs) - len(set(jobs))
+
+
+def compare_duplicates(repeated: int, check: dict[str, Any]) -> Iterator[str]:
+    """Yield a contradiction if the check's count is wrong, unless it says that it cannot count."""
+    count = check["evidence"].get("duplicates", 0)
+    can_count = check["valid"] != "unknown" and "uncounted" not in check["evidence"]
+    if can_count and abs(count - repeated) > TOLERANCE * repeated:
+        yield f"workers got {repeated} jobs again, but the check reports {count} duplicates"
+
+
 def compare_cache(events: Counter[str], writes: Counter[str]) -> Iterator[str]:
     """Yield the contradictions between the cache's ledger and the account of writes."""
     if not events["vanished"] or not writes["evicted"]:
@@ -185,27 +222,37 @@ def compare(run: Run, folder: Path) -> Comparison:
     events = Counter(entry.event for entry in ledger)
     writes = Counter(checks["kept-writes"]["evidence"].get("writes", {}))
     items = Counter(checks["lost-items"]["evidence"].get("items", {}))
+    repeated, duplicates = repetitions(ledger, "fetched"), checks["duplicate-deliveries"]
+    may_lose = TARGETS[run.target].name == "sentinel"
     if queue := APPLICATIONS[run.program].queue:
         contradictions = list(compare_jobs(ledger, queue, checks["lost-items"]["evidence"]))
+        contradictions += compare_duplicates(repeated, duplicates)
     else:
         contradictions = list(compare_cache(events, writes))
     for account, total in (writes, "acknowledged"), (items, "added"):
         if account.total() - account[total] != account[total]:
             contradictions.append(f"the outcomes do not add up to {account[total]} {total}")
-    if run.target != "sentinel" and writes["lost"] + items["lost_by_database"]:
+    if not may_lose and writes["lost"] + items["lost_by_database"]:
         contradictions.append("the account has a loss on a durable database")
     # Sentinel can lose writes in a failover, which only the cache accepts.
-    if results["valid"] is False and not (run.target == "sentinel" and queue and writes["lost"]):
+    if results["valid"] is False and not (may_lose and queue and writes["lost"]):
         contradictions.append("the run is invalid")
     unknown = [
         f"{name}: {check['why']}"
         for name, check in checks.items()
         if check["valid"] == "unknown" and (check.get("judged", True) or name in ITEM_CHECKS)
     ]
+    if duplicates["valid"] is True:  # it found some duplicates, but cannot count all
+        unknown += duplicates["evidence"].get("uncounted", ())
     figures = {True: "valid", False: "invalid"}.get(results["valid"], "unknown")
     for title, counts in ("ledger", events), ("writes", writes), ("items", items):
         if +counts:
             figures += f"\n  {title:8}" + ", ".join(f"{n} {name}" for name, n in (+counts).items())
+    if queue:
+        count = duplicates["evidence"].get("duplicates", 0)
+        figures += (
+            f"\n  repeats {repeated} fetched, {repetitions(ledger, 'ran')} ran, {count} reported"
+        )
     return Comparison(figures, contradictions, unknown)
 
 
@@ -227,7 +274,8 @@ def main() -> None:
         for seed in args.seeds
         for program in args.programs
         for target in args.targets
-        if (program, target) != ("cache", "memorydb")  # the reference does not evict
+        # The cache has no backlog, and the reference does not evict.
+        if program != "cache" or target in ("redis", "sentinel")
     ]
     with tempfile.TemporaryDirectory() as temporary, ThreadPoolExecutor(args.jobs) as pool:
         libraries = (args.libraries or Path(temporary)).resolve()

@@ -7,7 +7,7 @@ from typing import Any
 
 import redis
 from celery import Celery  # type: ignore[import-not-found]
-from job_ledger import SENTINELS, back_off, log, supervise, ticks
+from job_ledger import SENTINELS, back_off, log, run, supervise, ticks
 from kombu.exceptions import OperationalError  # type: ignore[import-not-found]
 from kombu.transport import redis as transport  # type: ignore[import-not-found]
 from kombu.utils.json import dumps, loads  # type: ignore[import-not-found]
@@ -43,7 +43,7 @@ def produce() -> None:
     for number in ticks(15):
         job = f"job-{number}"
         try:
-            task.apply_async(("ran", job), task_id=job, connection=connection)
+            task.apply_async((job,), task_id=job, connection=connection)
             log("added", job)
         except (OperationalError, redis.RedisError) as error:
             back_off(error, connection.collect)
@@ -54,6 +54,6 @@ def work() -> None:
     app.worker_main(["--quiet", "worker", "--pool=solo", "--without-mingle", "--without-gossip"])
 
 
-task = app.task(log)
+task = app.task(run)
 transport.dumps, transport.loads = serialize, deserialize
 supervise(produce, work)

@@ -2,6 +2,9 @@
 
 Each line is `[EVENT, JOB, PAYLOAD]`. The events are `added` (the library acknowledged the job),
 `queued` (the job appears in its queue as PAYLOAD), `fetched` (a worker got PAYLOAD) and `ran`.
+
+A program adds jobs for $SECONDS. With $BACKLOG, it instead adds that many jobs at once, and
+$WORKERS processes run them for at least $SECONDS.
 """
 
 from __future__ import annotations
@@ -25,11 +28,20 @@ SOCKET_TIMEOUT_S = 3
 RETRY_DELAY_S = 0.2
 RESTART_DELAY_S = 0.5
 IDLE_S = 2
+SECONDS = float(os.environ["SECONDS"])
+BACKLOG = int(os.environ.get("BACKLOG", "0"))
+WORKERS = int(os.environ.get("WORKERS", "1"))
+JOB_S = 0.1 * WORKERS if BACKLOG else 0
 
 
 def log(event: str, job: str, payload: str = "") -> None:
     with LEDGER.open("a", encoding="utf-8") as ledger:
         ledger.write(json.dumps([event, job, payload]) + "\n")
+
+
+def run(job: str) -> None:
+    log("ran", job)
+    time.sleep(JOB_S)
 
 
 def connect() -> redis.Redis:
@@ -43,8 +55,11 @@ def connect() -> redis.Redis:
 
 
 def ticks(rate: int) -> Iterator[int]:
-    """Count from 0 for $SECONDS, at most `rate` times per second."""
-    end, number = time.monotonic() + float(os.environ["SECONDS"]), 0
+    """Count from 0 to $BACKLOG, or else for $SECONDS and at most `rate` times per second."""
+    if BACKLOG:
+        yield from range(BACKLOG)
+        return
+    end, number = time.monotonic() + SECONDS, 0
     while (now := time.monotonic()) < end:
         yield number
         number += 1
@@ -59,23 +74,28 @@ def back_off(error: Exception, disconnect: Callable[[], object]) -> None:
 
 
 def supervise(produce: Callable[[], None], work: Callable[[], None]) -> None:
-    """Run a producer, and a worker that is restarted when it exits, as by a service manager."""
+    """Run a producer, and workers that are restarted when they exit, as by a service manager."""
     LEDGER.touch()
     context = multiprocessing.get_context("fork")
-    producer, worker = context.Process(target=produce), context.Process(target=work)
-    worker.start()
-    producer.start()
-    end, logged_bytes = time.monotonic() + IDLE_S, 0
-    while time.monotonic() < end:
+    producer = context.Process(target=produce)
+    workers = [context.Process(target=work) for _ in range(WORKERS)]
+    for process in *workers, producer:
+        process.start()
+    end = earliest_end = time.monotonic() + SECONDS
+    logged_bytes = 0
+    while time.monotonic() < max(end, earliest_end):
         time.sleep(RETRY_DELAY_S)
         # Stop only an idle worker, because SIGTERM can make it discard a reply that has arrived.
         if producer.is_alive() or LEDGER.stat().st_size > logged_bytes:
             end, logged_bytes = time.monotonic() + IDLE_S, LEDGER.stat().st_size
-        if not worker.is_alive():
-            time.sleep(RESTART_DELAY_S)
-            worker = context.Process(target=work)
-            worker.start()
-    worker.terminate()
-    worker.join(SOCKET_TIMEOUT_S)
-    worker.kill()
+        for index, worker in enumerate(workers):
+            if not worker.is_alive():
+                time.sleep(RESTART_DELAY_S)
+                workers[index] = context.Process(target=work)
+                workers[index].start()
+    for worker in workers:
+        worker.terminate()
+    for worker in workers:
+        worker.join(SOCKET_TIMEOUT_S)
+        worker.kill()
     sys.exit(producer.exitcode)

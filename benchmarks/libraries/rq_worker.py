@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import redis
-from job_ledger import back_off, connect, log, supervise, ticks
+from job_ledger import back_off, connect, log, run, supervise, ticks
 from rq import Queue, SimpleWorker  # type: ignore[import-not-found]
 
 
@@ -27,7 +27,7 @@ def produce() -> None:
         job = f"job-{number}"
         log("queued", job, job)
         try:
-            queue.enqueue(log, "ran", job, job_id=job)
+            queue.enqueue(run, job, job_id=job)
             log("added", job)
         except redis.RedisError as error:
             back_off(error, client.connection_pool.disconnect)

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import multiprocessing
+import os
 from typing import Any
 
 import redis
-from job_ledger import back_off, connect, log, supervise, ticks
+from job_ledger import back_off, connect, log, run, supervise, ticks
 
 
 def produce() -> None:
@@ -21,15 +23,15 @@ def produce() -> None:
 
 def work() -> None:
     client: Any = connect()
-    start = "0"
+    start, name = "0", f"worker-{os.getpid()}"
     while True:
         try:
-            reply = client.xreadgroup("workers", "worker", {"jobs": start}, count=10, block=500)
+            reply = client.xreadgroup("workers", name, {"jobs": start}, count=10, block=500)
             entries = reply[0][1] if reply else []
             for entry, fields in entries:
                 log("fetched", fields[b"job"].decode(), entry.decode())
             for entry, fields in entries:
-                log("ran", fields[b"job"].decode())
+                run(fields[b"job"].decode())
                 client.xack("jobs", "workers", entry)
             if not entries:
                 start = ">"
@@ -38,6 +40,12 @@ def work() -> None:
             start = "0"
 
 
-with connect() as setup:
-    setup.xgroup_create("jobs", "workers", mkstream=True)
+def create_group() -> None:
+    connect().xgroup_create("jobs", "workers", mkstream=True)
+
+
+# The forks of a process that has connected would all be on its side of a partition.
+setup = multiprocessing.get_context("fork").Process(target=create_group)
+setup.start()
+setup.join()
 supervise(produce, work)
