@@ -77,8 +77,15 @@ class Additions:
                 each.items[item.digest] for each in sources if item.digest in each.items
             ]:
                 step.receipts.append(partial(_transfer, origins, item))
+                for lease in filter(None, (each.lease for each in origins)):
+                    # A job may return to another queue than the one from which it was taken.
+                    is_other = account.is_popped and score is None and lease.queue is not account
+                    if is_other and lease.is_interrupted(step.call):
+                        item.requeued = lease.taken.called
         if score is not None and step.script is None:
             item.lease = self._deliveries.lease_of(payload)
+        elif step.script is not None and payload in step.script.taken:
+            item.lease = self._deliveries.lease_in_script(step.call)
         if account.released is not None:
             step.receipts.append(partial(_requeue, account, item, payload, step.call))
         if account.unidentified:

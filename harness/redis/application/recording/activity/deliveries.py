@@ -205,6 +205,12 @@ class Deliveries:
                 return account.lease(call)
         return None
 
+    def lease_in_script(self, call: Call) -> Lease | None:
+        """Return the lease of the job that the script of `call` has just popped, if any."""
+        if self._latest and self._latest[-1][2] is call:
+            return self._latest[-1][1].lease(call)
+        return None
+
     def _receive(self, step: Step, account: Account, item: Item, added: Call | None) -> None:
         item.in_transit.remove(step.call)
         if item.restored:

@@ -74,6 +74,11 @@ class Lease(NamedTuple):
     queue: Account
     taken: Call
 
+    def is_interrupted(self, call: Call) -> bool:
+        """Return whether a failover or a consumer's failure lies between `taken` and `call`."""
+        has_failed = self.queue.consumers.have_failed_since(self.taken.called)
+        return has_failed or self.taken.node != call.node
+
 
 class Cursor(msgspec.Struct):
     """A consumer group has passed the entries that were added from `since` until `drained`.

@@ -160,8 +160,7 @@ def _release(removal: Step, account: Account) -> None:
     for payload in _named_payloads(removal):
         if (item := account.items.get(hash(payload))) and item.lease:
             queue, taken = item.lease
-            has_failed = queue.consumers.have_failed_since(taken.called)
-            if queue.released is not None and (has_failed or taken.node != removal.call.node):
+            if queue.released is not None and item.lease.is_interrupted(removal.call):
                 queue.released.append((removal.call, payload, taken.called))
 
 

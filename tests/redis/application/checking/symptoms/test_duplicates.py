@@ -222,6 +222,17 @@ def test_a_script_that_lists_the_jobs_that_it_requeues_delivers_none(tmp_path):
     assert world.verdict().evidence["duplicates"] == 0
 
 
+@pytest.mark.parametrize(("node", "duplicates"), [("n2", 1), ("n1", 0)])
+def test_a_job_may_be_requeued_without_its_priority(tmp_path, node, duplicates):
+    world = Primaries(tmp_path)
+    world.send("n1", "ZADD urgent 1 7", 1)
+    world.send("n1", *script(b"7", "RPOPLPUSH q busy", "ZPOPMIN urgent", "LPUSH busy 7"))
+    world.partition()
+    world.send(node, *script(1, "LREM busy 1 7", "RPUSH q 7", name="requeue"))
+    world.send(node, *script(b"7", "RPOPLPUSH q busy"))
+    assert world.verdict().evidence["duplicates"] == duplicates
+
+
 def test_a_job_is_repeated_in_the_queue_to_which_it_was_moved(tmp_path):
     world = backlog(tmp_path, "7")
     world.send("n1", "LMOVE q ready LEFT LEFT", b"7")
