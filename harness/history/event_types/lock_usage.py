@@ -37,6 +37,7 @@ class Overlap(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         across_shards: The two nodes belong to different shards.
+        unreleased: The first holder never sent a release, so its lease may have outlived its work.
     """
 
     key: str
@@ -44,6 +45,7 @@ class Overlap(msgspec.Struct, frozen=True, kw_only=True):
     first: Acquisition
     second: Acquisition
     across_shards: bool = False
+    unreleased: bool = False
     doubt: Doubt | None = None
 
 

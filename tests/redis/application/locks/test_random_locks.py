@@ -55,6 +55,7 @@ class Client:
         self.run, self.rng, self.server, self.node, self.name = run, rng, server, node, name
         self.connection, self.now, self.sent = run.worker(node, name), rng.random(), 0.0
         self.ledger: list[Held] = []
+        self.has_released = False
 
     def delay(self) -> float:
         return self.rng.uniform(0.001, self.rng.choice((0.002, 0.002, 0.05, 0.6)))
@@ -106,7 +107,7 @@ class Client:
                     yield from self.call("extend", token, rng.choice((50, 2000)))
                     self.now += rng.uniform(0, 0.4)
                 if rng.random() < 0.9:
-                    held.until = min(held.until, ns(self.now))
+                    held.until, self.has_released = min(held.until, ns(self.now)), True
                     is_plain = is_disorderly and rng.random() < 0.3
                     yield from self.call("delete" if is_plain else "release", token)
             self.now += rng.uniform(0, 0.2)
@@ -146,6 +147,9 @@ def test_split_servers_have_the_overlaps_of_the_ledgers(tmp_path):
     total = 0
     for seed in seeds(100, nightly=2000):
         locks, clients = simulate(tmp_path, seed, is_split=True, is_disorderly=False)
+        if not any(each.has_released for each in clients):  # such a key is a marker, not a lock
+            assert (locks.acquisitions, locks.overlaps) == (0, []), seed
+            continue
         expected = {
             client.name: sum(
                 any(

@@ -279,7 +279,10 @@ def test_one_node_must_have_lost_data(tmp_path, fault, expected):
 
 
 def test_a_finding_names_both_holders_and_the_remedy(tmp_path):
-    assert Split(tmp_path).both().verdict().why == (
+    run = Split(tmp_path).both()
+    assert "1 time (1 in a lease that was never released): n1" in run.verdict().why
+    run.release(4, run.a, A)
+    assert run.verdict().why == (
         "possible: the lock lock had two holders 1 time: n1 granted SET lock token-of… NX PX 5000 "
         "to a.py (pid 1) at 1.0 s, and before its release or expiry n2 granted SET lock token-of… "
         "NX PX 5000 to b.py (pid 2) at 3.0 s; to prevent this, follow each acquisition with WAIT "
@@ -322,3 +325,12 @@ def test_markers_cannot_displace_a_lock(tmp_path, monkeypatch, are_locks, expect
     for number in range(1, 50):
         run.call(1.5 + number / 100, run.other, f"SET seen:{number} 1 NX EX 60")
     assert run.result() == expected
+
+
+def test_keys_beyond_the_limit_of_patterns_give_no_finding(tmp_path, monkeypatch):
+    monkeypatch.setattr(tracker, "MAX_KEYS", 4)
+    run = Split(tmp_path).both()
+    for name in "wxyz":
+        run.call(0.1, run.other, f"SET {name} 1 NX PX 1")
+    assert run.result() == "unknown"
+    assert "size limit" in run.verdict().why

@@ -62,9 +62,12 @@ class TwoHolders(ClientCheck):
         for overlap in _findings(locks, recovery):
             by_key[overlap.database, overlap.key].append(overlap)
         for (database, key), found in by_key.items():
-            first, second = found[0].first, found[0].second
+            example = min(found, key=lambda each: each.unreleased)
+            first, second = example.first, example.second
             lock = f"{key} in database {database}" if database else key
             count = ("at least " if locks.truncated else "") + format_count(len(found), "time")
+            if unreleased := sum(each.unreleased for each in found):
+                count += f" ({unreleased:,} in a lease that was never released)"
             failed_over = first.node != second.node or recovery.promotions
             sentence = (
                 f"the lock {lock} had two holders {count}: {_describe(first)}, and before its "

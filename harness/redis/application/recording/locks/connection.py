@@ -67,7 +67,7 @@ class ConnectionLocks:
         elif name == b"GET":
             if (self._tracker.leases or reply in NULLS) and len(words) == 2:
                 self._get(exchange, (database, words[1]))
-        elif name == b"SET" and len(words) == 3 and reply == OK and not self._tracker.families:
+        elif not self._tracker.families and reply == OK and _is_plain_set(name, words):
             if len(words[1]) <= MAX_NAME_BYTES:  # a shortcut for traffic without locks
                 self._tracker.changes.add((database, words[1]), exchange.returned)
         elif name == b"MULTI":
@@ -164,6 +164,13 @@ class ConnectionLocks:
                 database = int(words[-1][:10])
             trace = next(traces, None) if name in SCRIPT_CALLS else None
             self._apply(self._effects(name, words, each, trace), exchange, database)
+
+
+def _is_plain_set(name: bytes, words: Command) -> bool:
+    """Return whether a command that replied OK is certainly a SET without NX."""
+    if name == b"SET":
+        return len(words) == 3 or (len(words) == 5 and words[4].isdigit())
+    return name == b"SETEX" and len(words) == 4
 
 
 def _raw_reply(result: Any) -> bytes:

@@ -22,7 +22,8 @@ MIN_UNIQUE_TOKEN_BYTES: Final = 8  # all holders may share a shorter value, such
 
 def lock_usage(tracker: LockTracker, clock: Clock) -> LockUsage:
     """Return the summary for the history. Call this once, after all connections have ended."""
-    locks = [each for each in (*tracker.families.values(), tracker.untracked) if each.is_lock]
+    locks = [each for each in tracker.families.values() if each.is_lock]
+    has_untracked_locks = tracker.untracked.checks_tokens or tracker.untracked.deletions > 0
     found = [(key, *each) for key in tracker.suspects for each in _decided(tracker, key)]
     found.sort(key=lambda each: (each[2] is not None, each[1].time))
     used = sorted((each for each in locks if each.acquisitions), key=lambda e: e.first - e.last)
@@ -30,7 +31,9 @@ def lock_usage(tracker: LockTracker, clock: Clock) -> LockUsage:
         acquisitions=sum(each.acquisitions for each in locks),
         in_use=[(clock(each.first), clock(each.last)) for each in used[:MAX_SPANS]],
         overlaps=[_overlap(*each, clock) for each in found[:MAX_OVERLAPS]],
-        truncated=len(found) > MAX_OVERLAPS or any(each.truncated for each in locks),
+        truncated=has_untracked_locks
+        or len(found) > MAX_OVERLAPS
+        or any(each.truncated for each in locks),
         hidden=next((_text(each.hidden, MAX_KEY_CHARS) for each in locks if each.hidden), ""),
     )
 
@@ -41,7 +44,11 @@ def _decided(tracker: LockTracker, key: Key) -> Iterator[tuple[Suspect, Doubt | 
     by_lease: dict[Lease, tuple[Suspect, Doubt | None]] = {}
     for suspect in tracker.suspects[key]:
         first, second, time = suspect.first, suspect.second, suspect.time
-        if not suspect.is_possible or not second.family.is_lock:
+        if (
+            not suspect.is_possible
+            or not second.family.is_lock
+            or second.family is tracker.untracked
+        ):
             continue
         is_same_holder = _is_same_holder(suspect)
         if is_same_holder:
@@ -97,6 +104,7 @@ def _overlap(key: Key, suspect: Suspect, doubt: Doubt | None, clock: Clock) -> O
         first=_acquisition(first, clock),
         second=_acquisition(second, clock),
         across_shards=first.request.client.shard != second.request.client.shard,
+        unreleased=not first.is_closed,
         doubt=doubt,
     )
 

@@ -73,7 +73,7 @@ class LockTracker:
         misses: When a GET last found each key missing.
         strays_dropped_from: From when commands are missing from `strays`.
         flushes: When the last flush of each database returned; None stands for all databases.
-        untracked: The family of the keys beyond the size limit.
+        untracked: Stands for all families beyond the size limit, so it may mix locks and markers.
     """
 
     def __init__(self) -> None:
@@ -84,7 +84,7 @@ class LockTracker:
         self.changes, self.misses = RecentTimes(), RecentTimes()
         self.strays_dropped_from = FOREVER
         self.flushes: dict[int | None, int] = {}
-        self.untracked = KeyFamily(FOREVER, 0, truncated=True)
+        self.untracked = KeyFamily(0, 0)
         self._tokens = RecentTimes()  # of the acquisitions, each with its key
         self._suspect_count = self._stray_count = 0
 
@@ -155,8 +155,6 @@ class LockTracker:
         pattern = pattern_of(name)
         family = self.families.get(pattern)
         if family is None:
-            if len(self.families) >= MAX_KEYS and self.untracked.first == FOREVER:
-                self.untracked.first = time
             family = self.untracked
             if len(self.families) < MAX_KEYS:
                 family = self.families[pattern] = KeyFamily(time, time)
