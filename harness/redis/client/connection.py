@@ -236,8 +236,9 @@ class RedisConnection:
     @property
     def is_open(self) -> bool:
         """Whether the connection is open, as far as the client knows."""
-        writer = self._connection._writer
-        if writer is not None and writer.is_closing():
+        reader, writer = self._connection._reader, self._connection._writer
+        # A killed server closes its idle connections, and a write on one would be indeterminate.
+        if writer is not None and (writer.is_closing() or reader.at_eof()):
             self._connection._close()  # avoids redis-py's warning about an unclosed connection
         return bool(self._connection.is_connected)
 

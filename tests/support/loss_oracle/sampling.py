@@ -193,4 +193,4 @@ class _Probe:
     def _ignore(self, *arguments, **options) -> None:
         """Ignore a socket call that only concerns the network."""
 
-    consume = set_option = close = _ignore
+    consume = note_unread_data = set_option = close = _ignore

@@ -414,7 +414,8 @@ def test_garbage_closes_only_its_own_connection() -> None:
             writer.write(garbage)
             writer.write_eof()
             with contextlib.suppress(ConnectionResetError):  # caused by unread bytes
-                assert await asyncio.wait_for(reader.read(), 5) == b""
+                greeting = await asyncio.wait_for(reader.read(), 5)
+                assert len(greeting) == 4 + int.from_bytes(greeting[:4]), "only the challenge"
             writer.close()
         await append_one_entry(logs, last)
         assert not logs.exits
