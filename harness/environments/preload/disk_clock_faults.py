@@ -74,8 +74,8 @@ class Preloading:
 
     options: Mapping[str, str] = {
         FILE_SYSTEM_OPTION: "File system that power-loss faults imitate. A file that replaced "
-        "another file without fsync keeps its data on ext4, but may be empty on xfs. "
-        "[default: ext4]",
+        "another file without fsync keeps its data on ext4, but may be empty on xfs. Only on ext4 "
+        "can an unsynced append leave zeros. [default: ext4]",
         INTERCEPT_OPTION: "How disk faults reach a server: preload, seccomp, or auto, which uses "
         "seccomp wherever it works, except for Redis, Valkey, MemoryDB and PostgreSQL. "
         "[default: auto]",
