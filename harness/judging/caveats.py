@@ -167,8 +167,8 @@ def _unsplit_application(recorded: Recorded) -> Iterator[str]:
     start = "no partition put the application's processes on both sides, because"
     if "one-process" in reasons:
         yield (
-            f"{start} only one process was connected, not counting its fork; to test two, as for "
-            "a lock, pass --application \"sh -c 'app & app & wait'\""
+            f"{start} only one independent process was connected; to run two copies, as a lock "
+            "needs, pass --application \"sh -c 'app & app & wait'\""
         )
     else:
         yield (

@@ -45,18 +45,21 @@ async def split_application(
 
 
 async def rejoin_application(system: System[Any, Any], partition: int) -> None:
-    assert isinstance(system.env, ProxiesApplications), "it has split the application"
-    await system.env.proxy.send_command("rejoin", partition=partition)
+    """Undo `split_application`, if it did anything."""
+    if isinstance(system.env, ProxiesApplications) and system.env.admits:
+        await system.env.proxy.send_command("rejoin", partition=partition)
 
 
 def describe_sides(sides: Sequence[Mapping[str, Any]]) -> str:
-    """Return a sentence such as `n1 and a.py (pid 7) were partitioned from n2 and a.py (pid 8)`."""
+    """Return a clause such as `a.py (pid 7) was with n1, and a.py (pid 8) on the other side`."""
 
-    def members(side: Mapping[str, Any]) -> str:
-        servers, omitted = side["servers"], side["count"] - len(side["processes"])
-        if len(servers) > grudges.MAX_NAMES:
-            servers = ["all other servers"] if side is sides[1] else servers
-        more = [f"{omitted} more of the application's processes"] if omitted else []
-        return join_with_and([*servers, *side["processes"], *more])
+    def processes(side: Mapping[str, Any]) -> str:
+        omitted = side["count"] - len(side["processes"])
+        more = [f"{omitted} more"] if omitted else []
+        return join_with_and([*side["processes"], *more]) or "no process"
 
-    return f"{members(sides[0])} were partitioned from {members(sides[1])}"
+    was = "were" if sides[0]["count"] > 1 else "was"
+    servers = join_with_and(sides[0]["servers"], grudges.MAX_NAMES)
+    return (
+        f"{processes(sides[0])} {was} with {servers}, and {processes(sides[1])} on the other side"
+    )

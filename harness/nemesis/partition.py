@@ -371,8 +371,8 @@ class Partition(Definition):
     @classmethod
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
         detail = "while connection attempts got no reply" if "hanging" in did else ""
-        what = describe_sides(did["sides"]) if "sides" in did else grudges.describe(did["grudge"])
-        return FaultSentence(what, detail)
+        sides = f"; {describe_sides(did['sides'])}" if "sides" in did else ""
+        return FaultSentence(grudges.describe(did["grudge"]) + sides, detail)
 
     @classmethod
     def commands_by_hand(cls, fault: FaultSpan) -> FaultCommands:
@@ -532,7 +532,7 @@ class ActivePartition:
         self._number = number
         self._blocked_links = grudges.blocked_links(grudge)
         self._counters_before = before
-        self._is_healed = False
+        self._is_healed = self._may_be_split = False
         self._hanging_proxy: ProxyControl | None = None
         self._watch: DirectTrafficWatch | None = None
         # A proxy blocks only the connections that are made to it, and a firewall no Unix sockets.
@@ -561,6 +561,7 @@ class ActivePartition:
 
     async def split_application(self, grudge: Grudge) -> None:
         """Put an application's processes on both sides, if the partition splits the servers."""
+        self._may_be_split = True  # even if this call is cancelled
         self.did |= await split_application(self._system, self._number, grudge)
         if "sides" in self.did:  # their held bytes are counted on the application's links
             host = self._system.env.client_hosts[:1]
@@ -580,10 +581,11 @@ class ActivePartition:
             # Remove the grudge only once: on a retry, its number may belong to another partition.
             if not self._is_healed:
                 self._system.grudges.pop(self._number, None)
-                self._is_healed = True
-                if "sides" in self.did:
-                    await rejoin_application(self._system, self._number)
+            self._is_healed = True
             await network.apply(self._system.grudge())
+            if self._may_be_split:
+                await rejoin_application(self._system, self._number)
+                self._may_be_split = False
         held = {
             pair: after[pair]["held_total"]
             - self._counters_before.get(pair, {}).get("held_total", 0)

@@ -101,6 +101,13 @@ def test_the_copies_of_each_command_alternate(listener, start):
     assert listener.blocked == []
 
 
+def test_workers_with_different_arguments_alternate_too(listener, start):
+    commands = (("worker.py", "--id=1"), ("beat.py",), ("worker.py", "--id=2"))
+    first, beat, second = (listener.accept(start(*each)) for each in commands)
+    listener.sides.split(1, SERVERS)
+    assert (listener.with_n1(), listener.without_n1()) == ({first}, {beat, second})
+
+
 def test_a_fork_stays_with_its_parent_unless_it_is_one_of_a_pool(listener, start):
     parent = start()
     first, fork = listener.accept(parent), listener.accept(parent, "fork")

@@ -37,9 +37,10 @@ def test_the_sentence_names_the_processes_of_each_side():
         {"servers": ["n1", "sentinel1"], "processes": ["a.py (pid 7)"], "count": 1},
         {"servers": ["n2", "n3"], "processes": ["a.py (pid 8)"], "count": 3},
     ]
-    assert Partition.describe({"sides": sides}).what == (
-        "n1, sentinel1 and a.py (pid 7) were partitioned from n2, n3, a.py (pid 8) and 2 more of "
-        "the application's processes"
+    grudge = grudges.as_json(grudges.split(*(side["servers"] for side in sides)))
+    assert Partition.describe({"grudge": grudge, "sides": sides}).what == (
+        "n1 and sentinel1 were partitioned from n2 and n3; a.py (pid 7) was with n1 and sentinel1, "
+        "and a.py (pid 8) and 2 more on the other side"
     )
 
 

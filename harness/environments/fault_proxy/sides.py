@@ -8,9 +8,11 @@ connections of a test that controls the faults, and those of unidentified proces
 from __future__ import annotations
 
 import os
+import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 from pathlib import Path
 from socket import socket
 from typing import Final, TypedDict
@@ -20,6 +22,7 @@ from harness.environments.process_tree import status
 
 MAX_LISTED_PROCESSES: Final = 3  # on each side, so that a split fits into a line of the history
 MAX_NAME_CHARS: Final = 60
+_INTERPRETER: Final = re.compile(r"python|pypy|node|bun|deno|ruby|perl|php|java|bash")
 
 
 class Side(TypedDict):
@@ -35,19 +38,23 @@ class AppProcess:
     """A process of the application that has connected.
 
     Attributes:
-        name: A name for reports, such as `worker.py (pid 4711)`.
+        program: The name of its script or executable.
         origin: The pid of its parent, if it is a fork of a process that had connected.
         side: The index of its side in the active splits; None if there are none.
         descriptor: The number of its latest connection's file descriptor.
     """
 
     pid: int
-    name: str
+    program: str
     command: bytes
     started: int
     origin: int | None
     side: int | None = None
     descriptor: str = ""
+
+    @property
+    def name(self) -> str:
+        return f"{self.program} (pid {self.pid})"
 
 
 class Sides:
@@ -122,12 +129,13 @@ class Sides:
         self._forget_exited()
         try:
             command = (PROC / str(pid) / "cmdline").read_bytes()
+            program = _program(pid, command)
         except OSError:
             return None
         if (found := status(pid)) is None:
             return None
         origin = found.parent if found.is_fork and found.parent in self._connected else None
-        process = AppProcess(pid, _name(pid, command), command, found.started, origin)
+        process = AppProcess(pid, program, command, found.started, origin)
         self._connected[pid], self._has_identified = process, True
         if self._splits:
             self._place(process, with_origin=True)
@@ -186,14 +194,15 @@ class Sides:
         return False
 
     def _place(self, process: AppProcess, *, with_origin: bool) -> None:
-        """Choose a side, so that the copies of each command alternate."""
+        """Choose a side, so that the copies of each command, and of each program, alternate."""
         if with_origin and process.origin in self._connected:
             process.side = self._connected[process.origin].side
             return
         placed = [each for each in self._connected.values() if each.side is not None]
         copies = Counter(each.side for each in placed if each.command == process.command)
+        similar = Counter(each.side for each in placed if each.program == process.program)
         everyone = Counter(each.side for each in placed)
-        process.side = min((0, 1), key=lambda side: (copies[side], everyone[side]))
+        process.side = min((0, 1), key=lambda side: (copies[side], similar[side], everyone[side]))
 
     def _clear_sides(self) -> None:
         for each in (*self._connected.values(), *self._exited):
@@ -206,11 +215,16 @@ class Sides:
         self._on_change([(p.pid, s) for p in processes for s in servers if self.separates(p, s)])
 
 
-def _name(pid: int, command: bytes) -> str:
-    """Name a process by its script, or else its program. Other arguments may be secrets."""
-    program, *arguments = command.decode(errors="replace").split("\0")
-    folder = PROC / str(pid) / "cwd"
-    script = next((each for each in arguments[:2] if each and os.path.isfile(folder / each)), None)
-    # A process title may have replaced the command line.
-    name = Path(script or program.partition(" ")[0]).name
-    return f"{name[:MAX_NAME_CHARS]} (pid {pid})"
+def _program(pid: int, command: bytes) -> str:
+    """Return the name of a process's script or module, or else of its executable.
+
+    No other part of the command line is used, because an argument or a title may be a secret.
+    Raises `OSError` if the process has exited.
+    """
+    folder = PROC / str(pid)
+    executable = (folder / "exe").readlink().name
+    if _INTERPRETER.match(executable):
+        for before, each in pairwise(command.decode(errors="replace").split("\0")):
+            if before == "-m" or os.path.isfile(folder / "cwd" / each):
+                return Path(each).name[:MAX_NAME_CHARS]
+    return executable[:MAX_NAME_CHARS]

@@ -64,6 +64,8 @@ class StalePrimary(ClientCheck):
             cause = "only a probe confirmed the failover"
         elif any(_stale_writes_by_server(each, recovery, each.time) is None for each in moves):
             cause = "the recording does not show which server behind one name received each write"
+        elif recovery.promotions and all(_is_cut_short(p, recovery) for p in recovery.promotions):
+            cause = "the application ended before all its processes could find the new one"
         else:
             return ""
         return f"writes to a replaced primary were not examined, because {cause}"
@@ -81,6 +83,12 @@ class StalePrimary(ClientCheck):
         if longest:
             return f"writes to an old primary ended within {secs(longest)} of each promotion"
         return "no old primary accepted a write after a promotion"
+
+
+def _is_cut_short(promotion: Failover, recovery: Recovery) -> bool:
+    """Return whether a split left a process too little time to follow a promotion."""
+    since = recovery.reachable_at(promotion.time)
+    return since > promotion.time and recovery.until - since < MIN_GRACE_NS
 
 
 def _avoidable_writes(

@@ -12,8 +12,14 @@ def partitioned(folder, *, is_split=True):
     """n1 is isolated from 1 s to 12 s, and n2 is promoted at 3 s."""
     run = Scenario(folder)
     run.connect(0, "sentinel1")
+    grudge = {"n1": ["n2", "n3"], "n2": ["n1"], "n3": ["n1"]}
     run.fault(
-        "partition-primary", 1, 12, primaries=["n1"], **({"sides": SIDES} if is_split else {})
+        "partition-primary",
+        1,
+        12,
+        primaries=["n1"],
+        grudge=grudge,
+        **({"sides": SIDES} if is_split else {}),
     )
     run.promote(3, "n2")
     return run
@@ -29,6 +35,13 @@ def test_stale_writes_count_from_the_healing(tmp_path, is_split, until, expected
     verdict = run.verdicts(22)["stale-primary"]
     assert outcome(verdict) == expected
     assert ("and the partition was healed (at 12.0 s)" in verdict.why) == (until == 21)
+
+
+@pytest.mark.parametrize(("end", "expected"), [(11, "unknown"), (13, "unknown"), (18, "passed")])
+def test_a_promotion_is_tested_only_if_the_application_outlasts_the_split(tmp_path, end, expected):
+    run = partitioned(tmp_path)
+    run.calls(every(0.1, 0.1, 11), run.connect(0), "SET a 1")
+    assert outcome(run.verdicts(end)["stale-primary"]) == expected
 
 
 @pytest.mark.parametrize(
