@@ -334,3 +334,52 @@ def test_keys_beyond_the_limit_of_patterns_give_no_finding(tmp_path, monkeypatch
         run.call(0.1, run.other, f"SET {name} 1 NX PX 1")
     assert run.result() == "unknown"
     assert "size limit" in run.verdict().why
+
+
+@pytest.mark.parametrize("is_traced", [True, False])
+@pytest.mark.parametrize(
+    ("reply", "command", "sender", "released", "expected"),
+    [
+        (ZERO, "", "", 3.25, "passed"),
+        (ZERO, "GET balance", "holder", 3.25, "passed"),
+        (ZERO, "INCR balance", "stranger", 3.25, "passed"),
+        (ZERO, "INCR failures", "holder", 3.21, "passed"),  # after the release
+        (ZERO, "INCR balance", "holder", 3.25, "possible"),
+        (ZERO, "SET balance 5", "holder", 3.25, "possible"),
+        (ZERO, "EVALSHA update 1 balance", "holder", 3.25, "possible"),
+        (ZERO, "INCR balance", "pool", 3.25, "unknown"),
+        (ZERO, "", "", 3.5, "possible"),
+        (ZERO, "", "", None, "unknown"),
+        (ZERO, "INCR balance", "holder", None, "unknown"),
+        (b"-UNBLOCKED\r\n", "", "", 4, "passed"),
+        (b"-UNBLOCKED\r\n", "", "", None, "passed"),
+        (b"-UNBLOCKED\r\n", "", "", 6, "unknown"),
+        (b"-UNBLOCKED\r\n", "INCR balance", "holder", 4, "possible"),
+    ],
+)
+@pytest.mark.parametrize("rival_acquires", [3, 3.205])
+def test_a_lease_counts_unless_its_holder_gives_up_after_wait(
+    tmp_path, rival_acquires, reply, command, sender, released, expected, is_traced
+):
+    run = Split(tmp_path, is_traced=is_traced)
+    senders = {"holder": run.a, "pool": run.worker("n1", "a.py (pid 1)"), "stranger": run.other}
+    run.acquire(rival_acquires, run.b, B)
+    run.release(7, run.b, B)
+    run.acquire(3.1, run.a, A)
+    run.call(3.11, run.a, "WAIT 1 90", reply, takes=0.09)
+    if command:
+        run.call(3.22, senders[sender], command, ONE)
+    if released:
+        run.release(released, run.a, A)
+    assert run.result() == expected, run.verdict().why
+
+
+def test_holders_that_give_up_do_not_exhaust_the_size_limit(tmp_path, monkeypatch):
+    monkeypatch.setattr(tracker, "MAX_SUSPECTS_PER_FAMILY", 2)
+    run = Split(tmp_path)
+    run.acquire(2.5, run.b, B)
+    for time in (3, 4, 5, 6):
+        run.acquire(time, run.a, f"a{time}")
+        run.call(time + 0.01, run.a, "WAIT 1 90", ZERO, takes=0.09)
+        run.release(time + 0.11, run.a, f"a{time}")
+    assert run.result() == "passed"

@@ -33,7 +33,8 @@ REMEDY: Final = (
 )
 RESTART_REMEDY: Final = "set appendonly=yes and appendfsync=always, so that a restart retains locks"
 _DOUBTS: Final[Mapping[Doubt, str]] = {
-    "changed": "a command with an unknown outcome may have ended the first lease",
+    "changed": "a command with an unknown outcome may have ended the first lease, or a holder may "
+    "have given up after a WAIT that fell short",
     "same-holder": "both acquisitions may belong to the same holder",
 }
 

@@ -23,7 +23,7 @@ from harness.redis.application.recording.locks.effects import (
     Effect,
     Request,
 )
-from harness.redis.application.recording.locks.leases import Lease
+from harness.redis.application.recording.locks.leases import Lease, Unconfirmed
 from harness.redis.application.recording.locks.script_calls import script_effects
 from harness.redis.application.recording.locks.script_shapes import shape_of
 from harness.redis.application.recording.locks.tracker import LockTracker
@@ -34,6 +34,7 @@ from harness.redis.application.recording.scripts import (
     ScriptRegistry,
 )
 from harness.redis.application.recording.waits import WAIT_COMMANDS
+from harness.redis.command_table import COMMANDS
 from harness.redis.resp import Command, decode
 
 SCRIPT_ID_CHARS: Final = 8
@@ -52,14 +53,22 @@ class ConnectionLocks:
         self._just_acquired: list[tuple[int, Lease]] = []  # by the last command, with the database
         # The leases whose replies have not reached the application: (reply number, database, lease)
         self._undelivered: deque[tuple[int, int, Lease]] = deque()
+        # The WAITs that fell short, and whose replies have not reached the application, by number.
+        self._shortfalls: deque[tuple[int, Unconfirmed]] = deque()
         self._is_closed_by_application = False
         self.is_closed_by_server = False  # if so, its unanswered commands cannot run any later
 
     def exchange(self, exchange: Exchange, database: int) -> None:
         """Process a command and its reply. Without a reply, `returned` is the connection's end."""
-        name, words, reply = exchange.name, exchange.words, exchange.reply
         if self._just_acquired:
             self._confirm(exchange)
+        self._dispatch(exchange, database)
+        if self._tracker.unconfirmed and (facts := COMMANDS.find(exchange.words)).may_write:
+            keys = [exchange.words[at] for at in facts.key_positions(exchange.words)]
+            self._tracker.wrote(keys, self._request(exchange))
+
+    def _dispatch(self, exchange: Exchange, database: int) -> None:
+        name, words, reply = exchange.name, exchange.words, exchange.reply
         if self._queued is not None:
             self._in_transaction(self._queued, exchange, database)
         elif name in _SKIPPED:
@@ -79,8 +88,12 @@ class ConnectionLocks:
     def event(self, kind: int, data: bytes, time: int) -> None:
         """Process a frame other than a request or a reply."""
         if kind == frames.DELIVERED:
-            pending = self._undelivered
-            while pending and pending[0][0] <= int.from_bytes(data, "little"):
+            pending, delivered = self._undelivered, int.from_bytes(data, "little")
+            while self._shortfalls and self._shortfalls[0][0] <= delivered:
+                _, wait = self._shortfalls.popleft()
+                if not self._is_closed_by_application:
+                    wait.time, wait.has_count = time, True
+            while pending and pending[0][0] <= delivered:
                 _, database, lease = pending.popleft()
                 if not self._is_closed_by_application:
                     self._tracker.acknowledged(database, lease, time)
@@ -128,7 +141,7 @@ class ConnectionLocks:
             self._tracker.misses.add(key, exchange.returned)
 
     def _confirm(self, exchange: Exchange) -> None:
-        """Let a WAIT decide the acquisitions that it directly follows."""
+        """Apply a WAIT to the acquisitions that it directly follows."""
         acquired, self._just_acquired = self._just_acquired, []
         if exchange.name not in WAIT_COMMANDS:
             return
@@ -139,7 +152,9 @@ class ConnectionLocks:
             for count, wanted in zip(counts, exchange.words[1:], strict=False)
         )
         for database, lease in acquired:
-            self._tracker.waited(database, lease, exchange.returned if is_confirmed else None)
+            self._tracker.waited(database, lease, exchange.returned, is_confirmed=is_confirmed)
+            if lease.unconfirmed is not None and type(result) in (int, list):
+                self._shortfalls.append((exchange.number, lease.unconfirmed))
 
     def _in_transaction(self, queued: list[Command], exchange: Exchange, database: int) -> None:
         name, reply = exchange.name, exchange.reply

@@ -11,6 +11,9 @@ from harness.redis.application.recording.locks.effects import FOREVER, Attempt, 
 
 # A lease is shortened by this much and by 1%, because the servers' clocks differ a little.
 CLOCK_MARGIN_NS: Final = 10_000_000
+# A holder that gives up after a WAIT sends its release within this time.
+PROMPT_NS: Final = 100_000_000
+RECONNECT_NS: Final = 2_000_000_000  # the same, if the WAIT failed and the client must reconnect
 Key = tuple[int, bytes]  # the database and the name
 
 
@@ -47,6 +50,22 @@ class KeyFamily(msgspec.Struct, gc=False):
         return self.checks_tokens or 0 < self.acquisitions <= 2 * self.deletions
 
 
+class Unconfirmed(msgspec.Struct, gc=False):
+    """A WAIT that did not confirm an acquisition, and the holder's writes before its release.
+
+    Attributes:
+        time: When the holder learned the outcome.
+        has_count: The holder received a number of replicas, instead of an error or no reply.
+        has_written: The acquiring connection wrote another key.
+        may_have_written: The process wrote another key, perhaps in an unrelated thread.
+    """
+
+    time: int
+    has_count: bool = False
+    has_written: bool = False
+    may_have_written: bool = False
+
+
 class Lease(msgspec.Struct, eq=False, gc=False):
     """A successful acquisition.
 
@@ -60,6 +79,7 @@ class Lease(msgspec.Struct, eq=False, gc=False):
         doubtful_from: From when a command with an unknown outcome may have ended the lease.
         released: When the holder sent a release with its token.
         is_closed: The holder has sent a release of any kind.
+        unconfirmed: Set if a WAIT followed the acquisition and did not confirm it.
     """
 
     attempt: Attempt
@@ -74,6 +94,19 @@ class Lease(msgspec.Struct, eq=False, gc=False):
     doubtful_from: int = FOREVER
     released: int | None = None
     is_closed: bool = False
+    unconfirmed: Unconfirmed | None = None
+
+    @property
+    def is_used(self) -> bool | None:
+        """False if the holder gave up after a WAIT; None if the traffic does not show whether."""
+        if (wait := self.unconfirmed) is None:
+            return True
+        is_late = self.ended - wait.time > (PROMPT_NS if wait.has_count else RECONNECT_NS)
+        if self.is_closed and (wait.has_written or (is_late and wait.has_count)):
+            return True
+        # After a connection error, a client may be unable to send its release at all.
+        is_retained = is_late and (wait.has_count or self.is_closed)
+        return None if is_retained or wait.may_have_written else False
 
     def may_be_held(self, time: int) -> bool:
         return time < self.ended and time < self.may_last_until

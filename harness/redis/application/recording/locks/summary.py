@@ -50,11 +50,11 @@ def _decided(tracker: LockTracker, key: Key) -> Iterator[tuple[Suspect, Doubt | 
             or second.family is tracker.untracked
         ):
             continue
-        is_same_holder = _is_same_holder(suspect)
-        if is_same_holder:
+        is_same_holder, uses = _is_same_holder(suspect), (first.is_used, second.is_used)
+        if is_same_holder or False in uses:
             continue
         doubt: Doubt | None = "same-holder" if is_same_holder is None else None
-        is_held = first.is_held(time) and second.is_held(time)
+        is_held = all(uses) and first.is_held(time) and second.is_held(time)
         if not is_held or time >= tracker.strays_dropped_from or _excuse(suspect, strays, excused):
             doubt = "changed"
         if second not in by_lease or doubt is None:

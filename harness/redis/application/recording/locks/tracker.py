@@ -7,7 +7,7 @@ changes that completed while it was in flight.
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable
+from collections.abc import Collection, Hashable, Iterable
 from itertools import takewhile
 from typing import Final
 
@@ -17,6 +17,7 @@ from harness.redis.application.recording.locks.effects import (
     MAX_NAME_BYTES,
     Attempt,
     Change,
+    Client,
     Request,
 )
 from harness.redis.application.recording.locks.leases import (
@@ -25,6 +26,7 @@ from harness.redis.application.recording.locks.leases import (
     Lease,
     Stray,
     Suspect,
+    Unconfirmed,
     earliest_expiry,
     effective_time,
 )
@@ -73,6 +75,7 @@ class LockTracker:
         misses: When a GET last found each key missing.
         strays_dropped_from: From when commands are missing from `strays`.
         flushes: When the last flush of each database returned; None stands for all databases.
+        unconfirmed: By process or else connection, the open leases that a WAIT did not confirm.
         untracked: Stands for all families beyond the size limit, so it may mix locks and markers.
     """
 
@@ -84,6 +87,7 @@ class LockTracker:
         self.changes, self.misses = RecentTimes(), RecentTimes()
         self.strays_dropped_from = FOREVER
         self.flushes: dict[int | None, int] = {}
+        self.unconfirmed: dict[str | int, list[Lease]] = {}
         self.untracked = KeyFamily(0, 0)
         self._tokens = RecentTimes()  # of the acquisitions, each with its key
         self._suspect_count = self._stray_count = 0
@@ -95,6 +99,9 @@ class LockTracker:
         if max(len(attempt.key), len(attempt.token)) > MAX_NAME_BYTES:
             return None
         key, family = (database, attempt.key), self._family(attempt.key, request.called)
+        if watched := self.unconfirmed.get(_owner(request.client)):
+            # The owner's next writes belong to its new attempt.
+            watched[:] = [each for each in watched if each.attempt.key != attempt.key]
         if attempt.outcome == "done" or request.returned == FOREVER:
             self._tokens.add((key, attempt.token), request.called)
         if attempt.outcome == "maybe":
@@ -142,14 +149,38 @@ class LockTracker:
             family.suspects += 1
             self._suspect_count += 1
 
-    def waited(self, database: int, lease: Lease, confirmed: int | None) -> None:
-        """Record the WAIT that followed an acquisition. `confirmed` is None if it fell short."""
+    def waited(self, database: int, lease: Lease, returned: int, *, is_confirmed: bool) -> None:
+        """Record the WAIT that followed an acquisition. The holder cannot work before its end."""
         since = lease.since
-        if confirmed is None:
-            lease.ended = 0
-        elif since != FOREVER:
-            lease.since = max(since, confirmed)
+        if since != FOREVER:
+            lease.since = max(since, returned)
+        if not is_confirmed:
+            lease.unconfirmed = Unconfirmed(returned)
+            self._watch(lease)
         self._withdraw_suspects((database, lease.attempt.key), since)
+
+    def _watch(self, lease: Lease) -> None:
+        """Look for the writes of a lease's holder. Beyond the size limits, assume that it wrote."""
+        watched = self.unconfirmed.setdefault(_owner(lease.request.client), [])
+        watched.append(lease)
+        dropped = [watched.pop(0)] if len(watched) > MAX_LEASES_PER_KEY else []
+        if len(self.unconfirmed) > MAX_KEYS:
+            dropped += self.unconfirmed.pop(next(iter(self.unconfirmed)))
+        for each in dropped:
+            if each.unconfirmed is not None and not each.is_closed:
+                each.unconfirmed.may_have_written = True
+
+    def wrote(self, keys: Collection[bytes], request: Request) -> None:
+        """Record a write, which suggests that its sender uses its unconfirmed leases."""
+        owner = _owner(request.client)
+        held = [e for e in self.unconfirmed.pop(owner, ()) if e.may_be_held(request.called)]
+        for lease in held:
+            is_other_key = any(key != lease.attempt.key for key in keys)
+            if lease.unconfirmed and is_other_key and request.called >= lease.request.called:
+                lease.unconfirmed.may_have_written = True
+                lease.unconfirmed.has_written |= request.client is lease.request.client
+        if held:
+            self.unconfirmed[owner] = held
 
     def _family(self, name: bytes, time: int) -> KeyFamily:
         pattern = pattern_of(name)
@@ -205,6 +236,9 @@ class LockTracker:
         own = [each for each in leases if each.belongs_to(change, request)]
         for lease in own:
             lease.apply_own(change, request)
+            if lease.is_closed and lease.is_used is False:  # free the space of its suspects
+                lease.ended = 0
+                self._withdraw_suspects(key, lease.request.returned)
         if not own and not is_for_any_token and change.outcome == "done":
             # If no attempt had the token, the condition of a script that succeeded was misread.
             is_for_any_token = all(self._tokens.get((key, each)) < 0 for each in change.tokens)
@@ -266,3 +300,7 @@ class LockTracker:
             return
         self._stray_count += 1
         self.strays.setdefault(key, []).append(stray)
+
+
+def _owner(client: Client) -> str | int:
+    return client.process or client.connection
