@@ -7,7 +7,12 @@ from functools import partial
 
 from harness.redis.application.recording.activity.accounts import Accounts
 from harness.redis.application.recording.activity.items import Account, Unidentified
-from harness.redis.application.recording.activity.queue_commands import Script, Step, strings
+from harness.redis.application.recording.activity.queue_commands import (
+    Script,
+    Step,
+    may_store,
+    strings,
+)
 from harness.redis.application.recording.activity.script_replies import (
     Candidate,
     Position,
@@ -22,6 +27,8 @@ class ScriptPops:
     def __init__(self, accounts: Accounts) -> None:
         self._accounts = accounts
         self._returning: set[str] = set()  # the scripts that are known to return what they take
+        # By name and key, the scripts that took an item and replied without any string.
+        self._silent: set[tuple[str, bytes]] = set()
 
     def returned(self, step: Step, script: Script, account: Account, count: int) -> list[bytes]:
         """Return up to `count` payloads of the reply that no earlier pop of the script took."""
@@ -60,10 +67,8 @@ class ScriptPops:
         Returns:
             Whether the reply may still contain an unidentified item.
         """
-        if type(script.reply) is int:
-            return hash(b"%d" % script.reply) in account.items and bool(account.stored)
         if not any(strings(script.reply)):
-            return False
+            return self._took_silently(step, script, account)
         if script.name in self._returning:
             return True
         later = script.commands[script.commands.index(step.words) + 1 :]
@@ -72,6 +77,42 @@ class ScriptPops:
         script.taken.update(payloads)
         consume(step, account, payloads)
         return not payloads
+
+    def _took_silently(self, step: Step, script: Script, account: Account) -> bool:
+        """Return whether a script whose reply has no string may have taken an item for a client.
+
+        The client can fetch the item afterwards, for example from the destination of a move.
+        """
+        reply = script.reply
+        if type(reply) is int and hash(b"%d" % reply) in account.items and account.stored:
+            return True
+        if script.name in self._returning or self._forwards(step, script, account):
+            return False
+        if (script.name, account.key) in self._silent:
+            return True  # a failover can have restored an item to a queue that seems empty
+        if any(reply) if type(reply) is list else reply:
+            has_taken = bool(account.stored)
+        else:  # nil and 0 usually mean that the queue was empty, so they need more evidence
+            oldest = next(iter(account.stored.values()), None)
+            has_taken = (
+                oldest is not None
+                and account.node == step.call.node
+                and any(added.returned < step.call.called for added in oldest.waiting[:1])
+                and any(map(may_store, script.commands))
+            )
+        if has_taken:
+            self._silent.add((script.name, account.key))
+        return has_taken
+
+    def _forwards(self, step: Step, script: Script, account: Account) -> bool:
+        """Return whether a script pushes a known item onto a queue, which counts its deliveries."""
+        return any(
+            words[0].upper() in (b"LPUSH", b"RPUSH", b"ZADD")
+            and hash(words[-1]) in account.items
+            and (queue := self._accounts.by_key.get((step.call.database, words[1])))
+            and queue.is_popped
+            for words in script.commands
+        )
 
     def removed_range(self, step: Step, script: Script, account: Account) -> None:
         """Count the items of a range that a script read, removed and returned."""
@@ -101,7 +142,8 @@ class ScriptPops:
         account.unidentified_replies[script.name, call.node] = call.connection, digest
         if script.name not in self._returning:
             # A constant such as "empty" is no item, unless the queue had items at the time.
-            if pop.had_items or (previous and previous[1] != digest):
+            is_silent = not pop.texts and (script.name, account.key) in self._silent
+            if pop.had_items or is_silent or (previous and previous[1] != digest):
                 account.cannot_count("unidentified", call.called, call.returned, script.name)
             return
         # The reply has an item whose addition is unknown or forgotten, or else a constant.

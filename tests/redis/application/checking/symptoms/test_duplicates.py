@@ -330,3 +330,53 @@ def test_a_forgotten_item_may_be_a_duplicate(tmp_path, monkeypatch, kind, is_rep
     if is_repeated:
         world.send("n2", *take([b"1-0"])[0])
     assert outcome(world.verdict()) == expected
+
+
+@pytest.mark.parametrize("reply", [1, [1, 0], 0, None])
+@pytest.mark.parametrize(
+    ("trace", "expected", "duplicates"),
+    [(["RPOPLPUSH q mine"], "unknown", 0), (["RPOP q", "LPUSH mine job-b"], "possible", 1)],
+)
+def test_a_worker_may_read_the_item_that_its_script_stored(
+    tmp_path, trace, expected, duplicates, reply
+):
+    world = backlog(tmp_path, "job-a job-b")
+    for node in "n1", "n2":
+        world.send(node, *script(reply, *trace))
+        world.send(node, "LINDEX mine 0", b"job-b")
+        world.send(node, "DEL mine", 1)
+    verdict = world.verdict()
+    assert (outcome(verdict), verdict.evidence["duplicates"]) == (expected, duplicates)
+    assert "without returning them" in verdict.why
+
+
+def test_a_failover_may_restore_the_item_that_a_script_stored(tmp_path):
+    world = Primaries(tmp_path)
+    world.send("n1", "RPUSH q job-a", 1)
+    world.send("n1", *script(1, "RPOPLPUSH q mine"))
+    world.time += 5
+    world.partition()
+    world.send("n2", *script(1, "RPOPLPUSH q mine"))
+    assert outcome(world.verdict()) == "unknown"
+
+
+@pytest.mark.parametrize("reply", [None, 0, [0, 0, 0, 0]])
+def test_a_script_that_finds_a_job_lost_hides_no_duplicate(tmp_path, reply):
+    world = backlog(tmp_path, "job-a")
+    world.send("n2", *script(reply, "RPOPLPUSH q busy"))
+    assert outcome(world.verdict()) == "passed"
+
+
+def test_an_empty_reply_of_a_script_that_returns_its_items_hides_no_duplicate(tmp_path):
+    world = backlog(tmp_path, "job-a job-b")
+    world.send("n1", *script(None, "RPOPLPUSH q busy"))
+    world.send("n1", *script(b"job-b", "RPOPLPUSH q busy"))
+    assert outcome(world.verdict()) == "passed"
+
+
+def test_a_script_that_forwards_an_item_to_a_queue_hides_no_duplicate(tmp_path):
+    world = backlog(tmp_path, "job-a")
+    world.send("n1", "LPOP ready", None)
+    world.send("n1", *script(1, "LPOP q", "RPUSH ready job-a"))
+    world.send("n1", "LPOP ready", b"job-a")
+    assert outcome(world.verdict()) == "passed"
