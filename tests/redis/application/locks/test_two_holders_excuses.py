@@ -201,8 +201,13 @@ def test_the_same_holder_may_acquire_again(tmp_path, processes, second, releases
 
 @pytest.mark.parametrize(
     ("before", "after", "expected"),
-    [("", "", "untested"), ("", "DEL lock", "possible"), ("GET lock", "DEL lock", "untested")],
-    ids=["marker", "lock", "invalidated cache"],
+    [
+        ("", "", "untested"),
+        ("", "DEL lock", "possible"),
+        ("GET lock", "DEL lock", "possible"),
+        ("GET lock", "", "untested"),
+    ],
+    ids=["marker", "lock", "polling lock", "cache"],
 )
 def test_only_a_key_that_its_holders_release_is_a_lock(tmp_path, before, after, expected):
     run = Split(tmp_path)
@@ -274,18 +279,19 @@ def test_one_node_must_have_lost_data(tmp_path, fault, expected):
     run.release(3.5, second, B)
     verdict = run.verdicts(20, REQUIRED)["two-holders"]
     assert outcome(verdict) == expected
-    assert fault != "kill" or "to connection 1 at 1.0 s" in verdict.why
+    assert fault != "kill" or "connection 1 on n1 and connection 2 on n1" in verdict.why
     assert fault != "kill" or "appendfsync=always" in verdict.why
 
 
 def test_a_finding_names_both_holders_and_the_remedy(tmp_path):
     run = Split(tmp_path).both()
-    assert "1 time (1 in a lease that was never released): n1" in run.verdict().why
+    assert "1 time (1 overlap in a lease that was never released): n1" in run.verdict().why
     run.release(4, run.a, A)
     assert run.verdict().why == (
-        "possible: the lock lock had two holders 1 time: n1 granted SET lock token-of… NX PX 5000 "
-        "to a.py (pid 1) at 1.0 s, and before its release or expiry n2 granted SET lock token-of… "
-        "NX PX 5000 to b.py (pid 2) at 3.0 s; to prevent this, follow each acquisition with WAIT "
+        "possible: a.py (pid 1) on n1 and b.py (pid 2) on n2 both held the lock lock, which had "
+        "two holders 1 time: n1 granted SET lock token-of… NX PX 5000 "
+        "at 1.0 s, and before its release or expiry n2 granted SET lock token-of… "
+        "NX PX 5000 at 3.0 s; to prevent this, follow each acquisition with WAIT "
         "and give the lock up if too few replicas confirm it, or use a database that loses no "
         "acknowledged write, such as memorydb"
     )
@@ -382,4 +388,57 @@ def test_holders_that_give_up_do_not_exhaust_the_size_limit(tmp_path, monkeypatc
         run.acquire(time, run.a, f"a{time}")
         run.call(time + 0.01, run.a, "WAIT 1 90", ZERO, takes=0.09)
         run.release(time + 0.11, run.a, f"a{time}")
+    assert run.result() == "passed"
+
+
+MISS, HIT, FILL, TOUCH = "GET lock", "GET lock ", "SET lock # NX PX 5000", "PEXPIRE lock 5000"
+RENEW = "SET lock # XX PX 5000"
+JSON = '{"visits":1}', '{"visits":2}'
+# The commands of each process, and the value that each sets. `!` marks an admin's command.
+PATTERNS = {
+    "leader with PEXPIRE": ([FILL, HIT, TOUCH], (A, B), "possible"),
+    "leader with XX": ([FILL, RENEW], (A, B), "possible"),
+    "leader with GET and SET": ([FILL, HIT, "SET lock # PX 5000"], (A, B), "possible"),
+    "polling leader": ([MISS, FILL, HIT, TOUCH], (A, B), "possible"),
+    "polling lock": ([MISS, FILL, "DEL lock"], (A, B), "possible"),
+    "polling lock that verifies": ([MISS, FILL, HIT, "DEL lock"], (A, B), "possible"),
+    "marker with a separate TTL": ([FILL, TOUCH], (A, B), "untested"),
+    "marker with a result": ([FILL, "SET lock done XX PX 5000"], (A, B), "untested"),
+    "refreshed marker": ([FILL, RENEW], ("seen", "seen"), "untested"),
+    "sliding cache of data": ([MISS, FILL, HIT, TOUCH], JSON, "untested"),
+    "sliding cache of numbers": ([MISS, FILL, HIT, TOUCH], ("1041", "1042"), "untested"),
+    "sliding cache of one value": ([MISS, FILL, HIT, TOUCH], (A, A), "untested"),
+    "sliding cache with readers": ([MISS, FILL, HIT, TOUCH, f"!{TOUCH}"], (A, B), "untested"),
+    "cache of data that its filler invalidates": ([MISS, FILL, "DEL lock"], JSON, "untested"),
+    "cache with hits": ([MISS, FILL, HIT, HIT, "DEL lock"], (A, B), "untested"),
+    "cache that a writer invalidates": ([MISS, FILL, "!DEL lock"], (A, B), "untested"),
+}
+
+
+@pytest.mark.parametrize("pattern", PATTERNS)
+def test_leaders_and_polling_locks_differ_from_caches_and_markers(tmp_path, pattern):
+    commands, values, expected = PATTERNS[pattern]
+    run = Split(tmp_path)
+    for start, connection, value in (3, run.a, values[0]), (3.1, run.b, values[1]):
+        replies = {MISS: NULL, HIT: f"${len(value)}\r\n{value}\r\n".encode()}
+        for step, command in enumerate(commands):
+            reply = replies.get(command, OK if command.startswith("SET") else ONE)
+            sender = run.other if command.startswith("!") else connection
+            run.call(start + step / 2, sender, command.strip("! ").replace("#", value), reply)
+    assert run.result() == expected, run.verdict().why
+
+
+@pytest.mark.parametrize(
+    ("renewal", "reply"), [(TOUCH, ZERO), (RENEW.replace("#", A), NULL)], ids=["PEXPIRE", "XX"]
+)
+def test_a_leader_steps_down_when_its_renewal_finds_no_key(tmp_path, renewal, reply):
+    run = Split(tmp_path).both()
+    run.call(2.5, run.a, renewal, reply)
+    assert run.result() == "passed"
+
+
+def test_a_leader_that_was_elected_before_the_fault_is_tested(tmp_path):
+    run = Split(tmp_path)
+    run.acquire(0.1, run.a, A)
+    run.call(3, run.a, RENEW.replace("#", A))
     assert run.result() == "passed"

@@ -67,12 +67,17 @@ class TwoHolders(ClientCheck):
             first, second = example.first, example.second
             lock = f"{key} in database {database}" if database else key
             count = ("at least " if locks.truncated else "") + format_count(len(found), "time")
+            note = ""
             if unreleased := sum(each.unreleased for each in found):
-                count += f" ({unreleased:,} in a lease that was never released)"
+                note = (
+                    f" ({format_count(unreleased, 'overlap')} in a lease that was never released)"
+                )
             failed_over = first.node != second.node or recovery.promotions
+            # A headline keeps only the start of the sentence, so both holders come first.
             sentence = (
-                f"the lock {lock} had two holders {count}: {_describe(first)}, and before its "
-                f"release or expiry {_describe(second)}; to prevent this, "
+                f"{_holder(first)} and {_holder(second)} both held the lock {lock}, which had two "
+                f"holders {count}{note}: {_grant(first)}, and before its "
+                f"release or expiry {_grant(second)}; to prevent this, "
                 f"{REMEDY if failed_over else RESTART_REMEDY}"
             )
             yield symptom(sentence, second.acknowledged, 0, proven=False, allowed_ns=0)
@@ -101,12 +106,13 @@ class TwoHolders(ClientCheck):
         }
 
 
-def _describe(acquisition: Acquisition) -> str:
+def _holder(acquisition: Acquisition) -> str:
     holder = acquisition.process or f"connection {acquisition.connection}"
-    return (
-        f"{acquisition.node} granted {acquisition.command} to {holder} at "
-        f"{secs(acquisition.acknowledged)}"
-    )
+    return f"{holder} on {acquisition.node}"
+
+
+def _grant(acquisition: Acquisition) -> str:
+    return f"{acquisition.node} granted {acquisition.command} at {secs(acquisition.acknowledged)}"
 
 
 def _relevant(locks: LockUsage, recovery: Recovery) -> list[Overlap]:

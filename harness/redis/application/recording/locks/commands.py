@@ -75,6 +75,8 @@ def effects_of(name: bytes, words: Command, reply: bytes | None) -> Sequence[Eff
     if outcome == "refused":
         return ()
     if name in _EXPIRING:
+        if reply == ZERO and len(words) == 3:  # a holder learns that it has lost the lock
+            return [Change(words[1], "refused")]
         return () if reply == ZERO or reply in NULLS else _expire(name, words, outcome)
     if name in _REPLACING:
         return [Change(key, outcome, overwrites=True) for key in words[_REPLACING[name]]]
@@ -93,6 +95,7 @@ def _ttl_option(options: Sequence[bytes]) -> int:
 
 def _set(name: bytes, words: Command, reply: bytes | None) -> Sequence[Effect]:
     key, value, outcome = words[1], words[2], outcome_of(reply)
+    needs_key = False
     if name == b"SETNX":
         return [Attempt(key, value, FOREVER, "done" if reply == b":1\r\n" else "refused")]
     if name == b"SET":
@@ -102,13 +105,16 @@ def _set(name: bytes, words: Command, reply: bytes | None) -> Sequence[Effect]:
             if reply in NULLS if b"GET" in options else reply == OK:
                 return [Attempt(key, value, ttl, "done" if ttl else "maybe")]
             return [Attempt(key, value, ttl, "refused")]
-        if reply in NULLS and b"GET" not in options:
-            return ()
+        needs_key = b"XX" in options
+        if reply in NULLS and b"GET" not in options:  # a holder learns that it has lost the lock
+            return [Change(key, "refused", 0, (value,))] if needs_key else ()
         if b"GET" in options and len(options) > 3:  # the reply does not show if a condition held
             outcome = "maybe" if outcome == "done" else outcome
     else:
         value, ttl = words[-1], duration(words[2], _UNITS[name])
-    return () if outcome == "refused" else [Change(key, outcome, ttl, (value,), overwrites=True)]
+    if outcome == "refused":
+        return ()
+    return [Change(key, outcome, ttl, (value,), overwrites=True, needs_key=needs_key)]
 
 
 def _delete(name: bytes, words: Command, outcome: Outcome) -> Sequence[Effect]:

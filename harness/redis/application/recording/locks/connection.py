@@ -138,7 +138,7 @@ class ConnectionLocks:
             value = decode(reply) if reply is not None and reply[:1] == b"$" else None
             self._tracker.read(key, value, self._request(exchange))
         if reply in NULLS and len(key[1]) <= MAX_NAME_BYTES:
-            self._tracker.misses.add(key, exchange.returned)
+            self._tracker.misses.add((key, self._client.node), exchange.returned)
 
     def _confirm(self, exchange: Exchange) -> None:
         """Apply a WAIT to the acquisitions that it directly follows."""

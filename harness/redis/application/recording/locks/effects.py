@@ -58,6 +58,7 @@ class Change(msgspec.Struct, gc=False):
         is_release: The command is one with which holders release a lock.
         is_conditional: The command changes the key only if its value is among `tokens`.
         overwrites: The command replaces the value, which ends the leases of other tokens.
+        needs_key: The command changes the key only if it exists, as SET with XX does.
         may_add: `ttl` may have been added to the remaining TTL.
     """
 
@@ -69,6 +70,7 @@ class Change(msgspec.Struct, gc=False):
     is_conditional: bool = False
     overwrites: bool = False
     may_add: bool = False
+    needs_key: bool = False
 
 
 class Flush(msgspec.Struct, gc=False):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection
 from typing import Final, NamedTuple
 
@@ -14,6 +15,9 @@ CLOCK_MARGIN_NS: Final = 10_000_000
 # A holder that gives up after a WAIT sends its release within this time.
 PROMPT_NS: Final = 100_000_000
 RECONNECT_NS: Final = 2_000_000_000  # the same, if the WAIT failed and the client must reconnect
+_TOKEN: Final = re.compile(rb"[\w.:@/+=-]{1,128}")  # unlike text, JSON and other cached data
+MIN_IDENTITY_BYTES: Final = 4  # a shorter value, such as `1`, does not identify a leader
+MIN_UNIQUE_TOKEN_BYTES: Final = 8  # all holders may share a shorter value, such as `locked`
 Key = tuple[int, bytes]  # the database and the name
 
 
@@ -29,6 +33,10 @@ class KeyFamily(msgspec.Struct, gc=False):
         first: The time of the first attempt to acquire such a key.
         last: The time of the last attempt or release.
         deletions: How many acquisitions their owner ended with a plain DEL.
+        polled_deletions: The same, for the acquisitions that followed a GET that found no key.
+        renewals: How many acquisitions their owner renewed as a leader does.
+        latest: The token and the process of the latest acquisition.
+        is_shared: Processes set the same value, or one prolonged a key that it had not set.
         checks_tokens: A command released or extended such a key by its holder's token.
         hidden: A key that a script may have acquired without the recording showing it.
         suspects: The number of stored `Suspect`s.
@@ -39,6 +47,10 @@ class KeyFamily(msgspec.Struct, gc=False):
     last: int
     acquisitions: int = 0
     deletions: int = 0
+    polled_deletions: int = 0
+    renewals: int = 0
+    latest: tuple[bytes, str] | None = None
+    is_shared: bool = False
     checks_tokens: bool = False
     hidden: bytes | None = None
     suspects: int = 0
@@ -47,7 +59,18 @@ class KeyFamily(msgspec.Struct, gc=False):
     @property
     def is_lock(self) -> bool:
         """Cache entries and deduplication markers also use SET NX, but are left to expire."""
-        return self.checks_tokens or 0 < self.acquisitions <= 2 * self.deletions
+        released = self.deletions + (0 if self.is_shared else self.renewals)
+        return self.checks_tokens or (
+            0 < self.acquisitions <= 2 * released
+            # The process that filled a cache entry may also invalidate it, but less regularly.
+            or 0 < 3 * self.acquisitions <= 4 * (self.deletions + self.polled_deletions)
+        )
+
+    def count_acquisition(self, token: bytes, process: str) -> None:
+        self.acquisitions += 1
+        if self.latest is not None and self.latest[0] == token and self.latest[1] != process:
+            self.is_shared = True
+        self.latest = token, process
 
 
 class Unconfirmed(msgspec.Struct, gc=False):
@@ -73,12 +96,14 @@ class Lease(msgspec.Struct, eq=False, gc=False):
         until: The earliest time at which the lease can expire.
         may_last_until: The same, if the extensions with an unknown outcome succeeded.
         changed: When the last command that set the TTL returned.
-        fills_cache: The acquisition followed a GET that found no key.
+        follows_miss: The acquisition followed a GET that found no key.
         since: When the application received the acknowledgement; `FOREVER` until then.
         ended: When a command was sent that released, deleted or overwrote the key.
         doubtful_from: From when a command with an unknown outcome may have ended the lease.
         released: When the holder sent a release with its token.
         is_closed: The holder has sent a release of any kind.
+        reads: How often the holder has read its token with GET.
+        is_renewed: The lease counts among its family's `renewals`.
         unconfirmed: Set if a WAIT followed the acquisition and did not confirm it.
     """
 
@@ -88,12 +113,14 @@ class Lease(msgspec.Struct, eq=False, gc=False):
     until: int
     may_last_until: int
     changed: int
-    fills_cache: bool
+    follows_miss: bool
     since: int = FOREVER
     ended: int = FOREVER
     doubtful_from: int = FOREVER
     released: int | None = None
     is_closed: bool = False
+    reads: int = 0
+    is_renewed: bool = False
     unconfirmed: Unconfirmed | None = None
 
     @property
@@ -127,18 +154,34 @@ class Lease(msgspec.Struct, eq=False, gc=False):
             self.family.checks_tokens = True
         if change.ttl:
             self._extend(change, request)
+            self._count_renewal(change, request)
         elif change.outcome == "maybe" and not change.is_release:
             self.doubtful_from = min(self.doubtful_from, request.called)
         else:
             self.ended = min(self.ended, request.called)
             if change.is_release:
-                self.count_release(request)
+                self.count_release(request, is_own=True)
             if change.tokens and self.released is None:
                 self.released = request.called
 
-    def count_release(self, request: Request) -> None:
-        self.family.deletions += not (self.is_closed or self.fills_cache)
-        self.family.last, self.is_closed = max(self.family.last, request.called), True
+    def count_release(self, request: Request, *, is_own: bool) -> None:
+        family = self.family
+        if not self.is_closed and not self.follows_miss:
+            family.deletions += 1
+        elif not self.is_closed and is_own and self.reads <= 1:  # a holder may verify its token
+            family.polled_deletions += _TOKEN.fullmatch(self.attempt.token) is not None
+        family.last, self.is_closed = max(family.last, request.called), True
+
+    def _count_renewal(self, change: Change, request: Request) -> None:
+        """Recognize a leader, which renews with XX or after it has read its own token."""
+        if not self.is_renewed and change.ttl != FOREVER and (change.needs_key or self.reads):
+            # A cache with a sliding TTL also sends GET, SET NX, GET and EXPIRE.
+            may_be_cache = self.follows_miss and not change.needs_key
+            min_bytes = MIN_UNIQUE_TOKEN_BYTES if may_be_cache else MIN_IDENTITY_BYTES
+            if len(self.attempt.token) >= min_bytes and _TOKEN.fullmatch(self.attempt.token):
+                self.is_renewed = True
+                self.family.renewals += 1
+        self.family.last = max(self.family.last, request.called)
 
     def _extend(self, change: Change, request: Request) -> None:
         expiry = earliest_expiry(request.called, change.ttl)

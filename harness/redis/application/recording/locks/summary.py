@@ -10,20 +10,28 @@ from harness.inputs.known_secrets import conceal, conceal_words
 from harness.redis.application.recording.activity.spans import Clock
 from harness.redis.application.recording.locks.commands import MS
 from harness.redis.application.recording.locks.effects import FOREVER
-from harness.redis.application.recording.locks.leases import Key, Lease, Stray, Suspect
+from harness.redis.application.recording.locks.leases import (
+    MIN_UNIQUE_TOKEN_BYTES,
+    Key,
+    Lease,
+    Stray,
+    Suspect,
+)
 from harness.redis.application.recording.locks.tracker import LockTracker
 
 MAX_OVERLAPS: Final = 500
 MAX_SPANS: Final = 100
 MAX_KEY_CHARS: Final = 80
 MAX_TOKEN_CHARS: Final = 8
-MIN_UNIQUE_TOKEN_BYTES: Final = 8  # all holders may share a shorter value, such as `locked`
 
 
 def lock_usage(tracker: LockTracker, clock: Clock) -> LockUsage:
     """Return the summary for the history. Call this once, after all connections have ended."""
     locks = [each for each in tracker.families.values() if each.is_lock]
-    has_untracked_locks = tracker.untracked.checks_tokens or tracker.untracked.deletions > 0
+    rest = tracker.untracked
+    has_untracked_locks = any(
+        (rest.checks_tokens, rest.deletions, rest.polled_deletions, rest.renewals)
+    )
     found = [(key, *each) for key in tracker.suspects for each in _decided(tracker, key)]
     found.sort(key=lambda each: (each[2] is not None, each[1].time))
     used = sorted((each for each in locks if each.acquisitions), key=lambda e: e.first - e.last)

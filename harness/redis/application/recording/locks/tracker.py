@@ -72,7 +72,7 @@ class LockTracker:
         leases: The leases that may still be held, or whose release is awaited.
         suspects: In the order in which they were found.
         changes: When each key, or each pair of a key and a token, was last changed.
-        misses: When a GET last found each key missing.
+        misses: When a GET last found each key missing, by key and node.
         strays_dropped_from: From when commands are missing from `strays`.
         flushes: When the last flush of each database returned; None stands for all databases.
         unconfirmed: By process or else connection, the open leases that a WAIT did not confirm.
@@ -109,8 +109,8 @@ class LockTracker:
         if attempt.outcome != "done":
             return None
         until = earliest_expiry(request.called, attempt.ttl)
-        fills_cache = self.misses.pop(key) >= 0
-        lease = Lease(attempt, request, family, until, until, request.returned, fills_cache)
+        follows_miss = self.misses.pop((key, request.client.node)) >= 0
+        lease = Lease(attempt, request, family, until, until, request.returned, follows_miss)
         last_change = max(
             self.changes.get(key),
             self.changes.get((key, attempt.token)),
@@ -137,7 +137,7 @@ class LockTracker:
         """Record that the application received the reply to an acquisition."""
         key, family = (database, lease.attempt.key), lease.family
         lease.since = time
-        family.acquisitions += 1
+        family.count_acquisition(lease.attempt.token, lease.request.client.process)
         for other in self.leases.get(key, ()):
             suspect = Suspect(other, lease, time)
             if other is lease or not suspect.is_possible:
@@ -239,6 +239,13 @@ class LockTracker:
             if lease.is_closed and lease.is_used is False:  # free the space of its suspects
                 lease.ended = 0
                 self._withdraw_suspects(key, lease.request.returned)
+        is_touch = change.ttl and not change.tokens and change.outcome == "done"
+        if (
+            is_touch
+            and current
+            and not any(each.request.client.is_same_owner(request.client) for each in current)
+        ):
+            current[0].family.is_shared = True  # every reader prolongs a sliding TTL
         if not own and not is_for_any_token and change.outcome == "done":
             # If no attempt had the token, the condition of a script that succeeded was misread.
             is_for_any_token = all(self._tokens.get((key, each)) < 0 for each in change.tokens)
@@ -251,7 +258,7 @@ class LockTracker:
                     lease.apply_foreign(change, request, is_certain=is_certain)
                     # A pool may release on another connection than the one that acquired.
                     if is_certain and change.is_release and not lease.request.client.process:
-                        lease.count_release(request)
+                        lease.count_release(request, is_own=False)
         if suspected:
             self._withdraw_suspects(key, request.called)
         return is_for_any_token
@@ -260,8 +267,11 @@ class LockTracker:
         """Record a GET. A holder that does not get its own token back skips its DEL."""
         for lease in self.leases.get(key, ()):
             is_own = lease.request.client.is_same_owner(request.client)
-            if is_own and lease.since <= request.called and value != lease.attempt.token:
-                lease.ended = min(lease.ended, request.called)
+            if is_own and lease.since <= request.called:
+                if value == lease.attempt.token:
+                    lease.reads += 1
+                else:
+                    lease.ended = min(lease.ended, request.called)
 
     def flush(self, database: int | None, request: Request) -> None:
         """Record a command that may have removed all keys of a database, or of all if None."""
