@@ -347,6 +347,8 @@ def test_keys_beyond_the_limit_of_patterns_give_no_finding(tmp_path, monkeypatch
     ("reply", "command", "sender", "released", "expected"),
     [
         (ZERO, "", "", 3.25, "passed"),
+        (ZERO, "CLIENT MAINT_NOTIFICATIONS ON", "pool", 3.25, "passed"),  # a handshake
+        (ZERO, "SENTINEL MASTERS", "pool", 3.25, "passed"),
         (ZERO, "GET balance", "holder", 3.25, "passed"),
         (ZERO, "INCR balance", "stranger", 3.25, "passed"),
         (ZERO, "INCR failures", "holder", 3.21, "passed"),  # after the release

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from harness.redis.application.recording import frames
-from harness.redis.application.recording.command_classes import SCRIPT_CALLS
+from harness.redis.application.recording.command_classes import KEYLESS, SCRIPT_CALLS
 from harness.redis.application.recording.locks.commands import (
     IRRELEVANT,
     NULLS,
@@ -63,7 +63,10 @@ class ConnectionLocks:
         if self._just_acquired:
             self._confirm(exchange)
         self._dispatch(exchange, database)
-        if self._tracker.unconfirmed and (facts := COMMANDS.find(exchange.words)).may_write:
+        # The table takes an unknown subcommand for a write, but handshakes probe with those.
+        if not self._tracker.unconfirmed or exchange.name in KEYLESS:
+            return
+        if (facts := COMMANDS.find(exchange.words)).may_write:
             keys = [exchange.words[at] for at in facts.key_positions(exchange.words)]
             self._tracker.wrote(keys, self._request(exchange))
 
