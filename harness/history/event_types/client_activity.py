@@ -287,7 +287,8 @@ class HiddenScript(msgspec.Struct, frozen=True, kw_only=True):
 #   untraced      a script returned data, and its commands were never observed
 #   unrecorded    clients received a payload repeatedly whose additions were not recorded
 #   forgotten     a client received an item that the ledger may have forgotten
-Obstacle = Literal["unidentified", "untraced", "unrecorded", "forgotten"]
+#   set           clients popped members of a set, which the ledger does not track
+Obstacle = Literal["unidentified", "untraced", "unrecorded", "forgotten", "set"]
 
 
 class UncountedDeliveries(msgspec.Struct, frozen=True, kw_only=True):

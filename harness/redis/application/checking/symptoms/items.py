@@ -53,6 +53,8 @@ _OBSTACLES: Final[dict[Obstacle, str]] = {
     + HOW_TO_TRACE,
     "unrecorded": "clients received equal items from {key} whose additions were not recorded; "
     "add the items during the run",
+    "set": "clients popped members of the set {key} with SPOP, and the ledger of items does not "
+    "track sets; use a list, a sorted set or a stream",
     "forgotten": "{key} delivered an item that the ledger of items does not know, and may have "
     "forgotten; add fewer items per second",
 }

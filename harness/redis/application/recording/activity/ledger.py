@@ -19,6 +19,8 @@ from harness.history.event_types.client_activity import (
     ItemSummary,
     QueueActivity,
     QueueBalance,
+    Span,
+    UncountedDeliveries,
 )
 from harness.redis.application.recording.activity.accounts import Accounts
 from harness.redis.application.recording.activity.additions import Additions
@@ -34,9 +36,10 @@ from harness.redis.application.recording.activity.queue_commands import (
     names,
     payloads_read,
     stream_id,
+    strings,
     timeout_ns,
 )
-from harness.redis.application.recording.activity.queues import Call, Failure
+from harness.redis.application.recording.activity.queues import Call, Failure, name_text
 from harness.redis.application.recording.activity.removals import Removals
 from harness.redis.application.recording.activity.settlement import (
     balance_of,
@@ -59,7 +62,7 @@ _DELETIONS: Final = names("DEL RENAME RENAMENX UNLINK")
 _FLUSHES: Final = frozenset(map(str.encode, DATABASE_WRITES))
 _EXPIRIES: Final = names("EXPIRE EXPIREAT LSET PEXPIRE PEXPIREAT")
 _REMOVING: Final = _REMOVALS | _DELETIONS | _EXPIRIES
-LEDGER_COMMANDS: Final = names("XADD XGROUP XPENDING ZADD").union(
+LEDGER_COMMANDS: Final = names("SPOP XADD XGROUP XPENDING ZADD").union(
     _PUSHES, _RANKS, POPS, READS, STREAM_READS, _CLAIMS, _REMOVING, _FLUSHES
 )
 
@@ -92,9 +95,11 @@ class Ledger:
             **dict.fromkeys(_REMOVALS, removals.remove),
             **dict.fromkeys(_DELETIONS, removals.delete),
             **dict.fromkeys(_FLUSHES, removals.flush),
+            b"SPOP": self._pop_from_set,
             b"XGROUP": removals.change_group,
             **dict.fromkeys(_EXPIRIES, removals.expire),
         }
+        self._set_pops: dict[bytes, Span] = {}  # by key, when SPOP took members
         self._clock = clocks.history
         self._now = self._untraced = 0
 
@@ -106,6 +111,19 @@ class Ledger:
             self.untraced(step.words, step.call)
         self._now = step.call.returned
         self._accounts.count_command(self._now)
+
+    def _pop_from_set(self, step: Step) -> None:
+        """Record a delivery that the ledger cannot count, because it has no account of sets."""
+        reply, key, call = (
+            step.script.reply if step.script else step.reply,
+            step.words[1],
+            step.call,
+        )
+        if any(strings(reply)) or (step.script and reply):
+            if key not in self._set_pops and len(self._set_pops) >= MAX_QUEUES:
+                key = next(reversed(self._set_pops))  # the last set stands for all further sets
+            since, until = self._set_pops.get(key, (call.called, call.returned))
+            self._set_pops[key] = min(since, call.called), max(until, call.returned)
 
     def untraced(self, words: Command, call: Call) -> None:
         """Record a command whose effect on its keys is unknown."""
@@ -185,6 +203,15 @@ class Ledger:
         balances = [balance_of(*each) for each in queues.items()]
         uncounted = [each for queue in queues for each in uncounted_of(queue)]
         uncounted += self.scripts.uncounted(self._clock)
+        uncounted += (
+            UncountedDeliveries(
+                obstacle="set",
+                since=self._clock(since),
+                until=self._clock(until),
+                key=name_text(key),
+            )
+            for key, (since, until) in self._set_pops.items()
+        )
         hidden = list(self.scripts.hidden(self._clock))
         self.omitted["duplicates"] = len(duplicates[MAX_INCIDENTS:])
         self.omitted["duplicates"] += len(uncounted[MAX_INCIDENTS:])

@@ -272,6 +272,9 @@ def test_an_untraced_call_counts_if_other_calls_of_its_script_were_traced(tmp_pa
         (script(b"[1,2]", "LRANGE q 0 -1", "DEL q"), True, "without returning them"),
         (script(b"1", "LPOP q"), False, "were not observed"),
         (("LPOP other", b"job"), True, "additions were not recorded"),
+        (("SPOP jobs", b"job"), True, "with SPOP"),
+        (("SPOP jobs 2", [b"job"]), True, "with SPOP"),
+        (script(b"job", "SPOP jobs"), True, "with SPOP"),
     ],
 )
 def test_the_check_says_why_it_cannot_count(tmp_path, command, is_traced, why):
@@ -290,6 +293,8 @@ def test_the_check_says_why_it_cannot_count(tmp_path, command, is_traced, why):
         script(None, "LPOP q"),  # the script consumes the item itself
         script(b"empty", "LPOP other"),
         script(b"1", "GET k"),
+        script(None, "SPOP jobs"),
+        ("SPOP jobs", None),
     ],
 )
 def test_a_script_that_delivers_no_item_hides_no_duplicate(tmp_path, command):
