@@ -63,7 +63,7 @@ SYMPTOMS: Final[Mapping[KnownBug, Callable[[FailureFacts], bool]]] = {
         id="aof-zero-tail",
         summary="a power failure on ext4 can leave zeros in the AOF, which stop the server from "
         "starting; repair the last incremental file with redis-check-aof --fix, or on Redis 8.4 "
-        "and later set aof-load-corrupt-tail-max-size 4096",
+        "and later raise aof-load-corrupt-tail-max-size to 4096",
         reference="docs/findings/aof-zero-tail.md",
         versions={"redis": "..8.9", "valkey": "..9.2"},
     ): persistence.aof_zero_tail,

@@ -15,6 +15,7 @@ from harness.history.event_types.lock_usage import Acquisition, Doubt, LockUsage
 from harness.history.events import Evicted
 from harness.history.recorded import Recorded
 from harness.history.schema.reasons import Reason
+from harness.inputs.safe_steps import with_safe_steps
 from harness.redis.application.checking.symptoms.base import (
     MAX_STORED_SYMPTOMS,
     ClientCheck,
@@ -31,7 +32,10 @@ REMEDY: Final = (
     "follow each acquisition with WAIT and give the lock up if too few replicas confirm it, or use "
     "a database that loses no acknowledged write, such as memorydb"
 )
-RESTART_REMEDY: Final = "set appendonly=yes and appendfsync=always, so that a restart retains locks"
+RESTART_REMEDY: Final = with_safe_steps(
+    "set appendonly=yes and appendfsync=always, so that a restart retains locks",
+    {"appendonly": "yes", "appendfsync": "always"},
+)
 _DOUBTS: Final[Mapping[Doubt, str]] = {
     "changed": "a command with an unknown outcome may have ended the first lease, or a holder may "
     "have given up after a WAIT that fell short",
