@@ -164,7 +164,7 @@ def replace_connections(broken):
 
 def write_through_failover(broken):
     """If broken, stay on the old primary although a Sentinel reports its successor."""
-    sentinel = Connection(*os.environ["REDIS_SENTINELS"].split(",")[-1].split(":"))
+    sentinel = Connection(*os.environ["REDIS_SENTINELS"].split(",")[0].split(":"))
     query = "SENTINEL", "GET-MASTER-ADDR-BY-NAME", os.environ["REDIS_SENTINEL_MASTER"]
     old = sentinel(*query)
     redis = Connection(*old)
