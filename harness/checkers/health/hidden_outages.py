@@ -25,7 +25,9 @@ def could_hide_outage(
     # A driver's calls show every attempt, whatever the recording of its traffic lacks.
     if spot.observation != TIMING and recorded.events.of(DriverCalled):
         return False
-    since, until = spot.since or 0, min(spot.until or writes.until, writes.until)
+    # A refused login is no attempt to write, so the clients may have run beyond the last attempt.
+    end = max(writes.until, recorded.clients_stopped_at) if spot.where == LOGIN else writes.until
+    since, until = spot.since or 0, min(spot.until or end, end)
     if since >= until or spot.observation == OPERATIONS:
         return since < until
     shard = Shards.of(recorded).of_node(spot.where.removesuffix(HALF_OPEN))
