@@ -114,8 +114,8 @@ MATRIX_OPTIONS = WHOLE_MATRIX_OPTIONS.union(MATRIX_AXES)
     type=click.IntRange(min=1),
     default=None,
     metavar="N",
-    help="Number of runs in parallel.  [default: half the CPUs; with --scheduler, the capacity of "
-    "its workers]",
+    help="Number of runs in parallel.  [default: one per CPU if all runs are simulated, otherwise "
+    "half as many; with --scheduler, the capacity of its workers]",
 )
 @SCHEDULER_OPTION
 @click.option(
@@ -166,7 +166,9 @@ def command(
         folder = plan_run(results_dir, "matrix").path
     outputs.lists_runs = not _tests_configuration(state)
     if scheduler is None:
-        jobs = jobs or max(1, (os.cpu_count() or 1) // 2)
+        # In real time, servers that compete for a CPU would distort each other's timing.
+        if jobs is None and not all(cell.is_simulated for cell in state.cells):
+            jobs = max(1, (os.cpu_count() or 1) // 2)
     elif any(cell.requests_failover for cell in state.cells):
         raise UsageError(
             "Dask repeats the run of a lost worker, which would request its failover twice: "
