@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left
-from collections.abc import Callable, Collection, Container, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from functools import cache
-from itertools import takewhile
+from itertools import chain, takewhile
 
-from harness.account.attempts import Attempt, Attempts, WaitOf, deliberate_waits, premature_timeouts
+from harness.account.attempts import Attempts, Times, WaitOf, deliberate_waits, premature_timeouts
 from harness.account.doomed_writes import DoomedPeriod
 from harness.account.intervals import Window, clipped, long_gaps, uncovered_share
+from harness.account.kept_writes import KeptWriteGap, gap_around
 from harness.account.outages import MIN_OUTAGE_NS, RESOLUTION_NS, Downtime, OutageFinder
 from harness.account.service import ServiceState
 from harness.account.shards import Shards
@@ -209,26 +210,55 @@ class PrimaryOperations:
     def write_downtime(self, writes: OperationTable, shard: str = "") -> Downtime:
         return self.downtime(self._without_no_ops(writes), shard)
 
-    def retained_downtime(self, lost: Container[int], changed: Callable[[Op], bool]) -> Downtime:
+    def retained_downtime(self, lost: Collection[int], changed: Callable[[Op], bool]) -> Downtime:
         """Return the downtime of writes, if those whose invocation index is `lost` had failed.
 
         Args:
             changed: Returns whether a success changed data. A read-only transaction between two
                 lost writes must not end their outage. Only the successors of those are decoded.
         """
+        return self._finder.downtime(self._retained_attempts(self.writes, lost, changed))
+
+    def longest_without_kept_write(
+        self, lost: Collection[int], changed: Callable[[Op], bool]
+    ) -> KeptWriteGap | None:
+        """Return the longest such period of any shard; None if no write failed, waited or was lost.
+
+        The arguments are those of `retained_downtime`.
+        """
+        tables = self.by_shard(self.writes) or {"": self.writes}
+        by_shard = {
+            name: self._retained_attempts(own, lost, changed) for name, own in tables.items()
+        }
+        finder = replace(self._finder, slow_ns=RESOLUTION_NS)
+        kept = next(iter(by_shard.values())).successes.ended
+        if len(by_shard) > 1:
+            finder = replace(finder, clients="shard")
+            kept = sorted(chain.from_iterable(own.successes.ended for own in by_shard.values()))
+        gaps = (
+            gap_around(outage, shard, own, kept, finder.begin, finder.end)
+            for shard, own in by_shard.items()
+            for outage in replace(finder, state=ServiceState.of(self._recorded, shard)).find(own)
+        )
+        return max(gaps, key=lambda each: each.length, default=None)
+
+    def _retained_attempts(
+        self, writes: OperationTable, lost: Collection[int], changed: Callable[[Op], bool]
+    ) -> Attempts:
+        writes = self._without_conflicts(self._without_no_ops(writes), is_declined)
+        attempts = Attempts.of_table(writes, self._recorded, self._wait_of)
+        if not lost:
+            return attempts
         on_primary = self._recorded.on_primary
-        writes = self._without_conflicts(self._without_no_ops(self.writes), is_declined)
-        by_success = writes.groups(lambda p: p.type == "ok" and on_primary(p))
-        failed, ok = by_success.get(False, writes[:0]), by_success.get(True, writes[:0])
-        times = zip(failed.column("began"), failed.column("ended"), strict=True)
-        attempts = [Attempt(began, ended, False) for began, ended in times]
-        ok, is_after_loss = ok.sorted_by("ended"), False
-        rows = zip(ok.column("call"), ok.column("began"), ok.column("ended"), strict=True)
+        ok = writes.where(lambda p: p.type == "ok" and on_primary(p)).sorted_by("ended")
+        kept, failed = [], list(zip(*attempts.failures, strict=True))
+        is_after_loss = False
+        rows = zip(ok.column("call"), *attempts.successes, strict=True)
         for at, (call, began, ended) in enumerate(rows):
             if call in lost or not is_after_loss or changed(ok[at].outcome):
                 is_after_loss = call in lost
-                attempts.append(Attempt(began, ended, not is_after_loss))
-        return self._finder.downtime(Attempts.of(attempts))
+                (failed if is_after_loss else kept).append((began, ended))
+        return attempts._replace(successes=Times.of(kept), failures=Times.of(sorted(failed)))
 
     def share_outside(self, windows: Sequence[Window]) -> float:
         """Return the share of the planned duration that no window covers."""

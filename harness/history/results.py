@@ -210,6 +210,41 @@ class FailoverRecord(msgspec.Struct, kw_only=True):
     at_risk: int
 
 
+class RestoreRecord(msgspec.Struct, frozen=True, kw_only=True):
+    """A node's recovery from a snapshot and the transaction log.
+
+    Attributes:
+        at_s: When the node had caught up, in seconds after the clients started.
+        snapshot: The position in the log of the snapshot's last entry.
+        replayed: The number of later entries that the node applied to catch up.
+    """
+
+    node: str
+    at_s: float
+    snapshot: int
+    replayed: int
+
+
+class MigrationSummary(msgspec.Struct, frozen=True, kw_only=True):
+    """The slot migrations of a run, and the writes that were in flight during any of them.
+
+    Attributes:
+        moves: The number of migrations that moved slots.
+        slots: The sum of their slots.
+        writes: The number of those writes that were acknowledged.
+        lost: How many of those were lost; None if the workload cannot list its lost writes.
+        unsuccessful: The number of writes that failed or whose outcome is unknown.
+        slowest_write_ms: The highest latency of an acknowledged write; None without one.
+    """
+
+    moves: int
+    slots: int
+    writes: int
+    lost: int | None
+    unsuccessful: int
+    slowest_write_ms: float | None
+
+
 class Scope(msgspec.Struct, kw_only=True, omit_defaults=True):
     """The coverage that a run achieved. A field is None if the history lacks the information.
 
@@ -222,6 +257,12 @@ class Scope(msgspec.Struct, kw_only=True, omit_defaults=True):
         writes_at_risk: The number of writes that any failover put at risk. One write may be at
             risk in several failovers.
         unsuccessful: The number of operations that failed or whose outcome is unknown.
+        missed_shards: The shards whose primaries faults hit, if no client was writing to any of
+            them at the time. Empty if a fault hit a primary that was in use.
+        two_primaries_s: The total time in which replies prove that two primaries of one shard
+            served clients; None if that never happened.
+        restores: The recoveries from a snapshot and the transaction log.
+        migrations: None if no slots were migrated.
     """
 
     operations: dict[str, int]
@@ -234,6 +275,10 @@ class Scope(msgspec.Struct, kw_only=True, omit_defaults=True):
     unverified_failovers: int = 0
     writes_at_risk: int = 0
     unsuccessful: int = 0
+    missed_shards: list[str] = []
+    two_primaries_s: float | None = None
+    restores: list[RestoreRecord] = []
+    migrations: MigrationSummary | None = None
 
 
 class ViolationRecord(msgspec.Struct, frozen=True, kw_only=True):

@@ -14,6 +14,7 @@ from harness.history.results import Scope, UnreachedLimit
 from harness.judging.unreached_limits import as_unreached, needs_failover, schedule_remedy
 
 NO_FAILOVER: Final = "no failover occurred"
+IDLE_SHARDS: Final = "the faults hit only primaries to which no client was writing"
 
 
 def with_untested_configuration(
@@ -63,6 +64,8 @@ def missing_hazard(loss: Verdict | None, scope: Scope, record: RunRecord) -> str
         return ""
     if not any(each.effective for each in scope.faults.values()):
         return "no fault had an effect" if record.faults else "no fault was injected"
+    if scope.missed_shards:
+        return IDLE_SHARDS
     facts = [facts_of(kind, record) for kind in record.faults]
     only_restarts = all(each.built_in == "restart" for each in facts)
     if only_restarts and scope.failovers and record.spec.config and record.volatile:

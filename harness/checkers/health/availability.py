@@ -16,7 +16,11 @@ from harness.account.primary_operations import PartsOf, PrimaryOperations
 from harness.account.write_outages import AttemptsOf, WriteOutages
 from harness.checkers.health.available_time import measure_available_time
 from harness.checkers.health.hidden_outages import could_hide_outage
-from harness.checkers.health.longest_outage import blocked_failover_of, explain_longest
+from harness.checkers.health.longest_outage import (
+    blocked_failover_of,
+    describe_hidden_outage,
+    explain_longest,
+)
 from harness.checkers.health.outage_figures import describe_longest, listed_outages, longest_bounds
 from harness.checkers.health.outage_limit import NO_OUTAGE, check_limit
 from harness.checkers.verdict import UNKNOWN, Verdict
@@ -115,6 +119,8 @@ class Availability:
                 evidence["locked_out_s"] = round(sum(b - a for a, b in locked_out) / 1e9, 3)
             evidence = {**measured.evidence, **evidence}
             clauses.insert(1 if verdict.judged else 0, measured.why)
+            if hidden := describe_hidden_outage(evidence):
+                clauses.append(hidden)
             valid = valid if verdict.judged else measured.valid
             if valid is False and measured.valid is True:
                 # After a failed limit, this field excludes the write outages of every shard.

@@ -13,6 +13,7 @@ from harness.account.faults import Faults
 from harness.account.outages import MIN_OUTAGE_NS, Downtime
 from harness.account.primary_operations import PrimaryOperations
 from harness.checkers.health.driver_errors import count_driver_errors
+from harness.checkers.health.kept_write_gap import kept_write_evidence
 from harness.checkers.health.longest_outage import blocked_failover_of
 from harness.checkers.health.outage_figures import MAX_STORED_OUTAGES
 from harness.checkers.verdict import UNKNOWN, Verdict
@@ -116,6 +117,7 @@ def _shares(
         if calls or lost is not None:
             shares["kept_write_available"] = share(downtime)
         add_share_without_waits("write_available_without_waits", downtime)
+        shares |= kept_write_evidence(operations, calls, changed, lists_losses=lost is not None)
     shards = operations.by_shard(operations.all)
     if named := {
         name: share(operations.downtime(own, name)) for name, own in shards.items() if name

@@ -18,6 +18,7 @@ from harness.account.primary_operations import PrimaryOperations
 from harness.account.primary_outages import monitors_reason
 from harness.account.write_outages import WriteOutages
 from harness.checkers.coverage import error_pattern
+from harness.checkers.health.kept_write_gap import describe_gap, format_gap, is_prolonged_by_loss
 from harness.history.event_types.elections import FailoverAwaited, FailoverBlocked
 from harness.history.recorded import Recorded
 from harness.history.results import PrincipalResult, Verdict
@@ -102,11 +103,29 @@ def _commonest_error(attempts: OperationTable, outage: Outage) -> str | None:
 
 def longest_outage_results(checks: Mapping[str, Verdict]) -> list[PrincipalResult]:
     """Return the principal result on the longest outage, if the run had an outage."""
-    details = checks["availability"].evidence.get(FIELD) if "availability" in checks else None
-    if details is None:
+    evidence = checks["availability"].evidence if "availability" in checks else {}
+    clauses, length = [], ""
+    if details := evidence.get(FIELD):
+        length = f"{'at least ' if details['is_open'] else ''}{_seconds(details):.1f} s"
+        clauses = _describe_failures(details, length)
+    if gap := describe_hidden_outage(evidence):
+        clauses, length = [gap, *clauses], format_gap(evidence)
+    if not clauses:
         return []
-    seconds = max(details["seconds"], details.get("proven_s", 0))
-    length = f"{'at least ' if details['is_open'] else ''}{seconds:.1f} s"
+    return [PrincipalResult(label=LONGEST_OUTAGE, text="; ".join(clauses), brief=length)]
+
+
+def describe_hidden_outage(evidence: Mapping[str, Any]) -> str:
+    """Return a clause about an outage that lost writes hid from the clients; "" without one."""
+    seen_s = _seconds(evidence[FIELD]) if FIELD in evidence else 0
+    return describe_gap(evidence) if is_prolonged_by_loss(evidence, seen_s) else ""
+
+
+def _seconds(details: Mapping[str, Any]) -> float:
+    return float(max(details["seconds"], details.get("proven_s", 0)))
+
+
+def _describe_failures(details: Mapping[str, Any], length: str) -> list[str]:
     where = f" in {details['shard']}" if details["shard"] else ""
     clauses = [f"writes{where} {'waited' if details['is_wait'] else 'failed'} for {length}"]
     if error := details["error"]:
@@ -116,4 +135,4 @@ def longest_outage_results(checks: Mapping[str, Verdict]) -> list[PrincipalResul
         clauses.append(str(msgspec.convert(details[BLOCKED], BlockedFailover)))
     elif BLOCKED not in details and (reason := details["monitors_reason"]):
         clauses.append(reason)
-    return [PrincipalResult(label=LONGEST_OUTAGE, text="; ".join(clauses), brief=length)]
+    return clauses
