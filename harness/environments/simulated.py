@@ -24,7 +24,6 @@ from harness.environments.protocol import (
 )
 from harness.environments.simulated_machines import SimulatedMachines
 from harness.errors import UsageError
-from harness.history.record import EnvironmentInfo
 from harness.host import Address
 from harness.points import subscribe_to_marks
 from harness.simulation.disk import FSYNC_NS
@@ -152,9 +151,6 @@ class SimulatedEnvironment(SimulatedMachines):
         self._close_logs()
         self.world.on_log = lambda process, text: None
         self.world.on_exit = lambda process, code, expected: None
-
-    def describe(self) -> EnvironmentInfo:
-        return EnvironmentInfo(environment=self.name, simulated=True)
 
     async def power_off(self, nodes: Sequence[str]) -> None:
         for node in nodes:

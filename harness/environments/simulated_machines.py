@@ -8,13 +8,16 @@ partitioned.
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from harness.environments import zones
 from harness.environments.nodes import CLIENT, node_names
 from harness.environments.protocol import EnvironmentOptions, Exit, Grudge
 from harness.errors import UsageError
+from harness.history.record import EnvironmentInfo
 from harness.inputs.quantities import parse_duration_s
 from harness.native._core import NANOS, START_NS
 from harness.simulation.link import Delays
@@ -25,8 +28,8 @@ from harness.simulation.world import World as SimulatedWorld
 from harness.spec import SimulatorConfig
 
 _MAX_LOSS_RATE = 0.9
-# For the options `latency` and `jitter` together. The harness's own connections have these delays
-# too, and from about 70 ms they exceed the timeouts with which it starts and observes Sentinels.
+# For the one-way delay of a link. The harness's own connections have `latency` and `jitter` too,
+# and from about 70 ms they exceed the timeouts with which it starts and observes Sentinels.
 MAX_DELAY_MS: Final = 50
 
 
@@ -77,7 +80,8 @@ class SimulatedMachines:
     tried in the simulator first.
 
     Attributes:
-        delays: The latency and bandwidth of every link.
+        delays: The latency and bandwidth of every link, without the distance between zones.
+        placement: The availability zones; None without the option `zones`.
     """
 
     name = "simulated"
@@ -88,6 +92,9 @@ class SimulatedMachines:
         "Python model; for a real server, the seed chooses it]",
         "jitter": "Largest random delay that is added to the latency. [default: 200us for a Python "
         "model; for a real server, the seed chooses it]",
+        zones.OPTION: "Spread the hosts and the clients over three availability zones, and add "
+        "this time to each round trip between two zones, such as 2ms. Latency and jitter then "
+        "default to 50us each. [default: no zones]",
     }
 
     def __init__(self, options: EnvironmentOptions) -> None:
@@ -98,6 +105,9 @@ class SimulatedMachines:
                 "ports; remove the option"
             )
         config = options.world or self._default_config(options.seed)
+        zone_trip_ns = _parse_zone_trip_ns(options.own)
+        if zone_trip_ns is not None:
+            config = zones.with_zone_network(config)
         latency_ns, spread_ns, jitter_ns = config.low_ns, 0, config.high_ns - config.low_ns
         if "latency" in options.own:
             latency_ns, spread_ns = _parse_latency_ns(options.own["latency"])
@@ -105,6 +115,8 @@ class SimulatedMachines:
             jitter_ns = parse_delay_ns("jitter", options.own["jitter"])
         if options.own.keys() & {"latency", "jitter"}:
             _require_tolerable(latency_ns + spread_ns + jitter_ns)
+        if zone_trip_ns is not None:
+            _require_tolerable_zones(zone_trip_ns, latency_ns + spread_ns + jitter_ns)
         self.delays = Delays(
             low_ns=latency_ns,
             high_ns=latency_ns + jitter_ns,
@@ -122,6 +134,12 @@ class SimulatedMachines:
             service_ns=config.service_ns,
             trace=Trace(options.trace),
         )
+        self.placement: zones.Placement | None = None
+        if zone_trip_ns is not None:
+            self.placement = zones.Placement(
+                zone_trip_ns, self.nodes, self.client_hosts, self.processes
+            )
+            self.world.network.distance_ns = self.placement.distance_ns
         self._network = SimulatedLinks(self.world)
         self._port_names: tuple[str, ...] = (CLIENT,)
         self._run_dir = options.run_dir
@@ -137,6 +155,10 @@ class SimulatedMachines:
     @property
     def network(self) -> SimulatedLinks:
         return self._network
+
+    def describe(self) -> EnvironmentInfo:
+        placed = None if self.placement is None else self.placement.describe()
+        return EnvironmentInfo(environment=self.name, simulated=True, zones=placed)
 
     def now(self) -> int:
         return self.world.loop.events.now - START_NS
@@ -220,6 +242,20 @@ def _parse_latency_ns(text: str) -> tuple[int, int]:
     return low_ns, high_ns - low_ns
 
 
+def _parse_zone_trip_ns(options: Mapping[str, str]) -> int | None:
+    """Return the round trip between zones, or None without zones. Raises `UsageError`."""
+    if (text := options.get(zones.OPTION)) is None:
+        return None
+    # A plain number is refused, because `zones=3` looks like the number of zones.
+    if text.strip()[-1:].isalpha():
+        with contextlib.suppress(UsageError):
+            return parse_delay_ns(zones.OPTION, text)
+    raise UsageError(
+        f"--env-option {zones.OPTION}={text}: expected the time that a round trip between two "
+        f"zones adds, with its unit, as in {zones.OPTION}=2ms; there are always three zones"
+    )
+
+
 def parse_delay_ns(name: str, text: str) -> int:
     """Return the value of an --env-option that is a delay. Raises `UsageError`."""
     return round(parse_duration_s(text, f"--env-option {name}", bare="ms") * NANOS)
@@ -230,4 +266,14 @@ def _require_tolerable(delay_ns: int) -> None:
         raise UsageError(
             f"--env-option latency and --env-option jitter add up to {delay_ns / 1e6:g} ms, but "
             f"the limit is {MAX_DELAY_MS} ms; for longer delays, use --nemesis slow"
+        )
+
+
+def _require_tolerable_zones(trip_ns: int, inside_ns: int) -> None:
+    limit_ns = 2 * (MAX_DELAY_MS * 10**6 - inside_ns)
+    if trip_ns > limit_ns:
+        raise UsageError(
+            f"--env-option {zones.OPTION} adds {trip_ns / 1e6:g} ms to a round trip, but with this "
+            f"latency and jitter the limit is {limit_ns / 1e6:g} ms; for longer delays, use "
+            "--nemesis slow"
         )

@@ -113,7 +113,7 @@ class SimulatedServers(SimulatedMachines, SimulatedDisks):
             spread_ns=self.delays.spread_ns,
             timings=self._timings,
         )
-        return EnvironmentInfo(environment=self.name, simulated=True, binaries=binaries)
+        return replace(super().describe(), binaries=binaries)
 
     # --- addresses
 

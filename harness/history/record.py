@@ -210,6 +210,28 @@ class SimulatedBinaries(msgspec.Struct, frozen=True, kw_only=True):
     timings: UnevenTimings = UnevenTimings()
 
 
+class Zones(msgspec.Struct, frozen=True, kw_only=True):
+    """The availability zones of a simulation, which are numbered from 1.
+
+    Attributes:
+        round_trip_ns: What a round trip between two zones takes longer than one inside a zone.
+        hosts: The zone of each host. A node's host has the node's name. Regional hosts are omitted.
+        client_hosts: The zone of each client host.
+        clients: The client host of each client.
+    """
+
+    round_trip_ns: int
+    hosts: dict[str, int]
+    client_hosts: dict[str, int]
+    clients: list[str] = []
+
+    def of_process(self, process: int | str) -> int | None:
+        """Return the zone of the client that has this process number in the history, if known."""
+        if isinstance(process, str) or not self.clients:
+            return None
+        return self.client_hosts.get(self.clients[process % len(self.clients)])
+
+
 class EnvironmentInfo(msgspec.Struct, frozen=True, kw_only=True):
     """The environment in which a run's nodes ran.
 
@@ -217,6 +239,7 @@ class EnvironmentInfo(msgspec.Struct, frozen=True, kw_only=True):
         addresses: The address of each node that is on a real network, by node name.
         caveats: What this environment leaves untested.
         binaries: Set if the run simulated real servers, rather than Python models.
+        zones: Set if the run simulated availability zones.
     """
 
     environment: str
@@ -224,6 +247,7 @@ class EnvironmentInfo(msgspec.Struct, frozen=True, kw_only=True):
     addresses: dict[str, str] = {}
     caveats: list[str] = []
     binaries: SimulatedBinaries | None = None
+    zones: Zones | None = None
 
     @property
     def runs_models(self) -> bool:

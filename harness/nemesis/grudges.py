@@ -124,6 +124,10 @@ def from_json(given: Mapping[str, Sequence[str]]) -> Grudge:
     return {node: frozenset(dropped) for node, dropped in given.items()}
 
 
+def is_client_host(name: str) -> bool:
+    return _CLIENT_HOST.fullmatch(name) is not None
+
+
 def describe(grudge: Mapping[str, Sequence[str]]) -> str:
     """Return a sentence such as `n1 was partitioned from n2 and n3`."""
     groups: dict[tuple[str, ...], list[str]] = {}
@@ -139,12 +143,12 @@ def describe(grudge: Mapping[str, Sequence[str]]) -> str:
         if flows.get(sinks) != sources:
             clauses.append(f"traffic from {one} to {other} was blocked")
         elif (len(sources), sources) < (len(sinks), sinks):
-            are = "were" if sources[1:] or _CLIENT_HOST.fullmatch(sources[0]) else "was"
+            are = "were" if sources[1:] or is_client_host(sources[0]) else "was"
             clauses.append(f"{one} {are} partitioned from {other}")
     return "; ".join(clauses) or "no link was blocked"
 
 
 def _format_processes(names: Sequence[str]) -> str:
     """Format a list of processes or client hosts for a sentence."""
-    clients = "clients on " if all(map(_CLIENT_HOST.fullmatch, names)) else ""
+    clients = "clients on " if all(map(is_client_host, names)) else ""
     return clients + join_with_and(names, MAX_NAMES)

@@ -2,7 +2,8 @@
 
 A random grudge refers to roles (`primary`; `replica 1`, the first of the other nodes; `log
 leader`; `log follower 1`) and to the names of hosts, log replicas and client hosts. Roles are
-resolved on injection, and a host is partitioned with all its processes.
+resolved on injection, and a host is partitioned with all its processes. The shape `zone` plans only
+`{"primary": ["other zones"]}`, because the members of the zone depend on the primary.
 
 Many random grudges would test nothing: two Redis replicas do not talk to each other, and a log
 whose replicas are all isolated only waits. So grudges are generated until one blocks a link in use
@@ -31,7 +32,7 @@ from harness.environments.processes import local_trees
 from harness.environments.protocol import CanAnnounce, Environment, Grudge, HasNamedPorts
 from harness.errors import UsageError
 from harness.history.fault_timeline import BUS_LINK_SUFFIX, FaultSpan, process_at
-from harness.nemesis import grudges, victims
+from harness.nemesis import grudges, victims, zones
 from harness.nemesis.application_sides import describe_sides, rejoin_application, split_application
 from harness.nemesis.availability import (
     ANY_LINKS,
@@ -296,6 +297,14 @@ SHAPES: Mapping[str, PartitionShape] = {
         "processes",
         requires=(TWO_REPLICAS,),
     ),
+    zones.ZONE: PartitionShape(
+        "Partition the primary's availability zone, with its clients, from everything else.",
+        lambda hosts, system, rng: grudges.one_way([zones.OTHER_ZONES], hosts[:1]),
+        "processes",
+        1,
+        requires=(zones.HAS_ZONES,),
+        isolates_primary=True,
+    ),
 }
 
 
@@ -306,11 +315,22 @@ def check_grudge(grudge: dict[str, list[str]], system: System[Any, Any]) -> None
     roles += [role for each in _log_roles_by_shard(system).values() for role in each]
     known = (*roles, *system.hosts, *system.env.processes, *system.env.client_hosts)
     for sink, sources in grudge.items():
-        for name in (sink, *sources):
+        for name in (sink, *([] if sources == [zones.OTHER_ZONES] else sources)):
             if name not in known:
                 raise UsageError(
                     f"unknown host or role {name!r}; choose from: {', '.join(dict.fromkeys(known))}"
                 )
+
+
+def _check_zone_grudge(kind: str, grudge: Mapping[str, list[str]]) -> None:
+    """Raise `UsageError` unless the role `other zones` and the kind `zone` occur together."""
+    sources = [[zones.OTHER_ZONES]]
+    if kind == zones.ZONE and list(grudge.values()) != sources:
+        raise UsageError(
+            'with kind=zone, omit the grudge, or name one node, as in {"n1": ["other zones"]}'
+        )
+    if kind != zones.ZONE and sources[0] in grudge.values():
+        raise UsageError(f"the role {zones.OTHER_ZONES!r} needs kind=zone")
 
 
 def check_connect(connect: str, system: System[Any, Any]) -> None:
@@ -350,7 +370,7 @@ class Partition(Definition):
             optional=True,
         ),
     }
-    records = ("kind", "primaries", "grudge", "hanging", "sides", "unsplit")
+    records = ("kind", "primaries", "zone", "members", "grudge", "hanging", "sides", "unsplit")
     measures = (
         "bytes_held",
         "by_link",
@@ -370,6 +390,9 @@ class Partition(Definition):
 
     @classmethod
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
+        if "zone" in did:
+            zone = zones.name_zone(did["zone"], did["members"])
+            return FaultSentence(f"{zone} was partitioned from the other zones")
         detail = "while connection attempts got no reply" if "hanging" in did else ""
         sides = f"; {describe_sides(did['sides'])}" if "sides" in did else ""
         return FaultSentence(grudges.describe(did["grudge"]) + sides, detail)
@@ -392,8 +415,8 @@ class Partition(Definition):
         kind = given.get("kind", "client" if given.get("connect") == "hang" else None)
         if self.kind is not None or not isinstance(kind, str) or kind not in SHAPES:
             return self
-        # With an explicit grudge, the kind is only a label, so its requirements do not apply.
-        return self if "grudge" in given else _make_preset_class(kind)()
+        # With an explicit grudge, another kind is only a label, so its requirements do not apply.
+        return self if "grudge" in given and kind != zones.ZONE else _make_preset_class(kind)()
 
     def validate_arguments(self, given: Arguments) -> None:
         names = given.keys() - {"connect"}
@@ -406,6 +429,8 @@ class Partition(Definition):
             raise UsageError("set both 'kind' and 'grudge' (the links to block), or only 'kind'")
         if names == {"kind"} and self.kind not in (None, given["kind"]):
             raise UsageError(f"the kind of this fault is {self.kind}: use the fault partition")
+        if isinstance(grudge := given.get("grudge"), dict):
+            _check_zone_grudge(self.kind or given["kind"], grudge)
 
     def draw(self, chance: DrawContext, system: System[Environment, Database]) -> Arguments:
         """Return a `random_partition`. Raises `UsageError` if there is none."""
@@ -427,9 +452,10 @@ class Partition(Definition):
         grudge = _resolve_grudge(system, kind, planned, topology)
         if not grudges.blocked_links(grudge) & _links_in_use(system, topology):
             raise Skipped("the partition would not block any link that is in use")
-        partition = await prepare_partition(
-            system, grudge, {"kind": kind, "primaries": topology.primaries}
-        )
+        did = {"kind": kind, "primaries": topology.primaries}
+        if kind == zones.ZONE:
+            did |= zones.isolated_by(grudge, system)
+        partition = await prepare_partition(system, grudge, did)
         async with rolled_back_on_failure(partition):
             if arguments.get("connect") == "hang":
                 await partition.hang_connects()
@@ -736,6 +762,8 @@ def _resolve_grudge(
         elif mentioned & set(roles):
             raise NoPrimary
     named = grudges.rename(grudge, names)
+    if kind == zones.ZONE:
+        return grudges.join(zones.isolate(zones.zone_of(name, system), system) for name in named)
     if kind == "bus":
         return {
             link_end_name(sink, "bus"): frozenset(

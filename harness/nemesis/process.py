@@ -6,7 +6,7 @@
     pause          Pause             pauses a process                      resumes it
     pause-lease    PauseAtLease      pauses and resumes the primary        -
     upgrade        Upgrade           restarts processes in a new version   -
-    power          PowerLoss         cuts the power of one host            restarts its processes
+    power          PowerLoss         cuts the power of a host or a zone    restarts its processes
     power-all      PowerLossOfAll    cuts the power of all hosts           restarts their processes
 
 A dash means that the fault is over when `inject` returns. `definition.Definition` explains the
@@ -23,7 +23,7 @@ import contextlib
 import copy
 from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from dataclasses import replace
-from typing import Annotated, Any, ClassVar, Protocol, runtime_checkable
+from typing import Annotated, Any, ClassVar, Literal, Protocol, runtime_checkable
 
 from msgspec import Meta
 
@@ -31,11 +31,12 @@ from harness.db import Database, Failover, HandsOver, Upgradable
 from harness.environments.protocol import CanCutPower, CanKill, CanPause, Environment, runs_models
 from harness.errors import EnvironmentFailed
 from harness.history.faults import REPLIED
-from harness.nemesis import victims
+from harness.nemesis import victims, zones
 from harness.nemesis.availability import (
     KILLS,
     PAUSES,
     STARTS,
+    Requirement,
     environment_can,
     target_feature,
     target_has,
@@ -556,16 +557,18 @@ class PowerLoss(Definition):
     name = "power"
     traits = replace(KILL_TRAITS, disturbs=frozenset({"processes", "disks"}), preloads=True)
     tags = frozenset({"kills", "restarts", "down", "cuts-power"})
-    requires = (environment_can(CanCutPower, "simulate power failures"),)
+    requires: ClassVar[Sequence[Requirement]] = (
+        environment_can(CanCutPower, "simulate power failures"),
+    )
     parameters = {
         "victim": Parameter(
             victims.Name,
-            "the affected node, or the `majority` or `all` of the nodes",
+            "the affected node, the `majority` or `all` of the nodes, or the primary's `zone`",
             victims.or_group(victims.draw_node),
             groups=True,
         )
     }
-    records = ("nodes", "was_primary", "zero_tails")
+    records = ("nodes", "was_primary", "zone", "zero_tails")
     measures = ("nodes", "lost_bytes", "lost_names", "bypassed", "untracked_files")
     effective_if = "all processes on the affected hosts were confirmed dead"
     sentence = "{nodes:list} lost power"
@@ -582,7 +585,12 @@ class PowerLoss(Definition):
             for each in did.get("zero_tails", ())
         ]
         detail = f"which left {join_with_and(tails)}" if tails else ""
+        if "zone" in did:
+            return FaultSentence(f"{zones.name_zone(did['zone'], did['nodes'])} lost power", detail)
         return FaultSentence(super().describe(did).what, detail)
+
+    def narrowed(self, given: Arguments) -> Definition:
+        return _PowerLossOfZone() if given.get("victim") == zones.ZONE else self
 
     def hosts(self, system: System[CanCutPower, Database], arguments: Arguments) -> list[str]:
         """Return the hosts that lose power.
@@ -590,11 +598,11 @@ class PowerLoss(Definition):
         This is the victim's host or, if the target cannot tolerate losing it, the first host whose
         loss is tolerated.
         """
+        if arguments["victim"] == zones.ZONE:
+            zone = zones.zone_of(victims.resolve("primary", system), system)
+            return _if_tolerated(zones.hosts_in(zone, system), system)
         if arguments["victim"] in victims.GROUPS:
-            hosts = victims.resolve_group(arguments["victim"], system)
-            if not system.tolerated(process for host in hosts for process in system.on(host)):
-                raise Skipped("losing these hosts would exceed the target's fault tolerance")
-            return hosts
+            return _if_tolerated(victims.resolve_group(arguments["victim"], system), system)
         host = system.env.processes[victims.resolve(arguments["victim"], system)]
         tolerated = [h for h in system.hosts if system.tolerated(system.on(h))]
         if not tolerated:
@@ -619,6 +627,8 @@ class PowerLoss(Definition):
             return Effect(effective, {"nodes": restarted, **discarded})
 
         outage = Injection(_group_fields(system, nodes), heal)
+        if arguments.get("victim") == zones.ZONE:
+            outage.did["zone"] = zones.zone_of(hosts[0], system)
         async with rolled_back_on_failure(outage):
             system.down.update(nodes)
             lost = await system.env.power_off(hosts)
@@ -630,6 +640,20 @@ class PowerLoss(Definition):
             if lost.untracked_files:
                 discarded["untracked_files"] = list(lost.untracked_files)
         return outage
+
+
+class _PowerLossOfZone(PowerLoss):
+    """Validates `power:victim=zone`. No other fault accepts that victim."""
+
+    requires = (zones.HAS_ZONES, *PowerLoss.requires)
+    parameters = {"victim": Parameter(Literal["zone"], "the primary's availability zone")}
+
+
+def _if_tolerated(hosts: list[str], system: System[Any, Any]) -> list[str]:
+    """Return the hosts. Raises `Skipped` unless the target tolerates their loss."""
+    if not system.tolerated(process for host in hosts for process in system.on(host)):
+        raise Skipped("losing these hosts would exceed the target's fault tolerance")
+    return hosts
 
 
 async def _restart_all(system: System[CanCutPower, Database], pending: list[str]) -> None:

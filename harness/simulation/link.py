@@ -36,6 +36,11 @@ class Delays(msgspec.Struct, frozen=True, kw_only=True):
         if not valid or self.bytes_per_s <= 0 or self.spread_ns < 0:
             raise ValueError(f"invalid delays: {self}")
 
+    def farther(self, distance_ns: int) -> Delays:
+        """Add a constant delay. A slow segment would multiply that too, so the result has none."""
+        low_ns, high_ns = self.low_ns + distance_ns, self.high_ns + distance_ns
+        return msgspec.structs.replace(self, low_ns=low_ns, high_ns=high_ns, slow_per_1024=0)
+
 
 # limits the time that the transmission of one segment takes
 MAX_SEGMENT_S = 0.05

@@ -107,6 +107,8 @@ class SimulatedNetwork:
         port_names: The ports that have links of their own, which can be partitioned separately.
         own_delays: The delays that replace the common ones, by source and sink. Set them before
             the links are first used.
+        distance_ns: Returns a constant delay to add to the links from one process or client host to
+            another. Set it before the links are first used.
         backs_off: Whether the wait between retransmissions doubles, as on Linux. Otherwise held
             segments arrive within 200 ms of healing.
         closed_end_can_win: Whether a closed end may deliver its held segments before those of its
@@ -130,6 +132,7 @@ class SimulatedNetwork:
         self._cuts: frozenset[tuple[str, str]] = frozenset()
         self.port_names: dict[int, str] = {}
         self.own_delays: dict[tuple[str, str], Delays] = {}
+        self.distance_ns: Callable[[str, str], int] = lambda sender, receiver: 0
         self.backs_off = False
         self.closed_end_can_win = True
 
@@ -138,6 +141,8 @@ class SimulatedNetwork:
         if found is None:
             rng = random.Random(f"{self._seed}/link/{source}>{sink}")
             delays = self.own_delays.get((source, sink), self._delays)
+            if distance_ns := self.distance_ns(source.partition("/")[0], sink.partition("/")[0]):
+                delays = delays.farther(distance_ns)
             found = self._links[source, sink] = Link(source, sink, delays, rng, self._trace.text)
             found.cut = self._is_cut(found)
         return found

@@ -31,9 +31,10 @@ def describe_servers(record: RunRecord) -> str:
 
 
 def describe_model(environment: EnvironmentInfo) -> str | None:
-    """Return what the simulator modelled for real servers; None for any other run."""
+    """Return what the simulator modelled for real servers or for zones; None for any other run."""
+    zones = _describe_zones(environment)
     if (binaries := environment.binaries) is None:
-        return None
+        return f"times are modelled, not measured: {zones}" if zones else None
     latency = f"{binaries.latency_ns / 1e6:g}"
     if binaries.spread_ns:
         latency += f" to {(binaries.latency_ns + binaries.spread_ns) / 1e6:g}"
@@ -44,7 +45,15 @@ def describe_model(environment: EnvironmentInfo) -> str | None:
         f"{name_simulation(simulated_versions(environment))}, with {FORCED_SETTING}; times are "
         f"modelled, not measured: {latency} ms of network latency, usually up to "
         f"{binaries.jitter_ns / 1e6:g} ms of jitter, {replication}{SYNC_TIME} for each sync"
+        f"{zones and f'; {zones}'}"
     )
+
+
+def _describe_zones(environment: EnvironmentInfo) -> str:
+    if (zones := environment.zones) is None:
+        return ""
+    trip_ms = zones.round_trip_ns / 1e6
+    return f"three availability zones, with {trip_ms:g} ms more for a round trip between two zones"
 
 
 def describe_assumed_times(record: RunRecord) -> str | None:
@@ -52,9 +61,11 @@ def describe_assumed_times(record: RunRecord) -> str | None:
     if (binaries := record.environment.binaries) is None:
         return None
     longest_ns = binaries.latency_ns + binaries.spread_ns + binaries.jitter_ns
+    zones = _describe_zones(record.environment)
     return (
         f"The simulator assumed a round trip of {2 * binaries.latency_ns / 1e6:g} to "
         f"{2 * longest_ns / 1e6:g} ms, and {SYNC_TIME} for an fsync."
+        f"{zones and f' It modelled {zones}.'}"
     )
 
 

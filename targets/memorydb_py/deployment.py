@@ -18,6 +18,7 @@ from harness.environments.protocol import (
     Remote,
     ServesApplications,
 )
+from harness.environments.zones import placement_of, spread_hosts
 from harness.errors import EnvironmentFailed, UsageError
 from harness.host import Address, Host
 from harness.inputs.search_path import python_command
@@ -287,12 +288,13 @@ def declare_auxiliary_processes(env: CanStart, azs: Sequence[str], *, snapshots:
     """Declare the AZs, the snapshotter and the object store to the environment.
 
     The AZs run on the nodes' hosts. The object store is a separate process only if the machines
-    share no directory.
+    share no directory. With availability zones, each zone has one AZ, and the snapshotter and the
+    object store are regional.
     """
-    for i, az in enumerate(azs):
-        env.declare(az, f"n{i + 1}")
+    for az, host in spread_hosts(env, {az: f"n{i + 1}" for i, az in enumerate(azs)}).items():
+        env.declare(az, host)
     if snapshots:
-        env.declare(SNAPSHOTTER, "n1")
+        env.declare(SNAPSHOTTER, SNAPSHOTTER if placement_of(env) else "n1")
         if env.simulated or (isinstance(env, Remote) and not env.shared_files):
             env.declare(OBJECTS, OBJECTS if env.simulated else "n1")
 

@@ -20,6 +20,7 @@ from pathlib import Path
 
 from harness.db import Disturbance, LegalAction, TargetOptions
 from harness.environments.protocol import CanAdopt, CanStart, Environment, ProcessSpec, Remote
+from harness.environments.zones import spread_shards
 from harness.errors import EnvironmentFailed, UsageError, WrongTarget
 from harness.history.event_types.elections import (
     FailoverPolicy,
@@ -138,6 +139,7 @@ class MemoryDB(OperatorCommands):
                 )
             else:
                 self.parts.secret = secrets.token_hex(16).encode()
+            spread_shards(env, _nodes_by_shard(env, configuration))
             declare_auxiliary_processes(env, self.azs, snapshots=configuration.snapshots > 0)
         else:
             configuration = _attached_configuration(options, env)
@@ -148,14 +150,13 @@ class MemoryDB(OperatorCommands):
         self.sooner = (
             suggest_faster_failover(configuration.settings) if isinstance(env, CanStart) else ""
         )
-        # Assign nodes to shards round-robin, so that each shard spans several machines.
-        count = configuration.shards
+        members = _nodes_by_shard(env, configuration)
         self.shards = TopologyMonitor(
             env,
             self.control,
             [
-                ShardRoles(f"s{i + 1}", env.nodes[i::count], [slots])
-                for i, slots in enumerate(split_slots(count))
+                ShardRoles(f"s{i + 1}", members[i], [slots])
+                for i, slots in enumerate(split_slots(len(members)))
             ],
         )
         committed = self.parts.inspector.committed_batches if self.parts.inspector else None
@@ -346,6 +347,11 @@ class MemoryDB(OperatorCommands):
         """Audit the logs after clients have stopped writing. Keys may still expire meanwhile."""
         nodes = NodeDataReader(self.env, self.control, self.options.credentials, self.shards)
         return await self.auditor.audit_all(self.deployment.objects(), nodes)
+
+
+def _nodes_by_shard(env: Environment, configuration: Configuration) -> list[Sequence[str]]:
+    """Assign nodes to shards round-robin, so that each shard spans several machines."""
+    return [env.nodes[i :: configuration.shards] for i in range(configuration.shards)]
 
 
 def _with_password_if_remote(options: TargetOptions, env: Environment) -> TargetOptions:

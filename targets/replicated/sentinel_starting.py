@@ -12,6 +12,7 @@ from pathlib import PurePath
 from typing import Final
 
 from harness.environments.protocol import CanAnnounce, CanStart, ProcessSpec
+from harness.environments.zones import spread_hosts
 from harness.errors import UsageError
 from harness.host import Address
 from harness.redis.client import Credentials
@@ -113,8 +114,9 @@ def declare_sentinels(target: str, env: CanStart, config: SentinelConfig) -> lis
         raise UsageError(f"target {target}: --env {env.name} cannot start Sentinels")
     config.require_reachable_quorum()
     sentinels = [f"sentinel{i + 1}" for i in range(config.options["sentinels"])]
-    for i, sentinel in enumerate(sentinels):
-        env.declare(sentinel, env.nodes[i % len(env.nodes)])
+    usual = {sentinel: env.nodes[i % len(env.nodes)] for i, sentinel in enumerate(sentinels)}
+    for sentinel, host in spread_hosts(env, usual).items():
+        env.declare(sentinel, host)
     return sentinels
 
 

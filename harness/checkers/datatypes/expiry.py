@@ -66,6 +66,8 @@ class ClockErrors:
             self.usual = min(self.usual, measured_spread + 2 * DEFAULT_CLOCK_ERROR_MS * 1_000_000)
         binaries = record and record.environment.binaries
         self._return_trip = binaries.latency_ns + binaries.spread_ns if binaries else 0
+        if zones := record and record.environment.zones:
+            self._return_trip += zones.round_trip_ns // 2
         self._faults: list[tuple[int, int, int]] = []  # (start, end, error), all in ns
         for each in _clock_faults(recorded):
             if each.healed is None or "ahead_ms" not in each.effect:

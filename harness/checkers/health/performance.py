@@ -12,6 +12,7 @@ from harness.account.primary_operations import PartsOf
 from harness.account.read_contention import ReadContention
 from harness.checkers.health.driver_errors import count_driver_errors
 from harness.checkers.health.stalls import Stalls
+from harness.checkers.health.zone_latency import operations_by_zone
 from harness.checkers.scope import omitted_operations
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Op, Pair
@@ -79,6 +80,11 @@ class Performance:
             evidence["primary_reads"] = {name: len(reads) for name, reads in groups.items()}
             evidence["primary_read_latency_ms"] = {
                 name: latency_quantiles(reads) for name, reads in groups.items()
+            }
+        if recorded.record is not None and (zones := recorded.record.environment.zones):
+            evidence["by_zone"] = {
+                kind: {name: latency_quantiles(group)["p50"] for name, group in by_zone.items()}
+                for kind, by_zone in operations_by_zone(recorded, zones, self._reads).items()
             }
         why = f"{rate:,.0f} operations per second over {seconds:.0f} s"
         if self._max_p99_s is None:

@@ -227,6 +227,8 @@ def _delays_bounded_until(recorded: Recorded, syncs: SlowFsyncIntervals) -> int:
     record = recorded.record
     if record is None or not record.environment.runs_models or record.spec.world is not None:
         return 0
+    if record.environment.zones is not None:
+        return 0
     faults = _other_faults(recorded, syncs).where(lambda each: not _only_migrates(each.facts))
     first_primary: dict[str, str | None] = {}
     terms = terms_of_primaries(recorded)

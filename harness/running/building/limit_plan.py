@@ -146,7 +146,7 @@ def _with_occasion(plan: Plan, resolved: Resolved, system: System[Any, Any]) -> 
 def _names_primary(arguments: Arguments, system: System[Any, Any]) -> bool:
     victim = str(arguments.get("victim", arguments.get("kind")))
     is_named = system.target.topology().with_primary("").is_primary(victim)
-    return is_named or victim.startswith(("primary", "all")) or len(system.env.nodes) == 1
+    return is_named or victim.startswith(("primary", "all", "zone")) or len(system.env.nodes) == 1
 
 
 def _sampled_arguments(fault: Fault, spec: Spec, system: System[Any, Any]) -> Iterator[Arguments]:

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Any
 
-from harness.nemesis import grudges, victims
+from harness.nemesis import grudges, victims, zones
 from harness.nemesis.definition import declared_facts
 from harness.nemesis.partition import planned_grudge
 from harness.nemesis.protocol import Arguments, Fault, Skipped
@@ -36,7 +36,9 @@ class Survival:
         state = self._state(fault, arguments)
         if state is None or not self._system.target.tolerates(set(state.out), set(state.blocked)):
             return None
-        if any(not set(link).isdisjoint(self._system.env.client_hosts) for link in state.blocked):
+        # The clients outside an isolated zone still reach every other node.
+        clients = () if arguments.get("kind") == zones.ZONE else self._system.env.client_hosts
+        if any(not set(link).isdisjoint(clients) for link in state.blocked):
             return None
         # The fault may take one node from a shard, and a write concern would wait for that node.
         is_needed = any(len(each.replicas) <= self._confirming for each in self._topology.shards)
@@ -55,6 +57,9 @@ class Survival:
                 planned = grudges.from_json(arguments["grudge"])
                 grudge = planned_grudge(system, kind, planned, self._topology)
                 return Connectivity(set(), grudges.blocked_links(grudge))
+            if arguments["victim"] == zones.ZONE:
+                hosts = zones.hosts_in(zones.zone_of(self._process("primary"), system), system)
+                return Connectivity({each for host in hosts for each in system.on(host)}, set())
             victim = self._process(arguments["victim"])
             takes_host = declared_facts(fault).has("cuts-power", "stops-or-blocks")
             out = system.on(system.env.processes[victim]) if takes_host else [victim]

@@ -29,6 +29,16 @@ TIMEOUTS_S = (0.25, 0.4, 0.7, 1.0, 1.5, 2.5, 5.0)
 MIN_EXAMINATION_TIMEOUT_S = 2.0  # a slow node must not count as a node that never answers
 
 
+def client_host(parts: RunParts, worker: int, routing: str) -> str:
+    """Return the client host of a worker."""
+    env = parts.env
+    # With as many hosts as nodes, all clients of a node would share one host, and a partition
+    # between another host and the leader would block nothing.
+    spread = routing == "any" and not parts.target.leaderless
+    index = sum(divmod(worker, len(env.nodes))) if spread else worker
+    return env.client_hosts[index % len(env.client_hosts)]
+
+
 class WorkerFactory:
     """Creates the workers of a run.
 
@@ -74,7 +84,7 @@ class WorkerFactory:
         # A timeout during a deliberate wait would not show whether the database was available.
         awaits_results = parts.spec.max_unavailable_s is not None and parts.spec.timeout_s is None
         options = WorkerOptions(
-            host=self._host(worker),
+            host=client_host(parts, worker, self._routing),
             timeout_s=self._timeout_s(worker),
             wait_of=wait_test(parts.workload) if awaits_results else None,
             keys_of=self._keys_of,
@@ -114,15 +124,6 @@ class WorkerFactory:
             prefix=parts.prefix,
         )
         return parts.worker(parts.target, parts.workload, options)
-
-    def _host(self, worker: int) -> str:
-        """Return the client host of a worker."""
-        env = self._parts.env
-        # With as many hosts as nodes, all clients of a node would share one host, and a partition
-        # between another host and the leader would block nothing.
-        spread = self._routing == "any" and not self._parts.target.leaderless
-        index = sum(divmod(worker, len(env.nodes))) if spread else worker
-        return env.client_hosts[index % len(env.client_hosts)]
 
     def _timeout_s(self, worker: int) -> float:
         """Return --timeout, or else a random timeout.

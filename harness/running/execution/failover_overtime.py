@@ -219,7 +219,8 @@ class FailoverOvertime:
                     context = DrawContext(rng=rng, together=[fault])
                     arguments = plan_arguments(fault, run.spec, context, run.parts.system)
                     victim = str(arguments.get("victim", arguments.get("kind")))
-                    if victim.startswith("primary") or run.target.topology().is_primary(victim):
+                    is_aimed = victim.startswith(("primary", "zone"))
+                    if is_aimed or run.target.topology().is_primary(victim):
                         yield fault.name, arguments
 
 

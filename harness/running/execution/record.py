@@ -9,7 +9,13 @@ import msgspec
 
 from harness.environments.protocol import SimulatesBinaries, runs_models
 from harness.history.fault_table import SHADOWABLE
-from harness.history.record import DiscoveredServers, Promise, ResolvedSpec, RunRecord
+from harness.history.record import (
+    DiscoveredServers,
+    EnvironmentInfo,
+    Promise,
+    ResolvedSpec,
+    RunRecord,
+)
 from harness.inputs.credentials import PASSWORD_VARIABLE
 from harness.inputs.suggestions import options_of
 from harness.judging.requirements import resolve_requirements
@@ -18,7 +24,9 @@ from harness.nemesis.protocol import Fault
 from harness.running.building.assembly import key_prefix
 from harness.running.building.named_checks import survives_node_loss
 from harness.running.context import RunContext
+from harness.running.execution.clients import client_host
 from harness.running.execution.compatibility import compatibility_of
+from harness.running.execution.worker import routing_of
 from harness.running.resolution.resolving import configured_hold_s
 from harness.running.resolution.rules import has_short_timeout
 from harness.workloads.base import Scripted
@@ -50,7 +58,7 @@ def build_run_record(run: RunContext, *, started: bool = False) -> RunRecord:
         operations=None if plan.operations is None else list(plan.operations),
         started=datetime.now(UTC).isoformat(timespec="seconds"),
         target=info if servers is None else servers.describe(info),
-        environment=run.env.describe(),
+        environment=_describe_environment(run),
         versions=run.versions,
         volatile=loss_warning and str(loss_warning),
         compares=_compares_replicas(run),
@@ -79,6 +87,16 @@ def start_history_clock(run: RunContext) -> None:
         now = datetime.fromtimestamp(time.time(), UTC)  # noqa: TID251
     record = msgspec.structs.replace(run.folder.read_record(), clients_began=now.isoformat())
     run.folder.write_record(record)
+
+
+def _describe_environment(run: RunContext) -> EnvironmentInfo:
+    """Return the environment's description. With zones, add the host of each client."""
+    info = run.env.describe()
+    if info.zones is None:
+        return info
+    routing = routing_of(run.spec, run.target)
+    clients = [client_host(run.parts, worker, routing) for worker in range(run.spec.concurrency)]
+    return msgspec.structs.replace(info, zones=msgspec.structs.replace(info.zones, clients=clients))
 
 
 def _short_timeout_warning(run: RunContext) -> str | None:

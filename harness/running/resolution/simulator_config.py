@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import msgspec
 
+from harness.environments import zones
 from harness.random_streams import stream
 from harness.spec import SimulatorConfig, Spec
 
@@ -32,5 +33,7 @@ def with_random_simulator_config(spec: Spec) -> Spec:
         service_ns=rng.choice((5_000, 20_000, 100_000, 500_000)),
         drawn=("nodes",) if spec.nodes is None else (),
     )
+    if zones.OPTION in spec.env_options:
+        world = zones.with_zone_network(world)
     node_count = nodes if spec.nodes is None else spec.node_count
     return msgspec.structs.replace(spec, nodes=node_count, world=world)

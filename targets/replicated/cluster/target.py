@@ -30,6 +30,7 @@ from harness.environments.protocol import (
     HasMonitors,
     HasNamedPorts,
 )
+from harness.environments.zones import spread_shards
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.event_types.elections import (
     FailoverPolicy,
@@ -119,6 +120,7 @@ class Cluster(Vanilla):
             self._named_ports = _require_cluster_bus_support(self.name, env)
         self._shard_count = int(shards) if starts_nodes else 1
         super().__init__(env, replace(options, options=directives))
+        spread_shards(env, (shard.nodes for shard in self.shards()))
         timing = _failover_timing(self._node_timeout_ms)
         self.relinks_ms = max(self.relinks_ms, timing.expected_ms + timing.retry_ms)
         # Clients' discovery queries, by host.
