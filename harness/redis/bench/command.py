@@ -13,8 +13,7 @@ from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.parameters import Command, RenamedOption, Time
 from harness.errors import UsageError
 from harness.printing import display_path, echo
-from harness.redis.bench.measure import Plan, Results, measure
-from harness.redis.bench.page import YES_NO
+from harness.redis.bench.measure import ROUNDS, Plan, Results, measure
 from harness.redis.bench.page import write as write_bench
 from harness.redis.bench.paper_comparison import compare_with_paper
 from harness.redis.bench.servers import parse_server_names
@@ -72,7 +71,7 @@ SPARE_FILES = 200  # for everything but the clients' connections
     type=Time(least=0.1),
     default="2s",
     show_default=True,
-    help="Duration of each measurement.",
+    help=f"Duration of each measurement, which is divided into {ROUNDS} rounds.",
 )
 @click.option(
     "--snapshot-mb",
@@ -96,10 +95,11 @@ def command(
     """Benchmark the reference MemoryDB against Redis and Valkey.
 
     Measures throughput and latency on this machine. With the defaults, this takes about seven
-    minutes and needs 4 GB each of memory and disk space. Prints each measurement, and whether the
-    servers compare as they do in section 6 of "Amazon MemoryDB: A Fast and Durable Memory-First
-    Cloud Database" (SIGMOD 2024). The same results are written to bench.html. If a measurement
-    fails, the page still has the earlier ones.
+    minutes and needs 4 GB each of memory and disk space. The servers take turns in several rounds.
+    Prints the median and the range of each measurement, and whether the servers compare as they do
+    in section 6 of "Amazon MemoryDB: A Fast and Durable Memory-First Cloud Database" (SIGMOD 2024).
+    The same results are written to bench.html. If a measurement fails, the page still has the
+    earlier ones.
     """
     plan = Plan(
         servers=parse_server_names(servers),
@@ -142,7 +142,7 @@ def _allow_connections(count: int) -> None:
 
 def _print_comparison(results: Results) -> None:
     """Print the paper's figure beside each measured figure."""
-    rows = [(c.what, c.paper, c.here, YES_NO[c.holds]) for c in compare_with_paper(results)]
+    rows = [(c.what, c.paper, c.here, c.agreement) for c in compare_with_paper(results)]
     if rows:
         echo()
         screen.echo_prose("Do the servers compare as in section 6 of the MemoryDB paper?")
@@ -150,8 +150,9 @@ def _print_comparison(results: Results) -> None:
         for line in screen.table_lines([heading, *rows], screen.PIPED_WIDTH):
             echo(line)
         screen.echo_table_note(
-            "The paper measured the AWS service. Here the servers and their clients share one "
-            "machine, so other load on it changes the results."
+            f"Figures are medians of {ROUNDS} rounds, with ranges in parentheses; each snapshot "
+            "was taken once. The paper measured the AWS service. Here the servers and their "
+            "clients share one machine, so other load on it changes the results."
         )
     if results.stand_in:
         screen.echo_table_note(f"note  {results.stand_in}")

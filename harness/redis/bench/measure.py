@@ -1,7 +1,8 @@
 """Measures the throughput and latency of servers under load.
 
-All servers run throughout and take turns at each data point, so that a slowdown of the machine
-affects all of them equally. The load generator is in C++ (native/resp/load.hpp), because a Python
+Single samples of one load differ by as much as a third. All servers therefore run throughout, and
+take turns in several rounds, so that a slowdown of the machine affects all of them. Each figure is
+the median of its rounds. The load generator is in C++ (native/resp/load.hpp), because a Python
 client would be slower than Redis.
 
 During a snapshot, requests arrive at a fixed rate, and latency is measured from each request's
@@ -20,7 +21,9 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
+from itertools import product
 from pathlib import Path
+from statistics import median
 from typing import Any
 
 import msgspec
@@ -41,7 +44,8 @@ MIXES = {"GET": 100, "SET": 0, "80:20": 80}  # The percentage of reads in each m
 FILL_BATCH_KEYS, FILL_BATCH_BYTES = 1000, 1 << 20
 # The size of each filler value, which is written only to make the snapshot larger.
 BALLAST_BYTES = 100_000
-WARM_UP_S = 0.3
+ROUNDS = 5
+WARM_UP_S = 0.1  # before each round of a measurement
 SLICE_S = 0.05  # The length of the intervals for which `_core.load` reports the maximum latency.
 # The load during a snapshot: the number of clients, and the requests per second.
 SNAPSHOT_LOAD_CLIENTS, SNAPSHOT_LOAD_REQUESTS_PER_S = 10, 2000.0
@@ -63,7 +67,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         sizes: The value sizes to measure, in bytes.
         keys: The number of keys with 100-byte values. Larger values get fewer keys, for the same
             total size.
-        seconds: The duration of each measurement.
+        seconds: The duration of each measurement, which its rounds share.
         spike_mb: The data to add before a snapshot is taken under load; 0 skips the snapshot.
     """
 
@@ -87,9 +91,24 @@ class Latency(msgspec.Struct, frozen=True):
     p99: float
     p100: float
 
+    @classmethod
+    def of_rounds(cls, rounds: Sequence[Latency]) -> Latency:
+        """Return the medians of the rounds' p50 and p99, and the maximum of all requests."""
+        return cls(
+            count=sum(each.count for each in rounds),
+            p50=median(each.p50 for each in rounds),
+            p99=median(each.p99 for each in rounds),
+            p100=max(each.p100 for each in rounds),
+        )
+
 
 class Point(msgspec.Struct, frozen=True, kw_only=True):
-    """The result for one server under one load. `rate` is in requests per second."""
+    """The result for one server under one load.
+
+    Attributes:
+        rate: The throughput, in requests per second.
+        rounds: The result of each round, of which this point has the medians.
+    """
 
     server: str
     mix: str
@@ -98,6 +117,23 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
     rate: float
     reads: Latency
     writes: Latency
+    rounds: Sequence[Point] = ()
+
+    @classmethod
+    def of_rounds(cls, rounds: Sequence[Point]) -> Point:
+        return msgspec.structs.replace(
+            rounds[0],
+            rate=median(each.rate for each in rounds),
+            reads=Latency.of_rounds([each.reads for each in rounds]),
+            writes=Latency.of_rounds([each.writes for each in rounds]),
+            rounds=rounds,
+        )
+
+    @property
+    def rate_range(self) -> str:
+        """The lowest and the highest rate of the rounds."""
+        rates = [each.rate for each in self.rounds]
+        return f"{min(rates):,.0f} to {max(rates):,.0f}"
 
 
 class SnapshotLatencies(msgspec.Struct, frozen=True, kw_only=True):
@@ -141,6 +177,7 @@ class RemoteLogPoint(msgspec.Struct, frozen=True, kw_only=True):
         writes: The latency of writes.
         reads: The latency of reads while no write is pending.
         hot: The latency of reads of a key that is being written.
+        rounds: The result of each round, of which this point has the medians.
     """
 
     round_trip_ms: float
@@ -148,6 +185,18 @@ class RemoteLogPoint(msgspec.Struct, frozen=True, kw_only=True):
     writes: Latency
     reads: Latency
     hot: Latency
+    rounds: Sequence[RemoteLogPoint] = ()
+
+    @classmethod
+    def of_rounds(cls, rounds: Sequence[RemoteLogPoint]) -> RemoteLogPoint:
+        return cls(
+            round_trip_ms=rounds[0].round_trip_ms,
+            rate=median(each.rate for each in rounds),
+            writes=Latency.of_rounds([each.writes for each in rounds]),
+            reads=Latency.of_rounds([each.reads for each in rounds]),
+            hot=Latency.of_rounds([each.hot for each in rounds]),
+            rounds=rounds,
+        )
 
 
 class Results(msgspec.Struct, kw_only=True):
@@ -271,27 +320,42 @@ def _measure_points(
         progress(f"{server.name}: writing {keys:,} keys with values of {size} bytes")
         fill(server, keys, size)
     for clients in plan.clients:
-        for mix, percent in MIXES.items():
-            for server in running:
-                apply_load = partial(
-                    run_load, server.port, clients=clients, percent=percent, size=size, keys=keys
-                )
-                apply_load(seconds=WARM_UP_S)
-                took_s, reads, writes, *_ = apply_load(seconds=plan.seconds)
-                point = Point(
-                    server=server.name,
-                    mix=mix,
-                    size=size,
-                    clients=clients,
-                    rate=(reads[0] + writes[0]) / took_s,
-                    reads=Latency(*reads),
-                    writes=Latency(*writes),
-                )
-                progress(
-                    f"{mix:6} {size:>6} bytes {clients:>4} clients  {server.name:10}"
-                    f"{point.rate:>10,.0f} /s"
-                )
-                yield point
+        rounds: dict[tuple[str, str], list[Point]] = {
+            (mix, server.name): [] for mix, server in product(MIXES, running)
+        }
+        for number in range(ROUNDS):
+            # The order rotates, because a server's writes can keep the disk busy for the next one.
+            first = number % len(running)
+            for mix, server in product(MIXES, [*running[first:], *running[:first]]):
+                rounds[mix, server.name].append(_measure_round(plan, server, mix, size, clients))
+        for point in map(Point.of_rounds, rounds.values()):
+            progress(
+                f"{point.mix:6} {size:>6} bytes {clients:>4} clients  {point.server:10}"
+                f"{point.rate:>10,.0f} /s  ({point.rate_range} in {ROUNDS} rounds)"
+            )
+            yield point
+
+
+def _measure_round(plan: Plan, server: Server, mix: str, size: int, clients: int) -> Point:
+    apply_load = partial(
+        run_load,
+        server.port,
+        clients=clients,
+        percent=MIXES[mix],
+        size=size,
+        keys=plan.keys_of(size),
+    )
+    apply_load(seconds=WARM_UP_S)
+    took_s, reads, writes, *_ = apply_load(seconds=plan.seconds / ROUNDS)
+    return Point(
+        server=server.name,
+        mix=mix,
+        size=size,
+        clients=clients,
+        rate=(reads[0] + writes[0]) / took_s,
+        reads=Latency(*reads),
+        writes=Latency(*writes),
+    )
 
 
 def _measure_snapshot(plan: Plan, server: Server, progress: Progress) -> SnapshotLatencies:
@@ -361,7 +425,11 @@ def _measure_snapshot(plan: Plan, server: Server, progress: Progress) -> Snapsho
 
 async def _measure_remote_log(progress: Progress) -> list[RemoteLogPoint]:
     """Measure the reference MemoryDB with several added round-trip times to its transaction log."""
-    found = []
+    rounds: dict[float, list[RemoteLogPoint]] = {each: [] for each in LOG_ROUND_TRIPS_MS}
+    progress(
+        "memorydb: measuring with round trips to the transaction log of "
+        f"{', '.join(map(str, LOG_ROUND_TRIPS_MS))} ms"
+    )
     with tempfile.TemporaryDirectory(prefix="harness-bench-") as directory:
         env = LocalEnvironment(EnvironmentOptions(nodes=1, run_dir=Path(directory) / "away"))
         options = TargetOptions(timeout_s=5.0, options={"snapshots": "0", **servers.LEASE})
@@ -370,31 +438,27 @@ async def _measure_remote_log(progress: Progress) -> list[RemoteLogPoint]:
             await env.open()
             await target.start()
             host, port = env.control_address("n1")
-            for round_trip_ms in LOG_ROUND_TRIPS_MS:
-                progress(
-                    f"memorydb: measuring with a round trip of {round_trip_ms} ms to the "
-                    "transaction log"
+
+            async def measure_load(percent: int, keys: int) -> tuple[Any, ...]:
+                return await asyncio.to_thread(
+                    run_load,
+                    port,
+                    host=host,
+                    clients=REMOTE_LOG_CLIENTS,
+                    seconds=REMOTE_LOG_DURATION_S / ROUNDS,
+                    percent=percent,
+                    size=100,
+                    keys=keys,
                 )
+
+            for _, round_trip_ms in product(range(ROUNDS), LOG_ROUND_TRIPS_MS):
                 for az in target.azs:
                     for link in (("n1", az), (az, "n1")):
                         await env.network.shape(*link, delay_s=round_trip_ms / 2000)
-
-                async def measure_load(percent: int, keys: int) -> tuple[Any, ...]:
-                    return await asyncio.to_thread(
-                        run_load,
-                        port,
-                        host=host,
-                        clients=REMOTE_LOG_CLIENTS,
-                        seconds=REMOTE_LOG_DURATION_S,
-                        percent=percent,
-                        size=100,
-                        keys=keys,
-                    )
-
                 took_s, _, writes, *_ = await measure_load(0, REMOTE_LOG_KEYS)
                 _, reads, *_ = await measure_load(100, REMOTE_LOG_KEYS)
                 _, hot, *_ = await measure_load(80, 1)
-                found.append(
+                rounds[round_trip_ms].append(
                     RemoteLogPoint(
                         round_trip_ms=round_trip_ms,
                         rate=writes[0] / took_s,
@@ -406,4 +470,4 @@ async def _measure_remote_log(progress: Progress) -> list[RemoteLogPoint]:
         finally:
             await target.close()
             await env.close()
-    return found
+    return [RemoteLogPoint.of_rounds(each) for each in rounds.values()]

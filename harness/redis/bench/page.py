@@ -7,7 +7,7 @@ from typing import Any
 
 from markupsafe import Markup
 
-from harness.redis.bench.measure import MIXES, Latency, Point, Results, SnapshotLatencies
+from harness.redis.bench.measure import MIXES, ROUNDS, Latency, Point, Results, SnapshotLatencies
 from harness.redis.bench.paper_comparison import PaperComparison, compare_with_paper
 from harness.redis.bench.plots import colour, plot
 from harness.report.template import rendered
@@ -15,9 +15,8 @@ from harness.results import Run, write_json, write_whole
 
 # The (width, height) of the small and of the wide plots.
 SMALL_PLOT_SIZE, WIDE_PLOT_SIZE = ((340, 240), (960, 230))
-YES_NO = {True: "yes", False: "no"}
 # The CSS class for a result that agrees or disagrees with the MemoryDB paper.
-AGREEMENT_CSS_CLASSES = {True: "valid", False: "invalid"}
+AGREEMENT_CSS_CLASSES = {"yes": "valid", "no": "invalid"}
 
 
 def write(folder: Run, results: Results) -> Path:
@@ -34,6 +33,7 @@ def render(results: Results) -> str:
         Path(__file__).with_name("bench.html.j2"),
         results=results,
         plan=plan,
+        rounds=ROUNDS,
         shapes=[_paper_comparison_row(shape) for shape in compare_with_paper(results)],
         sizes=[_size_section(results, size) for size in plan.sizes],
         spikes=[_snapshot_plot(spike) for spike in results.spikes],
@@ -46,8 +46,8 @@ def render(results: Results) -> str:
 def _paper_comparison_row(comparison: PaperComparison) -> dict[str, Any]:
     return {
         **comparison._asdict(),
-        "word": YES_NO[comparison.holds],
-        "mark": AGREEMENT_CSS_CLASSES[comparison.holds],
+        "word": comparison.agreement,
+        "mark": AGREEMENT_CSS_CLASSES.get(comparison.agreement, "unknown"),
     }
 
 

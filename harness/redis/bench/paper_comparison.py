@@ -7,7 +7,8 @@ have, such as ratios.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from harness.redis.bench.measure import REMOTE_LOG_CLIENTS, Latency, Point, RemoteLogPoint, Results
@@ -35,22 +36,40 @@ class PaperComparison(NamedTuple):
         paper: The paper's result.
         here: The measured result.
         holds: Whether the two results agree.
+        holds_by_round: The same for each round alone. A snapshot is measured only once.
     """
 
     what: str
     paper: str
     here: str
     holds: bool
+    holds_by_round: Sequence[bool] = ()
+
+    @property
+    def agreement(self) -> str:
+        """The answer "yes" or "no", unless the rounds differ in it."""
+        if {self.holds, *self.holds_by_round} == {True, False}:
+            return f"in {sum(self.holds_by_round)} of {len(self.holds_by_round)} rounds"
+        return "yes" if self.holds else "no"
 
 
 def compare_with_paper(results: Results) -> list[PaperComparison]:
     """Return the comparisons with the paper that the measurements allow, in the paper's order."""
-    found: list[PaperComparison] = []
-    for other in ("redis", "valkey"):
-        found += _compare_servers(results.points, other)
-    found += _compare_remote_log(results.away)
-    found += _compare_snapshots(results)
-    return found
+    return [
+        *_with_rounds(partial(_compare_servers, other="redis"), results.points),
+        *_with_rounds(partial(_compare_servers, other="valkey"), results.points),
+        *_with_rounds(_compare_remote_log, results.away),
+        *_compare_snapshots(results),
+    ]
+
+
+def _with_rounds[P: (Point, RemoteLogPoint)](
+    compare: Callable[[Sequence[P]], Iterator[PaperComparison]], points: Sequence[P]
+) -> Iterator[PaperComparison]:
+    """Compare the medians of the points, and then each of their rounds."""
+    rounds = zip(*(point.rounds for point in points), strict=True)
+    for of_medians, *of_rounds in zip(compare(points), *map(compare, rounds), strict=True):
+        yield of_medians._replace(holds_by_round=[each.holds for each in of_rounds])
 
 
 def _compare_servers(points: Sequence[Point], other: str) -> Iterator[PaperComparison]:
@@ -60,18 +79,21 @@ def _compare_servers(points: Sequence[Point], other: str) -> Iterator[PaperCompa
     size = min(p.size for p in points)  # the paper uses 100 bytes
     # The ratio of writes grows with the clients, because they share the cost of each commit.
     clients = min({p.clients for p in points}, key=lambda count: abs(count - PAPER_CLIENTS))
-    rates = {(p.server, p.mix): p.rate for p in points if (p.clients, p.size) == (clients, size)}
+    loaded = {(p.server, p.mix): p for p in points if (p.clients, p.size) == (clients, size)}
     for mix, what, paper, low, high in (
         ("GET", "Reads per second", "comparable, or up to 1.5 times", MIN_READ_RATIO, 9.9),
         ("SET", "Writes per second", "0.62; “about half”", *WRITE_RATIO_RANGE),
     ):
-        reference_rate, other_rate = rates[REFERENCE, mix], rates[other, mix]
-        ratio = reference_rate / other_rate
+        ours, theirs = loaded[REFERENCE, mix], loaded[other, mix]
+        ratio = ours.rate / theirs.rate
+        ratios = [a.rate / b.rate for a, b in zip(ours.rounds, theirs.rounds, strict=True)]
+        spread = f" ({min(ratios):.2f} to {max(ratios):.2f})" if ratios else ""
         caveat = "; a load generator that is as slow as the servers holds this near 1"
         yield PaperComparison(
             f"{what} with {clients:,} clients, memorydb compared with {other}",
             f"{paper} (with {PAPER_CLIENTS:,} clients)",
-            f"{reference_rate:,.0f} and {other_rate:,.0f}: {ratio:.2f}" + caveat * (mix == "GET"),
+            f"{ours.rate:,.0f} and {theirs.rate:,.0f}: {ratio:.2f}{spread}"
+            + caveat * (mix == "GET"),
             low <= ratio <= high,
         )
     # The paper's latencies are for servers that are not saturated, so use the smallest client

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import signal
 import socket
@@ -11,6 +12,7 @@ import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -21,9 +23,7 @@ from harness.cli import run_command
 from harness.native import _core
 from harness.redis.bench import measure
 from harness.redis.bench.command import _print_comparison
-from harness.redis.bench.measure import (
-    Results,
-)
+from harness.redis.bench.measure import Point, Results
 from harness.redis.bench.page import render
 from harness.redis.bench.paper_comparison import PaperComparison, compare_with_paper
 from harness.redis.binaries import VARIABLE
@@ -190,13 +190,52 @@ def test_results_that_differ_from_the_paper_fail_the_matching_comparison(
 
 def test_throughput_is_compared_at_the_papers_number_of_clients() -> None:
     points = [
-        replace(point(server, mix, rate, 0.05), clients=clients)
+        Point.of_rounds([replace(point(server, mix, rate, 0.05).rounds[0], clients=clients)])
         for mix in ("GET", "SET")
         for clients, rates in ((100, (900, 100)), (1000, (300, 600)))
         for server, rate in zip(("memorydb", "redis"), rates, strict=True)
     ]
     _, writes, *_ = compare_with_paper(sample_results(points=points))
-    assert ("1,000 clients" in writes.what, writes.here) == (True, "300 and 600: 0.50")
+    assert ("1,000 clients" in writes.what, writes.here) == (
+        True,
+        "300 and 600: 0.50 (0.50 to 0.50)",
+    )
+
+
+@pytest.mark.parametrize(
+    ("rates", "measured", "agreement"),
+    [
+        ((70, 50, 60), "60 and 100: 0.60 (0.50 to 0.70)", "yes"),
+        ((95, 50, 60), "60 and 100: 0.60 (0.50 to 0.95)", "in 2 of 3 rounds"),
+        ((95, 50, 90), "90 and 100: 0.90 (0.50 to 0.95)", "in 1 of 3 rounds"),
+        ((95, 99, 90), "95 and 100: 0.95 (0.90 to 0.99)", "no"),
+    ],
+)
+def test_an_answer_needs_the_agreement_of_all_rounds(rates, measured, agreement) -> None:
+    points = [
+        point(server, mix, first, 0.05, *others)
+        for mix in ("GET", "SET")
+        for server, (first, *others) in (("memorydb", rates), ("redis", (100, 100, 100)))
+    ]
+    _, writes, *_ = compare_with_paper(sample_results(points=points))
+    assert (writes.here, writes.agreement) == (measured, agreement)
+
+
+def test_servers_take_turns_so_that_a_slowing_machine_favours_none(monkeypatch) -> None:
+    calls = itertools.count()
+
+    def run_load(port, *, seconds, **load):
+        requests = 10_000 - 50 * next(calls)
+        return 1.0, (requests, 1, 1, 1), (0, 0, 0, 0)
+
+    monkeypatch.setattr(measure, "run_load", run_load)
+    monkeypatch.setattr(measure, "fill", lambda *arguments: None)
+    servers = [SimpleNamespace(name=name, port=0) for name in ("a", "b")]
+    lines = []
+    a, b, *_ = measure._measure_points(sample_results().plan, servers, 100, lines.append)
+    wins = [x.rate > y.rate for x, y in zip(a.rounds, b.rounds, strict=True)]
+    assert wins == [True, False, True, False, True]
+    assert lines[2].endswith("8,750 /s  (7,550 to 9,950 in 5 rounds)")
 
 
 def test_the_page_opens_in_a_browser_and_needs_no_network(browser: Chrome, tmp_path: Path) -> None:
@@ -246,7 +285,7 @@ def test_a_small_benchmark_writes_its_results_and_page(
     (output_folder,) = (tmp_path / "r" / "bench").iterdir()
     saved = msgspec.json.decode((output_folder / "bench.json").read_bytes(), type=Results)
     assert len(saved.points) == 2 * 3
-    assert all(p.rate > 0 for p in saved.points)
+    assert all(p.rate > 0 and len(p.rounds) == measure.ROUNDS for p in saved.points)
     assert {s.server for s in saved.spikes} == {"memorydb", "redis"}
     assert [a.round_trip_ms for a in saved.away] == [0, 5, 20]
     assert saved.away[-1].writes.p50 > 20
@@ -344,7 +383,7 @@ def test_the_terminal_shows_the_papers_figures_and_a_stand_in(monkeypatch, capsy
 def test_the_piped_comparison_fits_100_columns_and_loses_no_word(monkeypatch, capsys) -> None:
     monkeypatch.delenv(VARIABLE["redis"], raising=False)
     points = sample_results().points
-    valkey = [msgspec.structs.replace(p, server="valkey") for p in points if p.server == "redis"]
+    valkey = [point("valkey", p.mix, p.rate, 0.1) for p in points if p.server == "redis"]
     results = sample_results(points=[*points, *valkey], versions={"redis": "Valkey 9.1.0"})
     _print_comparison(results)
     out = capsys.readouterr().out

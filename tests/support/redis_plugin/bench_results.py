@@ -18,12 +18,13 @@ def latency(p50: float, count: int = 100) -> Latency:
     return Latency(count, p50, p50 * 2, p50 * 3) if count else Latency(0, 0, 0, 0)
 
 
-def point(server: str, mix: str, rate: float, p50: float) -> Point:
-    """Return the benchmark result of one server under one mix of reads and writes."""
+def point(server: str, mix: str, rate: float, p50: float, *other_rates: float) -> Point:
+    """Return the benchmark result of one server under one mix, with a round for each rate."""
     reads = latency(p50, 0 if mix == "SET" else 80)
     writes = latency(p50, 0 if mix == "GET" else 20)
-    return Point(
-        server=server, mix=mix, size=100, clients=10, rate=rate, reads=reads, writes=writes
+    common = {"server": server, "mix": mix, "size": 100, "clients": 10}
+    return Point.of_rounds(
+        [Point(**common, rate=each, reads=reads, writes=writes) for each in (rate, *other_rates)]
     )
 
 
