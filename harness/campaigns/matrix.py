@@ -1,19 +1,22 @@
 """`harness matrix`: one run for each combination of targets, workloads, faults and seeds.
 
-Each combination, called a cell, is a `harness run` in a new process. A cell is complete when it has
-a verdict. `--resume` repeats the cells that were interrupted or could not start, and leaves their
-old folders in place.
+Each combination, called a cell, is a `harness run`. In real time, it has a new process. Simulated
+cells share worker processes, because starting Python would take as long as the run.
+
+A cell is complete when it has a verdict. `--resume` repeats the cells that were interrupted or
+could not start, and leaves their old folders in place.
 """
 
 from __future__ import annotations
 
 import contextlib
+import io
 import itertools
 import json
 import os
 import signal
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import Future
+from concurrent.futures import BrokenExecutor, Future
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -23,7 +26,7 @@ import msgspec
 
 from harness.campaigns.engine import Executor, Job, execute
 from harness.campaigns.journal import StateFile
-from harness.campaigns.workers import collect_files, run_process, unpack
+from harness.campaigns.workers import collect_files, isolated, run_process, unpack
 from harness.errors import UsageError
 from harness.inputs.addresses import parse_server_addresses
 from harness.inputs.credentials import PASSWORD_VARIABLE, SENTINEL_PASSWORD_VARIABLE
@@ -47,7 +50,11 @@ PASSWORD_VARIABLES: Final = {
     "--password": PASSWORD_VARIABLE,
     "--sentinel-password": SENTINEL_PASSWORD_VARIABLE,
 }
+# The environment of a cell. The matrix writes one GitHub Actions job summary for all its runs.
+_CELL_VARIABLES: Final = {"GITHUB_STEP_SUMMARY": "", IN_MATRIX_VARIABLE: "1"}
 Names = Annotated[tuple[str, ...], msgspec.Meta(min_length=1)]
+# Executes the arguments of `harness` in this process, and returns the exit code.
+RunCommand = Callable[[list[str]], int]
 
 
 class Matrix(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -186,6 +193,14 @@ class Cell(NamedTuple):
     def is_simulated(self) -> bool:
         return self._option("--env") == "simulated"
 
+    @property
+    def has_zones(self) -> bool:
+        from harness.environments.zones import OPTION
+
+        return ("--env-option", OPTION) in itertools.pairwise(
+            part for option in self.options for part in option.split("=")
+        )
+
     def _system_and_workload(self) -> tuple[str, str]:
         """Return the names to show. A described cluster replaces the target."""
         if file := self._option("--database"):
@@ -229,19 +244,19 @@ class Cell(NamedTuple):
             *self.options,
         ]
 
-    def argv(self, results: Path) -> list[str]:
-        return python_command(
-            "harness", "run", "--json", "--results", str(results), *self.arguments
-        )
+    def command(self, results: Path) -> list[str]:
+        """Return the arguments of `harness` that store the run under `results`."""
+        return ["run", "--json", "--results", str(results), *self.arguments]
 
 
 def with_common_network(cells: Sequence[Cell]) -> list[Cell]:
     """Give each simulated Python model the network of the real servers that it is compared with.
 
     The two kinds of target have different default delays. The delays become options, so that a
-    run's own command line repeats it. The user's options follow them, and therefore win.
+    run's own command line repeats it. The user's options follow them, and therefore win. With
+    zones, all targets have the same network already.
     """
-    real = {(cell.workload, cell.faults) for cell in cells if cell.simulates_binary}
+    real = {(c.workload, c.faults) for c in cells if c.simulates_binary and not c.has_zones}
     if not real:
         return list(cells)
     from harness.environments.simulated_servers import default_delays_ns
@@ -249,7 +264,8 @@ def with_common_network(cells: Sequence[Cell]) -> list[Cell]:
     result = []
     for cell in cells:
         delays = []
-        if (cell.workload, cell.faults) in real and cell.is_simulated and not cell.simulates_binary:
+        is_model = cell.is_simulated and not cell.simulates_binary
+        if (cell.workload, cell.faults) in real and is_model and not cell.has_zones:
             pairs = zip(("latency", "jitter"), default_delays_ns(cell.seed), strict=True)
             delays = [f"--env-option={name}={ns / 1e6:g}ms" for name, ns in pairs]
         result.append(cell._replace(options=(*delays, *cell.options)))
@@ -364,13 +380,15 @@ def run_matrix(
     state: MatrixState,
     folder: Path,
     executor: Executor,
+    run_command: RunCommand,
     on_start: Callable[[int], None],
     on_stderr: Callable[[str], None] | None = None,
 ) -> Iterator[tuple[int, CellResult]]:
     """Execute the matrix's runs that have no verdict yet, and yield each index and result.
 
     A result is stored before it is yielded. `on_start` receives the index of a run in `state.cells`
-    when that run starts. `on_stderr` receives the stderr lines of local runs, in their threads.
+    when that run starts. `on_stderr` receives the stderr lines of local runs in real time, in
+    their threads. `run_command` must be picklable.
     """
     cells, completed = with_common_network(state.cells), state.completed(folder)
     state.write(folder)
@@ -383,10 +401,11 @@ def run_matrix(
     if any(cell.requests_failover for cell in cells):
         capacity = 1  # a provider performs one failover at a time
     executor = replace(executor, capacity=lambda: capacity)
+    run_cell = partial(_run_cell, run_command)
     if executor.is_remote:
-        jobs = (Job(i, partial(collect_files, _run_cell, cell)) for i, cell in enumerate(cells))
+        jobs = (Job(i, partial(collect_files, run_cell, cell)) for i, cell in enumerate(cells))
     else:
-        jobs = (Job(i, partial(_run_cell, cell, folder, on_stderr)) for i, cell in enumerate(cells))
+        jobs = (Job(i, partial(run_cell, cell, folder, on_stderr)) for i, cell in enumerate(cells))
     for index, future in execute(jobs, executor, completed=completed, on_start=on_start):
         result = _receive_remote_result(future, folder) if executor.is_remote else future.result()
         if result.path is None:
@@ -399,12 +418,20 @@ def run_matrix(
 
 
 def _run_cell(
-    cell: Cell, folder: Path, on_stderr: Callable[[str], None] | None = None
+    run_command: RunCommand,
+    cell: Cell,
+    folder: Path,
+    on_stderr: Callable[[str], None] | None = None,
 ) -> CellResult:
-    """Execute one run of the matrix as a `harness run` process, and return how it ended."""
-    # Keep the child from writing a GitHub Actions job summary: the matrix writes one for all runs.
-    env = {**os.environ, "GITHUB_STEP_SUMMARY": "", IN_MATRIX_VARIABLE: "1"}
-    code, stdout, stderr = run_process(cell.argv(folder), env, on_stderr)
+    """Execute one run of the matrix in a child process, and return how it ended."""
+    if cell.is_simulated:
+        try:
+            code, stdout, stderr = isolated(_run_in_worker, run_command, cell.command(folder))
+        except BrokenExecutor as e:
+            return CellResult(CRASH, None, str(e))
+    else:
+        argv = python_command("harness", *cell.command(folder))
+        code, stdout, stderr = run_process(argv, {**os.environ, **_CELL_VARIABLES}, on_stderr)
     try:
         report = Path(json.loads(stdout)["report"])
     except ValueError, KeyError:
@@ -414,6 +441,17 @@ def _run_cell(
         code = code if code in WITHOUT_VERDICT else CRASH
         return CellResult(code, None, last[0].removeprefix("harness: "))
     return CellResult(code, str(report.parent.relative_to(folder)))
+
+
+def _run_in_worker(run_command: RunCommand, arguments: list[str]) -> tuple[int, str, str]:
+    """Execute a command in this worker process, and return its exit code, stdout and stderr."""
+    os.environ.update(_CELL_VARIABLES)
+    with (
+        contextlib.redirect_stdout(io.StringIO()) as stdout,
+        contextlib.redirect_stderr(io.StringIO()) as stderr,
+    ):
+        code = run_command(arguments)
+    return code, stdout.getvalue(), stderr.getvalue()
 
 
 def _receive_remote_result(future: Future[tuple[CellResult, bytes]], folder: Path) -> CellResult:

@@ -24,6 +24,7 @@ from harness.campaigns.matrix import (
 from harness.campaigns.repeat import SERIES_STOPPED, has_unmet_request
 from harness.campaigns.workers import workers
 from harness.cli.arguments import options_of, split_arguments
+from harness.cli.commands import run_command
 from harness.cli.completion import name_completer, name_list_completer
 from harness.cli.file_options import MATRIX_AXES, WHOLE_MATRIX_OPTIONS
 from harness.cli.gate_options import GATE_OPTION
@@ -284,9 +285,10 @@ def _run_remaining_cells(
             destinations.add(text)
             line(text)
 
-    results = run_matrix(
-        state, folder, executor, lambda index: outputs.mark_started(first + index), show_destination
-    )
+    def mark_started(index: int) -> None:
+        outputs.mark_started(first + index)
+
+    results = run_matrix(state, folder, executor, run_command, mark_started, show_destination)
     try:
         with LiveLine(quiet=outputs.form not in ("text", "brief")) as line:
             line(progress())

@@ -43,6 +43,8 @@ def test_an_explicit_delay_wins(tmp_path: Path) -> None:
         Matrix(targets=("redis-model", "memorydb"), options=(SIMULATED,)),
         Matrix(targets=("no-such-target", "memorydb"), options=(SIMULATED,)),
         Matrix(targets=("redis", "memorydb")),
+        Matrix(targets=("redis", "memorydb"), options=(SIMULATED, "--env-option", "zones=2ms")),
+        Matrix(targets=("redis", "memorydb"), options=(SIMULATED, "--env-option=zones=2ms")),
     ],
 )
 def test_other_comparisons_keep_their_options(matrix: Matrix) -> None:

@@ -76,8 +76,8 @@ def test_a_run_that_is_killed_is_an_error(folder: Path, capsys: pytest.CaptureFi
         ]
     )
     assert code == 255
-    assert "the run was killed by SIGKILL" in capsys.readouterr().err
-    assert "the run was killed by SIGKILL" in (folder / "j.xml").read_text()
+    assert "exited unexpectedly: SIGKILL" in capsys.readouterr().err
+    assert "exited unexpectedly: SIGKILL" in (folder / "j.xml").read_text()
 
 
 @pytest.mark.system

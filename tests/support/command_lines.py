@@ -108,10 +108,8 @@ def _intercept_launch(context: click.Context) -> dict[str, Any]:
         else:
             raise AssertionError(f"harness {name} started nothing")
     if name == "matrix":
-        runs = [cell.argv(Path("results")) for cell in getattr(first, "cells", first)]
-        return {
-            "specs": [resolve_command_line(argv[argv.index("run") :])["specs"][0] for argv in runs]
-        }
+        runs = [cell.command(Path("results")) for cell in getattr(first, "cells", first)]
+        return {"specs": [resolve_command_line(run)["specs"][0] for run in runs]}
     if name == "hunt":
         hunt_options = msgspec.to_builtins(first.asked)
         return {"specs": [hunt_options.pop("spec")], **hunt_options}
