@@ -84,5 +84,8 @@ def _isolations(recorded: Recorded, node: str) -> Iterator[tuple[int, int]]:
         # This shape leaves the Sentinels or log replicas, and so the quorum, with the other nodes.
         peers = nodes.union(*links) if fault.details.get("kind") == "pair" else nodes
         cut = {each for each in peers if (each, node) in links or (node, each) in links}
-        if cut and 2 * len(cut) >= len(peers):
+        is_isolated = bool(cut) and 2 * len(cut) >= len(peers)
+        if fault.details.get("kind") == "zone":  # the quorum is in the other zones
+            is_isolated = node in fault.details.get("members", ())
+        if is_isolated:
             yield fault.injected, fault.healed or recorded.ended_at

@@ -31,6 +31,8 @@ _MAX_LOSS_RATE = 0.9
 # For the one-way delay of a link. The harness's own connections have `latency` and `jitter` too,
 # and from about 70 ms they exceed the timeouts with which it starts and observes Sentinels.
 MAX_DELAY_MS: Final = 50
+# From about 70 ms between zones, the log of the reference MemoryDB cannot keep a leader.
+MAX_ZONE_TRIP_MS: Final = 40
 
 
 class SimulatedLinks:
@@ -270,10 +272,9 @@ def _require_tolerable(delay_ns: int) -> None:
 
 
 def _require_tolerable_zones(trip_ns: int, inside_ns: int) -> None:
-    limit_ns = 2 * (MAX_DELAY_MS * 10**6 - inside_ns)
+    limit_ns = min(MAX_ZONE_TRIP_MS * 10**6, 2 * (MAX_DELAY_MS * 10**6 - inside_ns))
     if trip_ns > limit_ns:
         raise UsageError(
-            f"--env-option {zones.OPTION} adds {trip_ns / 1e6:g} ms to a round trip, but with this "
-            f"latency and jitter the limit is {limit_ns / 1e6:g} ms; for longer delays, use "
-            "--nemesis slow"
+            f"--env-option {zones.OPTION} adds {trip_ns / 1e6:g} ms to a round trip, but the "
+            f"limit is {limit_ns / 1e6:g} ms in this network; for longer delays, use --nemesis slow"
         )

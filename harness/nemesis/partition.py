@@ -16,7 +16,7 @@ import random
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from itertools import product
+from itertools import filterfalse, product
 from typing import Annotated, Any, ClassVar, Literal, NamedTuple
 
 from msgspec import Meta
@@ -400,9 +400,11 @@ class Partition(Definition):
     @classmethod
     def commands_by_hand(cls, fault: FaultSpan) -> FaultCommands:
         receivers_by_senders: dict[tuple[str, ...], list[str]] = {}
+        # A script has one client, which stands for the clients on both sides of a zone's border.
+        spared = grudges.is_client_host if "zone" in fault.details else lambda name: False
         for receiver, senders in fault.details["grudge"].items():
-            if senders:
-                receivers_by_senders.setdefault(tuple(senders), []).append(receiver)
+            if not spared(receiver) and (blocked := tuple(filterfalse(spared, senders))):
+                receivers_by_senders.setdefault(blocked, []).append(receiver)
         rules = []
         for senders, receivers in receivers_by_senders.items():
             source, sink = (",".join(f"${process_at(e)}" for e in s) for s in (senders, receivers))

@@ -23,7 +23,7 @@ import contextlib
 import copy
 from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from dataclasses import replace
-from typing import Annotated, Any, ClassVar, Literal, Protocol, runtime_checkable
+from typing import Annotated, Any, ClassVar, Protocol, runtime_checkable
 
 from msgspec import Meta
 
@@ -590,7 +590,7 @@ class PowerLoss(Definition):
         return FaultSentence(super().describe(did).what, detail)
 
     def narrowed(self, given: Arguments) -> Definition:
-        return _PowerLossOfZone() if given.get("victim") == zones.ZONE else self
+        return _PowerLossOfZone() if zones.primary_role(given.get("victim")) else self
 
     def hosts(self, system: System[CanCutPower, Database], arguments: Arguments) -> list[str]:
         """Return the hosts that lose power.
@@ -598,8 +598,8 @@ class PowerLoss(Definition):
         This is the victim's host or, if the target cannot tolerate losing it, the first host whose
         loss is tolerated.
         """
-        if arguments["victim"] == zones.ZONE:
-            zone = zones.zone_of(victims.resolve("primary", system), system)
+        if primary := zones.primary_role(arguments["victim"]):
+            zone = zones.zone_of(victims.resolve(primary, system), system)
             return _if_tolerated(zones.hosts_in(zone, system), system)
         if arguments["victim"] in victims.GROUPS:
             return _if_tolerated(victims.resolve_group(arguments["victim"], system), system)
@@ -627,7 +627,7 @@ class PowerLoss(Definition):
             return Effect(effective, {"nodes": restarted, **discarded})
 
         outage = Injection(_group_fields(system, nodes), heal)
-        if arguments.get("victim") == zones.ZONE:
+        if zones.primary_role(arguments.get("victim")):
             outage.did["zone"] = zones.zone_of(hosts[0], system)
         async with rolled_back_on_failure(outage):
             system.down.update(nodes)
@@ -646,7 +646,12 @@ class _PowerLossOfZone(PowerLoss):
     """Validates `power:victim=zone`. No other fault accepts that victim."""
 
     requires = (zones.HAS_ZONES, *PowerLoss.requires)
-    parameters = {"victim": Parameter(Literal["zone"], "the primary's availability zone")}
+    parameters = {
+        "victim": Parameter(
+            Annotated[str, Meta(extra={"check": zones.check_victim})],
+            "a primary's availability zone",
+        )
+    }
 
 
 def _if_tolerated(hosts: list[str], system: System[Any, Any]) -> list[str]:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Any, Final
 
 from harness.environments.protocol import Grudge
 from harness.environments.zones import OPTION, ZONES, Placement, placement_of
-from harness.nemesis import grudges
+from harness.nemesis import grudges, victims
 from harness.nemesis.availability import Requirement
 from harness.nemesis.protocol import Skipped
 from harness.nemesis.system import System
@@ -15,6 +16,7 @@ from harness.wording.sentences import join_with_and
 
 ZONE: Final = "zone"  # the kind of partition, and the victim of a power failure
 OTHER_ZONES: Final = "other zones"  # a role in the planned grudge of that partition
+_VICTIM: Final = re.compile(rf"{ZONE}( of \S+)?")
 HAS_ZONES: Final = Requirement(
     "availability zones",
     lambda target, env: (
@@ -23,6 +25,19 @@ HAS_ZONES: Final = Requirement(
         else f"this run has no availability zones; pass --env simulated --env-option {OPTION}=2ms"
     ),
 )
+
+
+def primary_role(victim: object) -> str | None:
+    """Return `primary of s2` for `zone of s2`, `primary` for `zone`, and otherwise None."""
+    found = _VICTIM.fullmatch(victim) if isinstance(victim, str) else None
+    return None if found is None else f"primary{found[1] or ''}"
+
+
+def check_victim(victim: str, system: System[Any, Any]) -> None:
+    """Raise `UsageError` if a victim such as `zone of s2` names an unknown shard."""
+    role = primary_role(victim)
+    assert role is not None, "see PowerLoss.narrowed"
+    victims.check(role, system)
 
 
 def _placement(system: System[Any, Any]) -> Placement:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator, Sequence
+from itertools import filterfalse
 from typing import Any, Final, NamedTuple
 
 from harness.errors import UsageError
@@ -11,6 +12,7 @@ from harness.history.fault_timeline import FaultSpan
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
 from harness.judging.story import Kind, Story, StoryEvent
+from harness.nemesis.grudges import is_client_host
 from harness.registry import load, load_built_in
 from harness.report.drawings.commands import CommandLabels
 from harness.wording.by_hand import FaultCommands, PlainServers
@@ -187,6 +189,8 @@ def _commands_of(fault: FaultSpan, servers: PlainServers) -> FaultCommands | Non
     """Return a fault's commands, if it has some, and affected only the script's processes."""
     definition = built_in_definition(fault)
     named = fault.victims.union(*fault.blocked_process_links)
+    if fault.details.get("kind") == "zone":  # its commands omit the client hosts
+        named = set(filterfalse(is_client_host, named))
     if not hasattr(definition, "commands_by_hand") or not named <= set(servers.processes):
         return None
     commands: FaultCommands | None = definition.commands_by_hand(fault)

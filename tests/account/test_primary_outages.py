@@ -19,6 +19,14 @@ SENTINELS = ["sentinel1", "sentinel2", "sentinel3"]
             {"grudge": {"n1": ["n2", *SENTINELS]}, "kind": "pair"},
             1,
         ),
+        "its zone is cut off": (
+            {"grudge": {"n1": ["n2"]}, "kind": "zone", "members": ["n1", "n3"]},
+            1,
+        ),
+        "a zone with most nodes is cut off": (
+            {"grudge": {"n1": ["n2", "n3"]}, "kind": "zone", "members": ["n2", "n3"]},
+            0,
+        ),
     },
 )
 def test_partitions(details, count):

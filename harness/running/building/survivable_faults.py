@@ -57,8 +57,8 @@ class Survival:
                 planned = grudges.from_json(arguments["grudge"])
                 grudge = planned_grudge(system, kind, planned, self._topology)
                 return Connectivity(set(), grudges.blocked_links(grudge))
-            if arguments["victim"] == zones.ZONE:
-                hosts = zones.hosts_in(zones.zone_of(self._process("primary"), system), system)
+            if primary := zones.primary_role(arguments["victim"]):
+                hosts = zones.hosts_in(zones.zone_of(self._process(primary), system), system)
                 return Connectivity({each for host in hosts for each in system.on(host)}, set())
             victim = self._process(arguments["victim"])
             takes_host = declared_facts(fault).has("cuts-power", "stops-or-blocks")
