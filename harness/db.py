@@ -37,7 +37,7 @@ from harness.history.event_types.elections import (
 from harness.history.event_types.global_invariants import InvariantsObserved
 from harness.history.event_types.reloads import FileReloaded
 from harness.history.event_types.replication_polls import ReplicationReply
-from harness.history.events import Digests, EventPayload, LogEntry, NodeRole
+from harness.history.events import Digests, EventPayload, LogEntry, NodeRole, SnapshotRestored
 from harness.history.record import Promise, TargetInfo
 from harness.history.schema.deployment import ProcessState
 from harness.history.server_logs.crash_reports import find_crashes
@@ -797,6 +797,10 @@ class Probes:
         """Collect evidence that is complete only after the last write, such as a transaction
         log.
         """
+
+    def restores(self, logs: Mapping[str, str | None]) -> Sequence[SnapshotRestored]:
+        """Return the recoveries from a snapshot and a transaction log that the logs report."""
+        return ()
 
     def bug_hits(self, logs: Mapping[str, str | None]) -> int | None:
         """Return a lower bound on how often the deliberate bug was triggered, given the logs of

@@ -19,15 +19,24 @@ from harness.account.faults import Faults
 from harness.account.lost_writes import known_lost_writes
 from harness.account.primaries import Failover, Primaries
 from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS
+from harness.account.two_primaries import two_primaries
 from harness.checkers.durability.write_risk import RiskWindow, WriteTimes, failover_risks
+from harness.checkers.migration_summary import summarize_migrations
+from harness.checkers.missed_shards import missed_shards
 from harness.history.event_types.application import TrafficSeen
 from harness.history.event_types.observations import FAULT_EFFECTS, BlindSpot
-from harness.history.events import ReplicasCompared, SlotsSeen
+from harness.history.events import ReplicasCompared, SlotsSeen, SnapshotRestored
 from harness.history.fault_timeline import BUS_LINK_SUFFIX, ONLY_PAUSED, FaultSpan
 from harness.history.operations import Op, Pair
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
-from harness.history.results import FailoverRecord, FaultCoverage, NodeCoverage, Scope
+from harness.history.results import (
+    FailoverRecord,
+    FaultCoverage,
+    NodeCoverage,
+    RestoreRecord,
+    Scope,
+)
 from harness.history.table import OperationTable, aspect_of
 from harness.wording import remedies
 from harness.wording.sentences import (
@@ -75,6 +84,8 @@ def scope_of(recorded: Recorded, workload: KeyedWorkload, nodes: Sequence[str]) 
     )
     effects = _FaultEffects(recorded, nodes)
     terms, failovers = Primaries.of(recorded).terms, _failover_risks(recorded, workload)
+    overlaps = two_primaries(recorded)
+    restores = (event.what for event in recorded.events.of(SnapshotRestored))
     return Scope(
         operations=dict(sorted(operations.items())),
         effects=(
@@ -88,6 +99,13 @@ def scope_of(recorded: Recorded, workload: KeyedWorkload, nodes: Sequence[str]) 
         unsuccessful=len(recorded.table) - len(succeeded),
         leaderless=bool(terms) and not any(terms.values()),
         unverified_failovers=sum(f.effect.get("confirmed_by") == "probe" for f in recorded.faults),
+        missed_shards=missed_shards(recorded, workload.reads, workload.keys_of),
+        two_primaries_s=round(sum(b - a for a, b in overlaps) / 1e9, 3) if overlaps else None,
+        restores=[
+            RestoreRecord(node=each.node, snapshot=each.snapshot, replayed=each.replayed)
+            for each in restores
+        ],
+        migrations=summarize_migrations(recorded, workload, workload.keys_of),
     )
 
 

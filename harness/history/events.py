@@ -546,6 +546,20 @@ class BugHit(msgspec.Struct, frozen=True, kw_only=True):
     hits: int
 
 
+class SnapshotRestored(msgspec.Struct, frozen=True, kw_only=True):
+    """A node recovered from a snapshot and the transaction log, at some time during the run.
+
+    Attributes:
+        snapshot: The position in the log of the snapshot's last entry.
+        replayed: The number of later entries that the node applied to catch up.
+    """
+
+    NAME: ClassVar[str] = "restored"
+    node: str
+    snapshot: int
+    replayed: int
+
+
 RunEventPayload = (
     Healed
     | Settled
@@ -573,6 +587,7 @@ RunEventPayload = (
     | Doubt
     | Evicted
     | BugHit
+    | SnapshotRestored
     | TrafficSeen
     | UnrecordedTrafficSeen
     | ApplicationEnded

@@ -214,23 +214,22 @@ class RestoreRecord(msgspec.Struct, frozen=True, kw_only=True):
     """A node's recovery from a snapshot and the transaction log.
 
     Attributes:
-        at_s: When the node had caught up, in seconds after the clients started.
         snapshot: The position in the log of the snapshot's last entry.
         replayed: The number of later entries that the node applied to catch up.
     """
 
     node: str
-    at_s: float
     snapshot: int
     replayed: int
 
 
 class MigrationSummary(msgspec.Struct, frozen=True, kw_only=True):
-    """The slot migrations of a run, and the writes that were in flight during any of them.
+    """The slot migrations of a run, and the writes to their slots while those faults were active.
 
     Attributes:
-        moves: The number of migrations that moved slots.
-        slots: The sum of their slots.
+        moves: The number of completed migrations.
+        slots: The number of slots in the largest migration.
+        min_slots: The number of slots in the smallest migration.
         writes: The number of those writes that were acknowledged.
         lost: How many of those were lost; None if the workload cannot list its lost writes.
         unsuccessful: The number of writes that failed or whose outcome is unknown.
@@ -239,6 +238,7 @@ class MigrationSummary(msgspec.Struct, frozen=True, kw_only=True):
 
     moves: int
     slots: int
+    min_slots: int
     writes: int
     lost: int | None
     unsuccessful: int

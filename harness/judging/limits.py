@@ -23,6 +23,7 @@ class Limit(Enum):
     NO_FAULT_OR_FAILOVER = "no fault was injected, so failover was not tested"
     NO_EFFECT = "no fault had an effect"
     NO_EFFECT_OR_FAILOVER = "no fault had an effect, so failover was not tested"
+    IDLE_SHARDS = "faults hit only primaries to which no client was writing"
     NO_FAILOVER = "no failover occurred"
     NO_OBSERVED_FAILOVER = "no failover was observed"
     UNVERIFIED_FAILOVER = "only the probe command confirmed a failover"
@@ -42,7 +43,8 @@ def limits(results: Results, record: RunRecord | None) -> list[Limit]:
         if any(each.injected for each in tested.faults.values()):
             return [Limit.NO_EFFECT_OR_FAILOVER if lacks_failover else Limit.NO_EFFECT]
         return [Limit.NO_FAULT_OR_FAILOVER if lacks_failover else Limit.NO_FAULT]
-    found = [] if failover is None else [failover]
+    found = [Limit.IDLE_SHARDS] if tested.missed_shards else []
+    found += [] if failover is None else [failover]
     # A user's command may do anything, even under the name of a built-in fault.
     may_have_crashed = record is None or any(
         kind in record.spec.fault_commands or not facts_of(kind, record).keeps_memory

@@ -11,10 +11,11 @@ from harness.history.fault_table import facts_of
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
 from harness.history.results import Scope, UnreachedLimit
+from harness.judging.limits import Limit
 from harness.judging.unreached_limits import as_unreached, needs_failover, schedule_remedy
 
 NO_FAILOVER: Final = "no failover occurred"
-IDLE_SHARDS: Final = "the faults hit only primaries to which no client was writing"
+IDLE_SHARDS: Final = Limit.IDLE_SHARDS.value
 
 
 def with_untested_configuration(

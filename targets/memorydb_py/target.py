@@ -27,7 +27,7 @@ from harness.history.event_types.elections import (
     FailoverTiming,
 )
 from harness.history.event_types.global_invariants import InvariantsObserved
-from harness.history.events import Digests, LogEntry
+from harness.history.events import Digests, LogEntry, SnapshotRestored
 from harness.history.record import Promise, TargetInfo
 from harness.host import RealHost
 from harness.redis.client import Credentials, RedisConnection
@@ -61,6 +61,7 @@ from targets.memorydb_py.node.commands.information import VERSION
 from targets.memorydb_py.operator import OperatorCommands
 from targets.memorydb_py.processes import SECRET_ENV_VAR, Parts
 from targets.memorydb_py.simulated.inspector import Inspector
+from targets.memorydb_py.snapshots.restores import logged_restores
 from targets.memorydb_py.split_brain import require_one_primary
 from targets.memorydb_py.topology import POLL_TIMEOUT_S, ShardRoles, TopologyMonitor
 
@@ -220,6 +221,13 @@ class MemoryDB(OperatorCommands):
 
     def bug_hits(self, logs: Mapping[str, str | None]) -> int:
         return self._active_bug.hits(logs.values())
+
+    def restores(self, logs: Mapping[str, str | None]) -> list[SnapshotRestored]:
+        return [
+            SnapshotRestored(node=node, snapshot=snapshot, replayed=replayed)
+            for node, log in sorted(logs.items())
+            for snapshot, replayed in logged_restores(log or "")
+        ]
 
     def observed_invariants(self) -> InvariantsObserved | None:
         return self.parts.inspector.finish_observing() if self.parts.inspector else None

@@ -47,7 +47,7 @@ class PlanClockFaults:
         return self
 
 
-async def drive_whole_plan(run, clients, faults, planned):
+async def drive_whole_plan(run, clients, faults, planned, aim):
     """Exclude the injection and healing of faults from the clients' time limit."""
     if isinstance(faults, Overtime):  # it schedules further faults by the real clock
         plan = faults.planned = PlanClockFaults(faults.planned)
@@ -57,7 +57,7 @@ async def drive_whole_plan(run, clients, faults, planned):
     def is_overtime(time):
         return plan.plan_time(time) < planned.limit or time in planned
 
-    await drive(run, clients, faults, replace(planned, is_overtime=is_overtime))
+    await drive(run, clients, faults, replace(planned, is_overtime=is_overtime), aim)
 
 
 if __name__ == "__main__":

@@ -80,6 +80,7 @@ class RunParts:
         faults: One instance of each kind of fault in the plan.
         concern: The acknowledgements required for each write.
         has_given_password: Whether the user passed a password, which a repetition needs again.
+        has_generated_plan: Whether the plan comes from the seed, so that its shards are open.
     """
 
     spec: Spec
@@ -94,6 +95,7 @@ class RunParts:
     faults: Sequence[Fault]
     concern: WriteConcern | None
     has_given_password: bool = False
+    has_generated_plan: bool = False
 
     @property
     def credentials(self) -> Credentials:
@@ -223,6 +225,7 @@ def build(
         workload=workload,
         system=system,
         plan=full_plan,
+        has_generated_plan=plan is None,
         faults=faults,
         concern=resolved.concern,
         prefix=prefix,

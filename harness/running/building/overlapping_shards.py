@@ -13,9 +13,9 @@ from msgspec.structs import replace
 
 from harness.history.record import Plan, PlannedFault
 from harness.nemesis import victims
+from harness.nemesis.shard_roles import ROLE_ARGUMENTS
 
 BARE_PRIMARY: Final = "primary"
-ROLE_ARGUMENTS: Final = ("to", "victim", "replica")  # a move matters most at its destination
 
 
 def follow_overlapping_shards(plan: Plan) -> Plan:

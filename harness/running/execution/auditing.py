@@ -40,7 +40,7 @@ async def look_for_crashes(run: RunContext) -> None:
     features, bug = run.target.features, run.spec.bug
     if bug is not None and (hits := run.probes.bug_hits(logs)) is not None:
         run.note(BugHit(bug=bug, hits=hits))
-    for event in await exits_and_crashes(run, logs):
+    for event in (*run.probes.restores(logs), *await exits_and_crashes(run, logs)):
         run.note(event)
     for broken in broken_invariants(features, logs):
         run.note(broken)

@@ -33,6 +33,7 @@ from harness.nemesis.schedule import schedule_faults
 from harness.random_streams import stream
 from harness.running.context import RunContext
 from harness.running.execution import every_shard, read_first
+from harness.running.execution.aiming import Aim
 from harness.running.execution.client_processes import run_client_processes
 from harness.running.execution.failover_overtime import FailoverOvertime
 from harness.running.execution.interpreter import Interpreter
@@ -92,15 +93,16 @@ async def drive(run: RunContext) -> None:
         faults = TimeLimit(schedule_faults(run.parts.plan.faults, limit), limit + HEAL_GRACE_NS)
     run.undo.push_async_callback(run.primaries.stop_polling)
     run.primaries.start_polling()
+    aim = Aim(run)
     async with run.probes.watch_replicas(run.workload), ReplicaReader(run).sampling():
         if (operations := run.parts.plan.operations) is not None:
             clients = TimeLimit(replay_operations(operations, run.workload), limit)
             run.faults_left = await _run_generators(run, clients, faults=faults)
         elif run.spec.overtime_s:
-            await _drive_with_overtime(run, faults)
+            await _drive_with_overtime(run, faults, aim)
         elif processes is None:
             planned = PlannedDuration(run.now() + limit)
-            await _drive_until_recovered(run, _client_generator(run), faults, planned)
+            await _drive_until_recovered(run, _client_generator(run, aim), faults, planned, aim)
         else:
             extended = FailoverOvertime(run, faults)
             async with run_client_processes(run):
@@ -112,7 +114,7 @@ async def drive(run: RunContext) -> None:
 
 
 async def _drive_until_recovered(
-    run: RunContext, clients: Generator, faults: Generator, planned: PlannedDuration
+    run: RunContext, clients: Generator, faults: Generator, planned: PlannedDuration, aim: Aim
 ) -> None:
     healing = ConcurrentHealing(run, planned)
     outages = OpenOutages(run.workload, lambda: run.primaries.topology)
@@ -123,17 +125,21 @@ async def _drive_until_recovered(
         left = extended.planned
         healing.end_plan(left.planned if isinstance(left, Overtime) else left)
 
-    async with healing.running():
-        await _run_generators(run, clients, faults=extended, after_faults=after_faults)
+    try:
+        async with healing.running():
+            aimed = aim.aiming(extended)
+            await _run_generators(run, clients, faults=aimed, after_faults=after_faults)
+    finally:
+        aim.record()
     extended.record()
 
 
-async def _drive_with_overtime(run: RunContext, faults: Generator) -> None:
+async def _drive_with_overtime(run: RunContext, faults: Generator, aim: Aim) -> None:
     """Run until the run has tested enough, and record the extension for `harness shrink`."""
     overtime = Overtime(run, faults)
-    clients = OvertimeClients(_client_generator(run), overtime)
+    clients = OvertimeClients(_client_generator(run, aim), overtime)
     planned = PlannedDuration(seconds(run.spec.time_limit_s), overtime.needs_clients_at)
-    await _drive_until_recovered(run, clients, overtime, planned)
+    await _drive_until_recovered(run, clients, overtime, planned, aim)
     end_s = max([clients.last_invocation_s, *(fault.until_s for fault in overtime.added)])
     if end_s >= run.spec.time_limit_s:
         record = run.folder.read_record()
@@ -142,7 +148,7 @@ async def _drive_with_overtime(run: RunContext, faults: Generator) -> None:
         )
 
 
-def _client_generator(run: RunContext) -> Generator:
+def _client_generator(run: RunContext, aim: Aim) -> Generator:
     generator = run.workload.generator()
     # A model's seed must keep its history.
     elects = run.parts.system.is_consensus_group and not runs_models(run.env)
@@ -150,7 +156,7 @@ def _client_generator(run: RunContext) -> Generator:
         generator = read_first.ReadFirst(generator)
     if _spreads_keys(run):
         generator = every_shard.EveryShard(generator, run.target.topology(), run.workload.keys_of)
-    return rate(run.spec.rate, generator)
+    return rate(run.spec.rate, aim.observing(generator))
 
 
 def _request_may_miss_keys(run: RunContext) -> bool:

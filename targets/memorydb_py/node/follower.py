@@ -33,6 +33,7 @@ from targets.memorydb_py.snapshots.recovery import (
     DeduplicatingLogger,
     find_newest_usable_snapshot,
 )
+from targets.memorydb_py.snapshots.restores import restore_line
 from targets.memorydb_py.snapshots.snapshot import Snapshot, load_into_engine, snapshot_name
 from targets.servers.engine_queue import EngineSteps, EngineWorkQueue
 
@@ -100,6 +101,7 @@ class Follower:
         self._logger = DeduplicatingLogger(host)
         # The name of the restored snapshot, until a checksum in the log confirms it.
         self._unconfirmed_snapshot: str | None = None
+        self._restored_position: int | None = None  # of that snapshot, until the node is ready
         self._rejected_snapshots: dict[str, None] = {}
         self._catch_up_position = 0  # the log's tail when the rebuild began; 0 if not known yet
         # If the node has kept the data that it had as the primary, the last write in that data.
@@ -116,7 +118,7 @@ class Follower:
         """Stop following the log and return to an earlier position; return the new generation."""
         self._progress.generation += 1
         self.ready, self._catch_up_position = False, 0
-        self._last_kept_write = last_kept_write
+        self._last_kept_write, self._restored_position = last_kept_write, None
         # Pub/sub messages up to the old commit position were already delivered. The replay must not
         # repeat them.
         if self._messages_delivered_upto is not None:
@@ -269,6 +271,7 @@ class Follower:
         progress.reset_to(found.id, found.checksum)
         self._election.leader = found.leader
         self._tracker.reset(found.id.n)
+        self._restored_position = found.id.n
         self._host.log(f"role: replica, begins with {self._unconfirmed_snapshot}")
         return True
 
@@ -290,6 +293,8 @@ class Follower:
             if self._last_kept_write != ZERO:
                 sometimes("a demoted primary kept its data")
                 self._host.log("role: keeps its data, as all its writes are committed")
+            if (restored := self._restored_position) is not None:
+                self._host.log(restore_line(restored, progress.n - restored))
             # No node can hold a lease on an empty log.
             if progress.id == ZERO:
                 self._election.waive_backoff()

@@ -1,0 +1,43 @@
+"""Describes the restores, the stale primaries and the slot migrations that a run observed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from harness.history.results import MigrationSummary, RestoreRecord, Scope
+from harness.wording.sentences import format_count, format_ms
+
+
+def describe_observations(tested: Scope) -> Iterator[str]:
+    """Yield a line for each kind of event that occurred."""
+    if tested.restores:
+        yield _describe_restores(tested.restores)
+    if (seconds := tested.two_primaries_s) is not None:
+        length = f"for at least {int(10 * seconds) / 10} s" if seconds >= 0.1 else "briefly"
+        yield f"two primaries of one shard both served clients {length}"
+    if tested.migrations is not None:
+        yield _describe_migrations(tested.migrations)
+
+
+def _describe_restores(restores: Sequence[RestoreRecord]) -> str:
+    longest = max(restores, key=lambda each: each.replayed)
+    entries = f"{longest.replayed:,} {'entry' if longest.replayed == 1 else 'entries'}"
+    text = f"{longest.node} restored snapshot {longest.snapshot} and replayed {entries}"
+    return text if len(restores) == 1 else f"{text}, the most in {len(restores):,} such recoveries"
+
+
+def _describe_migrations(found: MigrationSummary) -> str:
+    fewest = "" if found.min_slots == found.slots else f"{found.min_slots:,} to "
+    moves, slots = format_count(found.moves, "move"), format_count(found.slots, "slot")
+    clauses = [f"slot migration: {moves} of {fewest}{slots}"]
+    if found.slowest_write_ms is None:
+        clauses.append("no write to those slots was acknowledged meanwhile")
+    else:
+        writes = format_count(found.writes, "write")
+        clauses += [
+            f"{writes} meanwhile" if found.lost is None else f"{found.lost:,} of {writes} lost",
+            f"slowest write {format_ms(found.slowest_write_ms)}",
+        ]
+    if found.unsuccessful:
+        clauses.append(f"{format_count(found.unsuccessful, 'write')} did not succeed")
+    return "; ".join(clauses)
