@@ -75,6 +75,7 @@ async def check_reported_topology(
     open_to: Callable[[str], RedisConnection],
     now: Callable[[], int],
     max_recovery_s: float | None = None,
+    dead: Collection[str] = (),
 ) -> RoutesSeen | None:
     """Poll the nodes until their replies are correct or a timeout expires; return any problems.
 
@@ -83,6 +84,7 @@ async def check_reported_topology(
     Args:
         keys: The keys of the run.
         now: Returns the current time, in ns.
+        dead: The nodes that will never reply, and are therefore not waited for.
     """
     deadline = Deadline.at_least(SLOT_AGREEMENT_TIMEOUT_S, max_recovery_s)
     began, sample = now(), keys[:: len(keys) // MAX_SAMPLED_KEYS + 1]
@@ -110,7 +112,7 @@ async def check_reported_topology(
             late_polls.append(
                 ([node for node, report in reports.items() if report.is_primary], set(problems))
             )
-        if not (problems or silent) or elapsed > deadline.ns:
+        if not (problems or set(silent).difference(dead)) or elapsed > deadline.ns:
             return RoutesSeen(
                 nodes=list(reports),
                 silent=silent,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from abc import abstractmethod
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 
 from harness.checkers.deadlines import SLOT_AGREEMENT_TIMEOUT_S, Deadline
 from harness.db import MovesSlots
@@ -37,6 +37,7 @@ async def wait_for_slot_agreement(
     used: Sequence[int],
     now: Callable[[], int],
     max_recovery_s: float | None = None,
+    dead: Collection[str] = (),
 ) -> SlotsSeen:
     """Return each node's view of slot ownership, once all agree and no slot is migrating.
 
@@ -46,6 +47,7 @@ async def wait_for_slot_agreement(
     Args:
         used: The slots of the run's keys.
         now: Returns the current time, in ns.
+        dead: The nodes that will never reply. Their views stay unknown, so waiting is futile.
     """
     deadline = Deadline.at_least(SLOT_AGREEMENT_TIMEOUT_S, max_recovery_s)
     began = last_harness_migration = now()
@@ -73,7 +75,7 @@ async def wait_for_slot_agreement(
             if harness_migrations
             else now() - last_harness_migration > deadline.ns
         )
-        if (agreed and not moving and not unowned) or timed_out:
+        if (agreed and not moving and not unowned) or timed_out or dead:
             target.topology()  # refreshes the topology by which clients are routed
             await asyncio.sleep(POLL_INTERVAL_S)
             misplaced_keys = await _count_keys_in_foreign_slots(
