@@ -390,7 +390,7 @@ class Partition(Definition):
 
     @classmethod
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
-        if "zone" in did:
+        if did.get("kind") == zones.ZONE:
             zone = zones.name_zone(did["zone"], did["members"])
             return FaultSentence(f"{zone} was partitioned from the other zones")
         detail = "while connection attempts got no reply" if "hanging" in did else ""
@@ -401,7 +401,8 @@ class Partition(Definition):
     def commands_by_hand(cls, fault: FaultSpan) -> FaultCommands:
         receivers_by_senders: dict[tuple[str, ...], list[str]] = {}
         # A script has one client, which stands for the clients on both sides of a zone's border.
-        spared = grudges.is_client_host if "zone" in fault.details else lambda name: False
+        is_zone = fault.details.get("kind") == zones.ZONE
+        spared = grudges.is_client_host if is_zone else lambda name: False
         for receiver, senders in fault.details["grudge"].items():
             if not spared(receiver) and (blocked := tuple(filterfalse(spared, senders))):
                 receivers_by_senders.setdefault(blocked, []).append(receiver)

@@ -530,6 +530,7 @@ declare namespace data {
    *     addresses: The address of each node that is on a real network, by node name.
    *     caveats: What this environment leaves untested.
    *     binaries: Set if the run simulated real servers, rather than Python models.
+   *     zones: Set if the run simulated availability zones.
    */
   interface EnvironmentInfo {
     environment: string;
@@ -537,6 +538,7 @@ declare namespace data {
     addresses: Record<string, string>;
     caveats: Array<string>;
     binaries: SimulatedBinaries | null;
+    zones: Zones | null;
   }
 
   /**
@@ -571,6 +573,22 @@ declare namespace data {
     stagger_ns: number;
     backoff: boolean;
     short_reads: boolean;
+  }
+
+  /**
+   * The availability zones of a simulation, which are numbered from 1.
+   *
+   * Attributes:
+   *     round_trip_ns: What a round trip between two zones takes longer than one inside a zone.
+   *     hosts: The zone of each host. A node's host has the node's name. Regional hosts are omitted.
+   *     client_hosts: The zone of each client host.
+   *     clients: The client host of each client.
+   */
+  interface Zones {
+    round_trip_ns: number;
+    hosts: Record<string, number>;
+    client_hosts: Record<string, number>;
+    clients: Array<string>;
   }
 
   /**
@@ -1044,6 +1062,12 @@ declare namespace data {
    *     writes_at_risk: The number of writes that any failover put at risk. One write may be at
    *         risk in several failovers.
    *     unsuccessful: The number of operations that failed or whose outcome is unknown.
+   *     missed_shards: The shards whose primaries faults hit, if no client was writing to any of
+   *         them at the time. Empty if a fault hit a primary that was in use.
+   *     two_primaries_s: The total time in which replies prove that two primaries of one shard
+   *         served clients; None if that never happened.
+   *     restores: The recoveries from a snapshot and the transaction log.
+   *     migrations: None if no slots were migrated.
    */
   interface Scope {
     operations: Record<string, number>;
@@ -1056,6 +1080,10 @@ declare namespace data {
     unverified_failovers: number;
     writes_at_risk: number;
     unsuccessful: number;
+    missed_shards: Array<string>;
+    two_primaries_s: number | null;
+    restores: Array<RestoreRecord>;
+    migrations: MigrationSummary | null;
   }
 
   /**
@@ -1107,6 +1135,41 @@ declare namespace data {
     new: string;
     at_s: number;
     at_risk: number;
+  }
+
+  /**
+   * A node's recovery from a snapshot and the transaction log.
+   *
+   * Attributes:
+   *     snapshot: The position in the log of the snapshot's last entry.
+   *     replayed: The number of later entries that the node applied to catch up.
+   */
+  interface RestoreRecord {
+    node: string;
+    snapshot: number;
+    replayed: number;
+  }
+
+  /**
+   * The slot migrations of a run, and the writes to their slots while those faults were active.
+   *
+   * Attributes:
+   *     moves: The number of completed migrations.
+   *     slots: The number of slots in the largest migration.
+   *     min_slots: The number of slots in the smallest migration.
+   *     writes: The number of those writes that were acknowledged.
+   *     lost: How many of those were lost; None if the workload cannot list its lost writes.
+   *     unsuccessful: The number of writes that failed or whose outcome is unknown.
+   *     slowest_write_ms: The highest latency of an acknowledged write; None without one.
+   */
+  interface MigrationSummary {
+    moves: number;
+    slots: number;
+    min_slots: number;
+    writes: number;
+    lost: number | null;
+    unsuccessful: number;
+    slowest_write_ms: number | null;
   }
 
   /**
