@@ -425,8 +425,8 @@ class Results(msgspec.Struct, kw_only=True):
         deployment: Existing servers before and after a run with faults; otherwise None.
         requirements: What the run had to satisfy.
         error_code: The exit code for an exception in a checker; None if there was none.
-        simulation: The real servers that ran in the simulator, and the times that it modelled;
-            None for any other run.
+        simulation: The real servers that ran in the simulator, the times that it modelled, and any
+            availability zones; None for a run with neither real servers nor zones.
     """
 
     valid: Valid

@@ -645,6 +645,7 @@ class PowerLoss(Definition):
 class _PowerLossOfZone(PowerLoss):
     """Validates `power:victim=zone`. No other fault accepts that victim."""
 
+    name = "power:victim=zone"
     requires = (zones.HAS_ZONES, *PowerLoss.requires)
     parameters = {
         "victim": Parameter(
