@@ -242,6 +242,16 @@ class PrimaryOperations:
         )
         return max(gaps, key=lambda each: each.length, default=None)
 
+    def has_unread_writes(self) -> bool:
+        """Return whether a key with an acknowledged write has no successful final operation."""
+        table, final = self._recorded.table, self._recorded.final_index
+
+        def keys(operations: OperationTable) -> set[str]:
+            examples = operations.succeeded().examples(aspect_of(self._keys_of))
+            return {key for pair in examples for key in self._keys_of(pair.invoke)}
+
+        return final is None or not keys(self.writes) <= keys(table.between("call", final))
+
     def _retained_attempts(
         self, writes: OperationTable, lost: Collection[int], changed: Callable[[Op], bool]
     ) -> Attempts:

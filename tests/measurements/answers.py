@@ -14,6 +14,7 @@ OF_BUILT_IN_CLIENTS = (
     *OF_ALL_CLIENTS,
     outage_answers.availability,
     outage_answers.availability_text,
+    outage_answers.without_kept_write,
     data_answers.lost_writes,
     data_answers.loss_windows,
     data_answers.staleness,
@@ -23,7 +24,11 @@ OF_BUILT_IN_CLIENTS = (
     data_answers.latency,
     data_answers.latency_by_contention,
 )
-OF_REGISTER = (outage_answers.outage_bounds, outage_answers.inferred_availability)
+OF_REGISTER = (
+    outage_answers.outage_bounds,
+    outage_answers.inferred_availability,
+    outage_answers.without_kept_write,
+)
 
 
 def compare_with_known_answers(seeds, folder):

@@ -196,6 +196,38 @@ def inferred_availability(cluster, run):
     yield from (f"inferred share: {each.kind}" for each in incidents)
 
 
+def _without_kept_write_s(cluster):
+    """Return the longest logged gap between kept writes that has a failure, and if it is open."""
+    writes = cluster.sent("write")
+    missed = [r.client_span for r in writes if not r.is_kept or r.span.length > MIN_OUTAGE_S]
+    end = max(each.client_span.until for each in cluster.sent("write") + cluster.sent("read"))
+    times = [0, *sorted(each.ended for each in writes if each.is_kept), end]
+    gaps = [Span(*each) for each in pairwise(times)]
+    failing = (each for each in gaps if any(map(each.overlaps, missed)))
+    return max(((each.length, each is gaps[-1]) for each in failing), default=(0, False))
+
+
+def without_kept_write(cluster, run):
+    """The figure equals the server's log, or is marked as a lower bound."""
+    evidence = run.results.claims["availability"].evidence
+    scenario, (logged_s, is_open) = cluster.scenario, _without_kept_write_s(cluster)
+    reported_s, error_s = evidence["without_kept_write_s"], _slack_s(scenario) + ROUNDING_S
+    assert reported_s <= logged_s + error_s
+    if not evidence["without_kept_write_is_exact"]:
+        assert scenario.workload == "register" or scenario.shape == "endless"
+        yield "lower bound without a kept write"
+        return
+    assert reported_s >= logged_s - error_s
+    assert evidence["without_kept_write_is_open"] is is_open
+    if scenario.pacing == "steady":
+        true_s = max(each.resumes - each.doomed for each in scenario.incidents)
+        assert is_open or reported_s >= true_s - error_s
+        if reported_s > evidence["longest_outage_at_least_s"] + 1 + _resolution_s(scenario):
+            phrase = f"was kept for {'at least ' * is_open}{reported_s:.1f} s"
+            assert phrase in text_of(run, "Longest outage")
+            yield "outage hidden by lost writes"
+
+
 def availability_text(cluster, run):
     evidence = run.results.claims["availability"].evidence
     text = text_of(run, "Availability")

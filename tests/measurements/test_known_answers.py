@@ -24,6 +24,7 @@ OTHER_SITUATIONS = (
     "write_available",
     "kept_write_available",
     "three different shares",
+    "outage hidden by lost writes",
     "no lost writes",
     "lost writes: set",
     "lost writes: replica-reads",
@@ -43,6 +44,7 @@ OTHER_SITUATIONS = (
 REGISTER_SITUATIONS = (
     *(f"inferred share: {each}" for each in ("refusal", "hang", "fenced-failover", "split-brain")),
     "upper bound",
+    "lower bound without a kept write",
     "doubt ended by linearizability",
     "tight bounds",
 )

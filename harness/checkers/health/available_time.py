@@ -117,7 +117,8 @@ def _shares(
         if calls or lost is not None:
             shares["kept_write_available"] = share(downtime)
         add_share_without_waits("write_available_without_waits", downtime)
-        shares |= kept_write_evidence(operations, calls, changed, lists_losses=lost is not None)
+        lists_losses = lost is not None and not operations.has_unread_writes()
+        shares |= kept_write_evidence(operations, calls, changed, lists_losses=lists_losses)
     shards = operations.by_shard(operations.all)
     if named := {
         name: share(operations.downtime(own, name)) for name, own in shards.items() if name

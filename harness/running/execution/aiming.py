@@ -62,8 +62,7 @@ class Traffic:
 
     def _forecast(self) -> Iterator[Op]:
         """Yield the operations that the generator has without further replies."""
-        # A user's generator may have side effects, although it should be immutable.
-        if self._state is None or not type(self._workload).__module__.startswith("harness."):
+        if self._state is None or not _has_pure_generator(self._workload):
             return
         generator, latest = self._state
         workers = [each for each in range(latest.concurrency) if latest.workers >> each & 1]
@@ -82,6 +81,16 @@ class Traffic:
     def _count(self, writes: Iterable[Op], topology: Topology) -> Counter[str]:
         shards = (topology.of_keys(self._workload.keys_of(op)[:1]) for op in writes)
         return Counter(shard.name for shard in shards if shard is not None)
+
+
+def _has_pure_generator(workload: Workload) -> bool:
+    """Return whether a workload is a generic one, or a built-in binding of one.
+
+    The generators of other workloads may have side effects, so nothing may run them ahead.
+    """
+    modules = [each.__module__ for each in type(workload).__mro__ if "name" in vars(each)]
+    is_built_in = type(workload).__module__.startswith("harness.")
+    return is_built_in and all(each.startswith("harness.workloads.") for each in modules)
 
 
 class _Observed(Struct, frozen=True):
@@ -128,8 +137,9 @@ class Aim:
         self._run, self._planned = run, run.parts.plan.faults
         self._is_active = (
             bool(run.parts.has_generated_plan and self._planned)
-            and len(run.target.topology().shards) > 1
             and not run.spec.requested_failovers  # only the provider knows their shard
+            and (found := run.folder.read_record().found) is not None
+            and len(found.shards) > 1
         )
         self._traffic = Traffic(run.workload, stream(run.spec.seed, "faults/forecast"))
         self._exchanges: dict[int, Mapping[str, str]] = {}  # by fault number
@@ -142,10 +152,10 @@ class Aim:
 
     def arguments(self, number: int, planned: Arguments, now: int) -> Arguments:
         """Return the arguments of an injection that is due, and put them in the run's plan."""
-        run = self._run
-        if number >= len(self._planned):  # overtime has added the fault
+        # Asking the target for its topology would start a poll that a replay lacks.
+        run, topology = self._run, self._run.primaries.topology
+        if topology is None or number >= len(self._planned):  # no write yet, or in overtime
             return planned
-        topology = run.target.topology()
         if number not in self._exchanges:
             group = self._open_faults(_overlapping(self._planned, number))
             exchange = self._exchange([self._planned[each] for each in group], topology, now)

@@ -262,3 +262,23 @@ def test_nodes_must_agree_on_epochs_and_replicas(
     seen = probe_once({})
     assert seen is not None
     assert why in seen.wrong[0]
+
+
+@pytest.mark.parametrize(("dead", "waits"), [(["n3"], False), ([], True)])
+def test_only_a_silent_node_that_still_runs_is_waited_for(dead, waits, monkeypatch):
+    monkeypatch.setattr("harness.redis.probes.cluster_topology.POLL_INTERVAL_S", 0)
+
+    async def refuse():
+        raise OSError
+
+    def open_to(name):
+        connection = FakeNodeConnection(name, {})
+        if name == "n3":
+            connection.open = refuse
+        return connection
+
+    clock = itertools.count(0, 10**10).__next__
+    seen = asyncio.run(
+        check_reported_topology(["n1", "n2", "n3"], ["k"], open_to, clock, dead=dead)
+    )
+    assert (seen.silent, seen.after_ms > 30_000) == (["n3"], waits)

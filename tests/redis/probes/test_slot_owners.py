@@ -80,3 +80,10 @@ def test_max_recovery_extends_the_wait_for_agreement(other, valid) -> None:
     recorded.record = record_with(Spec(max_recovery_s=50))
     verdict = SlotOwnership().check(recorded)
     assert (verdict.valid, "deadline: 50 s" in verdict.why) == (valid, not valid)
+
+
+def test_a_node_that_has_exited_is_not_waited_for() -> None:
+    clock = Mock(side_effect=range(0, 10**15, 10**9))
+    cluster = InterleavedSlotsCluster()
+    seen = asyncio.run(wait_for_slot_agreement(cluster, ["n1", "odd"], [], clock, dead=["odd"]))
+    assert seen.after_ms < 5000
