@@ -39,6 +39,7 @@ from harness.cli.resumed_secrets import export_secrets, exported_logins
 from harness.cli.run import command as run_options
 from harness.errors import UsageError
 from harness.inputs.secret_rule import is_password
+from harness.report.pooled.statistics import MIN_RUNS_TO_RANK
 from harness.results import Run, plan_run
 from harness.results.listing import entries
 from harness.running.events import DESTINATION_PREFIX
@@ -143,8 +144,8 @@ def command(
 
     RUN_OPTIONS are options of `harness run`; repeat one to compare its values. FILE is a test file,
     as for `harness run`. Its table [matrix] lists the alternatives of any option, and its tables
-    [variants.NAME] name sets of options. Prints the results side by side, and writes an overview
-    page. The exit code is that of the worst run.
+    [variants.NAME] name sets of options. Prints a table that pools the runs of each
+    combination, and writes an overview page. The exit code is that of the worst run.
     """
     if outputs.form == "text" and not screen.is_verbose():
         outputs.form = "brief"
@@ -165,7 +166,7 @@ def command(
     else:
         state = _new_state(click.get_current_context().meta[COMBINATIONS], scheduler)
         folder = plan_run(results_dir, "matrix").path
-    outputs.lists_runs = not _tests_configuration(state)
+    outputs.lists_runs = not _tests_configuration(state) and not _pools_variants(state)
     if scheduler is None:
         # In real time, servers that compete for a CPU would distort each other's timing.
         if jobs is None and not all(cell.is_simulated for cell in state.cells):
@@ -190,10 +191,16 @@ def command(
 
 
 def _tests_configuration(state: MatrixState) -> bool:
-    """Return whether the output will begin with a grid; see `Comparison.tests_configuration`."""
+    """Return whether the output will begin with a grid; see `Scenario.tests_configuration`."""
     cells = state.cells
     has_file = any(each.partition("=")[0] == "--config" for cell in cells for each in cell.options)
     return has_file and all(cell.variant and cell.faults in state.scenarios for cell in cells)
+
+
+def _pools_variants(state: MatrixState) -> bool:
+    """Return whether the matrix compares variants over enough runs to rank them."""
+    has_variants = len({(cell.target, cell.variant) for cell in state.cells}) > 1
+    return has_variants and all(each.seeds >= MIN_RUNS_TO_RANK for each in state.matrices)
 
 
 def _new_state(combinations: Sequence[Combination], scheduler: str | None) -> MatrixState:

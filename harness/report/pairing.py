@@ -13,10 +13,28 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
-from harness.report.overview import Test, summarize_test, tests
 from harness.results import Run
 from harness.results.listing import Entry
 from harness.results.stored_options import StoredOptions, portable, read_options
+
+
+class Test(NamedTuple):
+    """The runs that differ only in their seed."""
+
+    runs: Sequence[Entry]
+
+    @property
+    def name(self) -> str:
+        return self.runs[0].test
+
+
+def _tests(found: Sequence[Entry]) -> list[Test]:
+    """Group runs into tests by target, workload, nemesis and variant, sorted in that order."""
+    by_name: dict[tuple[str, str, str, str], list[Entry]] = {}
+    for each in found:
+        key = each.target, each.workload, each.nemesis, each.variant
+        by_name.setdefault(key, []).append(each)
+    return [Test(runs) for _, runs in sorted(by_name.items())]
 
 
 class Pair(NamedTuple):
@@ -60,7 +78,7 @@ def pair_tests(
     before: Path, old_runs: Sequence[Entry], after: Path, new_runs: Sequence[Entry]
 ) -> list[Pair]:
     """Pair the tests of two folders, given their `entries`. The pairs are sorted by name."""
-    old, new = tests(old_runs), tests(new_runs)
+    old, new = _tests(old_runs), _tests(new_runs)
     if len(old) == len(new) == 1:  # compare two single tests even if their names differ
         return [Pair(new[0].name, old[0], new[0])]
     pairs = _take_equal(old, new, key=lambda test: (test.name, _combination(test)))
@@ -73,7 +91,8 @@ def pair_tests(
 
 
 def _combination(test: Test) -> tuple[str, str, str]:
-    return test.target, test.workload, test.nemesis
+    first = test.runs[0]
+    return first.target, first.workload, first.nemesis
 
 
 def _take_equal(old: list[Test], new: list[Test], key: Callable[[Test], Hashable]) -> list[Pair]:
@@ -105,9 +124,9 @@ def _take_by_options(before: Path, old: list[Test], after: Path, new: list[Test]
             if group is together[0]:
                 pairs.append(_pair_of(together, group.partners))
     for group in _take_linked_tests(old, old_groups):
-        pairs.append(Pair(_partial_name(group), summarize_test(group.runs), None))
+        pairs.append(Pair(_partial_name(group), Test(group.runs), None))
     for group in _take_linked_tests(new, new_groups):
-        pairs.append(Pair(_partial_name(group), None, summarize_test(group.runs)))
+        pairs.append(Pair(_partial_name(group), None, Test(group.runs)))
     return pairs
 
 
@@ -203,8 +222,8 @@ def _pair_of(old: Sequence[_Group], new: Sequence[_Group]) -> Pair:
     named = old if old[0].is_labelled and not new[0].is_labelled else new
     return Pair(
         name=" and ".join(dict.fromkeys(group.runs[0].test for group in named)),
-        old=summarize_test([run for group in old for run in group.runs]),
-        new=summarize_test([run for group in new for run in group.runs]),
+        old=Test([run for group in old for run in group.runs]),
+        new=Test([run for group in new for run in group.runs]),
     )
 
 

@@ -14,6 +14,8 @@ from harness.printing import escape_unprintable
 from harness.verdicts import PASSED
 
 if TYPE_CHECKING:
+    from harness.report.pooled.cells import Cell
+    from harness.report.pooled.layout import Layout
     from harness.report.run_summary import Summary
 
 MAX_CELL_CHARS = 300
@@ -102,6 +104,38 @@ def append_tables(
         head, *body = (f"| {' | '.join(map(_format_cell, row))} |" for row in rows)
         lines += ["", f"### {_format_cell(title)}", "", head, "|---" * len(rows[0]) + "|", *body]
     _append_lines(path, [*lines, *(f"\n{escape_markdown(note)}" for note in notes)])
+
+
+def append_pooled_table(path: Path, layout: Layout) -> None:
+    """Append a table for each section and scenario, and the conditions. Raises `UsageError`."""
+    lines = []
+    for section in layout.sections:
+        lines += ["", f"## {section.title}"]
+        for block in section.blocks:
+            lines += ["", f"### {_format_cell(block.title)}"] if block.title else []
+            headings = (_format_cell(each[:1].upper() + each[1:]) for each in section.headings)
+            lines += ["", _table_row(["Variant", *headings])]
+            lines += ["|---|" + "--:|" * len(section.headings)]
+            for line in block.lines:
+                lines.append(_table_row([_format_cell(line.name), *map(_figure_cell, line.cells)]))
+            lines += [f"\n{escape_markdown(note)}" for note in block.notes]
+    notes = [f"- {escape_markdown(each)}" for each in (*layout.legend, *layout.conditions)]
+    _append_lines(path, [*lines, "", "## Conditions", "", *notes] if notes else lines)
+
+
+def _table_row(cells: Iterable[str]) -> str:
+    return f"| {' | '.join(cells)} |"
+
+
+def _figure_cell(cell: Cell) -> str:
+    text = _format_cell(cell.text)
+    return f"**{text}**" if cell.tone in ("invalid", "error") else text
+
+
+def append_fold(path: Path, label: str | None) -> None:
+    """Begin a collapsed part of the summary, or end it with None. Raises `UsageError`."""
+    start = f"<details><summary>{label}</summary>"
+    _append_lines(path, ["", "</details>" if label is None else start])
 
 
 def _append_lines(path: Path, lines: Iterable[str]) -> None:

@@ -7,8 +7,14 @@ from typing import Final, NamedTuple
 
 from harness.history.results import NOT_TESTED
 from harness.history.schema.config_findings import Effect
-from harness.report.comparison import NEEDS_REPAIR, REPAIRED_MARK, Column, Comparison
-from harness.report.variant_conclusion import has_config, kept_writes, name_nodes, name_original
+from harness.report.pooled.cells import NEEDS_REPAIR, REPAIRED_MARK
+from harness.report.pooled.table import Row, Scenario, Table
+from harness.report.variant_conclusion import (
+    conclude_variants,
+    has_config,
+    name_nodes,
+    name_original,
+)
 from harness.verdicts import UNKNOWN
 from harness.wording.sentences import format_count
 
@@ -24,12 +30,12 @@ class GridCell(NamedTuple):
 
     Attributes:
         verdict: Selects the colour; empty if the variant skips the scenario.
-        column: The run that the cell describes, if there is one.
+        row: The runs that the cell describes, if there are any.
     """
 
     text: str
     verdict: str = ""
-    column: Column | None = None
+    row: Row | None = None
 
 
 class Grid(NamedTuple):
@@ -50,53 +56,64 @@ class Answer(NamedTuple):
     headline: str
     grids: Sequence[Grid]
     legend: str
+    conclusion: Sequence[str]
 
 
-def answer_of(compared: Sequence[Comparison]) -> Answer:
-    """Return the grids of tables for which `conclude_variants` has a conclusion."""
-    by_nodes: dict[int, list[Comparison]] = {}
+def answer_of(pooled: Table) -> Answer | None:
+    """Return the grids and the conclusion; None unless the variants change one user's file."""
+    compared = [each for each in pooled.scenarios if each.tests_configuration]
+    if not (conclusion := conclude_variants(compared)):
+        return None
+    by_nodes: dict[int, list[Scenario]] = {}
     for table in compared:
-        started = next(filter(has_config, table.columns), None)
+        started = next(filter(has_config, table.rows), None)
         if started is not None and started.record is not None:
             by_nodes.setdefault(started.record.spec.node_count, []).append(table)
     grids = [_grid(name_nodes(nodes), tables) for nodes, tables in by_nodes.items()]
     legend = f"{KEPT}: no acknowledged write was lost in these runs, which is no guarantee."
-    if any(column.has_write_concern for table in compared for column in table.columns):
+    if any(row.has_write_concern for table in compared for row in table.rows):
         legend += " With WAIT, only the confirmed writes count as acknowledged."
-    columns = [column for table in compared for column in table.columns]
-    if any(column.needs_repair for column in columns):
+    rows = [row for table in compared for row in table.rows]
+    if any(row.runs_needing_repair for row in rows):
         legend += f" {NEEDS_REPAIR}: a node could not start again, which by itself loses no write."
-    names = {column.name for column in columns if has_config(column)}
-    first = next(column.name for column in columns if column.name in names)
-    own = [column for column in columns if column.name == first]
+    names = {row.name for row in rows if has_config(row)}
+    first = next(row.name for row in rows if row.name in names)
+    own = [row for row in rows if row.name == first]
     subject = name_original(next(filter(has_config, own)))
-    return Answer(_headline(subject, [*map(_cell, own)]), grids, legend)
+    return Answer(_headline(subject, [*map(_cell, own)]), grids, legend, conclusion)
 
 
-def _grid(title: str, tables: Sequence[Comparison]) -> Grid:
-    cells = [{column.name: _cell(column) for column in table.columns} for table in tables]
+def _grid(title: str, tables: Sequence[Scenario]) -> Grid:
+    cells = [{row.name: _cell(row) for row in table.rows} for table in tables]
     names = dict.fromkeys(name for each in cells for name in each)
     rows = [(name, [each.get(name, GridCell(NOT_RUN)) for each in cells]) for name in names]
     return Grid(title, [table.title for table in tables], rows)
 
 
-def _cell(column: Column) -> GridCell:
-    harms = ["evicted" if column.was_evicted else LOST] if column.lost_writes else []
-    if harms := harms + [NEEDS_REPAIR] * column.needs_repair:
-        return GridCell(", ".join(harms), "invalid", column)
-    if column.missing_hazard:
-        return GridCell(NOT_TESTED, "unknown", column)
-    differs = any(each.effect in _UNREPRESENTATIVE for each in column.run.findings)
-    if differs or not kept_writes(column):
-        return GridCell("unknown", "unknown", column)
-    return GridCell(KEPT + REPAIRED_MARK * column.run.is_repaired, "valid", column)
+def _cell(row: Row) -> GridCell:
+    def in_runs(word: str, count: int) -> str:
+        """Add the denominator, unless the variant has a single run."""
+        return f"{word} in {count} of {len(row.samples)}" if row.samples[1:] else word
+
+    counts = {
+        "evicted" if row.was_evicted else LOST: row.runs_with_loss,
+        NEEDS_REPAIR: row.runs_needing_repair,
+    }
+    if harms := [in_runs(word, count) for word, count in counts.items() if count]:
+        return GridCell(", ".join(harms), "invalid", row)
+    if row.missing_hazard:
+        return GridCell(NOT_TESTED, "unknown", row)
+    if not row.kept_writes or any(each.effect in _UNREPRESENTATIVE for each in row.findings):
+        return GridCell("unknown", "unknown", row)
+    text = in_runs(KEPT, row.lossless_runs) + REPAIRED_MARK * row.is_repaired
+    return GridCell(text, "valid", row)
 
 
 def _headline(subject: str, cells: Sequence[GridCell]) -> str:
     verdicts, total = [each.verdict for each in cells], format_count(len(cells), "scenario")
-    columns = [each.column for each in cells if each.column]
-    broken = sum(each.needs_repair for each in columns)
-    if losing := sum(bool(each.lost_writes) for each in columns):
+    rows = [each.row for each in cells if each.row]
+    broken = sum(bool(each.runs_needing_repair) for each in rows)
+    if losing := sum(bool(each.runs_with_loss) for each in rows):
         repairs = f", and left a node unable to start in {broken}" if broken else ""
         return f"{subject} lost acknowledged writes in {losing} of {total}{repairs}"
     if broken:

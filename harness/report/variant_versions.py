@@ -17,6 +17,21 @@ Subject = tuple[str, str]  # a target, and the stored label of a variant
 _BINARY_SETTING: Final = re.compile(r"(?<!\S)binary=(.+?)(?= [\w.-]+=| #\d+$|$)")
 
 
+def subject_names(
+    found: Sequence[Entry], variants: Mapping[Subject, str] | None = None
+) -> dict[Subject, str]:
+    """Name each (target, variant): by the variant alone, if no scenario repeats that name.
+
+    `variants` is the result of `variants_with_versions`, by default for `found`.
+    """
+    variants = variants or variants_with_versions(found)
+    short = {(r.target, r.variant): variants[r.target, r.variant] or r.target for r in found}
+    cells = {(run.workload, run.nemesis, run.target, run.variant) for run in found}
+    if len({(*cell[:2], short[cell[2:]]) for cell in cells}) == len(cells):
+        return short
+    return {subject: f"{subject[0]} {variants[subject]}".strip() for subject in short}
+
+
 def variants_with_versions(found: Sequence[Entry]) -> dict[Subject, str]:
     """Return the name to show for each variant. The variants of a target keep distinct names."""
     by_target: dict[str, dict[str, set[str]]] = {}

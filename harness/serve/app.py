@@ -25,7 +25,9 @@ from starlette.staticfiles import StaticFiles
 
 from harness.errors import HarnessError
 from harness.pipeline import WORKLOAD_MISMATCH_ERRORS
-from harness.report.overview import FIGURES, differences, tests
+from harness.report.pooled.layout import lay_out
+from harness.report.pooled.table import Scenario, Table, pool_row
+from harness.report.regressions import differences
 from harness.report.template import policy, rendered
 from harness.results.listing import Entry
 from harness.serve.index import Index
@@ -139,9 +141,14 @@ class Pages:
         if len(selected) < 2 or any(path not in by_path for path in selected):
             raise HTTPException(400, "select at least two runs from the list to compare them")
         runs = [by_path[path] for path in reversed(selected)]  # the list begins with the newest
-        first, *others = (tests([run])[0] for run in runs)
-        changes = [differences(first, other) for other in others]
-        return _render_response("compare.html.j2", changes=changes, runs=runs, figures=FIGURES)
+        rows = [pool_row(f"run {n}", [run], self._folder) for n, run in enumerate(runs, 1)]
+        return _render_response(
+            "compare.html.j2",
+            runs=runs,
+            changes=[differences(runs[:1], [other]) for other in runs[1:]],
+            layout=lay_out(Table([Scenario("", rows)])),
+            address=lambda run: f"/runs/{quote(run.path)}/{REPORT}",
+        )
 
     async def archive(self, request: Request) -> StreamingResponse:
         """Send the folder of a run as a zip file."""

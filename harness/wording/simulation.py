@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from harness.history.record import EnvironmentInfo, RunRecord
@@ -56,17 +56,19 @@ def _describe_zones(environment: EnvironmentInfo) -> str:
     return f"three availability zones, with {trip_ms:g} ms more for a round trip between two zones"
 
 
-def describe_assumed_times(record: RunRecord) -> str | None:
-    """Return the times behind the latencies of simulated real servers; None for any other run."""
-    if (binaries := record.environment.binaries) is None:
-        return None
-    longest_ns = binaries.latency_ns + binaries.spread_ns + binaries.jitter_ns
-    zones = _describe_zones(record.environment)
-    return (
-        f"The simulator assumed a round trip of {2 * binaries.latency_ns / 1e6:g} to "
-        f"{2 * longest_ns / 1e6:g} ms, and {SYNC_TIME} for an fsync."
-        f"{zones and f' It modelled {zones}.'}"
-    )
+def describe_assumed_times(environments: Sequence[EnvironmentInfo]) -> list[str]:
+    """Return the times behind the latencies of simulated runs, where their records have them."""
+    sentences = []
+    if networks := [each.binaries for each in environments if each.binaries is not None]:
+        shortest_ns = min(each.latency_ns for each in networks)
+        longest_ns = max(each.latency_ns + each.spread_ns + each.jitter_ns for each in networks)
+        sentences.append(
+            f"The simulator assumed a round trip of {2 * shortest_ns / 1e6:g} to "
+            f"{2 * longest_ns / 1e6:g} ms, and {SYNC_TIME} for an fsync."
+        )
+    zones = [*dict.fromkeys(map(_describe_zones, environments))]
+    scope = " in some runs" if zones[1:] else ""
+    return sentences + [f"The simulator modelled {each}{scope}." for each in zones if each]
 
 
 def describe_modelled_figures(versions: Iterable[str]) -> str:

@@ -17,8 +17,9 @@ from harness.judging.application_result import with_application_result
 from harness.judging.baseline import KnownFailure
 from harness.judging.checked_run import CheckedRun
 from harness.manual import with_installed_pages
-from harness.report.overview import differences, table, write_overview
-from harness.report.overview import tests as group_into_tests
+from harness.report.overview import write_overview
+from harness.report.pooled.table import pool_matrix
+from harness.report.regressions import differences
 from harness.results import Run
 from harness.results.listing import entries
 from tests.support.application_results import GUIDE, client_check, exit_check
@@ -187,12 +188,14 @@ def test_listings_and_hunts_show_a_failed_application(run, required):
         f"--runs 2 {MUST_PASS * required}", PASSED, FAILED if required else STALLED
     )
     found = entries(Path("results"))
-    assert "1 failed, 1 passed" in table(found)[1]
-    write_overview(Path("index.html"), found, title="2 runs")
+    table = pool_matrix(found, Path("results"))
+    failures = table.rows[0].figures["application_failed"]
+    assert (failures.count, failures.total) == (1, 2)
+    write_overview(Path("index.html"), table, title="2 runs")
     page = Path("index.html").read_text()
     assert "2 valid; application failed in 1" in page
     assert "7 jobs waited" in page
-    before, after = (group_into_tests([each])[0] for each in found)
+    before, after = found[:1], found[1:]
     assert differences(before, after) == (["application 1 passed -> 1 failed"], required)
     assert not outcome_of(passed).violations
     outcome = outcome_of(failed)

@@ -146,7 +146,44 @@ def test_results_under_the_pass_rule_are_compared_by_their_share() -> None:
         store("after", gated(valid), seed=seed)
     assert compare() == 0
     store("after", gated(UNKNOWN), seed=4)
+    assert compare() == 0
+    store("after", gated(False), seed=5)
     assert compare() == 1
+
+
+@pytest.mark.parametrize("result", [results, gated])
+@pytest.mark.parametrize(
+    ("failure", "before", "after", "runs", "is_worse"),
+    [
+        (False, 1, 2, 2, False),
+        (False, 2, 6, 10, False),  # p = 0.085
+        (False, 2, 7, 10, True),  # p = 0.035
+        (False, 7, 2, 10, False),
+        (False, 0, 1, 10, True),  # the check fails only now
+        (UNKNOWN, 0, 3, 10, False),  # p = 0.11
+        (UNKNOWN, 0, 4, 10, True),  # p = 0.043
+        (UNKNOWN, 0, 2, 2, True),  # no run decides any more
+    ],
+)
+def test_chance_is_no_regression(
+    result: Any, failure: Valid, before: int, after: int, runs: int, is_worse: bool, capsys: Any
+) -> None:
+    for folder, count in (("before", before), ("after", after)):
+        for seed in range(runs):
+            store(folder, result(failure if seed < count else True), seed=seed)
+    assert compare() == is_worse
+    printed = capsys.readouterr().out
+    assert ("chance can explain" in printed) == (after > before and not is_worse)
+    assert f"  before  {runs - before} of {runs}" in printed
+
+
+def test_a_check_that_fails_more_often_is_worse_although_every_run_was_invalid() -> None:
+    for folder, count in (("before", 1), ("after", 8)):
+        for seed in range(8):
+            found = results(False)
+            found.claims["crashes"] = Verdict(valid=seed >= count, why="")
+            store(folder, found, seed=seed)
+    assert compare_both_ways() == (1, 0)
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,7 @@ from harness.cli import run_command
 from harness.environments.ports import LOOPBACK, PortReservations
 from harness.inputs.safe_steps import PROCEDURES, safe_steps
 from harness.inputs.suggestions import Suggestion
-from harness.report.comparison import Comparison
+from harness.report.pooled.table import Scenario
 from harness.report.variant_conclusion import conclude_variants
 from targets.replicated.expected_failures import DURABLE_OPTIONS
 from targets.replicated.failover_conditions import CONDITIONS
@@ -125,7 +125,7 @@ def generated_test(folder: Path) -> str:
 
 def conclusion(**lost: int) -> str:
     rows = [row(name.replace("_", " "), count, 1) for name, count in lost.items()]
-    return "\n".join(conclude_variants([Comparison("crash", rows, [])]))
+    return "\n".join(conclude_variants([Scenario("crash", rows)]))
 
 
 @pytest.mark.real

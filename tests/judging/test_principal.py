@@ -11,6 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness import pipeline
+from harness.campaigns.matrix import Cell
 from harness.cli.commands import run_command
 from harness.cli.output import matrix, screen
 from harness.cli.output.results import Outputs
@@ -20,8 +21,9 @@ from harness.history.recorded import Recorded
 from harness.history.results import Results, Verdict
 from harness.judging import principal
 from harness.registry import load, names
-from harness.report.comparison import _anchor, comparisons, fairness_remarks
-from harness.report.overview import failure_signature, write_overview
+from harness.report.overview import failure_signature
+from harness.report.pooled.conditions import fairness_remarks
+from harness.report.pooled.sample import read_sample
 from harness.report.staleness import staleness_plot
 from harness.results import Run
 from harness.results.listing import entries
@@ -138,36 +140,30 @@ def test_the_plot_peaks_where_the_partition_ends(folder) -> None:
 @pytest.mark.system
 def test_a_comparison_links_failures_and_names_unequal_faults(folder, capsys) -> None:
     found = [replace(each, test=each.target) for each in entries(folder)]
-    absent = replace(found[0], test="absent", target="<absent>", path="", verdict="error")
-    compared = comparisons([*found, absent], folder, ["redis-model", "memorydb"])
-    matrix._print_comparisons(compared, folder)
-    write_overview(folder / "index.html", found, title="runs", compared=compared)
-    out, page = capsys.readouterr().out, (folder / "index.html").read_text()
-    assert re.search(r"Lost writes +\d+ of \d+ acknowledged +none of .* not measured", out)
-    assert re.search(r"\nLoss window +up to \d+ ms +- +not measured", out)
+    absent = Cell("<absent>", "replica-reads", found[0].nemesis, 1, ()).error_entry("no server")
+    matrix.report_matrix([*found, absent], folder, Outputs(), ["redis-model", "memorydb"])
+    out, page = " ".join(capsys.readouterr().out.split()), (folder / "index.html").read_text()
+    assert "<absent> 0 of 1 not measured" in out
+    assert "<absent>: no verdict in 1 of 1 run." in out
     for text in (out, page):
         assert "forced on redis-model, but a planned handover on memorydb" in text
     assert set(re.findall(r'href="(\S+)/report.html#', unquote(page))) == {"redis-model"}
     assert "<absent>" not in page
-    assert max(map(len, out[: out.index("The failover timeout is")].splitlines())) <= 100
-    assert not comparisons(found[:1], folder)
     record = Run(folder / "memorydb").read_record()
     assert not list(fairness_remarks({"one": record, "other": record}))
 
 
 @pytest.mark.system
 def test_a_failed_result_links_to_its_own_evidence(folder) -> None:
-    results = Run(folder / "redis-model").read_results()
-    _, replicas, loss = results.principal
-    assert _anchor(loss, results) == "violation-linearizable-lost-write"
-    assert _anchor(replicas, results) is None
-    results.claims["converged"] = Verdict(valid=False, why="")
-    assert _anchor(replicas, results) == "check-converged"
+    sample = read_sample(entries(folder / "redis-model")[0], folder / "redis-model")
+    results = sample.results
+    assert sample.anchor_of("loss") == "violation-linearizable-lost-write"
+    assert sample.anchor_of("converged") == "check-converged"
     results.violations.append(replace(results.violations[0], claim="converged", id="other"))
-    assert _anchor(replicas, results) == "violation-converged-other"
+    assert sample.anchor_of("converged") == "violation-converged-other"
     assert run_command(["report", str(folder / "redis-model")]) == 0
     page = Run(folder / "redis-model").report.read_text()
-    for anchor in (_anchor(loss, results), "check-converged"):
+    for anchor in (sample.anchor_of("loss"), "check-converged"):
         assert page.count(f'id="{anchor}"') == 1
 
 

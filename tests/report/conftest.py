@@ -15,6 +15,7 @@ from selenium.webdriver import Chrome
 from harness.cli import run_command
 from harness.redis.bench.page import render
 from harness.report.overview import write_overview
+from harness.report.pooled.table import pool_matrix
 from harness.results.listing import entries
 from harness.serve.app import application
 from tests.support.browsing import Page
@@ -56,7 +57,7 @@ def results(tmp_path_factory: pytest.TempPathFactory) -> Path:
         assert run_command([*arguments, *FAULTS * fails]) == fails
     histories = [str(path) for path in folder.glob("*/2*/history.jsonl")]
     run_command(["check", "--model", "all", "--report", str(folder / "check.html"), *histories])
-    write_overview(folder / "index.html", entries(folder), title="3 runs")
+    write_overview(folder / "index.html", pool_matrix(entries(folder), folder), title="3 runs")
     (folder / "bench.html").write_text(render(benchmarks()))
     write_hunt(folder / "hunt")
     return folder

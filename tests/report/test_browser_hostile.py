@@ -13,6 +13,7 @@ from harness.cli import run_command
 from harness.printing import escape_unprintable
 from harness.redis.bench.page import render
 from harness.report.overview import write_overview
+from harness.report.pooled.table import pool_matrix
 from harness.results.listing import entries
 from tests.report.conftest import serving
 from tests.support import hostile
@@ -61,7 +62,9 @@ def test_untrusted_text_is_shown_and_never_executed(
     folder = tmp_path_factory.mktemp("hostile")
     hostile.inject_text(run, folder / "register" / "run01", text)
     assert run_command(["report", str(folder / "register" / "run01")]) == 0
-    write_overview(folder / "index.html", entries(folder), title=f"runs {text}")
+    write_overview(
+        folder / "index.html", pool_matrix(entries(folder), folder), title=f"runs {text}"
+    )
     bench = benchmarks(machine=text, versions={"redis": text})
     (folder / "bench.html").write_text(render(bench))
     write_hunt(folder / "hunt", headline=text)

@@ -28,11 +28,12 @@ from harness.judging.expected_loss import expected_loss_warnings
 from harness.judging.headline import with_headlines
 from harness.models.register import Register
 from harness.report.advice import advice
-from harness.report.comparison import Column, Comparison
 from harness.report.data import document
-from harness.report.overview import failure_signature, table, write_overview
+from harness.report.overview import failure_signature, write_overview
 from harness.report.page import render
-from harness.report.variant_table import variant_tables
+from harness.report.pooled.layout import lay_out
+from harness.report.pooled.sample import Sample
+from harness.report.pooled.table import Row, Scenario, Table
 from harness.results.listing import Entry
 from harness.spec import APPLICATION, Spec
 from tests.support.runs.samples import RECORD
@@ -198,12 +199,13 @@ UNEXPECTEDLY_VALID = replace(RUN, label="failed", tone="invalid", outcome="valid
 
 @pytest.mark.parametrize("run", [FAILED_GATE, ACCEPTED, UNEXPECTEDLY_VALID])
 def test_an_overview_has_only_the_colour_of_the_exit_code(run: Entry, tmp_path: Path) -> None:
-    write_overview(tmp_path / "index.html", [run], title="matrix")
+    table = Table([Scenario("kill", [Row("redis", [Sample(run)])])])
+    write_overview(tmp_path / "index.html", table, title="matrix")
     page = (tmp_path / "index.html").read_text()
     colours = re.findall(r'(?:class="tag |class="grid-mark |--mark: var\(--)(\w+)', page)
     assert set(colours) == {run.tone, "measured"}
     assert f"<h1>matrix: 1 {run.label} (verdicts: 1 {run.verdict}" in page
-    assert table([run])[0].split()[:3] == ["test", "passed", "valid"]
+    assert lay_out(table).sections[0].headings[:2] == ["passed", "valid"]
 
 
 def test_accepted_failures_are_not_grouped_with_other_failures() -> None:
@@ -216,13 +218,10 @@ def test_accepted_failures_are_not_grouped_with_other_failures() -> None:
 
 
 def test_verdict_cells_lead_with_the_outcome() -> None:
-    runs = [FAILED_GATE, ACCEPTED, RUN, RUN]
-    columns = [Column(str(i), replace(run, variant=str(i), lost=1)) for i, run in enumerate(runs)]
-    texts = ["failed (verdict: valid)", "passed (verdict: invalid)", "valid", "valid"]
-    assert [column.verdict for column in columns] == texts
-    tables = variant_tables([Comparison("kill", columns, [])])
-    assert tables is not None
-    ((_, rows),) = tables.tables
-    assert [row.cells[0].text for row in rows] == texts
-    assert [row.cells[0].verdict for row in rows] == ["invalid", "valid", "valid", "valid"]
-    assert "invalid" not in [cell.verdict for cell in rows[1].cells]
+    runs = [replace(run, lost=1) for run in (FAILED_GATE, ACCEPTED, RUN)]
+    results = Results(valid=False, why="", expect="", claims={"loss": Verdict(valid=False, why="")})
+    rows = [Row(str(i), [Sample(run, results)]) for i, run in enumerate(runs)]
+    failed, accepted, _ = lay_out(Table([Scenario("kill", rows)])).sections[0].blocks[0].lines
+    assert [cell[:2] for cell in failed.cells[:2]] == [("0 of 1", "invalid"), ("1 of 1", "")]
+    assert [cell[:2] for cell in accepted.cells[:2]] == [("1 of 1", "valid"), ("0 of 1", "")]
+    assert "invalid" not in [cell.tone for cell in accepted.cells]

@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import pytest
-from msgspec.structs import replace
 
 from harness.history.schema.config_findings import ConfigFinding, Effect, Kind
 from harness.inputs.safe_steps import safe_steps
-from harness.report.comparison import Column, Comparison
+from harness.report.pooled.table import Row, Scenario
 from harness.report.variant_conclusion import conclude_variants
-from tests.support.variant_tables import EVICTED, NO_FAILOVER, row
+from tests.support.variant_tables import EVICTED, NO_FAILOVER, row, with_verdict
 
 
 def conclude(nodes=1, findings=(), **scenarios) -> str:
     tables = [
-        Comparison(title, [row(name, lost, nodes, findings) for name, lost in rows.items()], [])
+        Scenario(title, [row(name, lost, nodes, findings) for name, lost in rows.items()])
         for title, rows in scenarios.items()
     ]
     return "\n".join(conclude_variants(tables))
@@ -39,18 +38,18 @@ def test_a_change_must_lose_nothing_in_any_of_its_scenarios() -> None:
 
 def test_a_variant_that_needs_repair_is_no_remedy_but_gets_one() -> None:
     rows = [row(name, 0, 1, crash="data-refused") for name in ("as it is", "appendonly yes")]
-    assert conclude_variants([Comparison("power", [*rows, row("always", 0, 1)], [])])[0] == (
+    assert conclude_variants([Scenario("power", [*rows, row("always", 0, 1)])])[0] == (
         'On a single server, r.conf left a node unable to start in "power". The smallest change '
         'that let every node restart is "always" (appendonly yes; appendfsync always).'
     )
-    text = conclude_variants([Comparison("power", rows, [])])[0]
+    text = conclude_variants([Scenario("power", rows)])[0]
     assert text.endswith("No other variant of r.conf avoided every loss and failed restart.")
 
 
 def test_a_repair_that_no_variant_avoids_does_not_hide_the_remedy_for_a_loss() -> None:
-    crash = Comparison("crash", [row("as it is", 5, 1), row("always", 0, 1)], [])
+    crash = Scenario("crash", [row("as it is", 5, 1), row("always", 0, 1)])
     rows = [row("as it is", 5, 1), row("always", None, 1, crash="data-refused")]
-    text = conclude_variants([crash, Comparison("power", rows, [])])[0]
+    text = conclude_variants([crash, Scenario("power", rows)])[0]
     assert 'The smallest change that lost none in "crash" is "always"' in text
     assert text.endswith('avoided every loss and failed restart in "power".')
 
@@ -95,7 +94,7 @@ def test_a_selected_variant_is_not_taken_for_the_file() -> None:
 
 def test_the_cost_in_availability_is_stated() -> None:
     rows = [row("as it is", 5, 3), row("WAIT 2", 0, 3, available=0.1)]
-    (text,) = conclude_variants([Comparison("split", rows, [])])
+    (text,) = conclude_variants([Scenario("split", rows)])
     assert '(clients send "WAIT 2" after each write)' in text
     assert text.endswith("from 90% to 10%.")
 
@@ -103,7 +102,7 @@ def test_the_cost_in_availability_is_stated() -> None:
 def test_a_loss_that_the_settings_allow_is_stated() -> None:
     original = row("as it is", 0, 1)
     original.record.volatile = "the servers run with appendfsync everysec"
-    (text,) = conclude_variants([Comparison("crash", [original], [])])
+    (text,) = conclude_variants([Scenario("crash", [original])])
     assert 'still allow a loss in "crash"' in text
 
 
@@ -118,19 +117,14 @@ def test_a_single_server_needs_no_failover() -> None:
     assert "lost no acknowledged write" in conclude(1, crash={"as it is": NO_FAILOVER})
 
 
-def not_started(name: str) -> Column:
-    return Column(name, replace(row(name, 0, 3).run, verdict="error"))
+@pytest.mark.parametrize("verdict", ["error", "unknown"])
+def test_a_run_without_evidence_supports_no_conclusion(verdict) -> None:
+    def without_evidence(name: str) -> Row:
+        return with_verdict(row(name, 0, 3), verdict)
 
-
-def undecided(name: str) -> Column:
-    return row(name, 0, 3)._replace(run=replace(row(name, 0, 3).run, verdict="unknown"))
-
-
-@pytest.mark.parametrize("without_evidence", [not_started, undecided])
-def test_a_run_without_evidence_supports_no_conclusion(without_evidence) -> None:
-    def conclusion(*restart: Column) -> str:
+    def conclusion(*restart: Row) -> str:
         split = [row("as it is", 5, 3), row("WAIT 2", 0, 3)]
-        tables = [Comparison("restart", restart, []), Comparison("split", split, [])]
+        tables = [Scenario("restart", restart), Scenario("split", split)]
         return " ".join(conclude_variants(tables))
 
     assert "smallest change" in conclusion(row("as it is", 0, 3), row("WAIT 2", 0, 3))

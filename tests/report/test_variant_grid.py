@@ -10,18 +10,27 @@ from msgspec.structs import replace
 from harness.cli.output import screen
 from harness.history.results import FailoverRecord
 from harness.history.schema.config_findings import ConfigFinding, Effect, Kind
-from harness.report.comparison import Column, Comparison
+from harness.report.pooled.table import Row, Scenario, Table
 from harness.report.variant_grid import Answer, answer_of
 from harness.results.listing import entries
-from tests.support.variant_tables import EVICTED, NAMES, NO_FAILOVER, printed, row, store
+from tests.support.variant_tables import (
+    EVICTED,
+    NAMES,
+    NO_FAILOVER,
+    pooled,
+    printed,
+    row,
+    store,
+    with_verdict,
+)
 
 
-def answer(**scenarios: list[Column]) -> Answer:
-    return answer_of([Comparison(title, rows, []) for title, rows in scenarios.items()])
+def answer(**scenarios: list[Row]) -> Answer:
+    return answer_of(Table([Scenario(title, rows, True) for title, rows in scenarios.items()]))
 
 
-def cell_of(column: Column) -> str:
-    (grid,) = answer(crash=[column]).grids
+def cell_of(variant: Row) -> str:
+    (grid,) = answer(crash=[variant]).grids
     return grid.rows[0][1][0].text
 
 
@@ -36,9 +45,9 @@ def cell_of(column: Column) -> str:
     ],
 )
 def test_a_cell_and_the_headline_follow_from_the_run(lost, text, headline) -> None:
-    column = row("as it is", lost, 3)
-    assert cell_of(column) == text
-    assert answer(crash=[column]).headline.startswith(headline)
+    variant = row("as it is", lost, 3)
+    assert cell_of(variant) == text
+    assert answer(crash=[variant]).headline.startswith(headline)
 
 
 @pytest.mark.parametrize(
@@ -59,24 +68,37 @@ def test_a_run_that_differs_from_the_deployment_does_not_reassure(effect, text) 
 @pytest.mark.parametrize("crash", ["data-refused", "restart-failed"])
 @pytest.mark.parametrize("lost", [0, None, NO_FAILOVER])
 def test_a_node_that_cannot_start_is_neither_a_loss_nor_a_pass(lost, crash) -> None:
-    column = row("as it is", lost, 3, crash=crash)
-    assert cell_of(column) == "needs repair"
-    found = answer(power=[column])
+    variant = row("as it is", lost, 3, crash=crash)
+    assert cell_of(variant) == "needs repair"
+    found = answer(power=[variant])
     assert found.headline == "r.conf left a node unable to start in 1 of 1 scenario"
     assert "needs repair: a node could not start again" in found.legend
 
 
 def test_a_loss_and_a_repair_do_not_hide_each_other() -> None:
-    column = row("as it is", 5, 3, crash="data-refused")
-    assert cell_of(column) == "lost, needs repair"
-    assert answer(power=[column], stop=[row("as it is", 5, 3)]).headline == (
+    variant = row("as it is", 5, 3, crash="data-refused")
+    assert cell_of(variant) == "lost, needs repair"
+    assert answer(power=[variant], stop=[row("as it is", 5, 3)]).headline == (
         "r.conf lost acknowledged writes in 2 of 2 scenarios, and left a node unable to start in 1"
     )
 
 
+@pytest.mark.parametrize(
+    ("lost", "text"),
+    [
+        ((0, 5, 0), "lost in 1 of 3"),
+        ((0, NO_FAILOVER, 0), "kept in 2 of 3"),
+        ((0, None, 0), "unknown"),
+        ((NO_FAILOVER, NO_FAILOVER), "not tested"),
+    ],
+)
+def test_a_cell_counts_the_runs_of_its_variant(lost, text) -> None:
+    assert cell_of(pooled(*(row("as it is", each, 3) for each in lost))) == text
+
+
 def test_an_inconclusive_run_is_unknown() -> None:
-    column = row("as it is", 0, 3)
-    assert cell_of(column._replace(run=replace(column.run, verdict="unknown"))) == "unknown"
+    variant = row("as it is", 0, 3)
+    assert cell_of(with_verdict(variant, "unknown")) == "unknown"
 
 
 @pytest.mark.parametrize(
@@ -84,11 +106,11 @@ def test_an_inconclusive_run_is_unknown() -> None:
     [(True, "no AOF", "not tested"), (False, "no AOF", "kept"), (True, None, "kept")],
 )
 def test_a_failover_hides_what_a_restart_loses(fails_over, volatile, text) -> None:
-    column = row("as it is", NO_FAILOVER, 3)
-    column.record.faults, column.record.volatile = ["restart"], volatile
+    variant = row("as it is", NO_FAILOVER, 3)
+    variant.record.faults, variant.record.volatile = ["restart"], volatile
     failover = FailoverRecord(shard="s1", old="n1", new="n2", at_s=5, at_risk=0)
-    column.tested.failovers = [failover] * fails_over
-    assert cell_of(column) == text
+    variant.samples[0].tested.failovers = [failover] * fails_over
+    assert cell_of(variant) == text
 
 
 def test_each_number_of_nodes_has_a_grid_without_empty_cells() -> None:
@@ -96,7 +118,7 @@ def test_each_number_of_nodes_has_a_grid_without_empty_cells() -> None:
     found = answer(
         stop=[row("as it is", 0, 1)],
         split=[original, row("WAIT 2", 0, 9), memorydb],
-        power=[original, Column("MemoryDB", replace(memorydb.run, verdict="error"))],
+        power=[original, with_verdict(memorydb, "error")],
     )
     assert found.headline == "r.conf lost acknowledged writes in 2 of 3 scenarios"
     assert [(each.title, each.scenarios) for each in found.grids] == [
@@ -124,14 +146,14 @@ def test_only_a_configuration_begins_with_the_grid(
     assert len(entries(tmp_path)) == 4
     text = printed(tmp_path, capsys)
     page, summary = ((tmp_path / name).read_text() for name in ("index.html", "summary.md"))
-    (title,) = re.findall("<title>(.*)</title>", page)
+    (title,) = re.findall("<title>(.*)</title>", page.partition("<main")[0])
     if config is None:
         assert title.startswith("4 runs: ")
-        assert "kept" not in text + summary
+        assert "kept:" not in text + summary
         return
     assert title == "r.conf lost acknowledged writes in 1 of 1 scenario"
     assert text.startswith(f"{title}.\n\nOn 3 nodes\nVariant | crash\nas it is | lost\n")
     for output in (text, summary, page.partition("<main")[2]):
-        positions = [output.index(each) for each in ("kept", "The smallest change", "5 lost")]
+        positions = [output.index(each) for each in ("kept", "The smallest change", "5 of 9,000")]
         assert positions == sorted(positions)
     assert NAMES[3] not in page

@@ -14,7 +14,8 @@ from harness.cli.output.results import Outputs
 from harness.history.record import EnvironmentInfo, RunRecord, TargetInfo
 from harness.history.results import Results, Verdict
 from harness.judging import principal
-from harness.report.comparison import comparisons, subject_names
+from harness.report.pooled.table import pool_matrix
+from harness.report.variant_versions import subject_names
 from harness.results import Run
 from harness.results.listing import Entry, entries
 from harness.spec import Spec
@@ -67,8 +68,8 @@ def test_a_run_that_did_not_start_keeps_the_name_of_its_variant(tmp_path: Path) 
     store(tmp_path, "binary=a", OLD)
     store(tmp_path, "binary=b", NEW)
     store(tmp_path, "binary=a", OLD, "pause")
-    compared = comparisons([*entries(tmp_path), failed_run("binary=b", nemesis="pause")], tmp_path)
-    assert [[column.name for column in each.columns] for each in compared] == [[OLD, NEW]] * 2
+    table = pool_matrix([*entries(tmp_path), failed_run("binary=b", nemesis="pause")], tmp_path)
+    assert [[row.name for row in each.rows] for each in table.scenarios] == [[OLD, NEW]] * 2
 
 
 def test_every_output_has_the_versions(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -76,9 +77,9 @@ def test_every_output_has_the_versions(tmp_path: Path, capsys: pytest.CaptureFix
     store(tmp_path, "binary=b", NEW)
     report_matrix(entries(tmp_path), tmp_path, Outputs(summary=tmp_path / "summary.md"), ())
     printed = capsys.readouterr().out
-    assert re.search(rf"^ +{OLD} +{NEW}$", printed, re.MULTILINE)
-    assert "redis-set-kill-binary=a" in printed
-    assert f"|  | {OLD} | {NEW} |" in (tmp_path / "summary.md").read_text()
+    assert re.search(rf"^  {OLD}  .*\n  {NEW}  ", printed, re.MULTILINE)
+    assert f"| {NEW} | 1 of 1 |" in (tmp_path / "summary.md").read_text()
+    assert "redis-set-kill-binary=a" in (tmp_path / "comparison.json").read_text()
     page = (tmp_path / "index.html").read_text()
-    assert f'<th scope="col">{NEW}<small>binary=b</small></th>' in page
+    assert f'report.html">{NEW}</a></th>' in page
     assert f"<th>workload and faults</th><th>{OLD}</th><th>{NEW}</th></tr>" in page

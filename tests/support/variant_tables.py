@@ -6,6 +6,8 @@ import re
 from pathlib import Path
 from types import SimpleNamespace
 
+from msgspec.structs import replace
+
 from harness.cli.output import screen
 from harness.cli.output.matrix import report_matrix
 from harness.cli.output.results import Outputs
@@ -13,7 +15,8 @@ from harness.history.record import EnvironmentInfo, RunRecord, TargetInfo
 from harness.history.results import FaultCoverage, NodeCoverage, Results, Scope, Verdict
 from harness.history.schema.reasons import Reason
 from harness.judging import principal
-from harness.report.comparison import Column
+from harness.report.pooled.sample import Sample
+from harness.report.pooled.table import Row
 from harness.results import Run
 from harness.results.listing import Entry, entries
 from harness.spec import Spec
@@ -29,7 +32,7 @@ CHANGES = {
 EVICTED, NO_FAILOVER = "evicted", "no failover"
 
 
-def row(name, lost, nodes, findings=(), available=0.9, crash="") -> Column:
+def row(name, lost, nodes, findings=(), available=0.9, crash="") -> Row:
     """`lost` is a number, EVICTED, NO_FAILOVER, or None if the run cannot tell. `crash` is the id
     of a violation of the check `crashes`."""
     tested = None
@@ -61,13 +64,27 @@ def row(name, lost, nodes, findings=(), available=0.9, crash="") -> Column:
     checks = {"loss": loss}
     if crash:
         checks["crashes"] = Verdict(valid=False, why="", evidence={"violations_by_id": {crash: 1}})
-    return Column(name, run, checks=checks, record=record, tested=tested)
+    results = Results(valid=True, why="", expect="valid", claims=checks, tested=tested)
+    return Row(name, [Sample(run, results, record)])
+
+
+def with_verdict(original: Row, verdict: str) -> Row:
+    """Return a row whose run has another verdict. With `error`, it also has no files."""
+    (sample,) = original.samples
+    run = replace(sample.run, verdict=verdict)
+    return Row(original.name, [Sample(run) if verdict == "error" else sample._replace(run=run)])
+
+
+def pooled(*rows: Row) -> Row:
+    return Row(rows[0].name, [sample for each in rows for sample in each.samples])
 
 
 NAMES = ["as it is", "min-replicas-to-write 1", "WAIT 1", "<b>|c"]
 
 
-def store(root: Path, name: str, *, lost=0, valid=None, seed=1, loss=None, **evidence) -> Run:
+def store(
+    root: Path, name: str, *, lost=0, valid=None, seed=1, loss=None, outage=2.0, **evidence
+) -> Run:
     spec = Spec(
         workload="set",
         nemesis="kill",
@@ -78,6 +95,7 @@ def store(root: Path, name: str, *, lost=0, valid=None, seed=1, loss=None, **evi
     evidence |= {"lost": lost, "acknowledged": 9000}
     evidence |= {"losses": [{"writes": lost, "seconds": 12.34}]} if lost else {}
     shares = {"write_available": 1.0, "kept_write_available": 0.1759, "fault_share": 0.69}
+    shares |= {} if outage is None else {"without_kept_write_s": outage}
     checks = {
         "loss": Verdict(valid=loss or not lost, why="", evidence=evidence),
         "linearizable": Verdict(valid=loss or not lost, why=""),
@@ -94,7 +112,9 @@ def store(root: Path, name: str, *, lost=0, valid=None, seed=1, loss=None, **evi
     run = Run(root / f"test-{9 - NAMES.index(name)}" / str(seed))
     run.create()
     target, env = TargetInfo(target="redis", version="7"), EnvironmentInfo(environment="local")
-    run.write_record(RunRecord(spec=spec, command="", target=target, environment=env))
+    run.write_record(
+        RunRecord(spec=spec, command="", faults=["kill"], target=target, environment=env)
+    )
     run.write_results(results)
     return run
 
@@ -104,4 +124,4 @@ def printed(root: Path, capsys, width: int = screen.MAX_WIDTH) -> str:
     report_matrix(entries(root), root, outputs, order, {"kill": "crash"})
     text = capsys.readouterr().out.partition("all runs")[0]
     assert all(len(line) <= width or "report.html" in line for line in text.splitlines())
-    return re.sub("  +", " | ", text)
+    return re.sub(r"(?<=\S)  +", " | ", text)

@@ -1,4 +1,4 @@
-"""Reports a finished matrix: its verdicts, its failures and its comparisons."""
+"""Reports a finished matrix: its verdicts, its failures and its pooled table."""
 
 from __future__ import annotations
 
@@ -9,31 +9,26 @@ from pathlib import Path
 from typing import Final
 
 from harness.cli.output import screen
+from harness.cli.output.pooled_table import print_pooled_table
 from harness.cli.output.results import Outputs
 from harness.cli.output.verdict import links
 from harness.history.results import NOT_TESTED
+from harness.history.schema.reasons import Reason
 from harness.printing import Styled, display_path, echo
-from harness.report.comparison import Comparison, comparisons
-from harness.report.overview import (
-    configuration_notes,
-    group_failures,
-    simulation_note,
-    table,
-    write_overview,
-)
-from harness.report.summary import append_tables
-from harness.report.variant_grid import Answer
-from harness.report.variant_table import (
-    VariantTables,
-    is_noted_as_unknown,
-    shows_failure,
-    variant_tables,
-)
+from harness.report.overview import configuration_notes, group_failures, write_overview
+from harness.report.pooled.layout import lay_out
+from harness.report.pooled.sample import Sample
+from harness.report.pooled.stored import write_comparison
+from harness.report.pooled.table import Table, pool_matrix
+from harness.report.summary import append_pooled_table, append_tables
+from harness.report.variant_grid import Answer, answer_of
 from harness.results import Run
 from harness.results.listing import Entry
+from harness.verdicts import UNKNOWN
 from harness.wording.sentences import format_count
 
-MIN_CELL_WIDTH: Final = len("linearizable")  # so that 80 columns need not split a table
+# The findings about a configuration state these reasons for an unknown verdict.
+NOTED_REASONS: Final = frozenset({Reason.EVICTION, Reason.REPAIRED_CONFIGURATION})
 GRID_HEADING_WIDTH: Final = 11  # so that five scenarios fit into 80 columns
 
 
@@ -44,55 +39,59 @@ def report_matrix(
     order: Sequence[str],
     titles: Mapping[str, str] = {},
 ) -> None:
-    """Write the overview page and the summary's tables, and print the results.
+    """Write the overview page, comparison.json and the summary's tables, and print the results.
 
-    `comparisons` describes `order` and `titles`.
+    `pool_matrix` describes `order` and `titles`.
     """
-    compared = comparisons(found, folder, order, titles)
+    table = pool_matrix(found, folder, order, titles)
     runs, page = format_count(len(found), "run"), folder / "index.html"
-    write_overview(page, found, title=runs, compared=compared)
-    variants = variant_tables(compared)
-    side_by_side = [each for each in compared if not each.has_variant_rows]
-    notes = [*filter(None, [simulation_note(found)]), *configuration_notes(found)]
+    write_overview(page, table, title=runs)
+    write_comparison(folder, table)
+    answer, findings = answer_of(table), configuration_notes(found)
     if outputs.summary is not None:
-        if variants and variants.answer:
-            paragraphs = [variants.answer.legend, *variants.conclusion]
-            append_tables(outputs.summary, _grids_as_text(variants.answer), paragraphs)
-        for each in side_by_side:
-            append_tables(outputs.summary, [(each.title, _side_by_side_rows(each))], each.remarks)
-        if variants:
-            append_tables(outputs.summary, _as_text(variants), variants.notes)
-        if notes:
-            append_tables(outputs.summary, [], notes)
+        outputs.end_summary_rows()
+        if answer:
+            paragraphs = [answer.legend, *answer.conclusion]
+            append_tables(outputs.summary, _grids_as_text(answer), paragraphs)
+        append_pooled_table(outputs.summary, lay_out(table))
+        append_tables(outputs.summary, [], findings)
     if outputs.form == "json":
         return
-    if outputs.form == "line":
-        compared, side_by_side, variants = [], [], None
-    if variants and variants.answer:
-        _print_answer(variants.answer, variants.conclusion)
-    # A variant's row replaces the other accounts of its runs, unless it omits why they failed.
-    columns = [column for each in compared if each.has_variant_rows for column in each.columns]
-    rows = {column.run.test for column in columns}
-    noted = {c.run.test for c in columns if is_noted_as_unknown(c) and not c.frequency}
-    listed = [run for run in found if run.test not in rows or run.application]
-    unexplained = [
-        run for run in found if run in listed or not (shows_failure(run) or run.test in noted)
-    ]
-    if uses_terminal_layout(outputs):
-        _print_for_terminal(listed, unexplained, folder)
-        _print_comparisons(side_by_side, folder)
-        _print_variants(variants)
-        _print_notes(notes)
+    if answer and outputs.form != "line":
+        _print_answer(answer)
+    is_terminal = uses_terminal_layout(outputs)
+    (_print_for_terminal if is_terminal else _print_plain)(_unexplained_runs(table), folder)
+    print_pooled_table(table)
+    _print_notes(findings)
+    if is_terminal:
         screen.show([()], screen.copyable_line("all runs", display_path(page)))
         errors = sum(each.verdict == "error" for each in found)
-        outputs.close(runs, errors=errors, cites_worst=not variants)
+        outputs.close(runs, errors=errors, cites_worst=not answer)
     else:
-        _print_comparisons(side_by_side, folder)
-        _print_plain(listed, unexplained, folder)
-        _print_variants(variants)
-        _print_notes(notes)
         echo()
         echo(f"all runs  {display_path(page)}")
+
+
+def _unexplained_runs(table: Table) -> list[Entry]:
+    """Return the runs, except those whose failure a configuration's rows and findings show."""
+    return [
+        sample.run
+        for scenario in table.scenarios
+        for row in scenario.rows
+        for sample in row.samples
+        if not (scenario.tests_configuration and _is_explained(sample))
+    ]
+
+
+def _is_explained(sample: Sample) -> bool:
+    run = sample.run
+    if run.application:
+        return False
+    if run.verdict == "invalid":
+        return (bool(run.lost) or "linearizable" in run.failed) and "crashes" not in run.failed
+    unknown = [each for each in sample.checks.values() if each.judged and each.valid == UNKNOWN]
+    is_noted = all(NOTED_REASONS.intersection(each.reasons) for each in unknown)
+    return run.verdict == "unknown" and bool(run.findings) and is_noted
 
 
 def uses_terminal_layout(outputs: Outputs) -> bool:
@@ -106,44 +105,6 @@ def _report_and_rerun_links(entry: Entry, folder: Path) -> dict[str, str]:
         return {}
     paths = links(run, run.read_record())
     return {name: paths[name] for name in ("report", "again")}
-
-
-def _side_by_side_rows(compared: Comparison) -> list[list[str]]:
-    rows = [
-        ["", *(column.name for column in compared.columns)],
-        ["Verdict", *(column.verdict for column in compared.columns)],
-    ]
-    for label in compared.labels:
-        clauses = (column.text(label).split("; ") for column in compared.columns)
-        rows += map(list, zip_longest([label], *clauses, fillvalue=""))
-    return rows
-
-
-def _as_text(variants: VariantTables) -> list[tuple[str, list[list[str]]]]:
-    """Return the title and the rows of each table, beginning with the headings."""
-    head = ["Variant", *variants.headings]
-    return [
-        (title, [head, *([row.name, *(cell.text for cell in row.cells)] for row in rows)])
-        for title, rows in variants.tables
-    ]
-
-
-def _print_variants(variants: VariantTables | None) -> None:
-    if variants is None:
-        return
-    tables = _as_text(variants)
-    # Equal widths align the columns of all tables.
-    columns = zip(*(row for _, rows in tables for row in rows), strict=True)
-    widths = [max(map(len, column)) for column in columns]
-    for title, (head, *rows) in tables:
-        echo()
-        echo(Styled(title, bold=True))
-        padded = [[*map(str.ljust, head, widths, strict=False)], *rows]
-        for line in screen.table_lines(padded, screen.MAX_WIDTH, MIN_CELL_WIDTH, wraps_names=False):
-            echo(line)
-    echo()
-    for note in variants.notes:
-        screen.echo_table_note(note)
 
 
 def _print_notes(notes: Sequence[str]) -> None:
@@ -167,7 +128,7 @@ def _grids_as_text(answer: Answer) -> list[tuple[str, list[list[str]]]]:
     ]
 
 
-def _print_answer(answer: Answer, conclusion: Sequence[str]) -> None:
+def _print_answer(answer: Answer) -> None:
     screen.echo_table_note(f"{answer.headline}.")
     for title, rows in _grids_as_text(answer):
         echo()
@@ -178,7 +139,7 @@ def _print_answer(answer: Answer, conclusion: Sequence[str]) -> None:
     screen.echo_table_note(answer.legend)
     echo()
     echo(Styled("Conclusion", bold=True))
-    for paragraph in conclusion:
+    for paragraph in answer.conclusion:
         screen.echo_table_note(paragraph)
 
 
@@ -190,31 +151,8 @@ def _grid_lines(rows: Sequence[Sequence[str]]) -> list[str]:
     return screen.table_lines(lines, screen.PIPED_WIDTH, len(NOT_TESTED), wraps_names=False)
 
 
-def _print_comparisons(compared: Sequence[Comparison], folder: Path) -> None:
-    """Print the targets side by side, with the caveats and the reports of the failures."""
-    for each in compared:
-        echo()
-        echo(Styled(each.title, bold=True))
-        for line in screen.table_lines(_side_by_side_rows(each), screen.PIPED_WIDTH):
-            echo(line)
-        for remark in each.remarks:
-            screen.echo_prose(remark)
-        for column in each.columns:
-            if column.run.verdict == "invalid":
-                report = display_path(Run(folder / column.run.path).report)
-                echo(f"Counterexample for {column.name}: {report}")
-
-
-def _print_for_terminal(listed: Sequence[Entry], failed: Sequence[Entry], folder: Path) -> None:
-    """Print the table of the `listed` runs, and the first run of each kind of failure."""
-    rows = table(listed)
-    fits = max(map(len, rows)) <= screen.terminal_size().columns
-    counts_column = rows[0].index("valid")
-    if listed:
-        echo()
-    for row in rows if listed else ():  # a narrow terminal has the counts below the test's name
-        for line in [row] if fits else [row[:counts_column].rstrip(), f"  {row[counts_column:]}"]:
-            echo(line)
+def _print_for_terminal(failed: Sequence[Entry], folder: Path) -> None:
+    """Print the first run of each kind of failure."""
     for group in group_failures(failed):
         first = group.runs[0]
         colour = "yellow" if first.verdict == "unknown" else "red"
@@ -225,10 +163,8 @@ def _print_for_terminal(listed: Sequence[Entry], failed: Sequence[Entry], folder
             screen.show(screen.copyable_line(name, text))
 
 
-def _print_plain(listed: Sequence[Entry], failed: Sequence[Entry], folder: Path) -> None:
-    """Print the table of the `listed` runs, and the failures by kind."""
-    for line in ["", *table(listed)] if listed else ():
-        echo(line)
+def _print_plain(failed: Sequence[Entry], folder: Path) -> None:
+    """Print the failures by kind."""
     for group in group_failures(failed):
         first = group.runs[0]
         echo()

@@ -38,7 +38,7 @@ from harness.printing import COLOUR, command_line, display_path, echo, echo_json
 from harness.report.junit import Suite, write_junit
 from harness.report.pass_rule import describe_gate, describe_requirements
 from harness.report.run_summary import Summary, summarize
-from harness.report.summary import Row, append_summary
+from harness.report.summary import Row, append_fold, append_summary
 from harness.results import Run, is_replaceable
 from harness.verdicts import INTERRUPTED, PASSED, VERDICT_NAMES, worst_code
 from harness.wording.details import label_faults
@@ -179,7 +179,8 @@ class Outputs:
 
     Attributes:
         form: What to print for each run: full text, one line, or JSON.
-        lists_runs: False omits the brief line of each run, because a table will describe the runs.
+        lists_runs: False omits the brief line of each run, and collapses the runs in the summary,
+            because a table will describe them.
     """
 
     form: Form = "text"
@@ -192,6 +193,7 @@ class Outputs:
     _checked_runs: list[_CheckedRun] = field(default_factory=list)
     _runs: list[_AnnouncedRun] = field(default_factory=list)
     _summary_rows_written: int = 0
+    _is_summary_folded: bool = False
 
     def announce_runs(self, *names: str) -> int:
         """Register upcoming runs by their test names, and return the index of the first."""
@@ -341,7 +343,8 @@ class Outputs:
         return Interrupted(f"interrupted after {runs}; the remaining runs were not started")
 
     def end(self) -> None:
-        """Write the JUnit file if its destination can be written only once, such as a pipe."""
+        """Complete the summary, and write a JUnit file that can be written only once."""
+        self.end_summary_rows()
         if self.junit is not None and not is_replaceable(self.junit):
             write_junit(self.junit, [run.junit_suite() for run in self._runs])
 
@@ -351,8 +354,17 @@ class Outputs:
 
     def _append_summary_row(self, row: Row) -> None:
         if self.summary is not None:
+            if not self._summary_rows_written and not self.lists_runs:
+                append_fold(self.summary, format_count(len(self._runs), "run"))
+                self._is_summary_folded = True
             append_summary(self.summary, row, header=not self._summary_rows_written)
             self._summary_rows_written += 1
+
+    def end_summary_rows(self) -> None:
+        """End the collapsed part of the summary, if the runs are in one."""
+        if self.summary is not None and self._is_summary_folded:
+            self._is_summary_folded = False
+            append_fold(self.summary, None)
 
     def print_closing_line(self, code: int) -> None:
         """End piped output with the command's outcome, which a reader of a CI log sees first."""

@@ -161,7 +161,7 @@ def table_lines(
     return lines
 
 
-def echo_table_note(text: str) -> None:
+def echo_table_note(text: str, indent: str = "") -> None:
     """Print prose that accompanies a table, wrapped to the terminal or to `PIPED_WIDTH`.
 
     A name in double quotes stays on one line.
@@ -169,8 +169,9 @@ def echo_table_note(text: str) -> None:
     width = min(MAX_WIDTH, terminal_size().columns) if is_terminal() else PIPED_WIDTH
     # Escaping has removed any other null character.
     joined = re.sub('"[^"]*"', lambda name: name[0].replace(" ", "\0"), escape_unprintable(text))
+    width -= len(indent)
     for line in textwrap.wrap(joined, width, break_on_hyphens=False, break_long_words=False):
-        echo(line.replace("\0", " "))
+        echo(indent + line.replace("\0", " "))
 
 
 def closing_block(
