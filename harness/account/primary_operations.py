@@ -261,7 +261,7 @@ class PrimaryOperations:
             return attempts
         on_primary = self._recorded.on_primary
         ok = writes.where(lambda p: p.type == "ok" and on_primary(p)).sorted_by("ended")
-        kept, failed = [], list(zip(*attempts.failures, strict=True))
+        kept, failed = list[Window](), list(zip(*attempts.failures, strict=True))
         is_after_loss = False
         rows = zip(ok.column("call"), *attempts.successes, strict=True)
         for at, (call, began, ended) in enumerate(rows):
