@@ -93,7 +93,7 @@ def test_a_matrix_and_a_selftest_run_on_dask(
     dask_flags = ["--scheduler", cluster.address, "--results", str(tmp_path)]
     matrix = ["matrix", "--target", "memorydb", "--workload", "set", "--seeds", "2", *dask_flags]
     assert run_command([*matrix, "--", "--env", "simulated", "--time-limit", "1"]) == 0
-    assert "memorydb-set-none  2 of 2" in capsys.readouterr().out
+    assert "set without faults\n  memorydb  2 of 2" in capsys.readouterr().out
     (folder,) = (tmp_path / "matrix").iterdir()
     assert len(entries(folder)) == len([*folder.rglob("report.html")]) == 2
     assert run_command(["selftest", "reply-before-commit", "--seed", "1", *dask_flags]) == 0

@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from harness.cli.commands import run_command
-from harness.report import overview
+from harness.report.regressions import differences
 from harness.results.listing import Entry, entries
 
 SIMULATED = ("--", "--env", "simulated", "--time-limit", "4", "--rate", "100")
@@ -34,8 +34,8 @@ def test_combinations_run_and_are_shown_together(
     files = ["--junit", "j.xml", "--summary", "s.md"]
     assert run_command(["matrix", *TWO_TARGETS, *FAULTS, "--seeds", "2", *files, *SIMULATED]) == 1
     output = capsys.readouterr().out
-    assert "memorydb-set-partition,failover     2 of 2" in output
-    assert "redis-model-set-partition,failover  0 of 2" in output
+    assert "\n  memorydb     2 of 2" in output
+    assert "\n  redis-model  0 of 2" in output
     assert "\n2 x redis-model set: set, linearizable: For example: A lost write on key " in output
     assert len(ET.parse(folder / "j.xml").getroot()) == 4
     assert (folder / "s.md").read_text().count("-set-partition,failover | ") == 4
@@ -87,7 +87,7 @@ def test_a_matrix_can_be_read_from_a_file(folder: Path, capsys: pytest.CaptureFi
         'options = ["--env", "simulated", "--time-limit", "2", "--rate", "200"]\n'
     )
     assert run_command(["matrix", "--file", "m.toml"]) == 0
-    assert "memorydb-register-kill  1 of 1" in capsys.readouterr().out
+    assert "memorydb, register under kill      1 of 1" in capsys.readouterr().out
 
 
 @pytest.mark.system
@@ -129,7 +129,7 @@ def test_compare_does_not_report_an_undecided_property_as_fixed() -> None:
         failed=["set"],
     )
     other = msgspec.structs.replace(one, verdict="unknown", failed=[], undecided=["set"])
-    changed, worse = overview.differences(*(overview.tests([each])[0] for each in (one, other)))
+    changed, worse = differences([one], [other])
     assert (changed, worse) == (["valid 0 of 1 -> 0 of 1", "1 unknown"], True)
 
 
@@ -212,7 +212,7 @@ def test_an_interrupted_matrix_resumes_with_its_unfinished_runs(
     before = sorted(matrix_folder.rglob("results.json"))
     assert run_command(["matrix", "--resume", str(matrix_folder)]) == 0, "nothing is left to do"
     assert sorted(matrix_folder.rglob("results.json")) == before
-    assert "memorydb-register-none  3 of 3" in capsys.readouterr().out
+    assert "register without faults\n  memorydb  3 of 3" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import re
 import shutil
 from pathlib import Path
 
@@ -41,10 +42,13 @@ def assert_every_test_is_paired(before: Path, after: Path) -> None:
         for pair in itertools.permutations(RELEASES, 2)
     ],
 )
-def test_stored_matrices_have_the_same_tests(first: str, second: str, tmp_path: Path) -> None:
+def test_stored_matrices_have_the_same_tests(
+    first: str, second: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     before, after = (unpack_matrix(release, tmp_path / release) for release in (first, second))
     assert_every_test_is_paired(before, after)
     assert run_command(["compare", str(before), str(after)]) == 0
+    assert re.search(r"\n  before .* not measured", capsys.readouterr().out), "the outage is new"
 
 
 @pytest.mark.system

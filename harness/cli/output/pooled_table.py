@@ -55,7 +55,7 @@ def _print_section(section: Section) -> None:
                     echo(name)
                     name = ""
                 echo(_join([name, *(cell.text for cell in line.cells[part])], own))
-            for note in block.notes if part is parts[-1] else ():
+            for note in block.notes if part is parts[0] else ():
                 screen.echo_table_note(note, indent=GAP)
 
 

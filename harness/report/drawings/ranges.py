@@ -19,7 +19,7 @@ from harness.report.pooled.figures import Figure
 from harness.report.pooled.layout import modelled_mark, row_name
 from harness.report.pooled.table import Row, Table
 
-HEIGHT: Final = 24  # px, as in pooled.css
+HEIGHT: Final = 28  # px, as in pooled.css
 TICKS: Final = 5
 
 
@@ -40,6 +40,12 @@ class RangeChart(NamedTuple):
 def range_charts(table: Table) -> list[RangeChart]:
     """Return the charts of the figures that at least two rows measured."""
     latencies = {"write": figures.WRITE_P50, "read": figures.READ_P50}
+    if any(row.spread(figures.LOCAL_WRITES) for row in table.rows):
+        latencies = {
+            "write, primary's zone": figures.LOCAL_WRITES,
+            "write, other zones": figures.REMOTE_WRITES,
+            "read, primary's zone": figures.LOCAL_READS,
+        }
     charts = (
         _chart(table, "Outage in s", {"outage": figures.OUTAGE}),
         _chart(table, "Median latency in ms", latencies),
@@ -60,7 +66,7 @@ def _chart(table: Table, title: str, series: dict[str, Figure]) -> RangeChart | 
         for each in table.scenarios
     ]
     labels = "".join(
-        f'<text class="tick" x="{_x(tick, ticks)}" y="16" text-anchor="middle">{tick:g}</text>'
+        f'<text class="tick" x="{_x(tick, ticks)}" y="18" text-anchor="middle">{tick:g}</text>'
         for tick in ticks
     )
     axis = Markup(f'<svg aria-hidden="true">{labels}</svg>')
@@ -96,7 +102,7 @@ def _draw(row: Row, shown: Sequence[Figure], ticks: Sequence[float]) -> Markup:
         ]
     if not any(map(row.spread, shown)):
         parts.append(
-            f'<text class="tick" x="6" y="16">{escape(cell_of(row, shown[0]).text)}</text>'
+            f'<text class="tick" x="6" y="18">{escape(cell_of(row, shown[0]).text)}</text>'
         )
     label = "; ".join(f"{each.heading}: {cell_of(row, each).text}" for each in shown)
     return Markup(f'<svg role="img"><title>{escape(label)}</title>{"".join(parts)}</svg>')

@@ -14,6 +14,7 @@ from harness.report.pooled.statistics import Count, Reading, Spread, count_of, s
 from harness.report.run_labels import tone_of
 from harness.verdicts import UNKNOWN
 
+FAILED_CHECK: Final = "failed:"  # begins the id of the figure for a workload's own check
 Part = tuple[int, int | None]  # one run's count and denominator
 
 
@@ -185,7 +186,7 @@ def _count(
 
 
 def _service(id: str, heading: str, read: Callable[[Sample], Reading | None]) -> Figure:
-    return Figure(id, heading, Group.SERVICE, read=read)
+    return Figure(id, heading, Group.SERVICE, read=read, is_modelled=not id.endswith("_percent"))
 
 
 def _latency_figure(id: str, heading: str, label: str, position: int = 0) -> Figure:
@@ -208,13 +209,14 @@ LOSS_WINDOW: Final = _service("loss_window_s", "loss window in s", _loss_window)
 TWO_PRIMARIES: Final = _service("two_primaries_s", "two primaries in s", _two_primaries)
 WRITABLE: Final = _service("writable_percent", "writable in %", _writable)
 STALE_READS: Final = Figure("stale_reads", "stale replica reads", Group.SERVICE, tally=_stale_reads)
+REPLICA_LAG: Final = _service("replica_lag_ms", "longest replica lag in ms", _replica_lag)
 FAULT_SHARE: Final = _service(
     "under_faults_percent", "under faults in %", lambda each: _reading(each.run.fault_share, 100)
 )._replace(is_detail=True)
 WRITE_P50: Final = _latency_figure("write_p50_ms", "write p50", WRITE_LATENCY)
 READ_P50: Final = _latency_figure("read_p50_ms", "read p50", READ_LATENCY)
 IDLE_KEY_P50: Final = _latency_figure("idle_key_read_p50_ms", "idle-key read p50", IDLE_KEY_READS)
-BY_ZONE: Final = tuple(
+LOCAL_WRITES, REMOTE_WRITES, LOCAL_READS, REMOTE_READS = (
     Figure(
         f"{kind}_{zone}_ms",
         f"{kind}, {name} in ms",
@@ -229,13 +231,13 @@ FIGURES: Final = (
     PASSED,
     VALID,
     APPLICATION,
-    HAZARD,
-    FAILED_OVER,
     RUNS_WITH_LOSS,
     WRITES_LOST,
     _count("updates_lost", "updates lost", _lost_updates, "resource"),
     NOT_LINEARIZABLE,
     OUTAGE,
+    HAZARD,
+    FAILED_OVER,
     LOSS_WINDOW,
     TWO_PRIMARIES,
     WRITABLE,
@@ -244,11 +246,11 @@ FIGURES: Final = (
     _service("serves_again_s", "serves again in s", partial(_recovery, "recovers", "serves_again")),
     _service("redundancy_s", "redundant again in s", partial(_recovery, "redundancy", "restored")),
     STALE_READS,
-    _service("replica_lag_ms", "longest replica lag in ms", _replica_lag),
+    REPLICA_LAG,
     FAULT_SHARE,
     WRITE_P50,
     _latency_figure("write_p99_ms", "write p99", WRITE_LATENCY, 1),
-    READ_P50._replace(is_detail=True),
+    READ_P50,
     _latency_figure("read_p99_ms", "read p99", READ_LATENCY, 1)._replace(is_detail=True),
     IDLE_KEY_P50,
     _latency_figure("busy_key_read_p50_ms", "busy-key read p50", BUSY_KEY_READS),
@@ -259,9 +261,11 @@ FIGURES: Final = (
         read=lambda each: _reading(each.run.ops_per_s),
         is_modelled=True,
     ),
-    *BY_ZONE,
+    LOCAL_WRITES,
+    REMOTE_WRITES,
+    LOCAL_READS,
+    REMOTE_READS,
 )
-RANKED: Final = (OUTAGE, WRITE_P50)
 _CHECKS_WITH_FIGURES: Final = frozenset(
     {"loss", "linearizable", "availability", "staleness", "resource"}
 )
@@ -275,4 +279,5 @@ def figures_of(samples: Iterable[Sample]) -> Iterator[Figure]:
     for check in checks:
         if check not in _CHECKS_WITH_FIGURES:
             count = partial(_violated, check)
-            yield Figure(f"failed:{check}", f"{check} failed", Group.SERVICE, count, check=check)
+            heading = f"check {check} failed"
+            yield Figure(f"{FAILED_CHECK}{check}", heading, Group.SERVICE, count, check=check)

@@ -32,6 +32,8 @@ _MEANINGS: Final = {
     figures.LOSS_WINDOW.id: "Loss window: the longest period in which writes could be lost.",
     figures.WRITABLE.id: "Writable: the share of time in which writes succeeded, without the "
     "writes that are known to be lost.",
+    figures.STALE_READS.id: "A stale read missed an acknowledged write, which may have been lost.",
+    figures.REPLICA_LAG.id: "The replica lag counts only writes that were kept.",
 }
 
 
@@ -68,7 +70,8 @@ class Layout(NamedTuple):
 
 
 def lay_out(table: Table, *, with_details: bool = True) -> Layout:
-    shown = [each for each in _shown_figures(table) if with_details or not each.is_detail]
+    """Word a table. Without details, it omits the figures that mostly repeat other figures."""
+    shown = [*_shown_figures(table, with_details)]
     sections = [
         _section(table, group, own)
         for group in Group
@@ -77,7 +80,7 @@ def lay_out(table: Table, *, with_details: bool = True) -> Layout:
     return Layout(sections, [*_legend(table, shown)], conditions_of(table))
 
 
-def _shown_figures(table: Table) -> Iterator[Figure]:
+def _shown_figures(table: Table, with_details: bool) -> Iterator[Figure]:
     """Yield the figures that any row measured, except those that add nothing to the others."""
     rows, samples = table.rows, [*table.samples]
 
@@ -102,11 +105,20 @@ def _shown_figures(table: Table) -> Iterator[Figure]:
         figures.OUTAGE.id: any("availability" in each.checks for each in samples),
         figures.TWO_PRIMARIES.id: has_occurred(figures.TWO_PRIMARIES),
     }
+    has_zones = bool(values(figures.LOCAL_WRITES))
     for figure in figures_of(samples):
         has_check = any(figure.check in each.checks for each in samples)
-        if is_shown.get(figure.id, has_check or bool(values(figure))):
-            is_only_read = figure.id == figures.READ_P50.id and not values(figures.IDLE_KEY_P50)
-            yield figure._replace(is_detail=False) if is_only_read else figure
+        if not is_shown.get(figure.id, has_check or bool(values(figure))):
+            continue
+        is_detail = figure.is_detail
+        if figure.group is Group.LATENCY and has_zones:
+            is_detail = True
+        elif figure is figures.READ_P50:
+            is_detail = bool(values(figures.IDLE_KEY_P50))
+        elif figure.id.startswith(figures.FAILED_CHECK):
+            is_detail = checks_loss and not has_occurred(figure)
+        if with_details or not is_detail:
+            yield figure
 
 
 def modelled_mark(table: Table) -> str:
@@ -134,7 +146,7 @@ def _section(table: Table, group: Group, shown: Sequence[Figure]) -> Section:
     ):
         lines = [e._replace(name=f"{e.name}, {each.title}") for each in blocks for e in each.lines]
         blocks = [Block("", lines, [f"{each.title}, {e}" for each in blocks for e in each.notes])]
-    return Section(group.value, headings, blocks)
+    return Section(group.value + SIMULATED_MARK * table.is_simulated, headings, blocks)
 
 
 def _legend(table: Table, shown: Sequence[Figure]) -> Iterator[str]:

@@ -10,10 +10,10 @@ from harness.account.blocked_failovers import BlockedFailover
 from harness.checkers.health.longest_outage import blocked_failover_of
 from harness.history.results import NOT_TESTED
 from harness.report.pooled.cells import NEEDS_REPAIR
-from harness.report.pooled.figures import OUTAGE, WRITE_P50
+from harness.report.pooled.figures import LOCAL_WRITES, OUTAGE, WRITE_P50
 from harness.report.pooled.sample import Sample
-from harness.report.pooled.statistics import MIN_RUNS_TO_RANK
 from harness.report.pooled.table import Ranking, Row, Scenario
+from harness.verdicts import UNKNOWN
 from harness.wording.sentences import format_count, join_with_and
 
 TOO_CLOSE: Final = "too close to call"
@@ -21,6 +21,12 @@ TOO_CLOSE: Final = "too close to call"
 _RANKS: Final = {
     OUTAGE.id: ("Outage", "Shortest outage", "Longest outage", "shorter"),
     WRITE_P50.id: ("Write latency", "Fastest writes", "Slowest writes", "faster"),
+    LOCAL_WRITES.id: (
+        "Write latency in the primary's zone",
+        "Fastest writes in the primary's zone",
+        "Slowest writes in the primary's zone",
+        "faster",
+    ),
 }
 
 
@@ -31,23 +37,29 @@ def name_rows(rows: Sequence[Row]) -> str:
 def describe_ranking(ranking: Ranking) -> str:
     subject, first, last, comparative = _RANKS[ranking.figure.id]
 
-    def describe(tier: Sequence[Row]) -> str:
+    def exceptions(tier: Sequence[Row]) -> str:
         pairs = [
             f"{low.quoted_name} is {comparative} than {high.quoted_name}"
             for low, high in ranking.exceptions
             if low in tier
         ]
-        exceptions = f", except that {join_with_and(pairs)}" if pairs else ""
-        return name_rows(tier) + (f" ({TOO_CLOSE}{exceptions})" if tier[1:] else "")
+        return f", except that {join_with_and(pairs)}" if pairs else ""
 
-    count = len(ranking.tiers)
-    labels = [subject] if count == 1 else [first, *["Then"] * (count - 2), last]
-    sentences = [f"{a}: {describe(tier)}." for a, tier in zip(labels, ranking.tiers, strict=True)]
+    def describe(tier: Sequence[Row]) -> str:
+        return name_rows(tier) + (f" ({TOO_CLOSE}{exceptions(tier)})" if tier[1:] else "")
+
+    match ranking.tiers:
+        case [tied]:
+            sentences = [f"{subject}: {TOO_CLOSE}{exceptions(tied)}."]
+        case [[_] as alone, [_, _, *_] as tied] | [[_, _, *_] as tied, [_] as alone]:
+            label = first if alone is ranking.tiers[0] else last
+            others = f"{TOO_CLOSE.capitalize()}: {name_rows(tied)}{exceptions(tied)}."
+            sentences = [f"{label}: {name_rows(alone)}.", others]
+        case tiers:
+            labels = [first, *["Then"] * (len(tiers) - 2), last]
+            sentences = [f"{a}: {describe(tier)}." for a, tier in zip(labels, tiers, strict=True)]
     if ranking.unranked:
-        sentences.append(
-            f"Not ranked: {name_rows(ranking.unranked)}, with fewer than {MIN_RUNS_TO_RANK} "
-            "measured runs."
-        )
+        sentences.append(f"Not ranked: {name_rows(ranking.unranked)}, with too few exact values.")
     return " ".join(sentences)
 
 
@@ -67,19 +79,26 @@ def _in_runs(count: int, row: Row) -> str:
 
 
 def _has_unknown_loss(sample: Sample) -> bool:
-    is_explained = sample.lost_writes or sample.needs_repair or sample.missing_hazard
+    is_explained = sample.lost_writes or sample.missing_hazard
     return bool(sample.loss_check) and not is_explained and not sample.is_lossless
 
 
 def _has_no_recovery(sample: Sample) -> bool:
     """Return whether the database did not serve again after the faults were healed."""
     check = sample.checks.get("recovers")
-    return check is not None and check.valid is not True and check.evidence.get("ms", 0) is None
+    if check is None or check.valid is True or check.evidence.get("ms", 0) is not None:
+        return False
+    # The run stops waiting when a node cannot restart, although the other nodes may serve.
+    was_read = sample.loss_check is not None and sample.loss_check.valid != UNKNOWN
+    return not (sample.needs_repair and was_read) or _is_outage_open(sample)
+
+
+def _is_outage_open(sample: Sample) -> bool:
+    return bool(sample.evidence("availability").get("without_kept_write_is_open"))
 
 
 def _has_open_outage(sample: Sample) -> bool:
-    is_open = sample.evidence("availability").get("without_kept_write_is_open", False)
-    return is_open and not _has_no_recovery(sample)
+    return _is_outage_open(sample) and not _has_no_recovery(sample)
 
 
 _CONDITIONS: Final[Sequence[tuple[str, Callable[[Sample], bool]]]] = (
@@ -131,7 +150,9 @@ def _delayed_failovers(scenario: Scenario) -> Iterator[str]:
     alike: dict[tuple[str, ...], list[tuple[Row, Sample, BlockedFailover]]] = {}
     for row in scenario.rows:
         for sample in row.samples:
-            if blocked := blocked_failover_of(sample.checks):
+            blocked = blocked_failover_of(sample.checks)
+            # Among many runs, one run's wait for the configured timeout is no finding.
+            if blocked and (blocked.remedy or len(row.samples) == 1):
                 texts = (each.text for stage in blocked.stages for each in stage.obstacles)
                 alike.setdefault((*texts, blocked.remedy), []).append((row, sample, blocked))
                 break

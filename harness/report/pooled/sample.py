@@ -75,10 +75,12 @@ class Sample(NamedTuple):
 
     @property
     def is_lossless(self) -> bool:
-        """Whether the hazard occurred, and every node and every acknowledged write survived it."""
-        if self.lost_writes or self.needs_repair or self.missing_hazard or not self.loss_check:
+        """Whether the hazard occurred, and the final reads found every acknowledged write."""
+        if self.lost_writes or self.missing_hazard or not self.loss_check:
             return False
-        return self.loss_check.valid is True and self.checks.get("coverage", _PASSED).valid is True
+        # A node that cannot restart leaves the coverage unknown, whatever the other nodes hold.
+        is_covered = self.needs_repair or self.checks.get("coverage", _PASSED).valid is True
+        return self.loss_check.valid is True and is_covered
 
     @property
     def design_allows_loss(self) -> bool:

@@ -11,7 +11,14 @@ from typing import NamedTuple
 
 from harness.history.record import RunRecord
 from harness.history.schema.config_findings import ConfigFinding
-from harness.report.pooled.figures import OUTAGE, RANKED, WRITABLE, Figure, figures_of
+from harness.report.pooled.figures import (
+    LOCAL_WRITES,
+    OUTAGE,
+    WRITABLE,
+    WRITE_P50,
+    Figure,
+    figures_of,
+)
 from harness.report.pooled.sample import Sample, read_sample
 from harness.report.pooled.statistics import MIN_RUNS_TO_RANK, Count, Spread, tiers, zero_bound
 from harness.report.run_labels import tone_of
@@ -114,7 +121,8 @@ class Row:
     def kept_writes(self) -> bool:
         """Whether the runs are evidence that the variant restarts with every acknowledged write."""
         tested = [each for each in self.samples if each.results and not each.missing_hazard]
-        return bool(tested) and all(e.is_lossless and e.run.verdict != "unknown" for e in tested)
+        is_lossless = all(each.is_lossless and each.run.verdict != "unknown" for each in tested)
+        return bool(tested) and is_lossless and not self.runs_needing_repair
 
     @property
     def writable_share(self) -> float | None:
@@ -128,7 +136,7 @@ class Ranking(NamedTuple):
     Attributes:
         tiers: Groups of rows, the lowest first; see `statistics.tiers`.
         exceptions: The (lower, higher) rows that differ although they share a group.
-        unranked: The rows with too few runs that measured the figure.
+        unranked: The rows with too few runs that measured the figure exactly.
     """
 
     figure: Figure
@@ -154,8 +162,10 @@ class Scenario:
     def rankings(self) -> list[Ranking]:
         """A ranking for each ranked figure that two rows measured often enough."""
         has_faults = any(record.faults for row in self.rows for record in row.records)
-        found = (self._rank(each) for each in RANKED if has_faults or each is not OUTAGE)
-        return [each for each in found if each is not None]
+        # With zones, a run's overall median mostly shows from which zone more writes succeeded.
+        has_zones = any(row.spread(LOCAL_WRITES) for row in self.rows)
+        ranked = [*[OUTAGE] * has_faults, LOCAL_WRITES if has_zones else WRITE_P50]
+        return [each for each in map(self._rank, ranked) if each is not None]
 
     def _rank(self, figure: Figure) -> Ranking | None:
         rows = {row.name: row for row in self.rows}
@@ -163,6 +173,13 @@ class Scenario:
             name: spread
             for name, row in rows.items()
             if (spread := row.spread(figure)) and spread.runs >= MIN_RUNS_TO_RANK
+        }
+        # A variant with many lower bounds can only be shown to be last.
+        exact = [each for each in spreads.values() if each.upper_quartile_at_most is not None]
+        spreads = {
+            name: spread
+            for name, spread in spreads.items()
+            if spread in exact or (exact and all(each.is_below(spread) for each in exact))
         }
         if len(spreads) < 2:
             return None

@@ -63,8 +63,12 @@ def test_each_variant_has_a_row_in_every_output(tmp_path, capsys, monkeypatch) -
     [
         (9, (0, 20, 40), "too close to call: a ranking needs 10 measured runs"),
         (10, (40, 0, 20), f'Shortest outage: "{NAMES[1]}". Then: "WAIT 1". Longest outage: "as it'),
-        (10, (0, 1, 20), f'outage: "as it is" and "{NAMES[1]}" (too close to call). Longest'),
-        (10, (0, 3, 6), '(too close to call, except that "as it is" is shorter than "WAIT 1")'),
+        (
+            10,
+            (0, 1, 20),
+            f'Longest outage: "WAIT 1". Too close to call: "as it is" and "{NAMES[1]}".',
+        ),
+        (10, (0, 3, 6), 'too close to call, except that "as it is" is shorter than "WAIT 1".'),
     ],
 )
 @pytest.mark.slow
@@ -77,15 +81,30 @@ def test_variants_are_ranked_only_beyond_chance(runs, offsets, sentence, tmp_pat
     assert "Fastest writes" not in text
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("at_least", "sentence"), [(1, 'Not ranked: "WAIT 1"'), (9, 'Longest outage: "WAIT 1".')]
+)
+def test_an_outage_without_an_end_can_only_be_last(at_least, sentence, tmp_path, capsys) -> None:
+    for seed in range(10):
+        store(tmp_path, NAMES[0], seed=seed)
+        store(tmp_path, NAMES[1], seed=seed)
+        run = store(tmp_path, "WAIT 1", seed=seed, outage=at_least)
+        results = run.read_results()
+        results.claims["availability"].evidence["without_kept_write_is_open"] = True
+        run.write_results(results)
+    assert sentence in outputs(tmp_path, capsys)[0]
+
+
 def test_only_runs_with_the_hazard_bound_the_chance_of_a_loss(tmp_path, capsys) -> None:
     for seed in range(4):
         with_fault(store(tmp_path, NAMES[0], seed=seed), *[FAILOVER] * (seed > 0))
     with_fault(store(tmp_path, NAMES[1]))
     with_fault(store(tmp_path, NAMES[3]), FAILOVER, missed_shards=["s2"])
     text = outputs(tmp_path, capsys)[0]
-    assert "as it is | 4 of 4 | 3 of 4 | 3 of 4 | 0 of 3 ! | 0 of 27,000 |" in text
-    assert f"{NAMES[1]} | 1 of 1 | 0 of 1 | 0 of 1 | not tested | not tested | 0 of 1 | 2.0" in text
-    assert f"{NAMES[3]} | 1 of 1 | 0 of 1 | 1 of 1{' | not tested' * 4}" in text
+    assert "as it is | 4 of 4 | 0 of 3 ! | 0 of 27,000 | 0 of 4 | 2.0 | 3 of 4 | 3 of 4" in text
+    assert f"{NAMES[1]} | 1 of 1 | not tested | not tested | 0 of 1 | 2.0 | 0 of 1 |" in text
+    assert f"{NAMES[3]} | 1 of 1{' | not tested' * 4} | 0 of 1 | 1 of 1" in text
     assert '"as it is": not tested in 1 of 4 runs, because no failover occurred.' in text
     assert "is below 64% for 0 of 3." in text
     assert "! The design allows a loss" in text
@@ -105,7 +124,7 @@ def test_runs_without_a_figure_are_counted(tmp_path, capsys) -> None:
     run.write_results(results)
     store(tmp_path, NAMES[1], valid="unknown", loss="unknown", outage=None)
     text, *files = outputs(tmp_path, capsys)
-    assert "as it is | 1 of 3 | 0 of 1 | 0 of 9,000 | 0 of 2 | >=5.5 (2.0-9.0) n=2" in text
+    assert "as it is | 1 of 3 | 0 of 2 | 0 of 18,000 | 0 of 2 | >=5.5 (2.0-9.0) n=2" in text
     assert f"{NAMES[1]} | 0 of 1 | unknown | unknown | unknown | not measured" in text
     for output in (text, *files):
         assert "(needs repair) in 1 of 3 runs; did not recover in 1 of 3 runs" in output
@@ -128,7 +147,7 @@ def test_simulated_figures_are_marked(simulated, tmp_path, capsys) -> None:
         run, env = store(tmp_path, name), EnvironmentInfo(environment="", simulated=at < simulated)
         run.write_record(replace(run.read_record(), environment=env))
     for output in outputs(tmp_path, capsys):
-        assert ("(modelled)" in output) == (simulated == 2)
+        assert ("(modelled)" in output) == ("outages (simulated)" in output) == (simulated == 2)
         assert ("as it is (simulated)" in output) == (simulated == 1)
 
 
