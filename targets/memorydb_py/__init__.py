@@ -8,6 +8,7 @@ The server, which imports little from `harness` beyond the `Host` protocol:
 - `snapshots/`: off-box snapshots. `snapshots/snapshotter.py` takes them, `snapshots/snapshot.py`
   encodes them, `snapshots/object_store.py` stores them, and `snapshots/recovery.py` selects one.
   `snapshots/schedule.py` decides when a snapshot is due.
+  `snapshots/restores.py` has the log line that reports a recovery to the harness.
 - `slots/`: slot ownership and migration between shards.
 - `thresholds.py`: the sizes, counts and times that select another code path.
 - `invariants.py`: the runtime checks of each process.
