@@ -285,8 +285,8 @@ def test_a_matrix_quotes_control_characters_in_its_commands(
     found = entries(root)
     record = msgspec.structs.replace(invalid.read_record(), command="harness run --plan 'a\tb'")
     monkeypatch.setattr(Run, "read_record", lambda run: record)
-    matrix_output._print_plain(found, found, root)
-    lines = lines_printed_by(lambda: matrix_output._print_for_terminal(found, found, root))
+    matrix_output._print_plain(found, root)
+    lines = lines_printed_by(lambda: matrix_output._print_for_terminal(found, root))
     for output in (capsys.readouterr().out.splitlines(), lines):
         assert r"again harness run --plan $'a\tb'" in join_lines(output)
 

@@ -79,7 +79,12 @@ def test_ticked_runs_are_compared(browser: webdriver.Chrome, address: str) -> No
         box.click()
     submit_form(browser, "Compare the selected runs")
     WebDriverWait(browser, 20).until(url_contains("/compare"))
-    assert "1 invalid; set now fails" in wait_for_rows(browser, 2)[1]
+    listed, pooled = (
+        browser.find_elements(By.CSS_SELECTOR, rows) for rows in (".list tbody tr", ".pooled tr")
+    )
+    assert len(listed) == 2
+    assert "1 invalid; set now fails" in listed[1].text
+    assert [row.text for row in pooled[1:3]] == ["run 1 1 of 1", "run 2 0 of 1"]
 
 
 def test_the_list_updates_while_a_run_is_in_progress(

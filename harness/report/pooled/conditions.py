@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from statistics import mode
+from typing import Final
 
 from harness.errors import HarnessError
 from harness.history.fault_table import facts_of
@@ -13,15 +14,16 @@ from harness.report.pooled.table import Row, Scenario, Table
 from harness.wording.sentences import format_count, format_whole_percent, join_with_and
 from harness.wording.simulation import describe_assumed_times, describe_modelled_figures
 
-BUNDLED_MEMORYDB = "memorydb"
+BUNDLED_MEMORYDB: Final = "memorydb"
 
 
 def conditions_of(table: Table) -> list[str]:
     """Return each condition once, with the scenarios that it applies to unless those are all."""
     rows = table.rows
-    found = [*_simulation(rows), *_clients(rows), *_failure_detection(rows), *_fault_shares(table)]
+    found = _sentence("The server is {}.", rows, lambda record: record.target.version)
+    found += [*_simulation(rows), *_clients(rows), *_failure_detection(rows), *_fault_shares(table)]
     if any(len({*map(_topology, _records(each.rows))}) > 1 for each in table.scenarios):
-        found += _sentence("The servers are {}.", rows, _topology)
+        found += _sentence("The deployment has {}.", rows, _topology)
     remarks = {each: [*_unequal_conditions(each)] for each in table.scenarios}
     for remark in dict.fromkeys(remark for each in remarks.values() for remark in each):
         titles = [each.title for each, own in remarks.items() if remark in own]

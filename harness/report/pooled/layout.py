@@ -30,6 +30,7 @@ _MEANINGS: Final = {
     figures.HAZARD.id: "Hazard: the event that can lose writes, such as a failover or a restart.",
     figures.OUTAGE.id: "Outage: a run's longest time without an acknowledged write that was kept.",
     figures.LOSS_WINDOW.id: "Loss window: the longest period in which writes could be lost.",
+    figures.TWO_PRIMARIES.id: "Two primaries: the time in which both answered clients.",
     figures.WRITABLE.id: "Writable: the share of time in which writes succeeded, without the "
     "writes that are known to be lost.",
     figures.STALE_READS.id: "A stale read missed an acknowledged write, which may have been lost.",

@@ -14,7 +14,7 @@ SIGNIFICANCE: Final = 0.05
 MIN_RUNS_TO_RANK: Final = 10
 
 
-class Count(msgspec.Struct, frozen=True, kw_only=True):
+class Count(msgspec.Struct, frozen=True, kw_only=True, tag="count"):
     """A number of runs or operations, with its denominator.
 
     Attributes:
@@ -36,7 +36,7 @@ class Reading(NamedTuple):
     is_lower_bound: bool = False
 
 
-class Spread(msgspec.Struct, frozen=True, kw_only=True):
+class Spread(msgspec.Struct, frozen=True, kw_only=True, tag="measurement"):
     """The distribution of a figure over runs.
 
     Attributes:

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import json
+import re
 
 import pytest
 from msgspec.structs import replace
+from starlette.testclient import TestClient
 
 from harness.cli.output import screen
 from harness.history.record import EnvironmentInfo, PlannedFault
 from harness.history.results import FailoverRecord, FaultCoverage, NodeCoverage, Scope, Verdict
 from harness.results import Run
+from harness.serve.app import application
 from tests.support.variant_tables import NAMES, printed, store
 
 FAILOVER = FailoverRecord(shard="s1", old="n1", new="n2", at_s=1, at_risk=1)
@@ -129,6 +132,15 @@ def test_runs_without_a_figure_are_counted(tmp_path, capsys) -> None:
     for output in (text, *files):
         assert "(needs repair) in 1 of 3 runs; did not recover in 1 of 3 runs" in output
         assert "unknown whether writes were lost in 1 of 3 runs" in output
+
+
+def test_the_page_of_serve_has_each_figure_under_its_heading(tmp_path) -> None:
+    runs = [store(tmp_path, NAMES[0], seed=seed).path.relative_to(tmp_path) for seed in (1, 2)]
+    client = TestClient(application(tmp_path, ["127.0.0.1"]), base_url="http://127.0.0.1")
+    page = client.get("/compare", params={"run": [*map(str, runs)]}).text
+    table = page.partition('class="card pooled"')[2].partition("</table>")[0]
+    head, *rows = (re.findall(r"<t[hd][^>]*>(.*?)</t[hd]>", e) for e in table.split("<tr")[1:])
+    assert [dict(zip(head, row, strict=True))["writes lost"] for row in rows] == ["0 of 9,000"] * 2
 
 
 def test_a_valid_run_hides_no_optional_check(tmp_path, capsys) -> None:
