@@ -165,8 +165,11 @@ async def heal(run: RunContext) -> None:
     await heal_once(run)
     if run.redundancy is not None:
         await _await_redundancy(run, run.redundancy)
-    # A database that has not recovered may still fail over during the final reads.
-    if not run.recovery_failed:
+    if run.recovery_failed:
+        # Convergence is not checked then, so waiting for every node's reply would be futile. The
+        # primaries are still polled, because the database may fail over during the final reads.
+        run.workload.restrict_final_reads(lambda node, keys: False)
+    else:
         await run.primaries.stop_polling()
 
 

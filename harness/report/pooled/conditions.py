@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from statistics import mode
 from typing import Final
 
+from harness.environments.preload.disk_clock_faults import UNSYNCED_OPTION
 from harness.errors import HarnessError
 from harness.history.fault_table import facts_of
 from harness.history.record import RunRecord
@@ -22,6 +23,7 @@ def conditions_of(table: Table) -> list[str]:
     rows = table.rows
     found = _sentence("The server is {}.", rows, lambda record: record.target.version)
     found += [*_simulation(rows), *_clients(rows), *_failure_detection(rows), *_fault_shares(table)]
+    found += _sentence("A power failure {}.", rows, _power_failure)
     if any(len({*map(_topology, _records(each.rows))}) > 1 for each in table.scenarios):
         found += _sentence("The deployment has {}.", rows, _topology)
     remarks = {each: [*_unequal_conditions(each)] for each in table.scenarios}
@@ -90,7 +92,11 @@ def _clients(rows: Sequence[Row]) -> Iterator[str]:
             return f"{seconds:g} s"
         return "" if record.spec.is_recorded else "random for each client"
 
+    def value_size(record: RunRecord) -> str:
+        return f"{record.spec.value_size:,} bytes" if record.spec.value_size else ""
+
     yield from _sentence("The load is {}.", rows, load)
+    yield from _sentence("Each value has {}.", rows, value_size)
     for sentence in _sentence("The client timeout is {}.", rows, timeout):
         is_random = any(each.faults and each.spec.timeout_s is None for each in _records(rows))
         yield sentence + " It affects the outages; set it with --timeout." * is_random
@@ -121,6 +127,15 @@ def _failure_detection(rows: Sequence[Row]) -> list[str]:
         return f"{ms / 1000:g} s" if ms else ""
 
     return _sentence("The failover timeout is {}.", rows, timeout)
+
+
+def _power_failure(record: RunRecord) -> str:
+    """Return what a power failure does to the unsynced data, if the run had one."""
+    if not any(facts_of(kind, record).has("cuts-power") for kind in record.faults):
+        return ""
+    if record.spec.env_options.get(UNSYNCED_OPTION) == "lost":
+        return "discards all unsynced data and damages no file"
+    return "discards a random part of the unsynced data"
 
 
 def _topology(record: RunRecord) -> str:
