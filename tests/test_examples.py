@@ -1,5 +1,7 @@
 """The commands at the top of each example's test file have the verdicts that they state."""
 
+import itertools
+import json
 import os
 import re
 import shlex
@@ -10,8 +12,10 @@ import sys
 import pytest
 
 from harness.history.record import PlannedFault
+from harness.redis.binaries import VARIABLE
 from harness.results import Run
-from tests.conftest import ROOT, skip_unless_available
+from tests.conftest import ROOT, require_server_binary, skip_unless_available
+from tests.repository.pages import blocks
 from tests.support.command_lines import resolve_command_line
 from tests.support.fault_plans import plan_file
 from tests.support.verdicts import assert_valid_unless_overloaded
@@ -102,3 +106,31 @@ def test_a_further_server_has_its_verdict(nothing_left, monkeypatch, example, ve
     imported = subprocess.run(["python3", "-c", f"import {library}"], check=False)
     skip_unless_available(imported.returncode == 0, f"{library} is not installed")
     assert_verdict(nothing_left, command, verdict, violation)
+
+
+def compare_designs(folder, seed):
+    """Return the output of the README's comparison, and its pairs of ranked variants."""
+    argv = [sys.executable, "-m", "harness", "matrix", "examples/designs.toml", "--runs", "20"]
+    argv += ["--seed", str(seed), "--results", folder]
+    output = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, check=False).stdout
+    (file,) = folder.glob("matrix/2*/comparison.json")
+    return output, {
+        (scenario["title"], figure, ahead, behind)
+        for scenario in json.loads(file.read_text())["scenarios"]
+        for figure, ranking in scenario["rankings"].items()
+        for better, worse in itertools.combinations(ranking["tiers"], 2)
+        for ahead, behind in itertools.product(better, worse)
+    }
+
+
+@pytest.mark.real
+@pytest.mark.soak
+@pytest.mark.timeout(1200)
+def test_the_readme_quotes_the_designs_and_other_seeds_reverse_no_ranking(tmp_path, monkeypatch):
+    monkeypatch.setenv(VARIABLE["redis"], str(require_server_binary("redis-7.0")))
+    output, ranked = compare_designs(tmp_path / "first", 1)
+    (quoted,) = (each.text for each in blocks("README.md") if "Safety and outages" in each.text)
+    assert [line for line in quoted.splitlines() if line not in {*output.splitlines(), "…"}] == []
+    _, again = compare_designs(tmp_path / "second", 21)
+    assert ranked & again
+    assert not ranked & {(title, figure, b, a) for title, figure, a, b in again}

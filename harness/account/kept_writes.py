@@ -7,10 +7,11 @@ systems are compared by these periods, in which a lost write counts as a failed 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from harness.account.attempts import PROMPT_NS, Attempts
+from harness.account.intervals import Window, clipped
 from harness.account.outages import RESOLUTION_NS, Outage
 from harness.account.service import POLL_DELAY_NS
 
@@ -56,6 +57,21 @@ def gap_around(
         return KeptWriteGap(shard, since, end, is_open=True, is_abandoned=False)
     is_abandoned = outage.recovered is None or outage.recovered - kept[after] > POLL_DELAY_NS
     return KeptWriteGap(shard, since, kept[after], is_open=False, is_abandoned=is_abandoned)
+
+
+def gaps_around_downtime(
+    down: Sequence[Window], shard: str, kept: Sequence[int], begin: int, end: int
+) -> Iterator[KeptWriteGap]:
+    """Yield the periods without any kept write that contain a shard's proven downtime.
+
+    If all clients are waiting for reads, no write fails. The arguments are as for `gap_around`.
+    """
+    for since, until in clipped(down, begin, end):
+        before, after = bisect_right(kept, since), bisect_left(kept, until)
+        if before == after:
+            is_open = after == len(kept) or kept[after] > end
+            first, last = kept[before - 1] if before else begin, end if is_open else kept[after]
+            yield KeptWriteGap(shard, first, last, is_open=is_open, is_abandoned=False)
 
 
 def _last_sign(outage: Outage, attempts: Attempts) -> int:

@@ -12,7 +12,7 @@ from itertools import chain, takewhile
 from harness.account.attempts import Attempts, Times, WaitOf, deliberate_waits, premature_timeouts
 from harness.account.doomed_writes import DoomedPeriod
 from harness.account.intervals import Window, clipped, long_gaps, uncovered_share
-from harness.account.kept_writes import KeptWriteGap, gap_around
+from harness.account.kept_writes import KeptWriteGap, gap_around, gaps_around_downtime
 from harness.account.outages import MIN_OUTAGE_NS, RESOLUTION_NS, Downtime, OutageFinder
 from harness.account.service import ServiceState
 from harness.account.shards import Shards
@@ -222,7 +222,7 @@ class PrimaryOperations:
     def longest_without_kept_write(
         self, lost: Collection[int], changed: Callable[[Op], bool]
     ) -> KeptWriteGap | None:
-        """Return the longest such period of any shard; None if no write failed, waited or was lost.
+        """Return the longest such period of any shard; None if there was no outage and no loss.
 
         The arguments are those of `retained_downtime`.
         """
@@ -235,11 +235,13 @@ class PrimaryOperations:
         if len(by_shard) > 1:
             finder = replace(finder, clients="shard")
             kept = sorted(chain.from_iterable(own.successes.ended for own in by_shard.values()))
-        gaps = (
-            gap_around(outage, shard, own, kept, finder.begin, finder.end)
-            for shard, own in by_shard.items()
-            for outage in replace(finder, state=ServiceState.of(self._recorded, shard)).find(own)
-        )
+        gaps: list[KeptWriteGap] = []
+        period = finder.begin, finder.end
+        for shard, own in by_shard.items():
+            state = ServiceState.of(self._recorded, shard)
+            outages = replace(finder, state=state).find(own)
+            gaps += [gap_around(outage, shard, own, kept, *period) for outage in outages]
+            gaps += gaps_around_downtime(state.down, shard, kept, *period)
         return max(gaps, key=lambda each: each.length, default=None)
 
     def has_unread_writes(self) -> bool:

@@ -97,6 +97,15 @@ def test_the_time_without_a_kept_write(writes, seconds, is_open, is_exact):
     assert evidence["without_kept_write_is_exact"] is is_exact
 
 
+@pytest.mark.parametrize(("victim", "seconds"), [("n1", 2.1), ("n2", 0)])
+def test_proven_downtime_counts_although_no_write_was_attempted(victim, seconds):
+    writes = [call(at, "add", at) for at in (*range(0, 1000, 100), *range(3000, 4000, 100))]
+    kept = final([*range(0, 1000, 100), *range(3000, 4000, 100)])
+    steps = [*writes, kept, primaries((0, "n1")), fault("kill", 1100, 2900, node=victim)]
+    evidence = ShortRun("set", steps).judge().claims["availability"].evidence
+    assert evidence["without_kept_write_s"] == pytest.approx(seconds, abs=0.01)
+
+
 def test_a_key_without_a_final_read_may_hide_lost_writes():
     results = sharded(adds(S1, 0, 1000) + adds(S2, 1000, 2000), unread=[S2]).judge()
     assert results.claims["availability"].evidence["without_kept_write_is_exact"] is False
