@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from harness.account.intervals import Window, merged
+from harness.account.faults import Faults
+from harness.account.intervals import Window, complement, merged
 from harness.account.primaries import Primaries
 from harness.account.promotions import Promotions
 from harness.history.columns import OPEN
@@ -17,7 +18,8 @@ def two_primaries(recorded: Recorded) -> list[Window]:
 
     The proof is an operation that the replaced primary served between two operations of the current
     primary, each with the role `primary` in its reply. Polls only separate the terms, so that a
-    primary that is elected again is not taken for a stale one.
+    primary that is elected again is not taken for a stale one. The periods exclude the time in
+    which the replaced primary was down or paused.
     """
     primaries = Primaries.of(recorded)
     # Where names move between servers, two names may lead to one primary.
@@ -43,5 +45,11 @@ def _in_shard(
         first, last = min(term.column("ended"), default=OPEN), term.latest("began", 0)
         replaced = {each.old for each, _ in own[: at + 1]} - elsewhere - {failover.new}
         for node in sorted(replaced & by_node.keys(), key=str):
-            if stale := by_node[node].between("began", first).between("ended", high=last):
-                yield first, stale.latest("began", first)
+            stale = by_node[node].between("began", first).between("ended", high=last)
+            stopped = Faults.of(recorded).certainly_stopped(node)
+            for since, until in complement(stopped, first, last):
+                if running := stale.between("ended", since, until):
+                    # A node that was stopped may need time to start, so its first reply counts.
+                    start = first if since == first else min(running.column("ended"))
+                    if (end := running.latest("began", start)) > start:
+                        yield start, end

@@ -147,6 +147,15 @@ def served(node, since, until, role="primary"):
     "steps, seconds",
     {
         "a stale primary": ([*served("n1", 0, 5050), *served("n2", 2050, 7000)], 2.949),
+        "a primary that was down until long after the failover": (
+            [
+                *served("n1", 0, 1000),
+                fault("kill", 1100, 5000, node="n1"),
+                *served("n2", 2050, 7000),
+                *served("n1", 5500, 6050),
+            ],
+            0.499,
+        ),
         "a clean failover": ([*served("n1", 0, 2000), *served("n2", 2050, 7000)], None),
         "a demoted primary": ([*served("n1", 0, 5000, "replica"), *served("n2", 2050, 7000)], None),
         "an unused successor": (served("n1", 0, 7000), None),
