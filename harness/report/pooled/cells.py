@@ -16,6 +16,7 @@ from harness.results.listing import Entry
 from harness.wording.sentences import format_whole_percent, rounded_share
 
 NOT_MEASURED: Final = "not measured"
+NOT_APPLICABLE: Final = "-"
 NEEDS_REPAIR: Final = "needs repair"
 REPAIRED_MARK: Final = " (repaired)"
 CONFIRMED_MARK: Final = "*"
@@ -77,7 +78,9 @@ def _shows_failure(sample: Sample, figure: Figure) -> bool:
 def _absent(row: Row, figure: Figure) -> Cell:
     """Return why no run of a row has a figure."""
     if figure is figures.LOSS_WINDOW and any("loss" in each.checks for each in row.samples):
-        return Cell("-")
+        return Cell(NOT_APPLICABLE)
+    if figure.id.startswith(figures.FAILED_CHECK) and _lacks_check(row, figure.check):
+        return Cell(NOT_APPLICABLE)
     if figure in _ABOUT_LOSS:
         checks = [each.loss_check for each in row.samples if each.loss_check]
         if row.runs_needing_repair:
@@ -93,6 +96,12 @@ def _absent(row: Row, figure: Figure) -> Cell:
         if (have_missed and is_about_faults) or (checks and all(c.is_untested for c in checks)):
             return Cell(NOT_TESTED, "unknown")
     return Cell("unknown", "unknown") if checks else Cell(NOT_MEASURED)
+
+
+def _lacks_check(row: Row, check: str) -> bool:
+    """Return whether a row has finished runs, of which none has a check."""
+    finished = [each for each in row.samples if each.results]
+    return bool(finished) and not any(check in each.checks for each in finished)
 
 
 def format_ratio(count: Count) -> str:

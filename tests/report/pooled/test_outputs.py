@@ -12,6 +12,7 @@ from starlette.testclient import TestClient
 from harness.cli.output import screen
 from harness.history.record import EnvironmentInfo, PlannedFault
 from harness.history.results import FailoverRecord, FaultCoverage, NodeCoverage, Scope, Verdict
+from harness.judging import principal
 from harness.results import Run
 from harness.serve.app import application
 from tests.support.variant_tables import NAMES, printed, store
@@ -134,6 +135,18 @@ def test_runs_without_a_figure_are_counted(tmp_path, capsys) -> None:
         assert "unknown whether writes were lost in 1 of 3 runs" in output
 
 
+def test_a_check_of_another_variant_does_not_apply(tmp_path, capsys) -> None:
+    store(tmp_path, NAMES[0])
+    run = store(tmp_path, NAMES[2])
+    results = run.read_results()
+    results.claims["acknowledged"] = Verdict(valid=False, why="")
+    rows = principal.summarize({"acknowledged": "Confirmed writes"}, results.claims)
+    run.write_results(replace(results, principal=rows))
+    text = printed(tmp_path, capsys)
+    assert "as it is | 17.5 | -\n" in text
+    assert "WAIT 1 | 17.5* | 1 of 1\n" in text
+
+
 def test_the_page_of_serve_has_each_figure_under_its_heading(tmp_path) -> None:
     runs = [store(tmp_path, NAMES[0], seed=seed).path.relative_to(tmp_path) for seed in (1, 2)]
     client = TestClient(application(tmp_path, ["127.0.0.1"]), base_url="http://127.0.0.1")
@@ -141,6 +154,7 @@ def test_the_page_of_serve_has_each_figure_under_its_heading(tmp_path) -> None:
     table = page.partition('class="card pooled"')[2].partition("</table>")[0]
     head, *rows = (re.findall(r"<t[hd][^>]*>(.*?)</t[hd]>", e) for e in table.split("<tr")[1:])
     assert [dict(zip(head, row, strict=True))["writes lost"] for row in rows] == ["0 of 9,000"] * 2
+    assert page.count(f"variant <b>{NAMES[0]}</b>") == 2
 
 
 def test_a_valid_run_hides_no_optional_check(tmp_path, capsys) -> None:
