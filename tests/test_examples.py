@@ -33,8 +33,7 @@ NIGHTLY = {
 }
 # These examples need a module that no package provides, so they are only resolved.
 NEVER_RUN = ("redisraft", "redisraft-2020")
-# The README runs designs.toml, the guide docs/guides/my-database.md runs etcd.toml, and
-# redis/test_compatibility.py the others.
+# The guides run designs.toml and etcd.toml, and redis/test_compatibility.py the others.
 RUN_ELSEWHERE = ("designs", "etcd", "fakeredis", "kvrocks", "twemproxy")
 FILES = {file.stem: file for file in sorted(ROOT.glob("examples/**/*.toml"))}
 IN_CI = sorted(FILES.keys() - {*NIGHTLY, *NEVER_RUN, *RUN_ELSEWHERE, "etcd-faults"})

@@ -526,7 +526,7 @@ def test_ci_requires_no_verdict_of_random_faults_in_real_time(page: str) -> None
             assert not is_random or "--env simulated" in in_ci, f"{block.where}: pass a --plan"
 
 
-@pytest.mark.parametrize("guide", ["tour", "my-configuration"])
+@pytest.mark.parametrize("guide", ["designs", "my-configuration"])
 def test_a_comparison_that_runs_on_one_page_is_the_same_on_the_other(guide: str) -> None:
     (block,) = (b for b in shell_blocks(f"docs/guides/{guide}.md") if "harness matrix" in b.text)
     (copy,) = (b for b in shell_blocks("README.md") if b.text == block.text)

@@ -150,8 +150,8 @@ def _print_comparison(results: Results) -> None:
         for line in screen.table_lines([heading, *rows], screen.PIPED_WIDTH):
             echo(line)
         screen.echo_table_note(
-            f"Figures are medians of {ROUNDS} rounds, with ranges in parentheses; each snapshot "
-            "was taken once. The paper measured the AWS service. Here the servers and their "
+            f"Figures are medians of {ROUNDS} rounds, with ranges in parentheses, except for any "
+            "snapshot. The paper measured the AWS service. Here the servers and their "
             "clients share one machine, so other load on it changes the results."
         )
     if results.stand_in:

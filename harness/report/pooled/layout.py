@@ -146,7 +146,7 @@ def _section(table: Table, group: Group, shown: Sequence[Figure]) -> Section:
         each.rows[1:] or each.tests_configuration for each in table.scenarios
     ):
         lines = [e._replace(name=f"{e.name}, {each.title}") for each in blocks for e in each.lines]
-        blocks = [Block("", lines, [f"{each.title}, {e}" for each in blocks for e in each.notes])]
+        blocks = [Block("", lines, [f"{each.title}: {e}" for each in blocks for e in each.notes])]
     return Section(group.value + SIMULATED_MARK * table.is_simulated, headings, blocks)
 
 

@@ -157,7 +157,7 @@ def _delayed_failovers(scenario: Scenario) -> Iterator[str]:
                 alike.setdefault((*texts, blocked.remedy), []).append((row, sample, blocked))
                 break
     for (row, sample, blocked), *others in alike.values():
-        seed = f" and seed {sample.run.seed}" if row.samples[1:] else ""
+        seed = f", seed {sample.run.seed}" if row.samples[1:] else ""
         same = name_rows([other for other, _, _ in others])
         likewise = f" The same applies to {same}." if others else ""
-        yield f"With {row.quoted_name}{seed}, {blocked}.{likewise}"
+        yield f"{row.quoted_name}{seed}: {blocked}.{likewise}"

@@ -334,7 +334,7 @@ def test_wait_cannot_report_more_replicas_than_exist(seen, empty, environment, v
         asked=None, found=SimpleNamespace(shards=shards), target=SimpleNamespace(clock_error_ms=10)
     )
     record.spec = Spec()
-    record.environment = SimpleNamespace(environment=environment, binaries=None)
+    record.environment = SimpleNamespace(environment=environment, binaries=None, zones=None)
     with_topology = Recorded(History([*recorded.history, *ops]), record=record)
     assert (application().claims()["linearizable"].check(with_topology).valid is not False) is valid
 
