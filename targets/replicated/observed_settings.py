@@ -32,6 +32,7 @@ CLUSTER_SETTINGS: Final = (
     "cluster-replica-no-failover",
     "cluster-require-full-coverage",
     "cluster-allow-reads-when-down",
+    "hz",
 )
 SENTINEL_SETTINGS: Final = (
     "quorum",

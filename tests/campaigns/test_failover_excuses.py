@@ -715,6 +715,21 @@ def election(how=None, settings=None, shards=(NODES,), **rival):
     return story.promote(20_000, how).observe(promotions=[seen])
 
 
+def cluster_election(timeout_ms, *versions, **settings):
+    story = election(settings={"cluster-node-timeout": str(timeout_ms), **settings})
+    binaries = SimulatedBinaries(
+        versions_by_sha256={each: each for each in versions}, latency_ns=0, jitter_ns=0
+    )
+    record = story.run.record
+    story.run.record = replace(record, environment=replace(record.environment, binaries=binaries))
+    return story
+
+
+def with_setting(story, name, value, *nodes):
+    story.run.record.target.settings.append(Setting(name, value, nodes=[*nodes]))
+    return story
+
+
 def delayed(process):
     return election().fault("slow", 19_000, 21_000, node=process, delay_ms=1)
 
@@ -746,6 +761,8 @@ RULES = {
     "its own shard elects": (lambda: resharded_with_election("s0", "n2", "n3"), None),
     "past 1.5 timeouts": (lambda: isolated(6_400), "isolated-primary"),
     "within the margin": (lambda: isolated(6_600), None),
+    "a slow timer": (lambda: with_setting(isolated(4_800), "hz", "1"), None),
+    "past two of its ticks": (lambda: with_setting(isolated(4_600), "hz", "1"), "isolated-primary"),
     "with a majority": (lambda: isolated(1_000, side=["n1", "n4"]), None),
     "with its own replica": (lambda: isolated(1_000, side=["n1", "n2"]), "isolated-primary"),
     "a node reaches both sides": (lambda: isolated(1_000, spared=["n2"]), None),
@@ -786,6 +803,21 @@ RULES = {
     "Sentinels may not know": (lambda: election(ahead_ms=1499), None),
     "a cluster knows": (lambda: election(settings=IN_CLUSTER, ahead_ms=250), "best-replica"),
     "a cluster may not know": (lambda: election(settings=IN_CLUSTER, ahead_ms=249), None),
+    "Valkey 9's ranks share a tick": (lambda: cluster_election(1499, "Valkey 9.0.3"), None),
+    "they are a tick apart": (lambda: cluster_election(1500, "Valkey 9.1.0"), "best-replica"),
+    "its tick is longer": (lambda: cluster_election(1500, "Valkey 9.1.0", hz="5"), None),
+    "its tick is no shorter": (lambda: cluster_election(500, "Valkey 9.1.0", hz="100"), None),
+    "an upgrade to it": (lambda: cluster_election(500, "Valkey 8.1.0", "Valkey 10.0.0"), None),
+    "Valkey 8 waits a second": (lambda: cluster_election(500, "Valkey 8.1.0"), "best-replica"),
+    "so does Redis": (lambda: cluster_election(500, "Redis 9.0.0", hz="1"), "best-replica"),
+    "the better replica may not stand": (
+        lambda: with_setting(cluster_election(500), "cluster-replica-no-failover", "yes", "n3"),
+        None,
+    ),
+    "another replica may not stand": (
+        lambda: with_setting(cluster_election(500), "cluster-replica-no-failover", "yes", "n1"),
+        "best-replica",
+    ),
     "another priority": (lambda: election(priority=200), None),
     "the demoted primary is ahead": (lambda: election(node="n1"), None),
     "another history": (lambda: election(history="b"), None),

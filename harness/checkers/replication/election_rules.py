@@ -6,6 +6,7 @@ sources.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
@@ -15,6 +16,7 @@ from harness.account.primary_changes import Change, PrimaryChanges
 from harness.checkers.replication.failover_promises import (
     RETRANSMISSION_NS,
     Evaluation,
+    cluster_tick_ms,
     disturbs,
     silence_end,
 )
@@ -35,6 +37,8 @@ BEST_REPLICA: Final = "best-replica"
 # down, Sentinels query each replica whose last reply is older than a second.
 CLUSTER_LEAD_MS: Final = 250
 SENTINEL_LEAD_MS: Final = 1500
+RANK_DELAY_MS: Final = 1000  # a cluster replica waits this long for each replica that is ahead
+FULL_DELAY_TIMEOUT_MS: Final = 15_000  # below this node timeout, Valkey 9 scales that wait down
 HEALTHY_FOR_NS: Final = 10_000_000_000  # monitors distrust a replica that was recently silent
 
 
@@ -111,17 +115,20 @@ def _candidates(promotion: PromotionSeen, recorded: Recorded) -> Iterator[Evalua
     recent = Faults.of(recorded).possibly_active(time - HEALTHY_FOR_NS, time)
     if recent.where(lambda each: each.facts.moves_primary or each.facts.has("reshards")):
         return
+    timeouts = _values("cluster-node-timeout", recorded)
+    if timeouts and _rank_delay_ms(min(map(int, timeouts)), recorded) < cluster_tick_ms(recorded):
+        return  # replicas of different ranks may begin their elections in either order
     rivals = [
         each
         for each in promotion.others
         if (each.role, each.history, each.priority) == ("replica", winner.history, winner.priority)
         if each.node != change.old  # it may have become a replica before the promotion was seen
+        if "yes" not in _values("cluster-replica-no-failover", recorded, each.node)
         if _is_fair_to(
             each.node if each.offset >= winner.offset else winner.node, change, recent, recorded
         )
     ]
-    settings = recorded.record.target.common_settings if recorded.record else {}
-    lead_ms = CLUSTER_LEAD_MS if "cluster-node-timeout" in settings else SENTINEL_LEAD_MS
+    lead_ms = CLUSTER_LEAD_MS if timeouts else SENTINEL_LEAD_MS
     violation = None
     if better := next((each for each in rivals if (each.ahead_ms or 0) >= lead_ms), None):
         what = (
@@ -132,6 +139,25 @@ def _candidates(promotion: PromotionSeen, recorded: Recorded) -> Iterator[Evalua
         violation = GlobalViolation(rule=BEST_REPLICA, process=winner.node, time=time, what=what)
     if rivals:
         yield Evaluation(BEST_REPLICA, violation)
+
+
+def _values(name: str, recorded: Recorded, node: str | None = None) -> list[str]:
+    """Return the values of a setting on one node, or on all nodes."""
+    return [
+        each.value
+        for each in (recorded.record.target.settings if recorded.record else ())
+        if each.name == name and (node is None or not each.nodes or node in each.nodes)
+    ]
+
+
+def _rank_delay_ms(node_timeout_ms: int, recorded: Recorded) -> int:
+    """Return the shortest wait for each rank among the servers that a run used."""
+    binaries = recorded.record and recorded.record.environment.binaries
+    versions = binaries.versions_by_sha256.values() if binaries else ()
+    majors = (re.match(r"(?i)valkey (\d+)", each) for each in versions)
+    if not any(each and int(each[1]) >= 9 for each in majors):
+        return RANK_DELAY_MS
+    return min(RANK_DELAY_MS, RANK_DELAY_MS * node_timeout_ms // FULL_DELAY_TIMEOUT_MS)
 
 
 def _is_fair_to(better: str, change: Change, recent: Faults, recorded: Recorded) -> bool:

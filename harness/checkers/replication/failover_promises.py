@@ -40,7 +40,8 @@ POLL_NS: Final = 500_000_000  # from a promotion until the poll that shows it ha
 SUSPICION_NS: Final = 1_000_000_000  # an election may follow a fault that has just ended
 # A silence outlasts its fault by about this much, unless TCP backs off.
 RETRANSMISSION_NS: Final = 250_000_000
-# The servers' timers run every 100 ms, and bytes in flight still arrive. A real machine may stall.
+CLUSTER_TICK_MS: Final = 100  # the period of a cluster node's timer, unless `hz` is below 10
+# The servers' timers add a tick, and bytes in flight still arrive. A real machine may stall.
 SIMULATED_MARGIN_NS: Final = 500_000_000
 REAL_MARGIN_NS: Final = 2_000_000_000
 LAG_ROUNDING_S: Final = 2  # a replica's lag is counted in whole seconds, once a second
@@ -176,6 +177,13 @@ def _may_cause_election(fault: FaultSpan, old: str | None, until: int, recorded:
     return bool(is_resharded or (voters & cut if is_only_partition else voters))
 
 
+def cluster_tick_ms(recorded: Recorded) -> int:
+    """Return the longest period of the timer that sends a cluster's pings and starts elections."""
+    settings = recorded.record.target.settings if recorded.record else ()
+    rates = (int(each.value) for each in settings if each.name == "hz" and each.value.isdecimal())
+    return max([CLUSTER_TICK_MS, *(1000 // max(1, hz) for hz in rates)])
+
+
 def _settings(recorded: Recorded) -> Mapping[str, str]:
     return recorded.record.target.common_settings if recorded.record else {}
 
@@ -272,7 +280,9 @@ class FailoverPromises:
         is_cluster = self._recorded.record and len(self._shards) > 1 and timeout_ms.isdecimal()
         if is_cluster and is_split and is_minority and node in nodes:
             reason = f"most primaries, although `cluster-node-timeout` is {timeout_ms} ms"
-            bounds.append((int(timeout_ms) * 1_500_000, reason))
+            # A slower timer delays both the ping and the detection of its timeout.
+            late_ms = 2 * (cluster_tick_ms(self._recorded) - CLUSTER_TICK_MS)
+            bounds.append((int(timeout_ms) * 1_500_000 + late_ms * 10**6, reason))
         needed, lag_s = (
             int(settings.get(f"min-replicas-{n}") or 0) for n in ("to-write", "max-lag")
         )
