@@ -48,7 +48,14 @@ from tests.support.external_servers import addresses, cluster, send_command, sen
 from tests.support.live_redis import redis_server
 
 EXIT_CODES = {"valid": 0, "invalid": 1, "unknown": 2}
-WITH_VERDICT = ("run", "check", "down", "matrix --target", "matrix test.toml --variant")
+WITH_VERDICT = (
+    "run",
+    "check",
+    "down",
+    "matrix --target",
+    "matrix test.toml --variant",
+    "matrix examples",
+)
 TIME_LIMIT_S = "1"
 # These guides wait for several real failovers or deployments. CI runs each guide up to its first
 # run or hunt, and `make nightly` runs all of it.
