@@ -245,13 +245,16 @@ def _load_history(
     With `revealed`, a recording has the secrets that this process replaced with digests.
     """
     fenced = "fenced" in recorded_guarantees(record)
-    if not isinstance(workload, RecordingWorkload):
-        return read_run_history(folder.history, record, fenced=fenced)
-    decode = workload.decoder()
-    history, warnings = read_history(
-        folder.history, (lambda line: decode(reveal_json(line))) if revealed else decode
-    )
-    return Recorded(history, record, fenced=fenced), warnings
+    if isinstance(workload, RecordingWorkload):
+        decode = workload.decoder()
+        history, warnings = read_history(
+            folder.history, (lambda line: decode(reveal_json(line))) if revealed else decode
+        )
+        recorded = Recorded(history, record, fenced=fenced)
+    else:
+        recorded, warnings = read_run_history(folder.history, record, fenced=fenced)
+    recorded.keys_of = workload.keys_of
+    return recorded, warnings
 
 
 def load_checked_run(folder: Run) -> CheckedRun:

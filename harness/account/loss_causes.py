@@ -1,16 +1,19 @@
 """Finds the promotion or restart after which a primary lacked a write. Times are in ns.
 
 The cause is the first term on the reader's line of the polled lineage that began without the
-write. Where the lineage is silent, every event of the loss window is only a candidate.
+write. A migration of the write's slot copies the write into the lineage of another shard. Where the
+lineage is silent, every event of the loss window is only a candidate.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from itertools import product
 from typing import NamedTuple
 
 from harness.account.epoch_tree import EpochTree
+from harness.account.migrations import Migration, migrations_between
 from harness.account.polled_lineage import Term, polled_lineage
 from harness.account.primaries import Primaries
 from harness.account.primary_changes import Change, PrimaryChanges
@@ -38,6 +41,7 @@ class MissingWrite(NamedTuple):
         gone_by: The time by which it was missing.
         missed: The operation that lacks the write; None if only the end of the run shows that.
         is_lost: Whether the write never returned, unlike one that a stale read missed.
+        slots: The hash slots of its keys; empty if they are not known.
     """
 
     written: Visit
@@ -45,6 +49,7 @@ class MissingWrite(NamedTuple):
     gone_by: int
     missed: Visit | None = None
     is_lost: bool = True
+    slots: frozenset[int] = frozenset()
 
 
 class Cause(NamedTuple):
@@ -70,32 +75,37 @@ class Cause(NamedTuple):
 
 def cause_of_loss(write: MissingWrite, recorded: Recorded) -> Cause:
     changes, tree = PrimaryChanges.of(recorded), polled_lineage(recorded)
-    migrations = changes.migrations(write.written.sent, write.gone_by)
+    shard = changes.shard_of(write.written.node, write.written.answered)
+    end = write.missed.answered if write.missed else write.gone_by
+    earlier = [m for m in migrations_between(0, end, recorded) if m.concerns(write.slots, shard)]
+    moving = [m for m in earlier if write.written.sent <= m.until if m.fault.began <= write.gone_by]
     cause = None
-    if tree is not None and not migrations:
-        cause = _Lineage(tree, changes, Primaries.of(recorded)).cause_of(write)
+    if tree is not None and not any(each.moves_nodes for each in moving):
+        lineage = _Lineage(tree, changes, Primaries.of(recorded))
+        cause = lineage.follow(write, moving) if moving else lineage.cause_of(write)
     if cause is None:
-        cause = Cause(_candidates(write, migrations, recorded), migrations=migrations)
-    carrier = _migration_to_reader(write, changes)
-    if carrier is None or carrier in migrations:
+        cause = Cause(_candidates(write, moving, recorded), migrations=[m.fault for m in moving])
+    carrier = _migration_to_reader(write, earlier, changes)
+    if carrier is None or carrier in moving:
         return cause
     # The events decide what a hunt excuses, so this migration must not add to them.
     is_measured = cause.is_measured and not cause.events
-    return cause._replace(migrations=[carrier, *migrations], is_measured=is_measured)
+    return cause._replace(migrations=[carrier.fault, *cause.migrations], is_measured=is_measured)
 
 
-def _migration_to_reader(write: MissingWrite, changes: PrimaryChanges) -> FaultSpan | None:
+def _migration_to_reader(
+    write: MissingWrite, earlier: Sequence[Migration], changes: PrimaryChanges
+) -> Migration | None:
     """Return the last migration before a read in another shard than that of the write.
 
     The servers may complete an interrupted migration long after its fault was healed.
     """
-    if write.missed is None or not (earlier := changes.migrations(0, write.missed.answered)):
+    if write.missed is None or not earlier:
         return None
     shards = {changes.shard_of(each.node, each.answered) for each in (write.written, write.missed)}
     if None in shards or len(shards) == 1:
         return None
-    between = [e for e in earlier if {e.details.get("source"), e.details.get("target")} == shards]
-    return (between or earlier)[-1]
+    return ([each for each in earlier if each.shards == shards] or earlier)[-1]
 
 
 def earlier_events(end: int, recorded: Recorded) -> Cause:
@@ -106,7 +116,8 @@ def earlier_events(end: int, recorded: Recorded) -> Cause:
     changes = PrimaryChanges.of(recorded)
     promotions = [each for each in changes.changes if each.earliest <= end]
     restarts = _restarts_of_primaries(0, end, recorded)
-    return Cause(_in_order([*promotions, *restarts]), migrations=changes.migrations(0, end))
+    migrations = [each.fault for each in migrations_between(0, end, recorded)]
+    return Cause(_in_order([*promotions, *restarts]), migrations=migrations)
 
 
 class _Lineage:
@@ -138,6 +149,45 @@ class _Lineage:
         # Only a known reader shows that nothing explains the missing write.
         return cause if cause is None or cause.events or readers or not write.missed else None
 
+    def follow(self, write: MissingWrite, migrations: Sequence[Migration]) -> Cause | None:
+        """Return the events that may have lost a write, or a copy that a migration made of it.
+
+        Returns None if a migration alone may have lost the write.
+        """
+        copy = write.held._replace(sent=write.written.sent)
+        own = self.cause_of(write._replace(written=copy))
+        if own is None:
+            return None
+        # If the holder's line has the write, an earlier promotion may have reclaimed its slot.
+        since, events = write.held.sent if own.events else 0, list(own.events)
+        for copy in self._imports(migrations, since, write.gone_by):
+            if (cause := self.cause_of(MissingWrite(copy, copy, write.gone_by))) is None:
+                return None
+            events += [e for e in cause.events if e not in events and _began(e) <= write.gone_by]
+        if len(events) == 1 and (own.events or self._has_discarded_data(events[0])):
+            return own._replace(events=events)
+        faults = [each.fault for each in migrations]
+        return Cause(_in_order(events), migrations=faults) if own.events else None
+
+    def _imports(self, migrations: Sequence[Migration], since: int, until: int) -> Iterator[Visit]:
+        """Yield each primary that may have imported a key in an interval, and when."""
+        for migration, term in product(migrations, self._terms):
+            begin = max(since, migration.fault.began, term.after)
+            end = int(min(until, migration.until, term.ended_by))
+            if begin <= end and migration.involves(self._changes.shard_of(term.node, end)):
+                yield Visit(term.node, begin, end)
+
+    def _has_discarded_data(self, event: Event) -> bool:
+        """Return whether the polls prove that a term began with less data than its parent had."""
+        number = next(each for each in self._tree.forks if self._event_of(each) == event)
+        parent, offset = self._tree.forks[number]
+        offsets = (each.offset or 0 for each in self._terms[parent].replies)
+        is_behind = offset is not None and offset < max(offsets, default=0)
+        return is_behind or self._terms[number].began_empty
+
+    def _event_of(self, number: int) -> Event:
+        return self._terms[number].restart or self._changes.by_term[number]
+
     def _terms_of(self, visit: Visit) -> list[int]:
         """Return the terms that may have executed an operation."""
         return [
@@ -161,10 +211,19 @@ class _Lineage:
                 found.append(self._displacing(root, origin, line))
                 # A primary that restarted before the promotion had not been replaced yet.
                 abandoned, displacing = self._terms[root], self._terms[found[-1]]
-                has_returned = abandoned.restart is not None and abandoned.since > displacing.after
+                has_returned = abandoned.restart is not None and (
+                    abandoned.restart.returned >= self._began_by(found[-1])
+                )
                 has_second_primary |= has_returned or displacing.restart is not None
-        events = [self._terms[e].restart or self._changes.by_term[e] for e in sorted({*found})]
-        return Cause(events, is_measured=True, has_second_primary=has_second_primary)
+        # A term that began after a read does not explain what that read lacked.
+        end = write.missed.answered if write.missed else math.inf
+        events = [self._event_of(e) for e in sorted({*found}) if self._terms[e].after <= end]
+        return Cause(events, True, has_second_primary=has_second_primary and bool(events))
+
+    def _began_by(self, number: int) -> int:
+        """Return the time by which a term had certainly begun."""
+        event, seen = self._event_of(number), self._terms[number].since
+        return min(seen, event.latest) if isinstance(event, Change) else seen
 
     def _terms_without(self, write: MissingWrite, origin: int, line: list[int]) -> list[int]:
         """Return the descendants of a write's term that may have been the first to lack it."""
@@ -201,18 +260,22 @@ class _Lineage:
 
 
 def _candidates(
-    write: MissingWrite, migrations: Sequence[FaultSpan], recorded: Recorded
+    write: MissingWrite, migrations: Sequence[Migration], recorded: Recorded
 ) -> list[Event]:
     """Return the events of the loss window, and those that replaced the holder or the reader."""
     all_changes, holder = PrimaryChanges.of(recorded), write.held.node
     reader = write.missed.node if write.missed else holder
-    since = min([write.held.sent, *(each.began for each in migrations)])
-    changes = [
-        each
-        for each in all_changes.changes
-        if each.earliest <= write.gone_by
-        if all_changes.may_share_data(holder, each.new, write.gone_by)
-    ]
+    since = min([write.held.sent, *(each.fault.began for each in migrations)])
+    moved = [each for each in migrations_between(0, write.gone_by, recorded) if each.moves_nodes]
+    shards = {all_changes.shard_of(each, write.gone_by) for each in (holder, reader)}
+
+    def may_have_key(node: str | None) -> bool:
+        shard = all_changes.shard_of(node, write.gone_by) if node else None
+        if shard in shards or any(each.involves(shard) for each in (*migrations, *moved)):
+            return all_changes.may_share_data(holder, node, write.gone_by)
+        return shard is None or None in shards
+
+    changes = [e for e in all_changes.changes if e.earliest <= write.gone_by if may_have_key(e.new)]
 
     def promoted_at(node: str, time: int) -> int:
         return max((c.latest for c in changes if c.new == node and c.latest <= time), default=-1)
@@ -227,12 +290,8 @@ def _candidates(
     is_own = found and found[0].new == holder and found[0].earliest <= write.held.sent
     if is_own and not migrations and any(each.new == reader for each in found):
         del found[0]
-    restarts = [
-        each
-        for each in _restarts_of_primaries(since, write.gone_by, recorded, reader)
-        if all_changes.may_share_data(holder, each.node, write.gone_by)
-    ]
-    return _in_order([*found, *restarts])
+    restarts = _restarts_of_primaries(since, write.gone_by, recorded, reader)
+    return _in_order([*found, *(each for each in restarts if may_have_key(each.node))])
 
 
 def _restarts_of_primaries(
@@ -241,6 +300,7 @@ def _restarts_of_primaries(
     """Return the restarts of an interval after which a node may have served as the primary."""
     promotions, changes = Promotions.of(recorded), PrimaryChanges.of(recorded)
     nodes = recorded.record.nodes if recorded.record else ()
+    have_nodes_moved = any(each.moves_nodes for each in migrations_between(0, until, recorded))
 
     def may_serve(node: str, time: int) -> bool:
         if nodes and node not in nodes:  # an auxiliary process, such as a Sentinel
@@ -253,8 +313,12 @@ def _restarts_of_primaries(
         each
         for each in possible_restarts(recorded)
         if since <= each.stopped and each.returned <= until
-        if each.node is None or may_serve(each.node, each.returned) or changes.migrations(0, until)
+        if each.node is None or may_serve(each.node, each.returned) or have_nodes_moved
     ]
+
+
+def _began(event: Event) -> int:
+    return event.earliest if isinstance(event, Change) else event.returned
 
 
 def _in_order(events: list[Event]) -> list[Event]:

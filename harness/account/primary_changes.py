@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from itertools import pairwise
 from typing import Final, NamedTuple
 
 from harness.account.epoch_tree import EpochTree
 from harness.account.faults import Faults
+from harness.account.migrations import migrations_between
 from harness.account.polled_lineage import Term, polled_lineage
 from harness.account.primaries import POLL_SKEW_NS, Primaries, Role
 from harness.history.fault_timeline import FaultSpan
@@ -125,7 +126,10 @@ class PrimaryChanges:
     def may_share_data(self, node: str | None, other: str | None, time: int) -> bool:
         """Return False if two nodes have been in different shards until a time."""
         found = self._recorded.record and self._recorded.record.found
-        if not (node and other and found) or self.migrations(0, time):
+        if not (node and other and found):
+            return True
+        migrations = migrations_between(0, time, self._recorded)
+        if all(any(m.involves(self.shard_of(e, time)) for m in migrations) for e in (node, other)):
             return True
         return not any((node in each.nodes) != (other in each.nodes) for each in found.shards)
 
@@ -136,25 +140,18 @@ class PrimaryChanges:
         spans = self._primaries.reported(node, "replica")
         return next((since for since, _ in spans if change.earliest < since), float("inf"))
 
-    def migrations(self, since: int, until: int) -> list[FaultSpan]:
-        """Return the faults that may have moved slots or replicas in an interval.
-
-        A migration that was still in progress when its fault was healed has no known end.
-        """
-        return [
-            each
-            for each in self._faults.tagged("reshards").possibly_active(0, until)
-            if since <= each.possibly_until or each.effect.get("goes_on")
-        ]
-
-    def faults_that_emptied(self, change: Change, since: int) -> list[FaultSpan]:
-        """Return the faults after which a promoted replica may lack data that it once had."""
+    def faults_that_emptied(
+        self, change: Change, since: int, slots: Collection[int] = ()
+    ) -> list[FaultSpan]:
+        """Return the faults after which a promoted replica may lack data of some slots."""
+        shard = self.shard_of(change.new, change.latest) if change.new else None
+        migrations = migrations_between(since, change.latest, self._recorded)
         restarts = self._faults.possibly_active(since, change.latest).where(
             lambda each: not each.facts.keeps_memory and not each.facts.has("reshards")
         )
         return [
             *(each for each in restarts if change.new in each.victims or not each.victims),
-            *self.migrations(since, change.latest),
+            *(each.fault for each in migrations if each.concerns(slots, shard)),
         ]
 
 

@@ -80,6 +80,7 @@ class Recorded:
         self._history = history
         self.record = record
         self.imported_faults: Sequence[FaultSpan] = ()
+        self.keys_of: Callable[[Op], Sequence[str]] = lambda op: ()  # as named on the servers
         self._columns: dict[tuple[bool, bool, bool], Columns] = {}
         self._derived: dict[Hashable, Any] = {}
 

@@ -45,11 +45,13 @@ class Attribution(NamedTuple):
 
     Attributes:
         broken_promises: The planned failovers among the events, if they must cause no such thing.
+        excusing: The events that would allow the violation if they had caused it.
     """
 
     found: ViolationCause
     design: Design
     broken_promises: Sequence[Change] = ()
+    excusing: Sequence[Event] = ()
 
     @property
     def cause(self) -> Cause:
@@ -129,18 +131,19 @@ def _attribute_alone(
         return Attribution(found, Design.ALLOWED)
     changes = (each for each in found.cause.events if isinstance(each, Change))
     planned = [each for each in changes if _is_ruled_out(violation, each, found.cause, recorded)]
-    answers = {
-        Design.BUG if event in planned else answer
+    by_event = [
+        (event, Design.BUG if event in planned else answer)
         for event in found.cause.events
         for answer in _answers(violation, event, found, hunting, run, recorded)
-    }
+    ]
+    answers = {answer for _, answer in by_event}
     design = Design.UNDECIDED if len(answers) > 1 else next(iter(answers), Design.BUG)
     # A check lists only a sample of the lost writes. In real time, no rule reports the others.
     is_sample = lost and OBSERVER_CHECK not in results.claims and bool(hunting.weaknesses)
     if design is not Design.BUG and is_sample and workload is not None:
         promises = FailoverPromises(recorded, workload)
         design = Design.BUG if any(each.violation for each in promises.evaluate()) else design
-    return Attribution(found, design, planned)
+    return Attribution(found, design, planned, [e for e, a in by_event if a is Design.ALLOWED])
 
 
 def _answers(
@@ -188,7 +191,7 @@ def _facts_of(event: Event, found: ViolationCause, run: RunFacts, recorded: Reco
     """Return the facts of a run in which only this event and its preconditions had occurred."""
     if isinstance(event, Change):
         since = 0 if found.write is None else found.write.written.sent
-        faults = PrimaryChanges.of(recorded).faults_that_emptied(event, since)
+        faults = PrimaryChanges.of(recorded).faults_that_emptied(event, since, found.slots)
         failovers = [(event.old or "", event.new or "")]
     else:
         earlier = Faults.of(recorded).possibly_active(0, event.stopped)

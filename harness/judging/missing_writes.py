@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from harness.account.loss_causes import Cause, MissingWrite, Visit, cause_of_loss, earlier_events
+from harness.account.migrations import slots_of
 from harness.account.primary_changes import Change
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
@@ -33,6 +34,11 @@ class ViolationCause(NamedTuple):
     is_confirmed: bool | None = None
 
     @property
+    def slots(self) -> frozenset[int]:
+        """The hash slots of the missing write; empty if they are not known."""
+        return self.write.slots if self.write else frozenset()
+
+    @property
     def replacement(self) -> Change | None:
         """The failover that had replaced a primary before it accepted the lost write, if any."""
         write, events = self.write, self.cause.events
@@ -58,6 +64,7 @@ def cause_of(violation: Violation, recorded: Recorded) -> ViolationCause:
             executed_by = pair.outcome.time if pair.type == "ok" else first.outcome.time
             written = Visit(node_of(pair) or holder, pair.invoke.time, executed_by)
             write = _missing_write(written, window, exposing, is_lost=violation.rank == "lost")
+            write = write._replace(slots=slots_of(pair, recorded))
             # An application sends its own WAITs, whose broken promises the check `waited` reports.
             is_confirmed = pair.type == "ok" and not recorded.is_traffic
             return ViolationCause(cause_of_loss(write, recorded), write, is_confirmed)
@@ -76,7 +83,9 @@ def cause_of_write(lost: Pair, recorded: Recorded) -> Cause:
 def _lost_write(lost: Pair, recorded: Recorded) -> MissingWrite:
     window = loss_window(value_presence(None, lost), lost, None, recorded)
     written = Visit(node_of(lost) or "", lost.invoke.time, lost.outcome.time)
-    return _missing_write(written, window, None, is_lost=True)
+    return _missing_write(written, window, None, is_lost=True)._replace(
+        slots=slots_of(lost, recorded)
+    )
 
 
 def _missing_write(

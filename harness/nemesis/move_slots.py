@@ -85,7 +85,7 @@ class MoveSlots(Definition):
         ),
     }
     records = ("first", "last", "source", "target")
-    measures = ("moves", "taken_back", "goes_on")
+    measures = ("moves", "taken_back", "goes_on", "slots")
     effective_if = "at least one slot moved to another shard"
     sentence = "slots {first} to {last} began to migrate from {source} to {target}"
     by_hand = "Migrate the named slots, for example with CLUSTER SETSLOT and MIGRATE."
@@ -175,6 +175,7 @@ class RepeatingMigration:
         self.did = first._asdict()
         self._next = first
         self._system = system
+        self._slots: set[int] = set()  # the first slot of each attempted migration
         self._moves = 0
         self._rolled_back = 0
         self._in_flight = False
@@ -190,6 +191,7 @@ class RepeatingMigration:
                 with contextlib.suppress(Skipped):
                     if self._choose_next is not None and self._moves:
                         self._next = self._choose_next()
+                    self._slots.add(self._next.first)
                     await self._next.begin(self._system)
                     self._in_flight = True
             await asyncio.sleep(POLL_S)  # let clients use the slots on their current shard
@@ -231,7 +233,9 @@ class RepeatingMigration:
         shard = self._system.target.topology().shard_named(self._next.target)
         # When slots migrate one by one, the first slot changes its owner long before the last.
         begun = self._in_flight and shard is not None and shard.serves(self._next.first)
-        measured = {"moves": self._moves, "taken_back": self._rolled_back}
+        measured: dict[str, Any] = {"moves": self._moves, "taken_back": self._rolled_back}
+        if self._choose_next is not None:
+            measured["slots"] = sorted(self._slots)
         # A Python model's migrations finish within a second.
         if self._in_flight and not runs_models(self._system.env):
             measured["goes_on"] = True

@@ -315,6 +315,7 @@ _EFFECT_FORMATTERS: Final[Mapping[str, Callable[[Any], str]]] = {
     "was": lambda value: f"the value until then was {value}",
     "moves": lambda count: format_count(count, "slot migration"),
     "taken_back": lambda count: f"{count} of them rolled back" if count else "",
+    "slots": lambda _: "",
     "goes_on": lambda _: "the last migration was still in progress",
     "joined": lambda shard: f"the node rejoined {shard}",
     "version": lambda version: f"the version is now {version}",

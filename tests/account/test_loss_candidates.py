@@ -84,7 +84,12 @@ SEEN_LATE = routes((11_000, "n2"), (15_000, "n3"))
         ),
         "another shard's primary restarted": ([kill("n4"), routes()], {}, []),
         "a replica restarted": ([routes(), kill("n3")], {}, []),
-        "it may have moved": ([routes(), migration(2_000), kill("n3")], {}, ["restart n3"]),
+        "slots had moved": ([routes(), migration(2_000), kill("n3")], {}, []),
+        "it may have moved": (
+            [routes(), fault("move-replica", 2_000, 2_100), kill("n3")],
+            {},
+            ["restart n3"],
+        ),
         "the reader restarted": (
             [routes((15_000, "n2")), kill("n3")],
             {"reader": "n3"},

@@ -189,14 +189,19 @@ TO_N2 = {"following": "n1", "fork": 4_000}
             {"last": "n2", "missed": ("n1", 11_000), "is_lost": False},
             [],
         ),
-        but_it_explains_a_loss=(
+        nor_a_read_of_a_write_that_never_returned=(
             lossy_failover(),
             {"last": "n2", "missed": ("n1", 11_000), "gone_by": 11_000},
-            ["promotion n2 12"],
+            [],
+        ),
+        a_stale_reader_is_explained_by_its_own_replacement=(
+            nodes().promote(5_000, "n2", **TO_N2).promote(12_000, "n3", following="n2", fork=9_000),
+            {"writer": "n2", "last": "n3", "missed": ("n1", 11_000)},
+            ["promotion n2 5"],
         ),
         a_stale_reader_does_not_show_what_lost_it=(
             nodes().promote(5_000, "n2", **TO_N2).promote(12_000, "n3", following="n2", fork=9_000),
-            {"writer": "n2", "last": "n3", "missed": ("n1", 11_000)},
+            {"writer": "n2", "last": "n3", "missed": ("n1", 13_000)},
             ["promotion n3 12"],
         ),
         a_replica_missed_it_after_a_failover=(

@@ -14,6 +14,7 @@ from harness.account.attempts import DescribesWrites, change_test, write_test
 from harness.account.faults import Faults
 from harness.account.loss_causes import MissingWrite, Visit, cause_of_loss
 from harness.account.lost_writes import known_lost_writes
+from harness.account.migrations import slots_of
 from harness.account.primaries import Primaries
 from harness.account.primary_changes import Change, PrimaryChanges
 from harness.history.event_types.global_invariants import GlobalViolation
@@ -209,7 +210,8 @@ class FailoverPromises:
         by_change: dict[int, list[Pair]] = {}
         for pair in lost or ():
             written = Visit(pair.outcome.node or "", pair.invoke.time, pair.outcome.time)
-            write = MissingWrite(written, held=written, gone_by=self._recorded.ended_at)
+            slots = slots_of(pair, self._recorded)
+            write = MissingWrite(written, written, self._recorded.ended_at, slots=slots)
             cause = cause_of_loss(write, self._recorded)
             causes = [each for each in planned if each in cause.events]
             if causes and len(causes) == len(cause.events) and not cause.has_second_primary:
