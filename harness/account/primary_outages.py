@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from bisect import bisect_right
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from itertools import pairwise
 from typing import Final, NamedTuple
 
 from harness.account.faults import Faults
-from harness.account.intervals import merged
+from harness.account.intervals import Window, merged
 from harness.account.primaries import Primaries
 from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS
 from harness.account.stops import stops_of
+from harness.history.columns import OPEN
 from harness.history.event_types.elections import FailoverAwaited
 from harness.history.recorded import Recorded
 
@@ -25,6 +27,7 @@ class PrimaryOutage(NamedTuple):
 
     Attributes:
         waits: What the run observed about a possible failover meanwhile.
+        is_partitioned: Whether the primary kept running, and may have served clients.
     """
 
     node: str
@@ -33,6 +36,7 @@ class PrimaryOutage(NamedTuple):
     until: int
     replaced_by: str | None
     waits: list[FailoverAwaited]
+    is_partitioned: bool = False
 
 
 def primary_outages(recorded: Recorded) -> list[PrimaryOutage]:
@@ -58,21 +62,44 @@ def _derive(recorded: Recorded) -> list[PrimaryOutage]:
         for (begin, node), (end, successor) in pairwise(bounds):
             assert node is not None
             waits = [each for each in all_waits if each.primary == node]
+            stops = [(each.since, each.until) for each in stops_of(recorded, node)]
             down = [
                 *vacant,
                 *primaries.reported(node, None),
-                *((each.since, each.until) for each in stops_of(recorded, node)),
+                *stops,
                 *((each.since, each.until) for each in waits if each.excused != "unconfirmed"),
                 *_isolations(recorded, node),
             ]
             in_term = ((max(a, begin), min(b, end)) for a, b in down if a < end and b > begin)
-            spans = merged(in_term, MAX_GAP_NS)
+            spans = _merged_until(_returns(recorded, node, stops), in_term)
             for since, until in spans:
                 is_last = until == spans[-1][1] and end - until <= PROMOTION_DETECTION_DELAY_NS
                 during = [each for each in waits if each.since <= until and since <= each.until]
                 new = successor if is_last else None
-                found.append(PrimaryOutage(node, shard, since, until, new, during))
+                is_stopped = any(a <= until and since <= b for a, b in stops)
+                faults = Faults.of(recorded).possibly_active(since, until)
+                is_cut = not is_stopped and any(each.blocked_process_links for each in faults)
+                found.append(PrimaryOutage(node, shard, since, until, new, during, is_cut))
     return sorted(found, key=lambda each: each.since)
+
+
+def _returns(recorded: Recorded, node: str, stops: Iterable[Window]) -> Iterator[int]:
+    """Yield a node's first reply after each stop, unless a fault may still have isolated it."""
+    isolating = Faults.of(recorded).where(lambda f: f.blocked_process_links or f.facts.is_opaque)
+    for since, _ in stops:
+        later = recorded.primary_table.between("began", since)
+        served = later.where(lambda pair: pair.type == "ok" and pair.outcome.node == node)
+        if served and not isolating.possibly_active(time := min(served.column("ended"))):
+            yield time
+
+
+def _merged_until(returns: Iterable[int], spans: Iterable[Window]) -> list[Window]:
+    """Merge spans, but end each at the next return: polls and monitors notice a return late."""
+    ends, by_end = [*sorted(returns), OPEN], defaultdict[int, list[Window]](list)
+    for since, until in spans:
+        end = ends[bisect_right(ends, since)]
+        by_end[end].append((since, min(until, end)))
+    return [span for end in sorted(by_end) for span in merged(by_end[end], MAX_GAP_NS)]
 
 
 def _isolations(recorded: Recorded, node: str) -> Iterator[tuple[int, int]]:

@@ -17,6 +17,7 @@ from harness.account.loss_causes import Cause, Event
 from harness.account.primary_changes import Change, PrimaryChanges
 from harness.checkers.datatypes.queue import ELEMENT_LOST
 from harness.checkers.durability.reloaded_files import RELOAD_CHECK
+from harness.checkers.health.failover import is_forbidden_by_settings
 from harness.checkers.health.global_invariants import OBSERVER_CHECK
 from harness.checkers.replication.failover_promises import (
     REPLICATION_FAILOVER,
@@ -113,6 +114,8 @@ def _attribute_alone(
         return Attribution(found, Design.ALLOWED)  # no lease survives a wrong clock
     if record is None:
         return Attribution(found, Design.UNDECIDED)
+    if is_forbidden_by_settings(results.claims.get(violation.claim), recorded):
+        return Attribution(found, Design.ALLOWED)
     try:
         hunting = hunt_config_of(record.spec.target, record.spec.program)
     except UsageError:  # the target of a stored run is not installed

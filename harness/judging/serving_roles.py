@@ -33,11 +33,12 @@ def role_of(pair: Pair, recorded: Recorded) -> str:
     promotions = [c for c in changes.changes if c.new == node and c.earliest <= pair.outcome.time]
     roles = primaries.roles_of(node)
     is_promoted = any(sent < _first_report_of(each, roles) for each in promotions)
-    if reported == {REPLICA} and not is_promoted:
+    replied_as_primary = pair.outcome.role == PRIMARY  # a reply outweighs a poll, which is older
+    if reported == {REPLICA} and not (is_promoted or replied_as_primary):
         return REPLICA
     routes = [each for each in primaries.routes_to(node) if each.since <= pair.outcome.time]
     has_peers = recorded.record is None or len(recorded.record.nodes) != 1
-    if node is None or not has_peers or not (promotions or routes or pair.outcome.role == PRIMARY):
+    if node is None or not has_peers or not (promotions or routes or replied_as_primary):
         return ""
     # A read that a client sent to a chosen node says nothing about that node's role.
     if pair.invoke.node is not None and PRIMARY not in (*reported, pair.outcome.role):
@@ -51,7 +52,9 @@ def role_of(pair: Pair, recorded: Recorded) -> str:
     )
     if next(successors, None) is None:
         return PRIMARY
-    return OLD_PRIMARY if not primaries.roles or PRIMARY in reported else ""
+    # A node that polls show as a replica may have been promoted again, unnoticed.
+    is_primary = PRIMARY in reported or (replied_as_primary and REPLICA not in reported)
+    return OLD_PRIMARY if not primaries.roles or is_primary else ""
 
 
 def _first_report_of(promotion: Change, roles: Sequence[Role]) -> int:

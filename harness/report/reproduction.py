@@ -266,7 +266,7 @@ def _expectation(checked: CheckedRun, violation: Violation, found: Attribution) 
             "no acknowledged write. No fault interfered with it."
         )
     yield f"Observed: {escape_markdown(violation.sentence)}."
-    if found.design is Design.ALLOWED and checked.results.guarantees:
+    if found.design is Design.ALLOWED and checked.results.guarantees and violation.rank != "time":
         yield "The server guarantees only this:"
         yield "\n".join(f"- {escape_markdown(each)}." for each in checked.results.guarantees)
 

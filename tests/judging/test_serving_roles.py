@@ -46,6 +46,11 @@ REQUEST = fault("failover", 9_000, 9_100, old="n1", new="n2")
             N2,
             REPLICA,
         ),
+        "but its reply does": (
+            [routes(), REQUEST, reports((0, "n2", REPLICA), (10_500, "n2", None))],
+            N2 | {"role": PRIMARY},
+            PRIMARY,
+        ),
         "a client chose the node": ([routes()], {"node": "n1"}, ""),
         "and it reported its role": (
             [routes(), reports((0, "n1", PRIMARY))],
@@ -55,6 +60,16 @@ REQUEST = fault("failover", 9_000, 9_100, old="n1", new="n2")
         "it had been replaced": ([TO_N2], N1, OLD_PRIMARY),
         "and still reported its old role": ([TO_N2, reports((0, "n1", PRIMARY))], N1, OLD_PRIMARY),
         "or was silent": ([TO_N2, reports((0, "n1", None))], N1, ""),
+        "but replied as a primary": (
+            [TO_N2, reports((0, "n1", None))],
+            N1 | {"role": PRIMARY},
+            OLD_PRIMARY,
+        ),
+        "after it had been a replica": (
+            [TO_N2, reports((6_000, "n1", REPLICA))],
+            N1 | {"role": PRIMARY},
+            "",
+        ),
         "it had returned": ([routes((5_000, "n2"), (7_000, "n1"))], N1, PRIMARY),
         "another shard failed over": ([routes((5_000, "n5", "s2"))], N1, PRIMARY),
         "although slots had moved": (

@@ -19,7 +19,7 @@ from harness.checkers.deadlines import Deadline, max_recovery_of
 from harness.checkers.health.longest_outage import BLOCKED
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
-from harness.history.event_types.elections import FailoverAwaited, FailoverTiming
+from harness.history.event_types.elections import FailoverAwaited, FailoverBlocked, FailoverTiming
 from harness.history.event_types.observations import ACCESS, BlindSpot
 from harness.history.faults import FaultFacts
 from harness.history.recorded import Recorded
@@ -32,7 +32,9 @@ OVERDUE_FACTOR: Final = 3  # times the expected failover time
 RETRIES: Final = 2
 # A process that has just restarted may need seconds before it votes, whatever the timeouts are.
 MIN_LIMIT_MS: Final = 10_000
+_FORBIDDING_SETTINGS: Final = {("replica-priority", "0"), ("cluster-replica-no-failover", "yes")}
 MAX_DESCRIBED: Final = 3  # outages in a message; the evidence has all
+PERMANENT: Final = "permanent"  # in the evidence: the monitors report that no retry can succeed
 _EXCUSES: Final = {
     "no-replica": "no replica was running",
     "no-candidate": "no running replica was in sync or stood for election",
@@ -101,6 +103,16 @@ class FailsOver:
         )
 
 
+def is_forbidden_by_settings(check: Verdict | None, recorded: Recorded) -> bool:
+    """Return whether a setting in force confirms the monitors' reason never to fail over."""
+    if check is None or recorded.record is None or not check.evidence.get(PERMANENT):
+        return False
+    settings = {(each.name, each.value) for each in recorded.record.target.settings}
+    obstacles = (o for event in recorded.events.of(FailoverBlocked) for o in event.what.obstacles)
+    # Only the Sentinels know how many they are, and so whether the quorum exceeds their majority.
+    return bool(settings & _FORBIDDING_SETTINGS) or any(o.condition == "quorum" for o in obstacles)
+
+
 def _blocked_by_setting(recorded: Recorded) -> BlockedFailover | None:
     """Return a failover that a setting blocked, in a run whose random faults were too short.
 
@@ -159,8 +171,9 @@ def _summary(
 def _describe(outage: PrimaryOutage) -> str:
     new = outage.replaced_by
     outcome = f"replaced by {new}" if new else "not replaced in that time"
+    state = "cut off" if outage.is_partitioned else "down"
     return (
-        f"the primary {outage.node} was down from {outage.since / 1e9:.1f} s to "
+        f"the primary {outage.node} was {state} from {outage.since / 1e9:.1f} s to "
         f"{outage.until / 1e9:.1f} s and was {outcome}"
     )
 
@@ -247,7 +260,8 @@ def _problem(
         evidence[BLOCKED] = msgspec.to_builtins(blocked)
     verdict = Verdict(valid=False, why=why, evidence=evidence)
     if status.is_permanent and waited_ms >= timing.expected_ms:
-        return replace(verdict, basis="proof")  # no deadline would help
+        # No deadline would help.
+        return replace(verdict, basis="proof", evidence={**evidence, PERMANENT: True})
     outcome: Valid = UNKNOWN
     if waited_ms >= retries_ms:
         # A primary that returns because the fault is healed has not been replaced.

@@ -7,17 +7,20 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from harness.checkers.health.failover import FailsOver
+from harness.checkers.health.failover import FailsOver, is_forbidden_by_settings
 from harness.checkers.verdict import UNKNOWN
 from harness.history.event_types.elections import (
     FailoverAwaited,
+    FailoverBlocked,
     FailoverPolicy,
     FailoverStatus,
     FailoverTiming,
+    Obstacle,
 )
 from harness.history.event_types.observations import ACCESS, BlindSpot, Stall, StallsSeen
 from harness.history.events import FaultBegan, FaultEnded, Primaries, operations
 from harness.history.operations import History
+from harness.history.record import Setting
 from harness.history.recorded import Recorded
 from harness.history.schema.reasons import Reason
 from harness.running.execution.failover_watch import FailoverWatch
@@ -107,6 +110,27 @@ def test_time_under_other_faults_does_not_count():
     assert check(30, cause="partition", effective=False).valid is True
 
 
+@pytest.mark.parametrize(
+    ("setting", "condition", "status", "expected"),
+    [
+        ("quorum 3", "quorum", PERMANENT, True),
+        ("replica-priority 0", "priority", PERMANENT, True),
+        ("cluster-replica-no-failover yes", "no-failover", PERMANENT, True),
+        ("replica-priority 100", "priority", PERMANENT, False),
+        ("quorum 2", "sentinel-majority", PERMANENT, False),
+        ("quorum 3", "quorum", SILENT, False),  # the quorum was an obstacle only for a while
+    ],
+)
+def test_only_a_setting_in_force_explains_a_missing_failover(setting, condition, status, expected):
+    obstacles = (Obstacle(condition=condition, text="", remedy=""),)
+    recorded = timeline((99, FailoverBlocked(primary="n1", since=0, until=S, obstacles=obstacles)))
+    recorded.record = record_with(Spec())
+    recorded.record.target = Mock(settings=[Setting(*setting.split())])
+    verdict = check(30, status=status)
+    assert verdict.valid is False
+    assert is_forbidden_by_settings(verdict, recorded) is expected
+
+
 def test_users_fault_counts_only_if_the_monitors_confirm_it():
     assert check(30, cause="unplug").valid is True
     assert check(30, cause="unplug", status=FailoverStatus(is_due=True)).valid is False
@@ -126,7 +150,8 @@ def test_an_outage_is_reported_even_if_a_stored_run_recorded_no_wait(cause):
     verdict = FailsOver().check(recorded)
     (outage,) = verdict.evidence["outages"]
     assert verdict.valid is True
-    assert "n1 was down from 3.0 s to 15.0 s and was not replaced" in verdict.why
+    state = "cut off" if cause == "partition" else "down"
+    assert f"n1 was {state} from 3.0 s to 15.0 s and was not replaced" in verdict.why
     assert outage["excused"] in verdict.why
 
 
