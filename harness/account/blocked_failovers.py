@@ -51,6 +51,10 @@ class BlockedFailover(msgspec.Struct, frozen=True, kw_only=True):
         return any(each.blocks for each in self.stages)
 
     @property
+    def blocked_s(self) -> float:
+        return sum(each.seconds for each in self.stages if each.blocks)
+
+    @property
     def explanation(self) -> str:
         """A clause such as `the failover of n1 was blocked: for 4.0 s, no replica …`."""
         alike: dict[str, list[str]] = {}

@@ -248,7 +248,8 @@ def _coverage_advice(
 
     A longer run is the last resort, because more time removes none of the other obstacles.
     """
-    coverage = results.claims.get("coverage")
+    coverage, blocked = results.claims.get("coverage"), blocked_failover_of(results.claims)
+    is_short_of_operations = Reason.TOO_FEW_OPERATIONS in reasons
     if (kind := _forbidden_fault(record, results)) is not None:
         text = f"The servers do not seem to permit {kind}. Allow it, or choose another fault."
         yield Advice(text=text)
@@ -257,6 +258,9 @@ def _coverage_advice(
     elif coverage is not None and "always_failed" in coverage.evidence:
         failed = msgspec.convert(coverage.evidence["always_failed"], AlwaysFailed)
         yield from _always_failed_advice(record, failed)
+    elif blocked and 2 * blocked.blocked_s > record.spec.time_limit_s and is_short_of_operations:
+        text = "A blocked failover took most of the run, and would recur in a longer run."
+        yield Advice(text=f"{text} Remedy: {blocked.remedy}." if blocked.remedy else text)
     else:
         yield from _longer_run_advice(record, results)
 

@@ -75,7 +75,8 @@ TILT: Final = Condition(
     "tilt",
     "So many Sentinels report `sentinel_tilt:1` in INFO that the others are fewer than the quorum.",
     "too many Sentinels were in TILT mode (for 30 s after a stall or a clock change)",
-    "keep the Sentinels from stalling on their CPU, disk or name lookups",
+    "keep the Sentinels' clocks from being stepped, and the Sentinels from stalling on their CPU, "
+    "disk or name lookups",
 )
 QUORUM: Final = Condition(
     "quorum",

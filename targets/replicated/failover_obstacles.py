@@ -16,7 +16,7 @@ from harness.redis.cluster_nodes import ClusterMember
 from targets.replicated import failover_conditions as conditions
 
 Fields = Mapping[str, str]
-DETECTION_MARGIN_MS: Final = 1000  # a monitor pings once a second, so it notices a failure late
+DETECTION_MARGIN_MS: Final = 1000  # a monitor may ping only a second after a failure
 PING_VALIDITY_MS: Final = 5000  # a Sentinel ignores a replica that has been silent for longer
 LINK_DOWN_FACTOR: Final = 10
 _STAGES: Final = ("failover_in_progress", "o_down", "s_down")  # the most advanced first
@@ -28,6 +28,11 @@ class SentinelView(NamedTuple):
     primary: Fields
     replicas: Sequence[Fields]
     peers: Sequence[Fields]
+
+    @property
+    def hides_replicas(self) -> bool:
+        """Whether it may promote a replica that it does not list (`replica-announced no`)."""
+        return int(self.primary.get("num-slaves", 0)) > len(self.replicas)
 
 
 class SentinelPoll(NamedTuple):
@@ -111,6 +116,8 @@ def _of_sentinel(view: SentinelView, tilted: int, running: int | None) -> list[O
     if primary.get("failover-state", "wait_start") not in ("wait_start", "select_slave"):
         return _of_promotion(view)
     found, no_replica = [*_of_voters(view, tilted, running)], conditions.NO_REPLICA.obstacle()
+    if view.hides_replicas:
+        return found
     refusals = ([*_refusals(each, primary)] for each in view.replicas if _replies(each))
     found += _fewest(refusals) if any(map(_replies, view.replicas)) else [no_replica]
     if not found and "o_down" in flags and "failover_in_progress" not in flags:
@@ -124,7 +131,7 @@ def _of_promotion(view: SentinelView) -> list[Obstacle]:
     chosen = (each for each in view.replicas if "promoted" in _flags(each))
     if not is_waiting or all(map(_replies, chosen)):
         return []
-    if not any(map(_replies, view.replicas)):
+    if not (view.hides_replicas or any(map(_replies, view.replicas))):
         return [conditions.NO_REPLICA.obstacle()]
     return [conditions.PROMOTION.timeout(int(view.primary["failover-timeout"]))]
 
@@ -182,7 +189,8 @@ def of_cluster(
     own = [[*_of_replica(each, timeout_ms, has_voters=not found)] for each in views]
     found += _fewest(own) if has_replica else [conditions.NO_REPLICA.obstacle()]
     is_suspected = any(each.primary.is_failing for each in views)
-    if not is_suspected and down_ms <= timeout_ms + DETECTION_MARGIN_MS:
+    # A node is certain to ping another only after half the timeout without a reply.
+    if not is_suspected and down_ms <= timeout_ms + max(DETECTION_MARGIN_MS, timeout_ms // 2):
         return _with_timeout(found, conditions.NODE_TIMEOUT.timeout(timeout_ms))
     return found
 

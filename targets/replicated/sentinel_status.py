@@ -74,8 +74,8 @@ async def _report_of(send: Send, sentinel: str, name: str, voters: int) -> _Repo
     majority = (len(peers) + 1) // 2 + 1
     live_replicas = [each for each in replicas if not is_down(each)]
     has_majority = 1 + sum(not is_down(each) for each in peers) >= majority
-    obstacle = ""
-    if replicas and all(each.get("slave-priority") == "0" for each in replicas):
+    view, obstacle = SentinelView(primary, replicas, peers), ""
+    if {each.get("slave-priority") for each in replicas} == {"0"} and not view.hides_replicas:
         obstacle = '"slave-priority 0" for every replica, which forbids its promotion'
     elif voters < max(majority, int(primary["quorum"])):
         obstacle = await _quorum_error(send, sentinel, name)
@@ -85,7 +85,7 @@ async def _report_of(send: Send, sentinel: str, name: str, voters: int) -> _Repo
         reason=f"{sentinel} reports {quote}",
         is_permanent=bool(obstacle),
     )
-    return _Report(status, SentinelView(primary, replicas, peers))
+    return _Report(status, view)
 
 
 async def _quorum_error(send: Send, sentinel: str, name: str) -> str:

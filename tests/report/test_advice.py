@@ -12,9 +12,11 @@ from unittest import mock
 import msgspec
 import pytest
 
+from harness.account.blocked_failovers import BlockedFailover, Stage
 from harness.checkers.coverage import Coverage
 from harness.checkers.durability.interference import excuse_interference
 from harness.checkers.health.available_time import low_availability_warning
+from harness.checkers.health.longest_outage import BLOCKED
 from harness.checkers.scope import scope_of
 from harness.cli import run as run_module
 from harness.cli.commands import cli
@@ -45,6 +47,7 @@ from harness.running.context import RunContext
 from harness.running.execution.record import build_run_record
 from harness.running.resolution.resolving import workload_of
 from harness.wording import remedies
+from targets.replicated.failover_conditions import TILT
 
 pytestmark = pytest.mark.slow
 
@@ -262,6 +265,16 @@ def test_a_longer_run_is_not_suggested_if_every_attempt_fails_alike(errors, expe
     check = Coverage(minimum={"add": 20}, faults=[], final=False).check(Recorded(history))
     results = results_of("unknown")
     results.claims["coverage"] = msgspec.structs.replace(check, why="reworded")
+    assert expected in next_step(record, results).text
+
+
+@pytest.mark.parametrize(("seconds", "expected"), [(16, "clocks"), (2, "Try a longer run")])
+def test_a_longer_run_is_not_suggested_if_a_failover_was_blocked(seconds, expected: str) -> None:
+    record = record_of("--target sentinel --time-limit 30")
+    results = results_of("unknown", reasons=(Reason.TOO_FEW_OPERATIONS,))
+    stage = Stage(primary="n1", seconds=seconds, obstacles=(TILT.obstacle(),))
+    evidence = {BLOCKED: msgspec.to_builtins(BlockedFailover(stages=[stage]))}
+    results.claims["fails-over"] = Verdict(valid=True, why="", evidence=evidence)
     assert expected in next_step(record, results).text
 
 
