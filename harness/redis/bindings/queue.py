@@ -24,7 +24,7 @@ from harness.errors import UsageError
 from harness.generators import Generator, phases
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
-from harness.history.values.exchanges import Exchange, argument_and_result
+from harness.history.values.exchanges import UNRECORDED, Exchange, argument_and_result
 from harness.history.values.keyed_values import key_of, payload_of
 from harness.history.values.routine_failures import EXEC_ABORT, LOST_RACE
 from harness.redis.bindings import log_claims
@@ -218,6 +218,11 @@ class RedisQueue(Queue, UsesCommands):
                     Exchange(f"{how} tmp {key}", length or element),
                 ]
             return [describe_write(how, f"RPUSH {key} {element}", length)]
+        if f == "kept":
+            moved = pair.value[1][0][1] if pair.type == "ok" else UNRECORDED
+            return [Exchange(f"LRANGE {key}taken 0 -1", moved)]
+        if f == "waiting":  # the history has only the blocked operations
+            return [Exchange("CLIENT LIST")]
         commands = {"pop": f"{how or self._pops[0]} {key}", "read": f"LRANGE {key} 0 -1"}
         return [Exchange(commands[f], payload_of(pair))] if f in commands else []
 

@@ -42,6 +42,7 @@ from harness.redis.bindings.stream_entries import FIELD, parse_entries, parse_st
 from harness.redis.checkers.stream_deliveries import PendingEntries
 from harness.redis.client import RedisConnection, WrongReply, error_code, replies, with_role
 from harness.redis.client.connection import state_created_by
+from harness.wording.sentences import format_value
 from harness.workloads.base import WorkloadOptions, results_by_variant
 from harness.workloads.keyed import element_of
 
@@ -234,7 +235,22 @@ class Stream(RedisQueue):
         if f == "ack":
             element, result = argument_and_result(pair)
             return [Exchange(f"XACK {key} (id of {element})", result)]
-        return [Exchange(f"XREADGROUP {key}", value)] if f == "pop" else []
+        if f == "kept":
+            held = dict(value) if pair.type == "ok" else {}
+            owners = (f"{consumer} has {format_value(held[consumer])}" for consumer in held)
+            return [Exchange(f"XPENDING {key}", ", ".join(owners) or "no entry")]
+        if f == "waiting":
+            return super().exchanges(pair, key)
+        if f == "claim":
+            entry, consumer, was_pending = value
+            command = f"{pair.invoke.how or 'XCLAIM'} {key} {consumer} (id of {entry})"
+            return [Exchange(command, [entry] if was_pending else [])]
+        if f == "look":
+            entry, consumer, deliveries = value
+            state = f"{consumer} has it, delivery count {deliveries}" if consumer else "no entry"
+            return [Exchange(f"XPENDING {key} (id of {entry})", state)]
+        commands = {"pop": f"XREADGROUP {key}", "next": f"XREAD {key} $"}
+        return [Exchange(commands[f], value)] if f in commands else []
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         key, value = op.value
