@@ -255,12 +255,12 @@ def _coverage_advice(
         yield Advice(text=text)
     elif Reason.INEFFECTIVE_FAULTS in reasons and record.spec.requested_failovers:
         yield from _pending_failover_advice(record, results)
-    elif coverage is not None and "always_failed" in coverage.evidence:
-        failed = msgspec.convert(coverage.evidence["always_failed"], AlwaysFailed)
-        yield from _always_failed_advice(record, failed)
     elif blocked and 2 * blocked.blocked_s > record.spec.time_limit_s and is_short_of_operations:
         text = "A blocked failover took most of the run, and would recur in a longer run."
         yield Advice(text=f"{text} Remedy: {blocked.remedy}." if blocked.remedy else text)
+    elif coverage is not None and "always_failed" in coverage.evidence:
+        failed = msgspec.convert(coverage.evidence["always_failed"], AlwaysFailed)
+        yield from _always_failed_advice(record, failed)
     else:
         yield from _longer_run_advice(record, results)
 
