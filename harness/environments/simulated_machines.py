@@ -21,7 +21,7 @@ from harness.history.record import EnvironmentInfo
 from harness.inputs.quantities import parse_duration_s
 from harness.native._core import NANOS, START_NS
 from harness.simulation.link import Delays
-from harness.simulation.process import Process
+from harness.simulation.process import Machine, Process
 from harness.simulation.trace import Trace
 from harness.simulation.world import EPOCH_NS
 from harness.simulation.world import World as SimulatedWorld
@@ -207,15 +207,19 @@ class SimulatedMachines:
 
     # --- clock skew and packet loss
 
+    def _machine_of(self, name: str) -> Machine:
+        """Return the machine of a host or a process, whose clock all its processes share."""
+        return self.world.machines[self.processes.get(name, name)]
+
     async def drift_clock(self, node: str, ppm: int) -> None:
-        self.world.drift(self.world.machines[node], ppm)
+        self.world.drift(self._machine_of(node), ppm)
 
     async def jump_clock(self, node: str, ns: int) -> None:
-        self.world.jump(self.world.machines[node], ns)
+        self.world.jump(self._machine_of(node), ns)
 
     async def clock_error(self, node: str) -> tuple[int, int]:
         now = self.world.loop.now_ns
-        clock = self.world.machines[node].clock
+        clock = self._machine_of(node).clock
         return clock.wall(now) - (now + EPOCH_NS), clock.count(now) - now
 
     async def lose(self, source: str, sink: str, share: float) -> None:

@@ -85,3 +85,9 @@ def test_a_failovers_effect_names_the_replica_that_the_sentinel_chose(tmp_path: 
     )
     assert "MASTER MODE enabled" in (checked.run.path / "logs/n3/n3.log").read_text()
     assert effect["new"] == "n3"
+
+
+def test_a_clock_fault_on_a_sentinel_changes_its_hosts_clock(tmp_path: Path) -> None:
+    jump = fault("clock-jump", 0.2, 0.6, victim="sentinel2", ms=500)
+    checked = run_on(binary_named(REDIS_7), tmp_path, jump, target="sentinel", time_limit_s=1)
+    assert effective_faults(checked) == {"clock-jump"}
