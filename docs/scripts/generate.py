@@ -28,8 +28,10 @@ from harness.cli.list_ import (
 from harness.history import Op, events
 from harness.history.record import Setting
 from harness.history.results import Results, Verdict, ViolationRecord
+from harness.hunting import Precondition
 from harness.inputs.safe_steps import as_sentence, safe_steps
 from harness.nemesis import catalogue
+from harness.redis.preconditions import PRECONDITIONS
 from harness.redis.track_record import SYMPTOMS
 from harness.registry import load, names
 from harness.running.resolution.resolving import workload_class
@@ -218,10 +220,17 @@ def recognized_bugs_table() -> str:
                 for each in ranges.split()
             ),
             inspect.cleandoc(has_symptoms.__doc__ or "").split("\n\n")[0],
+            _describe_precondition(PRECONDITIONS[bug.id]),
         ]
         for bug, has_symptoms in SYMPTOMS.items()
     )
-    return markdown_table(("name", "bug", "versions", "symptoms"), rows)
+    return markdown_table(("name", "bug", "versions", "symptoms", "precondition"), rows)
+
+
+def _describe_precondition(precondition: Precondition) -> str:
+    parts = {"Needs": precondition.needs, "Workaround:": precondition.workaround}
+    parts["Hunts repeat the run with"] = str(precondition.removal or "").replace("*", "\\*")
+    return " ".join(f"{label} {text}." for label, text in parts.items() if text)
 
 
 def _link_to_report(reference: str) -> str:

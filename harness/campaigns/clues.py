@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import lru_cache
 from typing import Final, NamedTuple, Protocol
 from weakref import WeakKeyDictionary
@@ -19,6 +19,7 @@ from harness.history.events import Crashed, Events, ReplicasCompared, RoutesSeen
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.server_logs.logged_errors import in_transaction, load_errors, logged_errors
+from harness.hunting import Precondition
 from harness.inputs.user_errors import describe_exception
 from harness.judging.checked_run import CheckedRun
 from harness.judging.violations import Violation
@@ -37,6 +38,13 @@ class LogLine(NamedTuple):
 
     time: int
     text: str
+
+
+class PowerFailure(NamedTuple):
+    """When a power failure had been injected, in ns, and the processes that it stopped."""
+
+    time: int
+    nodes: Collection[str]
 
 
 class ZeroTail(NamedTuple):
@@ -76,8 +84,8 @@ class FailureFacts(msgspec.Struct, frozen=True, kw_only=True):
         wrong_routes: The wrong views of the topology that nodes had at the end of the run.
         repairs: The owners of slots that the harness had to correct.
         logs: The log of each process.
-        power_failures: When each power failure had been injected, in ns.
-        zero_tails: The files in which those failures left zeros.
+        zero_tails: The files in which `power_failures` left zeros.
+        refused_zeros: `FileReloaded.refused_zeros` by node, where it is known.
         operations: The counterexample.
         lost: The acknowledged write that is missing, if the violation identifies one.
         unanswered: The operations on the violation's keys whose outcome is unknown.
@@ -104,8 +112,9 @@ class FailureFacts(msgspec.Struct, frozen=True, kw_only=True):
     wrong_routes: Sequence[str] = ()
     repairs: Sequence[SlotsRepaired] = ()
     logs: Mapping[str, Sequence[LogLine]] = {}
-    power_failures: Sequence[int] = ()
+    power_failures: Sequence[PowerFailure] = ()
     zero_tails: Sequence[ZeroTail] = ()
+    refused_zeros: Mapping[str, bool] = {}
     operations: Sequence[Pair] = ()
     lost: Pair | None = None
     unanswered: Sequence[Pair] = ()
@@ -118,6 +127,9 @@ class BugCatalogue(Protocol):
 
     def identify(self, failure: FailureFacts) -> str:
         """Return the label of the bug that matches a failure, or an empty string."""
+
+    def precondition(self, label: str) -> Precondition | None:
+        """Return the precondition of a bug that `identify` returns."""
 
     def summaries(self) -> dict[str, str]:
         """Return a sentence about each bug, by label."""
@@ -231,12 +243,17 @@ def _facts_of(
         wrong_routes=[view for e in recorded.events.of(RoutesSeen) for view in e.what.wrong],
         repairs=[each.what for each in recorded.events.of(SlotsRepaired)],
         logs=run.logs,
-        power_failures=[each.injected for each in faults.tagged("cuts-power")],
+        power_failures=[PowerFailure(f.injected, f.victims) for f in faults.tagged("cuts-power")],
         zero_tails=[
             ZeroTail(each.injected, tail["node"], tail["file"])
             for each in faults.tagged("cuts-power")
             for tail in each.details.get("zero_tails", ())
         ],
+        refused_zeros={
+            each.what.node: each.what.refused_zeros
+            for each in recorded.events.of(FileReloaded)
+            if each.what.refused_zeros is not None
+        },
         operations=operations,
         lost=None if lost is None else recorded.by_index[lost],
         unanswered=[each for key in keys for each in run.unanswered_by_key.get(key, ())],

@@ -6,6 +6,7 @@ import os
 import time
 from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
+from typing import Literal, get_args
 
 import msgspec
 
@@ -96,6 +97,29 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True):
         return type_of(self.kind, self.id)
 
 
+# From the weakest to the strongest evidence.
+ExperimentResult = Literal["undecided", "vanished", "confirmed", "remained"]
+
+
+class Experiment(msgspec.Struct, frozen=True):
+    """The result of repeating a failing run with a change; see `hunt.experiments`.
+
+    Attributes:
+        result: What became of the failure. It is `confirmed` if it vanished with two seeds, and
+            occurs with both of them without the change.
+        bug: The label of the bug whose precondition was removed; empty for an unjudged run.
+        change: The difference between the runs, such as `io-threads=1`.
+    """
+
+    result: ExperimentResult
+    bug: str = ""
+    change: str = ""
+
+    @property
+    def strength(self) -> int:
+        return get_args(ExperimentResult).index(self.result)
+
+
 class RunFailure(msgspec.Struct, frozen=True, omit_defaults=True):
     """A violation that appears to be independent of the other violations of its run.
 
@@ -112,6 +136,7 @@ class RunFailure(msgspec.Struct, frozen=True, omit_defaults=True):
     clues: Clues = Clues()
     difference: FailedComparison | None = None
     needs_gate: bool = False
+    experiment: Experiment | None = None
 
     @property
     def signature_text(self) -> str:
@@ -170,6 +195,7 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
         rules: How often each global invariant was evaluated.
         unreached_limits: The limits, such as `--max-loss`, that the run could not have exceeded.
         named_options: Whether the run tested each option with which the user required a check.
+        experiments_cpu_s: The CPU time of the repeats of the run, which `cpu_s` excludes.
     """
 
     spec: Spec
@@ -199,6 +225,7 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     rules: dict[str, int] = {}
     unreached_limits: list[str] = []
     named_options: dict[str, bool] = {}
+    experiments_cpu_s: float = 0.0
 
     @property
     def is_inconclusive(self) -> bool:

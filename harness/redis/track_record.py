@@ -1,6 +1,6 @@
 """The bugs that hunts recognize, from which docs/findings/track-record.md lists them.
 
-A match suggests a bug without proving it, and remains a violation. If the release with a fix is
+A match only suggests a bug; `preconditions` says how a hunt tests it. If the release with a fix is
 unknown, a range ends at the first release that passed, or that is untested.
 """
 
@@ -10,11 +10,13 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final
 
 from harness.redis.known_bugs import DELETED_PENDING_ENTRY, KNOWN_BUGS, RELATIVE_TTL, KnownBug
+from harness.redis.preconditions import PRECONDITIONS
 from harness.redis.symptoms import commands, failovers, migrations, persistence, replication
 from harness.redis.version import Version
 
 if TYPE_CHECKING:
     from harness.campaigns.clues import FailureFacts
+    from harness.hunting import Precondition
 
 _SINCE_REDIS_7: Final = {"redis": "7.0..8.9", "valkey": "..9.2"}
 HPERSIST_AFTER_EXPIRY: Final = KnownBug(
@@ -343,6 +345,9 @@ class RedisBugs:
             if bug.affects(version) and has_symptoms(failure):
                 return bug.label
         return ""
+
+    def precondition(self, label: str) -> Precondition | None:
+        return PRECONDITIONS.get(label.partition(" ")[0])
 
     def fixes(self, server: str) -> dict[str, str]:
         version = Version.parse(server)

@@ -25,6 +25,7 @@ from harness.campaigns.clues import catalogue_of
 from harness.campaigns.engine import Executor, Job, execute
 from harness.campaigns.hunt.avoidance import Avoidance, avoided_in
 from harness.campaigns.hunt.baseline_file import unused_entries, write_baseline
+from harness.campaigns.hunt.experiments import Allowance, Experiments
 from harness.campaigns.hunt.gaps import Unexercised, unknown_reason
 from harness.campaigns.hunt.generator import MAX_ATTEMPTS, SpecGenerator
 from harness.campaigns.hunt.groups import PROGRESS, FailureGroups, Group
@@ -99,6 +100,18 @@ class HuntOptions(msgspec.Struct, frozen=True, kw_only=True):
         return {name: getattr(self.spec, name) for name in self.fixed}
 
 
+class UnjudgedRun(msgspec.Struct, frozen=True):
+    """An invalid run whose violations the design may or may not allow.
+
+    Attributes:
+        report: The path in the hunt's folder; empty if an earlier release did not store the run.
+    """
+
+    headline: str
+    command: str
+    report: str
+
+
 class HuntState(msgspec.Struct, kw_only=True):
     """The options and totals of a hunt; the content of `hunt.json`.
 
@@ -111,7 +124,8 @@ class HuntState(msgspec.Struct, kw_only=True):
         applications: The number of runs with each result of the application.
         undecided: The number of runs with a verdict in which a requested check, or the result of
             an application that must pass, is unknown.
-        cpu_s: The CPU time of the runs with their local servers, plus `overhead_cpu_s`.
+        cpu_s: The CPU time of the runs with their local servers, plus the next two fields.
+        experiments_cpu_s: The CPU time of the repeats that tested a name or judged a run.
         overhead_cpu_s: The CPU time of minimizations, of replays and of the hunt's own process.
         shrinking_s: The wall-clock time that workers have spent on minimizations.
         jobs: The highest number of parallel jobs.
@@ -129,6 +143,7 @@ class HuntState(msgspec.Struct, kw_only=True):
         simulated_server: The name and version of the real server, if it ran in the simulator.
         primary_changes: The number of promotions that were judged by the target's design.
         unjudged: The number of invalid runs with a loss whose cause could not be established.
+        unjudged_runs: Each of those runs.
         unreached_limits: The number of runs that could not have exceeded each limit, by option.
         named_options: The number of runs that tested each option with which the user required a
             check.
@@ -168,6 +183,8 @@ class HuntState(msgspec.Struct, kw_only=True):
     named_options: dict[str, int] = {}
     rules: dict[str, int] = {}
     unused_entries: dict[str, list[str]] = {}
+    experiments_cpu_s: float = 0.0
+    unjudged_runs: list[UnjudgedRun] = []
 
     @property
     def failing_groups(self) -> list[Group]:
@@ -485,10 +502,23 @@ class Hunt:
                     options = self._options.fixed, exported_secrets(), self._options.baseline
                     if self._disposable:
                         spec = msgspec.structs.replace(spec, disposable=True)
-                    yield Job(number, partial(isolated, run_job, spec, *options))
+                    yield Job(number, partial(isolated, run_job, spec, *options, self._allowance()))
                 number += 1
             else:
                 yield None
+
+    def _allowance(self) -> Allowance | None:
+        """Return the limits of a run's experiments; None if runs do not repeat exactly."""
+        if not self._options.simulated:
+            return None
+        done = [group.experiment for group in self._groups if group.experiment]
+        return Allowance(
+            runs_s=self._state.spent_s,
+            experiments_s=self._state.experiments_cpu_s,
+            jobs=max(1, self._state.jobs),
+            tested=frozenset(each.bug for each in done),
+            confirmed=frozenset(each.bug for each in done if each.result == "confirmed"),
+        )
 
     def _why_refused(self, spec: Spec) -> str | None:
         choices = self._generator.choices_in(spec) if self._state.refused else ()
@@ -634,7 +664,8 @@ class Hunt:
         state.undecided += outcome.is_inconclusive and outcome.verdict != UNKNOWN
         state.error = outcome.error or state.error
         state.spent_s = entry.spent_s
-        state.cpu_s += outcome.cpu_s
+        state.cpu_s += outcome.cpu_s + outcome.experiments_cpu_s
+        state.experiments_cpu_s = round(state.experiments_cpu_s + outcome.experiments_cpu_s, 2)
         state.primary_changes += outcome.primary_changes
         for rule, count in outcome.rules.items():
             state.rules[rule] = state.rules.get(rule, 0) + count
@@ -661,7 +692,11 @@ class Hunt:
                 self._groups.store_unknown(outcome.spec.seed, files)
             reasons = Counter(state.unknown_reasons) + Counter([reason])
             state.unknown_reasons = dict(reasons.most_common())
-        state.unjudged += outcome.is_unjudged
+        if outcome.is_unjudged:
+            state.unjudged += 1
+            report = self._groups.store_unjudged(entry.number, files)
+            run = UnjudgedRun(outcome.headline, outcome.spec.command(), report)
+            state.unjudged_runs.append(run)
         if not outcome.violations:
             state.by_design += outcome.verdict is False and not outcome.is_unjudged
             state.crashed += outcome.crashed
@@ -688,13 +723,17 @@ def run_job(
     fixed: Sequence[str] | None = None,
     secrets: Mapping[str, str] = {},
     baseline: Sequence[KnownFailure] = (),
+    allowance: Allowance | None = None,
 ) -> tuple[RunSummary, bytes]:
-    """Return the outcome of a run, and its files if they may be stored."""
+    """Return the outcome of a run and its experiments, and its files if they may be stored."""
     with exporting(secrets), tempfile.TemporaryDirectory(prefix="harness-hunt-") as folder:
         outcome = run_one(spec, Path(folder) / "run", fixed, baseline)
+        if allowance is not None and (outcome.failures or outcome.is_unjudged):
+            outcome = Experiments(outcome, fixed, baseline, allowance).run()
         # A simulated run can be repeated, but a real run's files are its only evidence.
         is_unexplained = outcome.is_inconclusive and spec.environment != SIMULATED
-        is_notable = outcome.violations or outcome.crashed or (is_unexplained and not outcome.error)
+        is_notable = outcome.violations or outcome.crashed or outcome.is_unjudged
+        is_notable = is_notable or (is_unexplained and not outcome.error)
         return outcome, pack(Path(outcome.folder)) if is_notable else b""
 
 

@@ -16,8 +16,9 @@ import msgspec
 
 from harness import pipeline
 from harness.campaigns.clues import Clues, crash_error
+from harness.campaigns.hunt.experiments import REPEAT
 from harness.campaigns.independent import fingerprint
-from harness.campaigns.outcome import RunFailure, RunSummary, Signature, outcome_of
+from harness.campaigns.outcome import Experiment, RunFailure, RunSummary, Signature, outcome_of
 from harness.campaigns.regression_test import write_regression_test
 from harness.campaigns.shrinking.real_trials import ReproductionRate
 from harness.campaigns.workers import unpack
@@ -35,6 +36,7 @@ FOUND, SHRUNK, COMMANDS = "found", "shrunk", "again.txt"
 PROGRESS = "minimizing.txt"  # holds the latest progress message while a failure is minimized
 CRASHED = "crashed"  # the folder for runs with a crash but no violation
 UNKNOWN_RUNS = "unknown"  # the folder for the first real run with each reason to be unknown
+UNJUDGED = "unjudged"  # the folder for the runs whose violations the design may or may not allow
 MAX_STORED_RUNS = 10  # per group of real runs
 NO_CAUSE = "it has no specific cause, so an entry would also accept other bugs"
 
@@ -72,6 +74,8 @@ class Group(msgspec.Struct, kw_only=True):
             a group without a `bug`. Empty if the group has no specific cause.
         accepted: Whether the baseline accepts the group, which then does not fail the hunt.
         why: The explanation of the baseline's entry.
+        experiment: The strongest result of repeating the group's runs with a change, if any.
+        naming: `confirmed` if an experiment confirmed `bug`, otherwise `matched`; empty without it.
     """
 
     claim: str
@@ -97,9 +101,27 @@ class Group(msgspec.Struct, kw_only=True):
     signature: str = ""
     accepted: bool = False
     why: str = ""
+    experiment: Experiment | None = None
+    naming: str = ""
 
     def __post_init__(self) -> None:
         self.harm = self.harm or type_of(self.kind, self.id).rank
+        is_confirmed = self.experiment is not None and self.experiment.result == "confirmed"
+        self.naming = self.bug and ("confirmed" if is_confirmed else "matched")
+
+    @property
+    def experiment_note(self) -> str:
+        """The evidence for or against the group's name, as a phrase; empty if there is none."""
+        if (experiment := self.experiment) is None:
+            return self.bug and "only the symptoms match; no experiment tested the name"
+        repeat = f"with {experiment.change}"
+        refuted = f"resembles {bug_name(experiment.bug)}, but " if experiment.bug else ""
+        return {
+            "undecided": f"only the symptoms match; a repeat {repeat} was inconclusive",
+            "vanished": f"the failure vanished {repeat}, but that may be due to its timing",
+            "confirmed": f"the failure occurs with two seeds, and with neither of them {repeat}",
+            "remained": f"{refuted}the failure remains {repeat}",
+        }[experiment.result]
 
     @property
     def is_new(self) -> bool:
@@ -139,6 +161,10 @@ class Group(msgspec.Struct, kw_only=True):
         wording = self.kind if self.by_kind else type.many
         parts = [self.claim, "" if type.id == self.claim else wording, self.cause]
         return ": ".join(filter(None, parts))
+
+
+def _strongest(*experiments: Experiment | None) -> Experiment | None:
+    return max(filter(None, experiments), key=lambda each: each.strength, default=None)
 
 
 class _Example(NamedTuple):
@@ -195,6 +221,7 @@ class FailureGroups:
                 bug=next((each.bug for each in (first, *others) if each.bug), ""),
                 harm=min((each.harm for each in (first, *others)), key=harm_order),
                 replays=all(each.replays is not False for each in others) and first.replays,
+                experiment=_strongest(*(each.experiment for each in (first, *others))),
             )
             for first, *others in self.by_bug()
         ]
@@ -249,6 +276,7 @@ class FailureGroups:
             origin = (failure.clues.bug or failure.clues.error) + " (accepted)" * bool(entries)
             signature = msgspec.structs.replace(failure.signature, origin=origin)
             group = self._find(signature) or self._create(signature, number, outcome, spent_s)
+            group.experiment = _strongest(group.experiment, failure.experiment)
             if number in self._runs[group.folder]:
                 continue
             self._runs[group.folder].add(number)
@@ -330,6 +358,13 @@ class FailureGroups:
         """Store an inconclusive run."""
         self._unpack_and_report(files, Run(self._folder / UNKNOWN_RUNS / str(seed)))
 
+    def store_unjudged(self, number: int, files: bytes) -> str:
+        """Store a run that is not judged. Return its report's path in the hunt's folder, if any."""
+        run = Run(self._folder / UNJUDGED / str(number + 1))
+        if files:
+            self._unpack_and_report(files, run)
+        return run.report.relative_to(self._folder).as_posix() if run.report.exists() else ""
+
     def signature(self, group: Group) -> Signature:
         """Return the failed check, type of violation and cause of a group's first run."""
         return next(signature for signature, each in self._groups.items() if each is group)
@@ -374,10 +409,9 @@ class FailureGroups:
     def _unpack_and_report(self, files: bytes, run: Run) -> CheckedRun:
         shutil.rmtree(run.path, ignore_errors=True)  # a killed hunt may have left partial files
         unpack(files, run.path)
-        checked = pipeline.load_checked_run(run)
-        pipeline.report(checked)
-        redact_long_values(run)
-        return checked
+        if (run.path / REPEAT).is_dir():
+            _report(Run(run.path / REPEAT))
+        return _report(run)
 
     def _update_from_run(self, group: Group, which: str, checked: CheckedRun) -> None:
         """Set a group's one-line verdict and command from a run, and write its regression test."""
@@ -399,6 +433,21 @@ class FailureGroups:
         violation = next((each for each in found if any_cause.matches(Signature.of(each))), None)
         name = f"test_{group.folder.replace('-', '_')}"
         write_regression_test(self._folder / group.folder, name, checked, violation)
+
+
+def _report(run: Run) -> CheckedRun:
+    checked = pipeline.load_checked_run(run)
+    pipeline.report(checked)
+    redact_long_values(run)
+    return checked
+
+
+def repeat_report(group: Group, folder: Path) -> Path | None:
+    """Return the report of the repeat in which a group's failure remained, if it is stored."""
+    if group.experiment is None or group.experiment.result != "remained":
+        return None
+    reports = (Run(folder / name / FOUND / REPEAT).report for name in (group.folder, *group.merged))
+    return next(filter(Path.exists, reports), None)
 
 
 def _run_fingerprint(record: RunRecord, signature: Signature) -> str:

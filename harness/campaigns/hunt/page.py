@@ -18,6 +18,7 @@ from harness.campaigns.hunt.groups import (
     MAX_STORED_RUNS,
     SHRUNK,
     Group,
+    repeat_report,
     stored_run_name,
 )
 from harness.campaigns.journal import read_entries
@@ -58,6 +59,7 @@ class Failure(NamedTuple):
         further: The URLs of the reports of later failing runs.
         merged: The titles of the merged groups, by the URLs of their first reports.
         shrink: The command that minimizes the first run.
+        repeat: The URL of the report of the repeat in which the failure remained, if any.
     """
 
     group: Group
@@ -67,6 +69,7 @@ class Failure(NamedTuple):
     further: list[str]
     merged: dict[str, str]
     shrink: str
+    repeat: str | None
 
 
 def write_page(state: HuntState, folder: Path, *, interrupted: bool = False) -> None:
@@ -142,7 +145,9 @@ def _failure_with_links(group: Group, folder: Path) -> Failure:
     further = [
         group_folder / stored_run_name(n) / "report.html" for n in range(2, MAX_STORED_RUNS + 1)
     ]
+    repeat = repeat_report(group, folder)
     return Failure(
+        repeat=None if repeat is None else _relative_url(repeat, folder),
         group=group,
         further=[_relative_url(path, folder) for path in further if path.exists()],
         merged={quote(f"{name}/{FOUND}/report.html"): what for name, what in group.merged.items()},

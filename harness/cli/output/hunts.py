@@ -10,7 +10,7 @@ from pathlib import Path
 from harness.campaigns.hunt.baseline_file import BASELINE
 from harness.campaigns.hunt.campaign import LOG, HuntState, RunEntry, latest_unknown
 from harness.campaigns.hunt.generator import could_simulate_binaries
-from harness.campaigns.hunt.groups import CRASHED, PROGRESS, Group
+from harness.campaigns.hunt.groups import CRASHED, PROGRESS, Group, repeat_report
 from harness.campaigns.hunt.page import PAGE
 from harness.campaigns.journal import read_entries
 from harness.campaigns.selftest import NO_BUG, SearchResult
@@ -107,7 +107,13 @@ def print_hunt(state: HuntState, folder: Path, *, interrupted: bool = False) -> 
     echo()
     _print_rows("summary", state.answer)
     for position, group in enumerate(state.groups):
-        _print_group(group, state, position)
+        _print_group(group, state, position, folder)
+    for run in state.unjudged_runs:
+        echo()
+        _print_rows("not judged", [run.headline])
+        if run.report:
+            _print_rows("report", [display_path(folder / run.report)], copyable=True)
+        _print_command(run.command)
     echo()
     if len(state.failing_groups) > 1:
         _print_rows("failures", [format_harm_counts(g.harm for g in state.failing_groups)])
@@ -167,7 +173,7 @@ def _print_command(command: str) -> None:
     _print_rows("again", rows, copyable=True)
 
 
-def _print_group(group: Group, state: HuntState, position: int) -> None:
+def _print_group(group: Group, state: HuntState, position: int, folder: Path) -> None:
     echo()
     if position == MAX_DETAILED and not is_detailed(position):
         screen.show(labelled_rows("", [MORE_DETAILS]), [()])
@@ -175,6 +181,7 @@ def _print_group(group: Group, state: HuntState, position: int) -> None:
     if group.accepted:
         bug = state.describe_bug(group.bug) if group.bug else ""
         _print_rows("accepted", [*filter(None, [heading, bug, group.why])])
+        _print_experiment(group, folder)
         return
     if screen.is_terminal():
         screen.show(paragraph(Styled("failed", "red"), Styled(heading, bold=True)))
@@ -182,6 +189,7 @@ def _print_group(group: Group, state: HuntState, position: int) -> None:
         _print_rows("failed", [heading])
     screen.show(value_lines(group.difference) or labelled_rows("", [group.headline]))
     _print_rows("matches", [state.describe_bug(group.bug)] if group.bug else [])
+    _print_experiment(group, folder)
     _print_rows(group.status, [group.baseline_note])
     _print_rows("warning", [group.replay_note] if group.replays is False else [])
     if not is_detailed(position):
@@ -197,6 +205,13 @@ def _print_group(group: Group, state: HuntState, position: int) -> None:
         _print_rows("note", ["from the same run as the previous failure"])
     else:
         _print_command(group.command)
+
+
+def _print_experiment(group: Group, folder: Path) -> None:
+    if group.experiment_note:
+        _print_rows(group.naming or "tested", [group.experiment_note])
+    if report := repeat_report(group, folder):
+        _print_rows("repeat", [display_path(report)], copyable=True)
 
 
 def _print_known_bugs(state: HuntState) -> None:

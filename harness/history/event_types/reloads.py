@@ -22,6 +22,8 @@ class FileReloaded(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
         differences: The number of differences without an excuse.
         known_bug: The label of the known bug that explains `found`, if any.
         known_bugs: The number of excused differences, by the label of the bug.
+        refused_zeros: Whether the last file that the node refused as malformed, at any time, has
+            zeros in place of a command. None if there is no such file.
     """
 
     NAME: ClassVar[str] = "file-reloaded"
@@ -34,3 +36,4 @@ class FileReloaded(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     differences: int = 0
     known_bug: str = ""
     known_bugs: dict[str, int] = {}
+    refused_zeros: bool | None = None

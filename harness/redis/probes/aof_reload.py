@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import re
+import shlex
 from collections import Counter
 from collections.abc import Sequence
 from itertools import takewhile
@@ -15,6 +17,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from harness.environments.preload.disk_clock_faults import Preloading
 from harness.environments.protocol import Environment
 from harness.history.event_types.differential import Mismatch, MismatchFound
 from harness.history.event_types.reloads import FileReloaded
@@ -41,6 +44,7 @@ LOG_MARK: Final = "the harness reloads the AOF"
 _NEW_FILE: Final = "Creating AOF incr file "
 _FIRST_REWRITE_SCHEDULED: Final = "AOF was enabled but there is already"
 _ADVICE: Final = ": make a backup"  # the rest of a server's message does not describe the file
+_REFUSED_FILE: Final = re.compile(r"Bad file format reading the append only file (\S+\.aof)")
 _SHORT_READ: Final = re.compile(r"short read while loading the AOF file[^!]*")
 # Newer servers survive a failed DEBUG LOADAOF and propagate it, which the pause forbids.
 _PAUSE_ASSERTION: Final = "client_pause_in_transaction"
@@ -62,10 +66,25 @@ async def reload_files(
         early = await asyncio.gather(*(each.await_file() for each in reloads))
         ready = [each for each, result in zip(reloads, early, strict=True) if result is None]
         compared = iter(await asyncio.gather(*(each.compare() for each in ready)))
-        return [result or next(compared) for result in early]
+        results = [result or next(compared) for result in early]
+        return [replace(r, refused_zeros=await _refused_zeros(r.node, env)) for r in results]
     finally:
         for each in reloads:
             await each.reader.close()
+
+
+async def _refused_zeros(node: str, env: Environment) -> bool | None:
+    """Return `FileReloaded.refused_zeros`."""
+    if not isinstance(env, Preloading):
+        return None
+    if not (names := _REFUSED_FILE.findall((await env.logs()).get(node) or "")):
+        return None
+    folder, name = map(shlex.quote, (env.data_dir_for_shell(node), os.path.basename(names[-1])))
+    # A line of a value ends with CR, so the pattern matches only zeros between commands.
+    count = r"""tr '\000' '\001' <"$f" | grep -acE "^$(printf '\001')+([*#]|\$)" """
+    script = f'export LC_ALL=C; for f in {folder}/*/{name}; do [ -f "$f" ] && {count}; done; true'
+    counts = (await env.shell_of(node).run(script)).split()
+    return counts != ["0"] if counts else None
 
 
 class _Reload:

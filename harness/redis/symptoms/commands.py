@@ -12,6 +12,7 @@ from harness.redis.symptoms import field_ttls, replays
 from harness.redis.symptoms.logs import (
     STARTING,
     episodes,
+    power_failures,
     rejected_snapshots,
     stopped_with,
     without,
@@ -155,10 +156,11 @@ def approximate_trim(failure: FailureFacts) -> bool:
 
 
 def msetex_repeated_ttl(failure: FailureFacts) -> bool:
-    """A copy logs a syntax error for MSETEX, or differs after an MSETEX with two TTLs."""
-    return _rejected(failure, "syntax error", "MSETEX") or (
-        failure.check in _COPY_CHECKS and _sent(failure, r"MSETEX .* ([EP]X(AT)?) \d+ .*\1 ")
-    )
+    """A copy differs after an MSETEX with two TTLs. Without a minimized script, the copy logs a
+    syntax error for MSETEX."""
+    if not failure.script:
+        return _rejected(failure, "syntax error", "MSETEX")
+    return failure.check in _COPY_CHECKS and _sent(failure, r"MSETEX .* ([EP]X(AT)?) \d+ .*\1 ")
 
 
 def misrouted_msetex(failure: FailureFacts) -> bool:
@@ -226,8 +228,10 @@ def hexpire_on_expired_field(failure: FailureFacts) -> bool:
 
 
 def blocked_aof_client(failure: FailureFacts) -> bool:
-    """A server fails the assertion `(fakeClient->flags & CLIENT_BLOCKED) == 0`."""
-    return stopped_with(failure, "(fakeClient->flags & CLIENT_BLOCKED) == 0")
+    """A server fails the assertion `(fakeClient->flags & CLIENT_BLOCKED) == 0` under the workload
+    `differential`. A minimized script must write to a vector set."""
+    is_written = _sent(failure, "VADD ") if failure.script else failure.workload == "differential"
+    return is_written and stopped_with(failure, "(fakeClient->flags & CLIENT_BLOCKED) == 0")
 
 
 def keepttl_on_expired_field(failure: FailureFacts) -> bool:
@@ -280,7 +284,7 @@ def unsynced_directory(failure: FailureFacts) -> bool:
     return any(
         rewrite.since <= write.time <= power <= rewrite.until
         for rewrite in episodes(failure, pattern, [write.node or ""])
-        for power in failure.power_failures
+        for power in power_failures(failure, rewrite.node)
     )
 
 

@@ -12,6 +12,7 @@ from harness.redis.symptoms.logs import (
     episodes,
     follows,
     logged,
+    power_failures,
     stopped_with,
     text_of,
     without,
@@ -154,9 +155,13 @@ def crash_in_paused_primary(failure: FailureFacts) -> bool:
 
 
 def corrupt_nodes_conf(failure: FailureFacts) -> bool:
-    """After a power failure, a node exits with `corrupted cluster config file`."""
-    return "cuts-power" in failure.fault_tags and stopped_with(
-        failure, "corrupted cluster config file"
+    """At its first start after a power failure, a node exits with `corrupted cluster config
+    file`."""
+    error = "corrupted cluster config file"
+    return stopped_with(failure, error) and any(
+        each.since <= power_failure <= each.until
+        for each in episodes(failure, f"{READY}{without(READY)}{error}")
+        for power_failure in power_failures(failure, each.node)
     )
 
 
@@ -169,5 +174,5 @@ def empty_nodes_conf(failure: FailureFacts) -> bool:
     return any(
         each.since <= power_failure <= each.until
         for each in episodes(failure, f"{READY}{without(STARTING)}{start}", failure.logs)
-        for power_failure in failure.power_failures
+        for power_failure in power_failures(failure, each.node)
     )

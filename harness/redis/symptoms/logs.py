@@ -48,6 +48,11 @@ def text_of(lines: Sequence[LogLine]) -> str:
     return "".join(f"{line.text}\n" for line in lines)
 
 
+def power_failures(failure: FailureFacts, node: str | None) -> list[int]:
+    """Return the times of a node's power failures, or of all if the node is unknown."""
+    return [each.time for each in failure.power_failures if node is None or node in each.nodes]
+
+
 def follows(failure: FailureFacts, episode: Episode) -> bool:
     """Return whether a failure was observed after an episode had begun."""
     return failure.end_ns is None or failure.end_ns >= episode.since

@@ -13,6 +13,7 @@ from harness.redis.symptoms.logs import (
     episodes,
     follows,
     logged,
+    power_failures,
     stopped_with,
     text_of,
     without,
@@ -23,6 +24,8 @@ if TYPE_CHECKING:
 
 # A write stays unsynced for at most the period of `everysec` and one sync of the fault `slow-disk`.
 MAX_UNSYNCED_NS: Final = 2 * 10**9
+# With `always`, the next turn of the event loop syncs a write. Turns are at most 100 ms apart.
+MAX_TURN_NS: Final = 250 * 10**6
 # The violations that show a part of a transaction, or its commands in another order.
 _PARTIAL_TRANSACTION: Final = ("G1b", "incompatible-order", "dependency-cycle")
 _REVERTED: Final = "Revert incomplete MULTI/EXEC"
@@ -48,32 +51,36 @@ def default_user_off(failure: FailureFacts) -> bool:
     return is_off and _is_wrong_data(failure) and any(follows(failure, e) for e in replays)
 
 
-def _was_unsynced(failure: FailureFacts) -> bool:
-    """Return whether a lost write had been acknowledged just before a power failure."""
+def _was_unsynced(failure: FailureFacts, window_ns: int = MAX_UNSYNCED_NS) -> bool:
+    """Return whether a node acknowledged a lost write just before its power failed."""
     if failure.rank != "lost":
         return False
     writes = failure.operations if failure.lost is None else [failure.lost]
     return any(
-        write.invoke.time <= power_failure <= write.done.time + MAX_UNSYNCED_NS
+        write.invoke.time <= power_failure <= write.done.time + window_ns
         for write in writes
         if write.done is not None
-        for power_failure in failure.power_failures
+        for power_failure in power_failures(failure, write.done.node)
     )
 
 
 def early_waitaof(failure: FailureFacts) -> bool:
-    """A power failure loses a write that WAITAOF has just confirmed, with periodic syncs."""
+    """A power failure loses a write that WAITAOF has just confirmed, with `appendfsync
+    everysec`."""
     is_confirmed = failure.write_concern.startswith("waitaof=1")
-    is_periodic = failure.settings.get("appendfsync") != "always"
+    is_periodic = failure.settings.get("appendfsync", "everysec") == "everysec"
     return is_confirmed and is_periodic and _was_unsynced(failure)
 
 
 def early_reply_of_io_threads(failure: FailureFacts) -> bool:
-    """A power failure loses a write that was just acknowledged, with `appendfsync always` and I/O
-    threads."""
+    """With `appendfsync always` and I/O threads, a power failure loses a write that the node
+    acknowledged in its last turn of the event loop."""
     settings = failure.settings
     is_synced = (settings.get("appendonly"), settings.get("appendfsync")) == ("yes", "always")
-    return is_synced and settings.get("io-threads", "1") != "1" and _was_unsynced(failure)
+    is_slowed = not {"delays-disk", "paused", "clock"}.isdisjoint(failure.fault_tags)
+    window_ns = MAX_UNSYNCED_NS if is_slowed else MAX_TURN_NS
+    has_threads = settings.get("io-threads", "1") != "1"
+    return is_synced and has_threads and _was_unsynced(failure, window_ns)
 
 
 def torn_transaction(failure: FailureFacts) -> bool:
@@ -114,15 +121,21 @@ def _is_transaction(value: object) -> bool:
 
 
 def aof_hole(failure: FailureFacts) -> bool:
-    """A node logs `Bad file format` for a file to which a write had failed: `Short write`, or
-    `AOF write error looks solved`."""
+    """A write fails in a file that a rewrite has opened: `Short write`, or `AOF write error looks
+    solved`. The node logs `Bad file format` for that file, which has zeros between two commands.
+
+    Only a simulated run inspects the file.
+    """
     # The server logs one write error in 30 s, but the end of every such error.
     failed_write = f"Short write while writing to the AOF file|{_SOLVED}"
     # Only a rewrite that starts after the short write replaces the file with the hole.
     started = "Background append only file rewriting started"
     unrepaired = f"{without(started)}(?:{started}{without(_REWRITTEN)})?"
-    pattern = f"(?:{failed_write}){unrepaired}{_BAD_FORMAT}"
-    return stopped_with(failure, _BAD_FORMAT) and logged(failure, pattern)
+    # The beginning of a long log is missing, and may have had the rewrite.
+    opened = rf"(?:\A|{started}|on background rewrite|Reused RDB file){without(STARTING, READY)}"
+    pattern = f"{opened}(?:{failed_write}){unrepaired}{_BAD_FORMAT}"
+    nodes = [node for node in failure.nodes if failure.refused_zeros.get(node, True)]
+    return stopped_with(failure, _BAD_FORMAT) and logged(failure, pattern, nodes)
 
 
 def aof_zero_tail(failure: FailureFacts) -> bool:

@@ -23,8 +23,11 @@ _SYNCHRONIZED: Final = "sync: Finished with success"
 
 
 def failed_fork(failure: FailureFacts) -> bool:
-    """A primary fails an assertion on `server.rdb_pipe_read`."""
-    return stopped_with(failure, "'server.rdb_pipe_read == -1 && ")
+    """A primary logs `BGSAVE for replication failed`, and then fails an assertion on
+    `server.rdb_pipe_read`."""
+    assertion = "'server.rdb_pipe_read == -1 && "
+    pattern = f"BGSAVE for replication failed{without(STARTING)}{assertion}"
+    return stopped_with(failure, assertion) and logged(failure, pattern)
 
 
 def wait_for_empty_replica(failure: FailureFacts) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from harness.campaigns.clues import FailureFacts, LogLine
+from harness.campaigns.clues import FailureFacts, LogLine, PowerFailure
 from harness.history.event_types.differential import Mismatch, MismatchFound
 from harness.history.operations import Op, Pair
 from harness.redis.differential.checker import CHECKS, NoMismatches
@@ -289,7 +289,7 @@ def lost_at(ms: int, node: str = "n1", appendfsync: str = "always") -> FailureFa
         check="set",
         lost=operation(ms, "add", 1, node),
         settings={"appendfsync": appendfsync},
-        power_failures=[500 * MS],
+        power_failures=[PowerFailure(500 * MS, {"n1"})],
         logs={"n1": [LogLine(100 * MS, REWRITE[100]), LogLine(600 * MS, "Redis is starting oO0")]},
     )
 
@@ -298,6 +298,9 @@ def assertion(server: str, text: str, dual_channel: str = "yes") -> FailureFacts
     settings = {"dual-channel-replication-enabled": dual_channel}
     error = f"a.c:1 '{text}' is not true"
     return facts(server, check="crashes", rank="crash", error=error, settings=settings)
+
+
+BLOCKED_LOAD = assertion(REDIS, "(fakeClient->flags & CLIENT_BLOCKED) == 0")
 
 
 def written_at(
@@ -378,8 +381,14 @@ RECORDED_BUGS = {
         },
     ),
     "vector-set-unloadable-aof": (
-        [assertion(REDIS, "(fakeClient->flags & CLIENT_BLOCKED) == 0")],
-        {"another assertion": assertion(REDIS, "fakeClient->bufpos == 0")},
+        [replace(BLOCKED_LOAD, workload="differential"), replace(BLOCKED_LOAD, script=["VADD v"])],
+        {
+            "another assertion": replace(
+                assertion(REDIS, "fakeClient->bufpos == 0"), script=["VADD v"]
+            ),
+            "a workload without vectors": BLOCKED_LOAD,
+            "another command": replace(BLOCKED_LOAD, script=["BLPOP k 0"]),
+        },
     ),
     "relative-ttl": (
         [ttl_read(57_000, "n2")],

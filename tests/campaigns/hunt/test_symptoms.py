@@ -10,7 +10,7 @@ from typing import NamedTuple
 import pytest
 from msgspec.structs import replace
 
-from harness.campaigns.clues import FailureFacts, LogLine, ZeroTail
+from harness.campaigns.clues import FailureFacts, LogLine, PowerFailure, ZeroTail
 from harness.history.event_types.differential import Mismatch
 from harness.history.events import SlotsRepaired
 from harness.history.operations import Op, Pair
@@ -49,6 +49,10 @@ def lost(at_s):
     write = operation(at_s)
     times = {"start_ns": write.invoke.time, "end_ns": 60 * S}
     return {"check": "set", "rank": "lost", "lost": write, "operations": [write]} | times
+
+
+def power(at_s, node="n1"):
+    return [PowerFailure(round(at_s * S), {node})]
 
 
 def crash(text):
@@ -110,6 +114,7 @@ CLEARED = "Slot 1 is no longer being imported from node a; Clear my importing so
 BUMPED = "New configEpoch set to 8"
 PAUSED = "Manual failover requested by replica 9ed9 ()."
 IN_PAUSE = "server.c:1 '!(isPausedActions(A) && (!server.client_pause_in_transaction))' is not true"
+CORRUPT_CONFIG = "Unrecoverable error: corrupted cluster config file"
 NO_CONFIG = "No cluster configuration found, I'm dc7a"
 IMPORTED = "configEpoch updated after importing slot 1584"
 REPAIR = SlotsRepaired(since=2 * S, until=7 * S, slots=1, node="n1", known=True)
@@ -143,22 +148,25 @@ CASES = [
     Case(
         "io-threads-reply-before-fsync",
         REDIS,
-        lost(5) | {"power_failures": [5.1 * S], "settings": ALWAYS | {"io-threads": "2"}},
+        lost(5) | {"power_failures": power(5.1), "settings": ALWAYS | {"io-threads": "2"}},
         {
             "one thread": {"settings": ALWAYS},
-            "an old write": {"power_failures": [9 * S]},
-            "a write after the power failure": {"power_failures": [4 * S]},
+            "an old write": {"power_failures": power(9)},
+            "a write after the power failure": {"power_failures": power(4)},
             "a stale read": {"rank": "wrong"},
+            "a write of an earlier turn": {"power_failures": power(5.5)},
+            "another node's power": {"power_failures": power(5.1, "n2")},
         },
     ),
     Case(
         "waitaof-before-fsync",
         VALKEY,
-        lost(5) | {"power_failures": [5.9 * S], "write_concern": "waitaof=1,0"},
+        lost(5) | {"power_failures": power(5.9), "write_concern": "waitaof=1,0"},
         {
             "a sync for each write": {"settings": ALWAYS},
+            "no syncs": {"settings": {"appendfsync": "no"}},
             "a wait for a replica": {"write_concern": "waitaof=0,1"},
-            "an old write": {"power_failures": [9 * S]},
+            "an old write": {"power_failures": power(9)},
         },
     ),
     Case(
@@ -205,6 +213,9 @@ CASES = [
         REDIS,
         crash(BAD_FORMAT) | on_n1(REWRITING, SHORT_WRITE, REWRITTEN, BAD_FORMAT),
         {
+            "no rewrite": on_n1(START, READY, SHORT_WRITE, BAD_FORMAT),
+            "a restart since the rewrite": on_n1(REWRITING, START, READY, SOLVED, BAD_FORMAT),
+            "no zeros": {"refused_zeros": {"n1": False}},
             "no short write": on_n1(REWRITING, REWRITTEN, BAD_FORMAT),
             "a repaired file": on_n1(SHORT_WRITE, REWRITING, REWRITTEN, BAD_FORMAT),
             "another node": {"nodes": ["n2"]},
@@ -256,7 +267,12 @@ CASES = [
         lost(1.5) | on_n1(READY, BACKLOG) | {"write_concern": "wait=1"},
         {"a write with an offset": lost(2.5), "no WAIT": {"write_concern": "none"}},
     ),
-    Case("failed-fork", VALKEY, crash(PIPE), {"another assertion": crash("rdb.c:3728 'x == 1'")}),
+    Case(
+        "failed-fork",
+        VALKEY,
+        crash(PIPE) | on_n1("BGSAVE for replication failed", PIPE),
+        {"another assertion": crash("rdb.c:3728 'x == 1'"), "no failed fork": on_n1(PIPE)},
+    ),
     Case(
         "dual-channel-aof",
         VALKEY,
@@ -460,8 +476,15 @@ CASES = [
     Case(
         "damaged-nodes-conf",
         REDIS,
-        crash("corrupted cluster config file") | {"fault_tags": {"cuts-power"}},
-        {"no power failure": {"fault_tags": set()}, "another error": crash(BAD_FORMAT)},
+        crash(CORRUPT_CONFIG)
+        | on_n1(READY, START, CORRUPT_CONFIG)
+        | {"power_failures": power(1.5)},
+        {
+            "no power failure": {"power_failures": []},
+            "another node's power": {"power_failures": power(1.5, "n2")},
+            "a later restart": on_n1(READY, START, READY, START, CORRUPT_CONFIG),
+            "another error": crash(BAD_FORMAT),
+        },
     ),
     Case(
         "empty-nodes-conf",
@@ -469,11 +492,11 @@ CASES = [
         {
             "check": "routes",
             "wrong_routes": ["slot 1 is served by no node"],
-            "power_failures": [1.5 * S],
+            "power_failures": power(1.5),
         }
         | on_n1(READY, START, NO_CONFIG),
         {
-            "a replaced node": {"power_failures": [0.5 * S]},
+            "a replaced node": {"power_failures": power(0.5)},
             "a first start": on_n1(START, NO_CONFIG),
             "a lost write": lost(1),
             "a disk error": MISCONF | {"cause": "a node: MISCONF"},
