@@ -6,7 +6,7 @@ A check stores these records in its evidence, under `terms`. The report and the 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final, Literal
+from typing import Final, Literal, NamedTuple
 
 import msgspec
 
@@ -30,11 +30,22 @@ _EFFECT_PHRASES: Final = {  # (singular, plural)
 }
 
 
-def promotion_clause(node: str, new: str, at_s: float, *, has_moved: bool = False) -> str:
-    """Return a clause that names the primary that followed `node`."""
-    if has_moved:
-        return f"; {new} led to a new primary at {at_s:.3f} s"
-    return f"; {new} was {'primary again' if new == node else 'promoted'} at {at_s:.3f} s"
+class Successor(NamedTuple):
+    """The primary that began without a lost write. `Term` documents the two flags."""
+
+    node: str
+    at_s: float
+    has_moved: bool = False
+    has_restarted: bool = False
+
+    def clause(self, writer: str) -> str:
+        """Return a clause that follows the acknowledgement of the write by the node `writer`."""
+        what = f"was {'primary again' if self.node == writer else 'promoted'}"
+        if self.has_moved:
+            what = "led to a new primary"
+        elif self.has_restarted and self.node != writer:
+            what = "restarted"
+        return f"; {self.node} {what} at {self.at_s:.3f} s"
 
 
 class KeyGroup(msgspec.Struct, kw_only=True):
@@ -85,11 +96,12 @@ class Term(msgspec.Struct, kw_only=True):
     Attributes:
         from_s: When the first lost write was acknowledged.
         until_s: When the last lost write was acknowledged.
-        next: The next primary and when it was promoted; the same node if it restarted.
+        next: The first primary that lacked the writes, and when it was promoted or restarted.
         faults: The faults that were active meanwhile, each with its number and start time.
         alike: The groups of affected keys, long-lived keys first.
         others: The number of affected keys that are in none of these groups.
         has_moved: Whether the next primary is another server behind the same name.
+        has_restarted: Whether the next primary began with a restart.
     """
 
     node: str
@@ -101,6 +113,7 @@ class Term(msgspec.Struct, kw_only=True):
     alike: list[KeyGroup]
     others: int = 0
     has_moved: bool = False
+    has_restarted: bool = False
 
     @property
     def acknowledged(self) -> str:
@@ -122,7 +135,7 @@ class Term(msgspec.Struct, kw_only=True):
         """A clause that names the next primary; empty if none is known."""
         if self.next is None:
             return ""
-        return promotion_clause(self.node, *self.next, has_moved=self.has_moved)
+        return Successor(*self.next, self.has_moved, self.has_restarted).clause(self.node)
 
     def __str__(self) -> str:
         faults = " and ".join(dict.fromkeys(name for name, *_ in self.faults))

@@ -12,8 +12,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from harness.account.promotions import Promotions
-from harness.checkers.durability.loss_groups import describe_groups, promotion_clause
+from harness.checkers.durability.loss_groups import Successor, describe_groups
 from harness.checkers.findings import Findings
 from harness.checkers.ranking import Priority, Ranking
 from harness.checkers.verdict import UNKNOWN, Verdict
@@ -38,11 +37,10 @@ from harness.redis.application.checking.formatting import (
 )
 from harness.redis.application.checking.loss_effects import LostWrite
 from harness.redis.application.checking.loss_summary import (
-    has_moved,
     key_groups,
     key_lifetime_rank,
     losses_by_term,
-    next_primary,
+    successor_of,
 )
 from harness.violations import TYPES
 from harness.wording.sentences import format_count
@@ -134,7 +132,7 @@ class AcknowledgedWritesChecker:
     def _loss_verdict(
         self, recorded: Recorded, lost: list[LostWrite], evidence: dict[str, Any]
     ) -> Verdict:
-        findings, promotions = Findings(recorded), Promotions.of(recorded)
+        findings = Findings(recorded)
         describe = self._analyzer.describe
         effects = describe_groups(key_groups(lost, describe), MAX_GROUPS_IN_HEADLINE)
         account = self._analyzer.of(recorded).account
@@ -145,8 +143,7 @@ class AcknowledgedWritesChecker:
             rows = [(write, describe(write))]
             if each.shown is not each.write:
                 rows += [(revealing_read, describe_with_reply(revealing_read, describe, recorded))]
-            node = (write.done or write.invoke).node or ""
-            promotion = next_primary(promotions, node, write.invoke.time, each.shown_at)
+            successor = successor_of(each, recorded)
             findings.report(
                 WRITE_LOST,
                 rows,
@@ -154,12 +151,8 @@ class AcknowledgedWritesChecker:
                 wrong=revealing_read,
                 lost=[write],
                 command=rows[0][1],
-                promotion=""
-                if promotion is None
-                else promotion_clause(
-                    node, promotion[1], promotion[0] / 1e9, has_moved=has_moved(recorded, promotion)
-                ),
-                time=_earlier_promotion(each, promotions),
+                promotion=successor.clause(write.outcome.node or "") if successor else "",
+                time=_earlier_promotion(each, successor),
                 severity=key_lifetime_rank(each),
                 is_contradicted=each.is_contradicted,
                 effects=effects,
@@ -189,23 +182,24 @@ def _excused_losses(analysis: Analysis) -> tuple[Exemption, ...]:
     )
 
 
-def _earlier_promotion(lost: LostWrite, promotions: Promotions) -> int | None:
+def _earlier_promotion(lost: LostWrite, successor: Successor | None) -> int | None:
     """Return when the stale primary that acknowledged a write had been replaced, if it had been.
 
     The counterexample then begins at that promotion.
     """
-    write = lost.write.pair
-    promotion = next_primary(promotions, write.outcome.node or "", write.invoke.time, lost.shown_at)
-    return promotion[0] if promotion is not None and promotion[0] < write.invoke.time else None
+    time = None if successor is None else round(successor.at_s * 1e9)
+    return time if time is not None and time < lost.write.pair.invoke.time else None
 
 
 def clearest_loss(lost: Iterable[LostWrite], recorded: Recorded) -> LostWrite:
     """Return the lost write that `kept-writes` would cite first among `lost`."""
-    ranking, promotions = Ranking.of(recorded), Promotions.of(recorded)
+    ranking = Ranking.of(recorded)
 
     def priority(each: LostWrite) -> tuple[Priority, int]:
         shown = [each.write] if each.shown is each.write else [each.write, each.shown]
-        extent = ranking.extent([op.pair for op in shown], _earlier_promotion(each, promotions))
+        extent = ranking.extent(
+            [op.pair for op in shown], _earlier_promotion(each, successor_of(each, recorded))
+        )
         return ranking.priority(
             WRITE_LOST, extent, severity=key_lifetime_rank(each)
         ), each.write.call

@@ -14,9 +14,13 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from harness.account.faults import Faults
+from harness.account.loss_causes import MissingWrite, Visit, cause_of_loss
+from harness.account.migrations import slots_of
+from harness.account.polled_lineage import polled_lineage
 from harness.account.primaries import POLL_SKEW_NS, Primaries
 from harness.account.promotions import Promotions
-from harness.checkers.durability.loss_groups import Effect, KeyGroup, Term
+from harness.account.restarts import Restart
+from harness.checkers.durability.loss_groups import Effect, KeyGroup, Successor, Term
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.redis.application.checking.formatting import describe_command, key_text
@@ -54,60 +58,69 @@ def losses_by_term(
         describe: Formats the command of an operation.
     """
     promotions = Promotions.of(recorded)
-    by_term: dict[tuple[str, int], list[LostWrite]] = {}
+    by_term: dict[tuple[str, int, Successor | None], list[LostWrite]] = {}
     for each in sorted(lost, key=_acknowledgement_time):
-        node = (each.write.pair.done or each.write.pair.invoke).node or ""
-        by_term.setdefault(
-            (node, promotions.term_count_at(node, _acknowledgement_time(each))), []
-        ).append(each)
+        node = each.write.pair.outcome.node or ""
+        term = promotions.term_count_at(node, _acknowledgement_time(each))
+        by_term.setdefault((node, term, successor_of(each, recorded)), []).append(each)
     summaries = []
-    for (node, _), writes in by_term.items():
+    for (node, _, successor), writes in by_term.items():
         begin, end = writes[0].write.pair.invoke.time, _acknowledgement_time(writes[-1])
-        revealed_at = min(each.shown_at for each in writes)
-        promotion, groups = (
-            next_primary(promotions, node, begin, revealed_at),
-            key_groups(writes, describe),
-        )
-        if promotion is not None:  # Report the faults that led to the new primary's promotion.
-            begin, end = min(begin, promotion[0]), promotion[0]
+        groups = key_groups(writes, describe)
+        if successor is not None:  # Report the faults that led to the new primary.
+            end = round(successor.at_s * 1e9)
+            begin = min(begin, end)
         summaries.append(
             Term(
                 node=node,
                 from_s=_acknowledgement_time(writes[0]) / 1e9,
                 until_s=_acknowledgement_time(writes[-1]) / 1e9,
                 writes=len(writes),
-                next=None if promotion is None else (promotion[1], promotion[0] / 1e9),
+                next=None if successor is None else (successor.node, successor.at_s),
                 faults=list(_active_faults(recorded, begin, end)),
                 alike=groups[:MAX_GROUPS],
                 others=sum(group.count for group in groups[MAX_GROUPS:]),
-                has_moved=has_moved(recorded, promotion),
+                has_moved=successor is not None and successor.has_moved,
+                has_restarted=successor is not None and successor.has_restarted,
             )
         )
     return summaries
 
 
-def has_moved(recorded: Recorded, promotion: tuple[int, str] | None) -> bool:
-    """Return whether a promotion is a failover behind one name, rather than a restart."""
-    return promotion is not None and any(
-        each.old == each.new == promotion[1] and abs(each.time - promotion[0]) <= POLL_SKEW_NS
+def successor_of(lost: LostWrite, recorded: Recorded) -> Successor | None:
+    """Return the primary that began without a write; None if several may have been the first.
+
+    Without a lineage, it is the primary that replaced the writer, possibly before the write.
+    """
+    pair, promotions = lost.write.pair, Promotions.of(recorded)
+    node, sent = pair.outcome.node or "", pair.invoke.time
+    found = promotions.other_primary(node, sent) or promotions.after(node, sent, lost.shown_at)
+    if polled_lineage(recorded) is not None:
+        events = cause_of_loss(_as_missing(lost, recorded), recorded).events
+        if len(events) != 1:
+            return None
+        if isinstance(event := events[0], Restart):
+            return Successor(event.node or "a node", event.returned / 1e9, has_restarted=True)
+        if not (found and found[1] == event.new and event.earliest <= found[0] <= event.latest):
+            found = (event.latest, event.new) if event.new else None
+    if found is None:
+        return None
+    has_moved = any(
+        each.old == each.new == found[1] and abs(each.time - found[0]) <= POLL_SKEW_NS
         for each in Primaries.of(recorded).failovers
     )
+    return Successor(found[1], found[0] / 1e9, has_moved)
 
 
-def next_primary(
-    promotions: Promotions, node: str, sent: int, shown: int
-) -> tuple[int, str] | None:
-    """Return the promotion, as (time, new primary), that replaced the node that lost a write.
-
-    The promotion precedes the write if the node was a stale primary.
-
-    Args:
-        promotions: The promotions of the run.
-        node: The node that acknowledged the write.
-        sent: The time of the write, in ns.
-        shown: The time of the read that revealed the loss, in ns.
-    """
-    return promotions.other_primary(node, sent) or promotions.after(node, sent, shown)
+def _as_missing(lost: LostWrite, recorded: Recorded) -> MissingWrite:
+    written, shown = (
+        Visit(each.outcome.node or "", each.invoke.time, each.outcome.time)
+        for each in (lost.write.pair, lost.shown.pair)
+    )
+    missed = None if lost.shown is lost.write else shown
+    gone_by = missed.answered if missed else recorded.ended_at
+    slots = slots_of(lost.write.pair, recorded)
+    return MissingWrite(written, written, gone_by, missed, slots=slots)
 
 
 def key_groups(

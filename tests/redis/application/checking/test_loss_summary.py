@@ -22,6 +22,9 @@ from harness.redis.application.checking.loss_summary import (
 )
 from harness.redis.application.checking.operations import AppOperation, by_database
 from targets.engine.models.recorded import RecordedCommands
+from tests.support.polled_nodes import PolledNodes
+from tests.support.replicated_runs import NODES, recorded_on_shards
+from tests.support.short_runs import event, fault, primaries
 
 SECOND_NS = 1_000_000_000
 
@@ -109,6 +112,18 @@ def test_lost_writes_are_reported_with_the_next_primary_and_the_fault() -> None:
         (["order:1", "order:2"], 2, "SET order:1 paid"),
         (["stock"], 2, "SET stock paid"),
     ]
+
+
+def test_a_promotion_that_retained_the_writes_is_not_blamed_for_a_later_restart() -> None:
+    polls = PolledNodes(NODES).promote(4_000, "n3", following="n1", fork=3_900).new_id(9_100, "n3")
+    steps = [
+        primaries((0, "n1"), (4_000, "n3")),
+        fault("kill", 9_000, 9_100, node="n3"),
+        event(60_000, polls.event()),
+    ]
+    lost = as_lost_writes((acknowledged_write(2, "n1", "a"), acknowledged_write(20, "n3", "a")))
+    (term,) = losses_by_term(recorded_on_shards(steps), lost)
+    assert str(term).endswith("at 2.000 s, during kill; n3 restarted at 9.100 s")
 
 
 def test_the_writes_of_a_stale_primary_are_blamed_on_the_fault_that_replaced_it() -> None:
