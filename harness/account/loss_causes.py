@@ -42,6 +42,7 @@ class MissingWrite(NamedTuple):
         missed: The operation that lacks the write; None if only the end of the run shows that.
         is_lost: Whether the write never returned, unlike one that a stale read missed.
         slots: The hash slots of its keys; empty if they are not known.
+        may_be_overwritten: Whether a later write can hide it, as in a register or a counter.
     """
 
     written: Visit
@@ -50,6 +51,7 @@ class MissingWrite(NamedTuple):
     missed: Visit | None = None
     is_lost: bool = True
     slots: frozenset[int] = frozenset()
+    may_be_overwritten: bool = False
 
 
 class Cause(NamedTuple):
@@ -87,6 +89,8 @@ def cause_of_loss(write: MissingWrite, recorded: Recorded) -> Cause:
         cause = Cause(_candidates(write, moving, recorded), migrations=[m.fault for m in moving])
     carrier = _migration_to_reader(write, earlier, changes)
     if carrier is None or carrier in moving:
+        return cause
+    if cause.events and write.gone_by < carrier.fault.began:
         return cause
     # The events decide what a hunt excuses, so this migration must not add to them.
     is_measured = cause.is_measured and not cause.events
@@ -140,7 +144,9 @@ class _Lineage:
             return None
         # A reader that never had the write, such as a stale primary, does not show what lost it.
         heirs = [each for each in readers if origins[0] in self._tree.line(each)]
-        ends = [*heirs, *(self._survivors if write.is_lost else ()), *readers]
+        # But the surviving line may have kept a value until another write replaced it.
+        first = readers if write.may_be_overwritten else heirs
+        ends = [*first, *(self._survivors if write.is_lost else ()), *readers]
         cause = None
         for line in (each for each in map(self._tree.line, ends) if each[0] in roots):
             cause = self._on_line(line, origins, write)
@@ -160,6 +166,8 @@ class _Lineage:
             return None
         # If the holder's line has the write, an earlier promotion may have reclaimed its slot.
         since, events = write.held.sent if own.events else 0, list(own.events)
+        if events and self._has_stayed(write, migrations):
+            migrations = ()
         for copy in self._imports(migrations, since, write.gone_by):
             if (cause := self.cause_of(MissingWrite(copy, copy, write.gone_by))) is None:
                 return None
@@ -168,6 +176,13 @@ class _Lineage:
             return own._replace(events=events)
         faults = [each.fault for each in migrations]
         return Cause(_in_order(events), migrations=faults) if own.events else None
+
+    def _has_stayed(self, write: MissingWrite, migrations: Sequence[Migration]) -> bool:
+        """Return whether a key was read in its holder's shard, and cannot have left in between."""
+        held, read = write.held, write.missed
+        if read is None or len(migrations) > 1 or migrations[0].may_turn_back(held.sent):
+            return False
+        return len({self._changes.shard_of(each.node, each.answered) for each in (held, read)}) == 1
 
     def _imports(self, migrations: Sequence[Migration], since: int, until: int) -> Iterator[Visit]:
         """Yield each primary that may have imported a key in an interval, and when."""

@@ -34,6 +34,10 @@ class Migration(NamedTuple):
     def involves(self, shard: str | None) -> bool:
         return shard is None or not self.shards or shard in self.shards
 
+    def may_turn_back(self, since: int) -> bool:
+        """Return whether a key may leave a shard after a time, and return to it."""
+        return since <= self.fault.possibly_until and self.fault.effect.get("moves", 0) > 0
+
     def concerns(self, slots: Collection[int], shard: str | None) -> bool:
         """Return whether it may have moved data of a shard's slots, which are empty if unknown."""
         if any(each in self.slots for each in slots):
@@ -78,5 +82,5 @@ def _agreed_at(fault: FaultSpan, recorded: Recorded) -> float:
     for event in recorded.events.of(SlotsSeen):
         views = set(event.what.owners.values())
         if len(views) == 1 and None not in views and not event.what.moving:
-            return max(fault.possibly_until, event.time)
+            return max(fault.possibly_until, event.time - event.what.unchanged_ms * 10**6)
     return math.inf

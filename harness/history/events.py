@@ -290,6 +290,7 @@ class SlotsSeen(msgspec.Struct, frozen=True, kw_only=True):
         by_hand: The migrations that the harness drove and left unfinished, although no node
             refused.
         changes: The number of primary changes during the queries.
+        unchanged_ms: For how long every node had reported these owners; 0 if that is not known.
     """
 
     NAME: ClassVar[str] = "slots"
@@ -300,6 +301,7 @@ class SlotsSeen(msgspec.Struct, frozen=True, kw_only=True):
     after_ms: int = 0
     by_hand: list[str] = []
     changes: int = 0
+    unchanged_ms: int = 0
 
 
 class RoutesSeen(msgspec.Struct, frozen=True, kw_only=True):

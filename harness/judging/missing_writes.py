@@ -10,10 +10,13 @@ from harness.account.primary_changes import Change
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.judging.violation_time import (
+    COUNTER_TYPES,
     LossWindow,
     endpoints,
+    increment_behind,
     loss_window,
     loss_window_of,
+    overwrites,
     value_presence,
     write_of,
 )
@@ -55,16 +58,15 @@ def cause_of(violation: Violation, recorded: Recorded) -> ViolationCause:
     window = ends and loss_window_of(violation, *ends, recorded)
     if ends and window:
         first, exposing = ends
-        # If a delivery was undone, the missing write is the delivery, and not the element's push.
-        # An application's counterexample begins with the lost write, whatever its command.
-        is_write = first.invoke.f == "pop" or (recorded.is_traffic and violation.rank == "lost")
-        pair = first if is_write else write_of(violation.value, first, recorded)
+        pair = _write_shown_by(first, violation, recorded)
         if pair is not None and (holder := window.node or node_of(pair)):
             # An unacknowledged write took effect before the first read that shows it.
             executed_by = pair.outcome.time if pair.type == "ok" else first.outcome.time
             written = Visit(node_of(pair) or holder, pair.invoke.time, executed_by)
-            write = _missing_write(written, window, exposing, is_lost=violation.rank == "lost")
-            write = write._replace(slots=slots_of(pair, recorded))
+            read = None if exposing == first else exposing
+            write = _missing_write(written, window, read, is_lost=violation.rank == "lost")
+            is_scalar = violation.id in COUNTER_TYPES or overwrites(pair)
+            write = write._replace(slots=slots_of(pair, recorded), may_be_overwritten=is_scalar)
             # An application sends its own WAITs, whose broken promises the check `waited` reports.
             is_confirmed = pair.type == "ok" and not recorded.is_traffic
             return ViolationCause(cause_of_loss(write, recorded), write, is_confirmed)
@@ -73,6 +75,18 @@ def cause_of(violation: Violation, recorded: Recorded) -> ViolationCause:
         return ViolationCause(cause_of_loss(write, recorded), write, is_confirmed=True)
     end = recorded.ended_at if violation.end_ns is None else violation.end_ns
     return ViolationCause(earlier_events(end, recorded))
+
+
+def _write_shown_by(first: Pair, violation: Violation, recorded: Recorded) -> Pair | None:
+    """Return the missing write, which the first operation of a violation made or observed."""
+    if violation.id in COUNTER_TYPES:
+        return increment_behind(first, recorded)
+    # If a delivery was undone, the missing write is the delivery, and not the element's push.
+    # An application's counterexample begins with the lost write, whatever its command.
+    is_write = first.invoke.f == "pop" or (recorded.is_traffic and violation.rank == "lost")
+    if is_write or violation.id == "lost-update":
+        return first
+    return write_of(violation.value, first, recorded)
 
 
 def cause_of_write(lost: Pair, recorded: Recorded) -> Cause:

@@ -26,7 +26,7 @@ from harness.models.transactions import in_group
 from harness.violations.wording import brief, node_of
 from harness.wording.names import client_name
 
-_COUNTER_TYPES: Final = frozenset({"increments-lost", "counter-stale-read"})
+COUNTER_TYPES: Final = frozenset({"increments-lost", "counter-stale-read"})
 _REMOVAL_TYPES: Final = frozenset({"lost-removal", "stale-removal"})
 # Returns whether a reply contains a value, or None if the reply says nothing about the value.
 Presence = Callable[[Pair], bool | None]
@@ -110,6 +110,14 @@ def _writes(pair: Pair, value: Any) -> bool:
     )
 
 
+def overwrites(pair: Pair) -> bool:
+    """Return whether an operation replaces the value of a register."""
+    return _is_keyed(pair) and any(
+        not (each.read or each.collection)
+        for each in accesses(pair.invoke.f, in_group(*pair.value))
+    )
+
+
 def endpoints(violation: Violation, recorded: Recorded) -> tuple[Pair, Pair] | None:
     """Return a violation's first operation and the operation with the incorrect reply.
 
@@ -145,7 +153,7 @@ def loss_window_of(
     """Return the interval in which a violation's missing value was lost, if it has one."""
     if not violation.type.missing or (first is exposing and violation.first is None):
         return None
-    if violation.id in _COUNTER_TYPES:
+    if violation.id in COUNTER_TYPES:
         presence = _until_invoked(exposing, sum_presence(violation.value))
     elif first.invoke.f == "push" and violation.witness is None:
         presence = element_presence(violation.value, first)
@@ -186,12 +194,29 @@ def write_of(value: Any, read: Pair, recorded: Recorded) -> Pair | None:
     return next(writes, None)
 
 
+def increment_behind(pair: Pair, recorded: Recorded) -> Pair | None:
+    """Return the increment that produced the sum in an operation's reply.
+
+    A counter that was set back repeats its sums, so the increment is the last on the same node.
+    """
+    if pair.invoke.f == "add":
+        return pair
+    adds = [
+        each
+        for each in _on_key_of(pair, recorded.table)
+        if each.invoke.f == "add" and each.invoke.index < pair.outcome.index
+    ]
+    same = [e for e in adds if payload_of(e) == [payload_of(e.invoke), payload_of(pair)]]
+    own = [each for each in same if node_of(each) == node_of(pair)]
+    return next(reversed(own or same or [each for each in adds if each.type == "info"]), None)
+
+
 def _describe_before_and_after_loss(violation: Violation) -> tuple[str, str]:
     """Return descriptions of the state before and after a value was lost."""
     value = "the value" if violation.value is None else brief(violation.value)
     if violation.id in _REMOVAL_TYPES:
         return f"{value} was still absent", f"{value} had reappeared"
-    if violation.id in _COUNTER_TYPES:
+    if violation.id in COUNTER_TYPES:
         return "the counter had not yet decreased", "the counter had decreased"
     return f"{value} was still present", f"{value} was missing"
 

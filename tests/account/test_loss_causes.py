@@ -35,6 +35,7 @@ def find_cause(
     settings=None,
     is_lost=True,
     faults=(),
+    may_be_overwritten=False,
 ):
     """Return the cause of a write at 10.1 s."""
     run = set_run(fault_commands={"mine": "begin=true;heal=true;probe=true"})
@@ -50,7 +51,7 @@ def find_cause(
     written = visit(writer, 10_100)
     held = visit(*held) if held else written
     write = MissingWrite(written, held, gone_by * MS, missed and visit(*missed), is_lost)
-    return cause_of_loss(write, run.recorded)
+    return cause_of_loss(write._replace(may_be_overwritten=may_be_overwritten), run.recorded)
 
 
 def cause(polls, **options):
@@ -204,6 +205,12 @@ TO_N2 = {"following": "n1", "fork": 4_000}
             {"writer": "n2", "last": "n3", "missed": ("n1", 13_000)},
             ["promotion n3 12"],
         ),
+        but_the_new_primary_may_have_overwritten_a_value_before_its_restart=(
+            nodes().promote(5_000, "n2", **TO_N2).new_id(12_100, "n2"),
+            {"writer": "n2", "last": "n2", "missed": ("n1", 13_000), "may_be_overwritten": True}
+            | {"kills": [("n2", 12_000, 12_100)]},
+            ["promotion n2 5"],
+        ),
         a_replica_missed_it_after_a_failover=(
             lossy_failover(),
             {"last": "n2", "missed": ("n3", 13_000)},
@@ -340,6 +347,13 @@ def test_a_restarted_primary_is_a_second_one_only_if_it_had_been_replaced(promot
     found = find_cause(polls, last="n2", kills=[("n1", 7_000, 9_000)])
     assert found.event.new == "n2"
     assert found.has_second_primary is is_second
+
+
+def test_a_restart_that_one_poll_shows_with_the_promotion_makes_no_second_primary():
+    polls = nodes().promote(9_200, "n2", following="n1", fork=7_000)
+    polls.silence(7_000, "n1").new_id(9_010, "n1").follow(12_000, "n1", "n2")
+    found = find_cause(polls, last="n2", kills=[("n1", 7_000, 9_010)])
+    assert (found.event.new, found.has_second_primary) == ("n2", False)
 
 
 def test_a_replaced_primary_that_returns_and_prevails_is_a_second_primary():

@@ -6,6 +6,7 @@ from harness.account.loss_causes import Cause, MissingWrite, Visit
 from harness.account.primary_changes import Change
 from harness.judging.missing_writes import ViolationCause, cause_of, cause_of_write
 from harness.judging.restarts import restart_explains
+from harness.judging.violation_time import increment_behind
 from harness.judging.violations import Violation, violations
 from tests.support.history_builders import MS
 from tests.support.judged_runs import FINAL_MS
@@ -153,3 +154,16 @@ def test_a_loss_that_no_reply_locates_stays_at_the_writer():
     first = call(10_000, "add", 1, type="info", served_by="n1")
     found = found_in("set", first, read(11_000, [1], served_by=None), final([], served_by="n3"))
     assert found.write.held.node == "n1"
+
+
+def test_a_counter_lacks_the_increment_that_produced_its_highest_sum():
+    run = RedisRun("counter")
+    run.operation(9_000, "add", [0, 1], [0, [1, 1]])
+    run.operation(10_000, "add", [0, 2], [0, [2, 3]])
+    run.operation(FINAL_MS + 1, "read", [0, None], [0, 1])
+    violation = next(e for e in violations(run.judge(), run.recorded) if e.id == "increments-lost")
+    assert cause_of(violation, run.recorded).write.written == WRITTEN
+    run.operation(11_000, "read", [0, None], [0, 3])
+    run.judge()
+    read_of_sum, add = (next(p for p in run.recorded.pairs if p.value[1] == v) for v in (3, [2, 3]))
+    assert increment_behind(read_of_sum, run.recorded) == add

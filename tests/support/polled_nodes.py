@@ -14,10 +14,10 @@ POLL_MS, END_MS = 250, 30_000
 class PolledNodes:
     """Nodes of which the first is the primary. Script the steps of each node in time order."""
 
-    def __init__(self, nodes):
+    def __init__(self, nodes, history="first"):
         self._states = {node: [] for node in nodes}
         for node in nodes:
-            self._set(0, node, is_primary=node == nodes[0], history="first")
+            self._set(0, node, is_primary=node == nodes[0], history=history)
 
     def promote(self, at, node, *, following, fork):
         """Promote a replica that has the writes until `fork`; None if it had restarted."""

@@ -30,6 +30,10 @@ class HarnessDrivenMigration(MovesSlots):
         Migrations that the nodes reject are not included.
         """
 
+    @abstractmethod
+    def slots_unchanged_ms(self) -> int:
+        """Return the time since a poll last showed that a node gave a slot to another shard."""
+
 
 async def wait_for_slot_agreement(
     target: MovesSlots,
@@ -53,12 +57,11 @@ async def wait_for_slot_agreement(
     began = last_harness_migration = now()
     primaries: dict[str, str] = {}  # by shard
     changes = 0
+    driven = target if isinstance(target, HarnessDrivenMigration) else None
     while True:
         # Query migrations before slot owners: otherwise a migration that ends in between would
         # leave the reported owners outdated.
-        harness_migrations = (
-            target.unfinished_moves() if isinstance(target, HarnessDrivenMigration) else []
-        )
+        harness_migrations = driven.unfinished_moves() if driven else []
         if harness_migrations:
             last_harness_migration = now()
         moving = await target.moves_under_way()
@@ -89,6 +92,7 @@ async def wait_for_slot_agreement(
                 after_ms=after_ms,
                 by_hand=harness_migrations,
                 changes=changes,
+                unchanged_ms=driven.slots_unchanged_ms() if driven else 0,
             )
         for shard in target.topology().shards:
             if shard.primary is not None:

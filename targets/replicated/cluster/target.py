@@ -546,6 +546,9 @@ class Cluster(Vanilla):
     def unfinished_moves(self) -> list[str]:
         return self._migrator.describe_unfinished()
 
+    def slots_unchanged_ms(self) -> int:
+        return self._view.slots_unchanged_ms()
+
     async def owners(self, node: str) -> list[tuple[int, int, str]]:
         reply = await self.control.ask(node, "CLUSTER", "SLOTS")
         ranges: list[tuple[int, int, str]] = []

@@ -60,6 +60,7 @@ class ClusterView:
         self._has_moving_names = not isinstance(env, CanStart | CanRevive)
         self._reconnect_at = 0
         self._last_listed: dict[str, list[ClusterMember]] = {}  # by the node that listed them
+        self._slots_changed_at = 0
 
     def topology(self) -> Topology:
         """Return the known topology, and start a refresh if it is old."""
@@ -88,12 +89,24 @@ class ClusterView:
             reply = await self._control.ask(node, "CLUSTER", "NODES", timeout_s=0.5)
         except EnvironmentFailed:
             return []
-        self._last_listed[node] = list(parse_cluster_nodes(str(reply)))
+        members = list(parse_cluster_nodes(str(reply)))
+        if self._slot_owners(members) != self._slot_owners(self._last_listed.get(node, ())):
+            self._slots_changed_at = self._env.now()
+        self._last_listed[node] = members
         for member in self._last_listed[node]:
             if self._observer is not None and member.slots:
                 subject, owner = f"slot {member.slots[0][0]}", self.ids.get(member.id, member.id)
                 self._observer.saw_configuration(node, subject, owner, member.epoch, asked_at)
         return self._last_listed[node]
+
+    def slots_unchanged_ms(self) -> int:
+        """Return the time since a node last reported another shard for any slot than before."""
+        return (self._env.now() - self._slots_changed_at) // 1_000_000
+
+    def _slot_owners(self, members: Sequence[ClusterMember]) -> dict[tuple[int, int], str | None]:
+        """Return the shard of each range of slots."""
+        shards = {node: each.name for each in self._known.current.shards for node in each.nodes}
+        return {each: shards.get(self.ids.get(m.id, "")) for m in members for each in m.slots}
 
     async def blind_spots(self) -> list[BlindSpot]:
         """Report the members that are not nodes of the run, and the outages they may explain."""

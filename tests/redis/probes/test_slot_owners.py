@@ -61,6 +61,7 @@ def test_late_slot_migration_is_not_blamed_on_the_servers() -> None:
     target = Mock(
         spec=HarnessDrivenMigration,
         unfinished_moves=moves,
+        slots_unchanged_ms=lambda: 700,
         moves_under_way=slow_query,
         owners=cluster.owners,
         topology=cluster.topology,
@@ -68,6 +69,7 @@ def test_late_slot_migration_is_not_blamed_on_the_servers() -> None:
     seen = asyncio.run(wait_for_slot_agreement(target, ["n1"], [], clock))
     assert seen.moving == seen.by_hand == []
     assert seen.after_ms > 40_000
+    assert seen.unchanged_ms == 700
 
 
 @pytest.mark.parametrize(("other", "valid"), [("n2", True), ("odd", False)])

@@ -15,10 +15,11 @@ from harness.results import plan_run
 from tests.simulation.real_servers.binaries import REDIS_7, REDIS_8, binary_named
 from tests.simulation.real_servers.runs import effective_faults, fault, spec_for
 from tests.support.exploration import seeds, soak_except
-from tests.support.loss_oracle.oracle import Oracle, lost_writes
-from tests.support.loss_oracle.sampling import Samples, run_with_samples
-from tests.support.loss_oracle.scoring import Grade, Score
-from tests.support.loss_oracle.specs import DURABLE, MIN_REPLICAS, TARGETS, VOLATILE, spec_of
+from tests.support.loss_oracle.oracle import Oracle
+from tests.support.loss_oracle.sampling import run_with_samples
+from tests.support.loss_oracle.scoring import Grade, Score, leading_loss
+from tests.support.loss_oracle.specs import DURABLE, MIN_REPLICAS, VOLATILE, spec_of
+from tests.support.loss_oracle.writes import lost_writes
 
 pytestmark = pytest.mark.simulated_servers
 
@@ -110,29 +111,39 @@ def test_oracle_and_product_find_the_scripted_cause(name: str, tmp_path: Path) -
         binary_named(REDIS_7), target=target, nodes=3, options=options, time_limit_s=time_limit_s
     )
     checked = run_with_samples(spec, plan_run(tmp_path, name), Plan(faults=tuple(faults)))
-    oracle, found = Oracle(Samples.read(checked.run), checked.recorded), set()
-    for write in lost_writes(checked):
-        cause = oracle.truth(write).cause
-        loss = min(losses, key=lambda each: abs(write.invoke.time / NANOS - each.from_s))
+    oracle, found = Oracle(checked), set()
+    for write, read in lost_writes(checked):
+        cause = oracle.truth(write, read).cause
+        loss = min(losses, key=lambda each: abs(write.pair.invoke.time / NANOS - each.from_s))
         assert cause.kind == loss.kind, cause
         assert loss.from_s <= cause.earliest / NANOS <= loss.until_s, cause
         found.add(loss)
     assert found == set(losses)
     score = Score()
     score.add(checked)
-    assert set(score.writes) == set(score.leading) == {Grade.RIGHT}, str(score)
+    assert set(score.writes) == set(score.leading["all"]) == {Grade.RIGHT}, str(score)
 
 
-@pytest.mark.parametrize("target", TARGETS)
-def test_generated_runs_state_no_wrong_cause(target: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("kind", "workload", "lossy_seed"),
+    [
+        ("redis", "register", 100),
+        ("sentinel", "list-append", 108),
+        ("cluster", "set", 0),
+        ("resharding", "counter", 0),
+    ],
+)
+def test_generated_runs_state_no_wrong_cause(
+    kind: str, workload: str, lossy_seed: int, tmp_path: Path
+) -> None:
     """The shares of `Score.meets_goals` need hundreds of runs, so only the command checks them."""
     score, binary = Score(), str(binary_named(REDIS_7))
-    for seed in seeds(2, nightly=20):
-        run = plan_run(tmp_path, f"{target}-{seed}")
-        if lost_writes(checked := run_with_samples(spec_of(target, seed, binary), run)):
+    for seed in seeds(1, nightly=20):
+        spec = spec_of(kind, workload, lossy_seed + seed, binary)
+        if leading_loss(checked := run_with_samples(spec, plan_run(tmp_path, f"{kind}-{seed}"))):
             score.add(checked)
-    assert score.writes[Grade.RIGHT], str(score)
-    assert not score.leading[Grade.WRONG], str(score)
+    assert score.leading["all"][Grade.RIGHT], str(score)
+    assert not score.leading["all"][Grade.WRONG], str(score)
 
 
 class Harmless(NamedTuple):
@@ -191,8 +202,8 @@ def test_harmless_fault_does_not_excuse_the_io_thread_bug(
     )
     checked = run_with_samples(spec, plan_run(tmp_path, name), plan)
     assert effective_faults(checked) == {each.fault for each in plan.faults}
-    oracle = Oracle(Samples.read(checked.run), checked.recorded)
-    causes = {oracle.truth(each).cause.kind for each in lost_writes(checked)}
+    oracle = Oracle(checked)
+    causes = {oracle.truth(*each).cause.kind for each in lost_writes(checked)}
     assert "restart" in causes, "the server's bug did not appear"
     assert any(each.rank == "lost" for each in unexpected_violations(checked))
     for warning in checked.results.warnings:

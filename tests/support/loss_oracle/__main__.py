@@ -1,16 +1,17 @@
 """Compares the causes that the product names for lost writes with the oracle's.
 
-    python -m tests.support.loss_oracle FOLDER --collect 200 --seed 1000
+    python -m tests.support.loss_oracle FOLDER --collect 150 --seed 1000
     python -m tests.support.loss_oracle FOLDER
 
-With --collect, it first executes runs until FOLDER has that many with a loss, evenly divided among
-the targets. The exit code is 1 if the score misses a goal of `scoring.Score.meets_goals`.
+With --collect, it first executes runs until FOLDER has that many with a loss. A third of them
+reshard, and the workloads take turns. The exit code is 1 if the score misses a goal of
+`scoring.Score.meets_goals`.
 """
 
 from __future__ import annotations
 
 import argparse
-import itertools
+import random
 import shutil
 import sys
 from pathlib import Path
@@ -18,33 +19,40 @@ from pathlib import Path
 from harness import pipeline
 from harness.errors import HarnessError
 from harness.results import Run, plan_run
-from tests.support.loss_oracle.oracle import lost_writes
 from tests.support.loss_oracle.sampling import SAMPLES_FILE, run_with_samples
-from tests.support.loss_oracle.scoring import Score
-from tests.support.loss_oracle.specs import TARGETS, spec_of
+from tests.support.loss_oracle.scoring import Score, leading_loss
+from tests.support.loss_oracle.specs import WORKLOADS, spec_of
+
+ROTATION = (  # of a length that shares no factor with the number of workloads
+    *("redis", "sentinel", "resharding"),
+    *("redis", "cluster", "resharding"),
+    *("sentinel", "redis", "resharding"),
+)
+FAULTY_PERIOD = 7  # with --faulty, one run in this many uses that server
 
 
-def runs_in(folder: Path, target: str = "*") -> list[Run]:
-    files = folder.glob(f"{target}-*/*/{SAMPLES_FILE}")
+def runs_in(folder: Path) -> list[Run]:
+    files = folder.glob(f"*/*/{SAMPLES_FILE}")
     return [Run(each) for each in sorted({file.parent.resolve() for file in files})]
 
 
-def collect(folder: Path, target: str, count: int, first_seed: int, binary: str | None) -> None:
-    """Execute runs of a target until the folder has `count` of them with a loss."""
-    for seed in itertools.count(first_seed):
-        if len(runs_in(folder, target)) >= count:
-            return
-        name = f"{target}-{seed}"
+def collect(folder: Path, count: int, seed: int, binaries: list[str], faulty: str | None) -> None:
+    """Execute runs until the folder has `count` of them with a loss."""
+    while (number := len(runs_in(folder))) < count:
+        kind, workload = ROTATION[number % len(ROTATION)], WORKLOADS[number % len(WORKLOADS)]
+        is_faulty = faulty is not None and number % FAULTY_PERIOD == 0
+        binary = faulty if is_faulty else random.Random(seed).choice(binaries or [None])
+        spec = spec_of(kind, workload, seed, binary, is_faulty=is_faulty)
+        name, seed = f"{kind}-{workload}-{seed}", seed + 1
         if (folder / name).exists():
             continue
-        spec = spec_of(target, seed, binary)
         try:
-            lost = len(lost_writes(run_with_samples(spec, plan_run(folder, name))))
-            print(f"{name}: {spec.nemesis}: {lost} lost writes", flush=True)
+            loss = leading_loss(run_with_samples(spec, plan_run(folder, name)))
+            print(f"{name}: {spec.nemesis}: {loss.id if loss else 'no loss'}", flush=True)
         except HarnessError as error:
-            lost = 0
+            loss = None
             print(f"{name}: {spec.nemesis}: {error}", flush=True)
-        if not lost:
+        if loss is None:
             shutil.rmtree(folder / name, ignore_errors=True)
 
 
@@ -55,11 +63,12 @@ def main() -> int:
     parser.add_argument("folder", type=Path)
     parser.add_argument("--collect", type=int, default=0, metavar="RUNS")
     parser.add_argument("--seed", type=int, default=0, help="the first seed")
-    parser.add_argument("--binary", help="the server; the default is redis-server")
+    parser.add_argument(
+        "--binary", action="append", help="a server, repeatable; the default is redis-server"
+    )
+    parser.add_argument("--faulty", help="a server that loses synced writes in a power failure")
     arguments = parser.parse_args()
-    for number, target in enumerate(TARGETS):
-        count = len(range(number, arguments.collect, len(TARGETS)))
-        collect(arguments.folder, target, count, arguments.seed, arguments.binary)
+    collect(arguments.folder, arguments.collect, arguments.seed, arguments.binary, arguments.faulty)
     score = Score()
     for run in runs_in(arguments.folder):
         score.add(pipeline.load_checked_run(run))

@@ -1,7 +1,8 @@
-"""Follows a run's data back from its final reads, to find the event that lost each write.
+"""Follows a run's data back from a read, to find the event that lost a write.
 
 A *term* is a period in which one process is a primary. Its parent is the term whose data that node
-had last. The *surviving line* leads from the first primary to the term that served the final read.
+had last. The *surviving line* leads from the first primary to the term that served the read.
+Each shard has its own line, and a migration copies a write from one line to another.
 Times are in ns since the history began.
 """
 
@@ -9,14 +10,14 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
-from harness.account.lost_writes import Insertions
 from harness.history.operations import Pair
-from harness.history.recorded import Recorded
 from harness.judging.checked_run import CheckedRun
+from tests.support.loss_oracle.copies import Copies
 from tests.support.loss_oracle.sampling import Sample, Samples
+from tests.support.loss_oracle.writes import Write, writes_of
 
 
 @dataclass(eq=False)
@@ -26,7 +27,7 @@ class Term:
     Attributes:
         started: When the node's process was started.
         overwritten: When the node had replaced this term's data with that of another term.
-        inherited: The elements with which the term began; None if it ended before they were read.
+        contents: The time and the keys of each sample; empty if the term ended before the first.
         is_used: Whether a client or a replica has used the term.
     """
 
@@ -36,7 +37,7 @@ class Term:
     started: int
     earliest: int
     latest: int
-    inherited: frozenset[int] | None
+    contents: list[tuple[int, dict[str, list[int]]]] = field(default_factory=list)
     until: float = math.inf
     overwritten: float = math.inf
     is_used: bool = False
@@ -67,21 +68,17 @@ class Truth(NamedTuple):
 
 
 class Oracle:
-    def __init__(self, samples: Samples, recorded: Recorded) -> None:
-        self._samples = samples
-        self._succeeded = [each for each in recorded.primary_pairs if each.type == "ok"]
+    def __init__(self, checked: CheckedRun) -> None:
+        samples = self._samples = Samples.read(checked.run)
+        self._workload = checked.record.spec.workload
+        self._succeeded = [each for each in checked.recorded.primary_pairs if each.type == "ok"]
         self.terms: list[Term] = []
         self._last_sample: dict[str, Sample] = {}
         self._data_of: dict[str, Term] = {}  # the term whose data each node has
         for sample in samples.states:
             self._follow(sample)
-        self._final_terms: dict[int, Term | None] = {}
-        self._shards_of_key: dict[int, set[Term]] = {}  # a shard is named by its first term
-        for pair in self._succeeded:
-            key, term = pair.invoke.value[0], self._term_of(pair)
-            self._shards_of_key.setdefault(key, set()).update(term.line[:1] if term else ())
-            if pair.invoke.f == "read" and pair.invoke.index >= recorded.final_index:
-                self._final_terms[key] = term
+        self.writes = list(writes_of(checked))
+        self._executed = [(e, term) for e in self.writes if (term := self._term_of(e.pair))]
 
     def _follow(self, sample: Sample) -> None:
         node, origin = sample.node, self._samples.origin
@@ -96,8 +93,7 @@ class Oracle:
         if sample.is_primary and (is_new_process or not was_primary):
             times = [each - origin for each in (sample.started, sample.asked, sample.answered)]
             kind = "start" if times[-1] < 0 else "restart" if is_new_process else "promotion"
-            inherited = None if sample.elements is None else frozenset(sample.elements)
-            self._data_of[node] = Term(kind, node, own, *times, inherited)
+            self._data_of[node] = Term(kind, node, own, *times)
             self.terms.append(self._data_of[node])
         # A replica behind a partition still reports its old link, so only a new link copies data.
         elif sample.source and (is_new_process or before.source != sample.source):
@@ -105,6 +101,8 @@ class Oracle:
             source.is_used = True
             if own and own.node == node and own is not source:
                 own.overwritten = min(own.overwritten, sample.answered - origin)
+        if sample.is_primary and sample.keys is not None:
+            self._data_of[node].contents.append((sample.answered - origin, sample.keys))
 
     def _end_term(self, node: str, until: int) -> None:
         term = self._data_of[node]
@@ -122,31 +120,48 @@ class Oracle:
         """Return the term that executed an operation."""
         return next((each for each in self.terms if each.overlaps(pair)), None)
 
-    def truth(self, write: Pair) -> Truth | None:
-        """Return what lost an `add` that the final read lacks.
+    def truth(self, write: Write, read: Pair) -> Truth | None:
+        """Return why a read lacks a write.
 
-        Returns None if the samples cannot decide it, as for a key that has changed shards.
+        Returns None if the read reflects the write, or if no sample shows an event that lost it.
         """
-        key, element = write.invoke.value
-        origin, final = self._term_of(write), self._final_terms.get(key)
-        if origin is None or final is None or len(self._shards_of_key[key]) > 1:
+        reader, until = self._term_of(read), read.outcome.time
+        copies = Copies(write, self._workload, self._executed, self.terms, until)
+        if reader is None or reader in copies.kept:
             return None
-        holders = [origin, *(each for each in self.terms if element in (each.inherited or ()))]
-        if any(each.line[0] is not final.line[0] for each in holders):
+        begun = [each for each in self.terms if each.earliest <= until]
+        # A shard is named by its first term. The write was lost in the last shard that had it.
+        latest_first = sorted(copies.had, key=copies.had.__getitem__, reverse=True)
+        for shard in dict.fromkeys(each.line[0] for each in latest_first):
+            terms = [each for each in begun if each.line[0] is shard]
+            final = reader if reader in terms else max(terms, key=lambda e: (e.until, e.earliest))
+            if truth := self._truth_in_shard(write, copies, terms, final):
+                return truth
+        return None
+
+    def _truth_in_shard(
+        self, write: Write, copies: Copies, terms: list[Term], final: Term
+    ) -> Truth | None:
+        holders = [each for each in terms if each in copies.had]
+        last_copy_until = max((each.overwritten for each in holders), default=0)
+        surviving = [each for each in final.line if each in holders]
+        abandoned = [e for e in holders if e not in final.line and e in copies.kept]
+        if surviving and surviving[-1] in copies.kept:
+            origin = surviving[-1]
+            cause = _first(final.line[final.line.index(origin) + 1 :])
+        elif abandoned:
+            origin = abandoned[0]
+            cause = self._what_abandoned(origin, final.line, last_copy_until)
+        else:
             return None
-        last_copy_until = max(each.overwritten for each in holders)
+        if cause is None or not cause.contents:
+            return None
         lacking = [
             each
-            for each in self.terms
-            if each.line[0] is final.line[0] and each not in holders and each not in origin.line
-            if each.earliest < last_copy_until and each.until > write.invoke.time
+            for each in terms
+            if each not in holders and each not in origin.line
+            if each.earliest < last_copy_until and each.until > write.pair.invoke.time
         ]
-        if surviving := [each for each in final.line if each in holders]:
-            cause = _first(final.line[final.line.index(surviving[-1]) + 1 :])
-        else:
-            cause = self._what_abandoned(origin, final.line, last_copy_until)
-        if cause is None or cause.inherited is None:
-            return None
         return Truth(cause, self._also_sufficient(cause, holders, lacking, final.line))
 
     @staticmethod
@@ -173,12 +188,6 @@ class Oracle:
             found += [each for each in on_line[:1] if each.earliest < last.overwritten]
             found += [t for t in on_line if last.earliest < t.earliest < last.overwritten][:1]
         return [each for each in dict.fromkeys(found) if each is not cause]
-
-
-def lost_writes(checked: CheckedRun) -> list[Pair]:
-    """Return the acknowledged `add` operations that the final reads lack."""
-    insertions = Insertions.of(checked.recorded, checked.workload)
-    return insertions.lost if insertions else []
 
 
 def _first(terms: Iterable[Term]) -> Term | None:

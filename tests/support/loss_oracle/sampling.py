@@ -1,9 +1,9 @@
-"""Samples the role, the replication source and the sets of each simulated server.
+"""Samples the role, the replication source and the keys of each simulated server.
 
 Redis logs every start, promotion, demotion and synchronization. After each turn in which a server
-has logged anything, a connection that bypasses the simulated network queries that server. Faults
-cannot block this connection, but its queries take virtual time: a seed's run with samples differs
-from its run without.
+has logged anything or migrated a key, a connection that bypasses the simulated network queries that
+server. Faults cannot block this connection, but its queries take virtual time: a seed's run with
+samples differs from its run without.
 """
 
 from __future__ import annotations
@@ -31,6 +31,14 @@ from harness.spec import Spec
 SAMPLES_FILE = "oracle.json"
 READS_WHEN_DOWN = "cluster-allow-reads-when-down"
 PROBE_PORT = 9  # the client's port, as the server sees it
+READS = {
+    "set": ("SMEMBERS",),
+    "list-append": ("LRANGE", 0, -1),
+    "register": ("GET",),
+    "counter": ("GET",),
+}
+# Valkey logs these lines for each of thousands of slots.
+SLOT_LOG = re.compile(rb"[Ss]lot (range \[)?\d|Mismatch in topology")
 REPLICATION_LOG = re.compile(
     r"onnecting to (MASTER|PRIMARY) (?P<ip>[\d.]+):"
     r"|sync: Finished with success|Successful partial resynchronization"
@@ -45,7 +53,7 @@ class Sample(msgspec.Struct):
     Attributes:
         started: When the server's process was started.
         source: The node that a replica replicates, if its link is up.
-        elements: The members of all sets, in the first sample after the node became a primary.
+        keys: For a primary, the numbers in each of its keys.
     """
 
     node: str
@@ -54,7 +62,7 @@ class Sample(msgspec.Struct):
     answered: int
     is_primary: bool
     source: str | None
-    elements: list[int] | None = None
+    keys: dict[str, list[int]] | None = None
 
 
 class Samples(msgspec.Struct):
@@ -75,8 +83,8 @@ class Samples(msgspec.Struct):
 
 
 def run_with_samples(spec: Spec, run: Run, plan: Plan | None = None) -> CheckedRun:
-    """Execute and check a simulated run of `set`, and store the samples in its folder."""
-    sampler = _Sampler()
+    """Execute and check a simulated run, and store the samples in its folder."""
+    sampler = _Sampler(READS[spec.workload])
     with mock.patch.object(simulated_servers, "SimulatedServer", partial(_SampledServer, sampler)):
         pipeline.execute(spec, run, plan=plan, listeners=[sampler.note_origin])
     assert sampler.samples.states, "the servers refused the sampler's commands"
@@ -88,8 +96,8 @@ def run_with_samples(spec: Spec, run: Run, plan: Plan | None = None) -> CheckedR
 class _Sampler:
     env: simulated_servers.SimulatedServers
 
-    def __init__(self) -> None:
-        self.samples = Samples()
+    def __init__(self, read: tuple) -> None:
+        self.samples, self.read = Samples(), read
 
     def note_origin(self, event: object) -> None:
         if isinstance(event, Op) and event.index == 0:
@@ -97,6 +105,8 @@ class _Sampler:
 
 
 class _SampledServer(SimulatedServer):
+    _has_migrated = False  # since the last sample
+
     def __init__(self, sampler: _Sampler, *arguments) -> None:
         super().__init__(*arguments)
         self._env = sampler.env = self._supervisor
@@ -106,17 +116,26 @@ class _SampledServer(SimulatedServer):
         self._log = self._env._log_path(self._node, self.process.machine.name)
         self._log_size = stat(self._log).st_size  # earlier processes wrote to the same file
         self._followed: str | None = None
-        self._has_read_sets = False  # since the node last became a primary
+        self._read = sampler.read
 
     def _exchange_messages(self) -> None:
         super()._exchange_messages()
         is_data_node = self._node in self._env.nodes  # and not a Sentinel
-        if is_data_node and self._listeners and stat(self._log).st_size > self._log_size:
-            self._read_log()
+        if is_data_node and self._listeners and (self._read_log() or self._has_migrated):
+            self._has_migrated = False
             _Probe(self, self._sample())
 
-    def _read_log(self) -> None:
-        """Record each finished synchronization, which a promotion may follow in the same turn."""
+    def _post(self, message: bytes) -> None:
+        self._has_migrated |= b"RESTORE-ASKING" in message or b"\nMIGRATE\r" in message
+        super()._post(message)
+
+    def _read_log(self) -> bool:
+        """Return whether the log has news, and record each finished synchronization.
+
+        A promotion may follow a synchronization in the same turn.
+        """
+        if stat(self._log).st_size == self._log_size:
+            return False
         with outside_sandbox(), self._log.open("rb") as log:
             log.seek(self._log_size)
             text = log.read()
@@ -125,9 +144,10 @@ class _SampledServer(SimulatedServer):
             if match["ip"]:
                 self._followed = self._node_at[match["ip"]]
             else:
-                now, self._has_read_sets = self._env.now(), False
+                now = self._env.now()
                 sample = Sample(self._node, self._started, now, now, False, self._followed)
                 self._states.append(sample)
+        return not all(map(SLOT_LOG.search, text.splitlines()))
 
     def _write(self, call: Message) -> None:
         if isinstance(connection := self._connections[call.socket], _Probe):
@@ -150,15 +170,20 @@ class _SampledServer(SimulatedServer):
         is_primary = fields["role"] == "master"
         sample = Sample(self._node, self._started, asked, env.now(), is_primary, source)
         self._states.append(sample)
-        has_read_sets, self._has_read_sets = self._has_read_sets, is_primary
-        if is_primary and not has_read_sets:
+        if is_primary:
+            name, *arguments = self._read
             # The server executes a pipeline in one turn, so no client sees the changed setting.
-            reads = [command for key in keys for command in (("ASKING",), ("SMEMBERS", key))]
+            reads = [each for key in keys for each in (("ASKING",), (name, key, *arguments))]
             allow, restore = ("CONFIG", "SET", READS_WHEN_DOWN, "yes"), ("CONFIG", "SET", *setting)
             replies = yield [allow, *reads, restore]
-            members = (each for reply in replies if isinstance(reply, list) for each in reply)
-            numbers = (re.match(rb"\d+", each) for each in members)  # an element may be padded
-            sample.elements = sorted(int(each[0]) for each in numbers if each)
+            values = map(_numbers, replies[2:-1:2])
+            sample.keys = dict(zip(map(bytes.decode, keys), values, strict=True))
+
+
+def _numbers(reply: object) -> list[int]:
+    """Return the numbers in a string or a collection, without their padding."""
+    texts = (e for e in (reply if isinstance(reply, list) else [reply]) if isinstance(e, bytes))
+    return sorted(int(match[0]) for each in texts if (match := re.match(rb"\d+", each)))
 
 
 class _Probe:
