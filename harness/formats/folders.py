@@ -23,7 +23,7 @@ _STATE_FILES: Final[Mapping[str, tuple[str, tuple[str, ...]]]] = {
         "asked",
         ("runs.jsonl", "index.html", "baseline.toml", "*/again.txt", "*/test_*"),
     ),
-    "matrix.json": ("matrices", ("failed.json", "index.html")),
+    "matrix.json": ("matrices", ("comparison.json", "failed.json", "index.html")),
     "selftest.jsonl": ("bug", ()),
     "bench.json": ("plan", ("bench.html",)),
 }
