@@ -12,6 +12,8 @@ from pathlib import Path
 def received_folder(run: Path) -> Path:
     """Return the folder that travels with a run: that of its hunt or group, or else its own."""
     run = run.resolve()
+    if run.name == "repeat" and (run.parent / "test.json").exists():  # a hunt's experiment
+        run = run.parent
     if (run.parent.parent / "hunt.json").exists():
         return run.parent.parent
     return run.parent if (run.parent / "again.txt").exists() else run

@@ -11,7 +11,9 @@ from typing import Final
 
 from harness.hunting import Precondition, RunChange
 
-_NO_REWRITES: Final = RunChange(options={"auto-aof-rewrite-percentage": "0"}, faults=("rewrite",))
+_NO_REWRITES: Final = RunChange(
+    options={"auto-aof-rewrite-percentage": "0"}, faults=("rewrite", "config-set")
+)
 _NO_MIGRATIONS: Final = RunChange(faults=("move-slots", "move-and-kill", "membership"))
 _NO_SHORTAGES: Final = RunChange(faults=("full-disk",))
 _SYNC_ALWAYS: Final = RunChange(options={"appendfsync": "always"})

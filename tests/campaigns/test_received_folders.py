@@ -85,6 +85,9 @@ def test_the_folder_of_a_hunts_group_counts(folder):
     (folder / "shrunk").mkdir()
     with pytest.raises(UsageError, match="inside the run's folder"):
         restored_binary(store(folder / "shrunk", binary="./server"))
+    (folder / "shrunk/repeat").mkdir()
+    with pytest.raises(UsageError, match="inside the run's folder"):
+        restored_binary(store(folder / "shrunk/repeat", binary="./server"))
 
 
 @pytest.mark.parametrize(

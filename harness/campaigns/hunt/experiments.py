@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from functools import cached_property
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -33,8 +33,10 @@ from harness.campaigns.outcome import (
 )
 from harness.campaigns.unexpected import unjudged_violations
 from harness.errors import HarnessError
+from harness.history.fault_timeline import FaultSpan
 from harness.history.record import PlannedFault
 from harness.hunting import Precondition, RunChange
+from harness.inputs.user_errors import describe_exception
 from harness.judging.attribution import attribute
 from harness.judging.baseline import KnownFailure
 from harness.judging.checked_run import CheckedRun
@@ -50,6 +52,7 @@ MAX_SHARE: Final = 0.2  # the CPU time of experiments, relative to that of the h
 # Further tests of a name leave the rest for unjudged runs, and for the first test of each name.
 RETEST_SHARE: Final = 0.08
 MIN_BASIS_S: Final = 60.0  # a shorter hunt may experiment as much as a hunt of this length
+BRIEF_FAULT_S: Final = 0.05  # too short for a failover
 
 
 class Allowance(NamedTuple):
@@ -120,10 +123,13 @@ class Experiments:
         """Return the outcome with the results of the experiments."""
         outcome = self._outcome
         names = (each.clues.bug for each in outcome.failures if self._is_accepted(each))
-        for bug in dict.fromkeys(filter(None, names)):
-            outcome = self._with_tested_name(outcome, bug)
-        if outcome.is_unjudged:
-            outcome = self._judged(outcome)
+        try:
+            for bug in dict.fromkeys(filter(None, names)):
+                outcome = self._with_tested_name(outcome, bug)
+            if outcome.is_unjudged:
+                outcome = self._judged(outcome)
+        except Exception as e:  # otherwise the hunt would count the failing run as unknown
+            outcome = replace(outcome, error=f"an experiment failed: {describe_exception(e)}")
         return replace(outcome, experiments_cpu_s=round(cpu_time() - self._began_s, 2))
 
     @cached_property
@@ -142,8 +148,6 @@ class Experiments:
         run, plan = Run(self._scratch), self._original.record.whole_plan
         shutil.rmtree(run.path, ignore_errors=True)
         plan = replace(plan, faults=tuple(faults))
-        if len(faults) != len(self._original.record.plan):
-            plan = replace(plan, written_victims=None)  # they are listed by position
         try:
             pipeline.execute(spec, run, plan=plan, password=os.environ.get(PASSWORD_ENV_VAR))
             checked = pipeline.judge(run)
@@ -210,57 +214,51 @@ class Experiments:
 
     def _judged(self, outcome: RunSummary) -> RunSummary:
         """Separate the candidates that would excuse a violation from those that would not."""
-        if not (sides := self._disagreeing_faults()) or not self._can_afford(1, MAX_SHARE):
-            return outcome
-        violations, excusing, others = sides
-        if (repeat := self._repeat_without(excusing)) is None:
+        violations, excusing, others = self._candidates()
+        if (repeat := self._repeat_without(excusing, others)) is None:
             return outcome
         for violation in violations:
             found = repeat.like(Signature.of(violation))
             if new := next((each for each in found if not self._is_accepted(each)), None):
                 self._keep_repeat()
-                return self._with_failure(outcome, violation, new, excusing)
+                return self._with_failure(outcome, violation, new)
         signatures = {Signature.of(each) for each in violations}
         if not all(map(repeat.is_free_of, signatures)):
             return outcome
         # The violation may have vanished by luck, so the excusing events must cause it alone.
-        if not all(map(repeat.has_violation, signatures)):
-            repeat = self._repeat_without(others) if self._can_afford(1, MAX_SHARE) else None
-        is_allowed = repeat is not None and all(
-            repeat.has_violation(each) and repeat.is_free_of(each) for each in signatures
-        )
+        if (repeat := self._repeat_without(others, excusing)) is None:
+            return outcome
+        has_recurred = any(map(repeat.has_violation, signatures))
+        is_allowed = has_recurred and all(map(repeat.is_free_of, signatures))
         return replace(outcome, is_unjudged=not is_allowed)
 
-    def _disagreeing_faults(self) -> tuple[list[Violation], set[int], set[int]] | None:
-        """Return the unjudged violations, and the numbers of the faults behind their excusing and
-        their other candidates. None unless each side has a fault of its own."""
+    def _candidates(self) -> tuple[list[Violation], list[Event], list[Event]]:
+        """Return the unjudged violations, their excusing candidates, and the other candidates."""
         checked = self._original
         violations = unjudged_violations(checked)
-        excusing: set[int] = set()
-        others: set[int] = set()
-        for violation in violations:
-            found = attribute(violation, checked.results, checked.recorded, checked.workload)
-            for event in found.cause.events:
-                side = excusing if event in found.excusing else others
-                side.update(_faults_behind(event, Faults.of(checked.recorded)))
-        sides = excusing - others, others - excusing
-        return (violations, *sides) if all(sides) else None
+        found = [
+            attribute(v, checked.results, checked.recorded, checked.workload) for v in violations
+        ]
+        excusing = [event for each in found for event in each.excusing]
+        others = [event for each in found for event in each.cause.events if event not in excusing]
+        return violations, excusing, others
 
-    def _repeat_without(self, numbers: Collection[int]) -> _Repeat | None:
-        faults = enumerate(self._original.record.plan)
-        return self._repeat(self._outcome.spec, [f for n, f in faults if n not in numbers])
+    def _repeat_without(self, removed: Sequence[Event], kept: Sequence[Event]) -> _Repeat | None:
+        if not (removed and kept and self._can_afford(1, MAX_SHARE)):
+            return None
+        checked = self._original
+        plan = plan_without(checked.record.plan, Faults.of(checked.recorded), removed, kept)
+        return self._repeat(self._outcome.spec, plan)
 
     def _with_failure(
-        self, outcome: RunSummary, violation: Violation, found: RunFailure, removed: Collection[int]
+        self, outcome: RunSummary, violation: Violation, found: RunFailure
     ) -> RunSummary:
         """Add a violation of the original run that a repeat has shown to be a failure."""
-        faults = enumerate(self._original.record.plan)
-        kinds = dict.fromkeys(each.fault for number, each in faults if number in removed)
         failure = replace(
             found,
             signature=Signature.of(violation),
             headline=violation_headline(violation, self._original.recorded),
-            experiment=Experiment("remained", change=f"the excusing {', '.join(kinds)} removed"),
+            experiment=Experiment("remained", change="the excusing events removed"),
         )
         return replace(
             outcome,
@@ -274,12 +272,36 @@ class Experiments:
         )
 
 
-def _faults_behind(event: Event, faults: Faults) -> Iterator[int]:
-    """Yield the numbers of the faults that caused an event, or may have provoked a failover."""
-    if not isinstance(event, Change):
-        behind = [event.fault]
-    elif event.request is not None:
-        behind = [event.request]
-    else:
-        behind = [*faults.possibly_active(event.earliest, event.latest)]
-    return (each.number for each in behind if each.number is not None)
+def plan_without(
+    plan: Sequence[PlannedFault],
+    faults: Iterable[FaultSpan],
+    removed: Sequence[Event],
+    kept: Sequence[Event],
+) -> list[PlannedFault]:
+    """Return a run's faults without the causes of some events, but with those of others.
+
+    One fault may both restart a primary and provoke its failover. A pause then leaves only
+    the failover, and a brief outage only the restart. Every outage becomes brief then, because
+    a later one would provoke the failover instead.
+    """
+    unwanted = {fault.number for fault in map(_fault_behind, removed) if fault}
+    needed = {fault.number for fault in map(_fault_behind, kept) if fault}
+    removes_failover, keeps_failover = (None in map(_fault_behind, e) for e in (removed, kept))
+    restarts = {e.fault.number: e.node for e in removed if not isinstance(e, Change)}
+    harmless = {each.number for each in faults if each.facts.has("momentary", "only-delays")}
+    changed = []
+    for number, fault in enumerate(plan):
+        if keeps_failover and (node := restarts.get(number)):
+            changed.append(replace(fault, fault="pause", arguments={"victim": node}))
+        elif number in unwanted - needed:
+            continue
+        elif removes_failover and not keeps_failover and number not in harmless:
+            changed.append(replace(fault, until_s=min(fault.until_s, fault.at_s + BRIEF_FAULT_S)))
+        else:
+            changed.append(fault)
+    return changed
+
+
+def _fault_behind(event: Event) -> FaultSpan | None:
+    """Return None for a failover that no fault requested."""
+    return event.request if isinstance(event, Change) else event.fault

@@ -11,10 +11,13 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
+from harness.account.primary_changes import Change
+from harness.account.restarts import Restart
 from harness.campaigns.hunt import experiments, page
-from harness.campaigns.hunt.experiments import Allowance, Experiments
+from harness.campaigns.hunt.experiments import Allowance, Experiments, plan_without
 from harness.campaigns.outcome import Experiment, RunFailure, RunSummary
 from harness.cli.output.hunts import print_hunt
+from harness.history.fault_timeline import FaultSpan
 from harness.history.record import PlannedFault
 from harness.history.results import Verdict
 from harness.judging.baseline import KnownFailure
@@ -29,6 +32,9 @@ BASELINE = [KnownFailure(bug=each) for each in (THREADS, HOLE, OTHER)]
 SPEC = Spec(target="redis", seed=7, options={"io-threads": "2"})
 PLAN = [PlannedFault(at_s=1, fault=each, until_s=2) for each in ("takeover", "rewrite", "power")]
 LOST = "lost-write"
+POWER = FaultSpan(fault="power", began=1, injected=1, number=2)
+TAKEOVER = Change("n1", "n2", 1, 2, replace(POWER, fault="takeover", number=0))
+RESTART = Restart("n1", 1, 2, POWER)
 
 
 def loss(bug: str = "") -> RunFailure:
@@ -61,7 +67,7 @@ def perform(monkeypatch, tmp_path: Path):
         subject._original = Mock(**{"record.plan": PLAN})
         subject._repeat, subject._keep_repeat = scripted, lambda: None
         outcome = subject.run()
-        assert not remaining
+        assert (remaining, outcome.error) == ([], "")
         return outcome, asked
 
     return run
@@ -121,12 +127,23 @@ def test_only_the_first_test_of_a_name_ignores_the_budget(perform) -> None:
 def test_disagreeing_candidates_are_repeated_apart(
     perform, monkeypatch, repeats, is_unjudged: bool, is_failure: bool
 ) -> None:
-    sides = [violation(LOST, "lost")], {0, 1}, {2}
-    monkeypatch.setattr(Experiments, "_disagreeing_faults", lambda _: sides)
+    sides = [violation(LOST, "lost")], [TAKEOVER], [RESTART]
+    monkeypatch.setattr(Experiments, "_candidates", lambda _: sides)
+    monkeypatch.setattr(experiments, "Faults", Mock(of=lambda _: []))
     monkeypatch.setattr(experiments, "violation_headline", lambda *_: "")
     outcome, asked = perform([], repeats, is_unjudged=True)
     assert (outcome.is_unjudged, bool(outcome.violations)) == (is_unjudged, is_failure)
-    assert [faults for *_, faults in asked] == [1, 2][: len(repeats)]
+    assert [faults for *_, faults in asked] == [2, 2][: len(repeats)]
+
+
+def test_one_fault_is_split_into_its_restart_and_its_failover() -> None:
+    faults, failover = [POWER], TAKEOVER._replace(request=None)
+    assert plan_without(PLAN, faults, [TAKEOVER], [RESTART]) == PLAN[1:]
+    assert plan_without(PLAN, faults, [RESTART], [TAKEOVER]) == PLAN[:2]
+    *_, brief = plan_without(PLAN, faults, [failover], [RESTART])
+    assert (brief.fault, brief.until_s) == ("power", 1.05)
+    *_, cut = plan_without(PLAN, faults, [RESTART], [failover])
+    assert (cut.fault, cut.arguments, cut.until_s) == ("pause", {"victim": "n1"}, 2)
 
 
 def test_the_outputs_qualify_each_name_and_list_unjudged_runs(tmp_path: Path, capsys) -> None:
