@@ -12,8 +12,7 @@ from harness.campaigns import outcome
 from harness.campaigns.clues import Clues
 from harness.campaigns.hunt import page
 from harness.campaigns.hunt.baseline_file import BASELINE
-from harness.campaigns.hunt.campaign import STATE, HuntState
-from harness.campaigns.outcome import RunFailure, RunSummary, Signature, outcome_of
+from harness.campaigns.outcome import RunSummary, outcome_of
 from harness.cli.output import screen
 from harness.cli.output.hunts import print_hunt
 from harness.errors import UsageError
@@ -22,42 +21,15 @@ from harness.history.schema.reasons import Reason
 from harness.judging.baseline import Gate, KnownFailure, read_baseline
 from harness.judging.violations import Violation
 from harness.spec import Spec
-from tests.support.runs.hunts import read_page_text, run_hunt
+from tests.support.runs.hunts import failure, hunt_of, invalid, read_page_text, violation
 
 LABEL = "empty-stream-node (redis 15808)"
 ACCEPT = [KnownFailure(bug=LABEL, why="reported <upstream>")]
 
 
-def failure(id: str, cause: str = "", **clues: str) -> RunFailure:
-    return RunFailure(Signature(claim=id, id=id, kind=id, cause=cause), id, clues=Clues(**clues))
-
-
 NAMED = failure("assertion-failed", "a.c:1", bug=LABEL, error="a.c:1")
 UNNAMED = failure("recovers", "no primary")
 NO_CAUSE = failure("lost-write")
-
-
-def invalid(*failures: RunFailure) -> dict:
-    signatures = [each.signature for each in failures]
-    violations = [(each.claim, each.kind) for each in signatures]
-    return {
-        "verdict": False,
-        "failures": [*failures],
-        "signatures": signatures,
-        "violations": violations,
-    }
-
-
-def hunt_of(folder: Path, *runs: dict, **options) -> HuntState:
-    """Run a hunt whose runs have the given fields, and verify that resuming changes nothing."""
-
-    def answer(spec: Spec) -> RunSummary:
-        return RunSummary(**{"spec": spec, **runs[spec.seed // 1000 - 1]})
-
-    state = run_hunt(folder, 1, answer, runs=len(runs), **options)
-    resumed = run_hunt(folder, 1, answer, found=STATE.read(folder))
-    assert (resumed.groups, resumed.rules) == (state.groups, state.rules)
-    return state
 
 
 @pytest.mark.parametrize(
@@ -116,13 +88,6 @@ def test_an_accepted_group_hides_no_other_failure(tmp_path: Path, run: dict) -> 
     state = hunt_of(tmp_path, invalid(NAMED), run, run, baseline=baseline, until_invalid=True)
     assert (state.exit_code, state.runs) == (1, 2)
     assert [group.accepted for group in state.groups] == [False, True]
-
-
-def violation(claim: str, rank: str, cause: str = "", keys: str = "", bug: str = "") -> Violation:
-    """Return a violation whose sentence is the bug that `summarize` matches it with."""
-    return Violation(
-        claim=claim, id=claim, kind=claim, rank=rank, sentence=bug, cause=cause, keys=keys
-    )
 
 
 def list_all(checked: Mock, found: list[Violation]) -> Mock:

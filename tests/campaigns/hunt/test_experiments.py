@@ -24,8 +24,7 @@ from harness.judging.baseline import KnownFailure
 from harness.redis.preconditions import PRECONDITIONS
 from harness.redis.track_record import SYMPTOMS
 from harness.spec import Spec
-from tests.campaigns.hunt.test_baseline import failure, hunt_of, invalid, violation
-from tests.support.runs.hunts import read_page_text
+from tests.support.runs.hunts import failure, hunt_of, invalid, read_page_text, violation
 
 THREADS, HOLE, OTHER = "io-threads-reply-before-fsync", "aof-hole", "torn-transaction"
 BASELINE = [KnownFailure(bug=each) for each in (THREADS, HOLE, OTHER)]

@@ -10,12 +10,14 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from harness.campaigns.clues import Clues
 from harness.campaigns.engine import Executor
 from harness.campaigns.hunt import page
-from harness.campaigns.hunt.campaign import LOG, Hunt, HuntOptions, HuntState, RunEntry
+from harness.campaigns.hunt.campaign import LOG, STATE, Hunt, HuntOptions, HuntState, RunEntry
 from harness.campaigns.hunt.groups import Group
 from harness.campaigns.journal import append_entry
-from harness.campaigns.outcome import RunSummary
+from harness.campaigns.outcome import RunFailure, RunSummary, Signature
+from harness.judging.violations import Violation
 from harness.spec import Spec
 
 LOST = ("linearizable", "a write is lost")
@@ -107,6 +109,40 @@ def run_hunt(
         return Hunt(found, folder, SeedOnlyGenerator(), RecordingListener()).run(
             Executor(executor.submit, lambda: count)
         )
+
+
+def failure(id: str, cause: str = "", **clues: str) -> RunFailure:
+    return RunFailure(Signature(claim=id, id=id, kind=id, cause=cause), id, clues=Clues(**clues))
+
+
+def invalid(*failures: RunFailure) -> dict:
+    signatures = [each.signature for each in failures]
+    violations = [(each.claim, each.kind) for each in signatures]
+    return {
+        "verdict": False,
+        "failures": [*failures],
+        "signatures": signatures,
+        "violations": violations,
+    }
+
+
+def hunt_of(folder: Path, *runs: dict, **options) -> HuntState:
+    """Run a hunt whose runs have the given fields, and verify that resuming changes nothing."""
+
+    def answer(spec: Spec) -> RunSummary:
+        return RunSummary(**{"spec": spec, **runs[spec.seed // 1000 - 1]})
+
+    state = run_hunt(folder, 1, answer, runs=len(runs), **options)
+    resumed = run_hunt(folder, 1, answer, found=STATE.read(folder))
+    assert (resumed.groups, resumed.rules) == (state.groups, state.rules)
+    return state
+
+
+def violation(claim: str, rank: str, cause: str = "", keys: str = "", bug: str = "") -> Violation:
+    """Return a violation whose sentence is the label of its bug, for a fake `clues_of`."""
+    return Violation(
+        claim=claim, id=claim, kind=claim, rank=rank, sentence=bug, cause=cause, keys=keys
+    )
 
 
 def write_hunt(folder: Path, headline: str = "A lost write on key 1") -> Path:
