@@ -113,7 +113,7 @@ class Group(msgspec.Struct, kw_only=True):
     def experiment_note(self) -> str:
         """The evidence for or against the group's name, as a phrase; empty if there is none."""
         if (experiment := self.experiment) is None:
-            return self.bug and "only the symptoms match; no experiment tested the name"
+            return self.bug and "only the symptoms match; no experiment tested these runs"
         repeat = f"with {experiment.change}"
         refuted = f"resembles {bug_name(experiment.bug)}, but " if experiment.bug else ""
         return {

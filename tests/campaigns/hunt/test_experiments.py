@@ -164,3 +164,11 @@ def test_the_outputs_qualify_each_name_and_list_unjudged_runs(tmp_path: Path, ca
             "--seed 5000",
         ):
             assert part in text.lower()
+
+
+def test_a_name_that_another_run_refuted_is_not_called_untested(tmp_path: Path) -> None:
+    refuted = replace(loss(), experiment=Experiment("remained", THREADS, "io-threads=1"))
+    state = hunt_of(tmp_path, invalid(refuted), invalid(loss(THREADS)), baseline=BASELINE)
+    new, accepted = (group.experiment_note for group in state.groups)
+    assert new.startswith(f"resembles {THREADS}")
+    assert accepted.endswith("no experiment tested these runs")
