@@ -69,13 +69,23 @@ class PrimaryChanges:
         for number, seen in observed.items():
             if (request := next((r for r in unmatched if _is(r, seen)), None)) is not None:
                 unmatched.remove(request)
-                observed[number] = request
+                observed[number] = seen if self._may_be_elected(seen, request) else request
         self.by_term = {} if tree is None else observed
         self.changes = sorted([*observed.values(), *unmatched], key=lambda each: each.latest)
 
     @classmethod
     def of(cls, recorded: Recorded) -> PrimaryChanges:
         return recorded.derived(cls)
+
+    def _may_be_elected(self, seen: Change, request: Change) -> bool:
+        """Return whether an election may have promoted a node just before a request for that.
+
+        A Sentinel accepts the request while another Sentinel's failover is in progress.
+        """
+        if request.command != "SENTINEL FAILOVER" or request.earliest <= seen.earliest:
+            return False
+        earlier = self._faults.possibly_active(seen.earliest)
+        return any(seen.old in each.victims.union(*each.blocked_links) for each in earlier)
 
     def _without_ids(self) -> list[Change]:
         """Return the promotions that the routes and the reported roles show."""

@@ -6,13 +6,15 @@ import pytest
 from msgspec.structs import replace
 
 from harness.account.loss_causes import MissingWrite, Visit, cause_of_loss
+from harness.account.primary_changes import PrimaryChanges
 from harness.history.events import Primaries
 from harness.history.record import Setting
 from tests.support.health_runs import table
 from tests.support.history_builders import MS
 from tests.support.judged_runs import FINAL_MS, set_run
 from tests.support.polled_nodes import PolledNodes
-from tests.support.replicated_runs import change
+from tests.support.replicated_runs import change, recorded_on_shards
+from tests.support.short_runs import event, fault
 
 
 def nodes():
@@ -354,6 +356,26 @@ def test_a_restart_that_one_poll_shows_with_the_promotion_makes_no_second_primar
     polls.silence(7_000, "n1").new_id(9_010, "n1").follow(12_000, "n1", "n2")
     found = find_cause(polls, last="n2", kills=[("n1", 7_000, 9_010)])
     assert (found.event.new, found.has_second_primary) == ("n2", False)
+
+
+@pytest.mark.parametrize(("victim", "is_requested"), [("n1", False), ("n3", True)])
+def test_an_election_may_precede_a_request_between_the_same_polls(victim, is_requested):
+    polls = nodes().promote(12_050, "n2", following="n1", fork=9_000)
+    steps = [
+        fault("pause", 9_000, 13_000, node=victim),
+        fault(
+            "server-failover",
+            12_100,
+            12_900,
+            how="SENTINEL FAILOVER",
+            old="n1",
+            new="n2",
+            effect={"new": "n2"},
+        ),
+        event(60_000, polls.event()),
+    ]
+    (promotion,) = PrimaryChanges.of(recorded_on_shards(steps)).changes
+    assert (promotion.request is not None) is is_requested
 
 
 def test_a_replaced_primary_that_returns_and_prevails_is_a_second_primary():

@@ -157,12 +157,8 @@ class _SampledServer(SimulatedServer):
 
     def _sample(self) -> Script:
         env, asked = self._env, self._env.now()
-        info, keys, setting = yield [
-            ("INFO", "replication", "persistence"),
-            ("KEYS", "*"),
-            ("CONFIG", "GET", READS_WHEN_DOWN),
-        ]
-        if not isinstance(info, bytes) or not isinstance(keys, list):
+        (info,) = yield [("INFO", "replication", "persistence")]
+        if not isinstance(info, bytes) or b"\nloading:1" in info:
             return  # the server is loading, and will log when it has finished
         fields = dict(re.findall(r"(\w+):(.*)\r", info.decode()))
         is_linked = fields.get("master_link_status") == "up"
@@ -171,6 +167,10 @@ class _SampledServer(SimulatedServer):
         sample = Sample(self._node, self._started, asked, env.now(), is_primary, source)
         self._states.append(sample)
         if is_primary:
+            # Redis 8.8 loops forever in KEYS on a replica that sees a cycle of replicas.
+            keys, setting = yield [("KEYS", "*"), ("CONFIG", "GET", READS_WHEN_DOWN)]
+            if not isinstance(keys, list):
+                return
             name, *arguments = self._read
             # The server executes a pipeline in one turn, so no client sees the changed setting.
             reads = [each for key in keys for each in (("ASKING",), (name, key, *arguments))]

@@ -64,6 +64,7 @@ QUICK_ELECTIONS = {
 }
 INTERVAL_S = 2.0
 RATE = 25.0
+COLD_KEYS = 100  # every sample reads them all
 
 
 def spec_of(
@@ -73,6 +74,7 @@ def spec_of(
     rng, target = random.Random(f"{kind} {seed}"), "cluster" if kind == "resharding" else kind
     fixed = {"workload": workload, "environment": "simulated", "rate": RATE}
     fixed |= {"time_limit_s": TIME_LIMITS_S[kind]} | ({"binary": binary} if binary else {})
+    fixed |= {"keys": COLD_KEYS} if workload == "register" else {}
     if seed % HUNT_PERIOD == HUNT_PERIOD - 1 and kind == target and not is_faulty:
         generator = SpecGenerator(target, seed, fixed)
         *_, spec = (generator.next() for _ in range(rng.randint(1, MAX_HUNT_POSITION)))
