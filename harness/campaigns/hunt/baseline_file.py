@@ -44,7 +44,7 @@ def unused_entries(
         if entry.claim:
             reason = "that name a check of the database, which a hunt ignores"
         elif name in names or "/" in name:  # only a signature has a slash
-            reason = "that matched no failure"
+            reason = "that accepted no failure"
         else:
             reason = "that name no documented bug of this target"
         unused.setdefault(reason, []).append(name or entry.claim)

@@ -511,13 +511,13 @@ class Hunt:
         """Return the limits of a run's experiments; None if runs do not repeat exactly."""
         if not self._options.simulated:
             return None
-        done = [group.experiment for group in self._groups if group.experiment]
+        done = [(g.experiment, self._groups.signature(g)) for g in self._groups if g.experiment]
         return Allowance(
             runs_s=self._state.spent_s,
             experiments_s=self._state.experiments_cpu_s,
             jobs=max(1, self._state.jobs),
-            tested=frozenset(each.bug for each in done),
-            confirmed=frozenset(each.bug for each in done if each.result == "confirmed"),
+            tested=frozenset((each.bug, signature) for each, signature in done),
+            confirmed=frozenset(each.bug for each, _ in done if each.result == "confirmed"),
         )
 
     def _why_refused(self, spec: Spec) -> str | None:

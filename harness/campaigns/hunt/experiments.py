@@ -49,7 +49,7 @@ from harness.verdicts import UNKNOWN
 
 REPEAT: Final = "repeat"  # the folder, inside a run's, of the repeat that shows a new failure
 MAX_SHARE: Final = 0.2  # the CPU time of experiments, relative to that of the hunt's runs
-# Further tests of a name leave the rest for unjudged runs, and for the first test of each name.
+# Further tests of a name leave the rest for unjudged runs, and for the first test of each group.
 RETEST_SHARE: Final = 0.08
 MIN_BASIS_S: Final = 60.0  # a shorter hunt may experiment as much as a hunt of this length
 BRIEF_FAULT_S: Final = 0.05  # too short for a failover
@@ -60,13 +60,14 @@ class Allowance(NamedTuple):
 
     Attributes:
         runs_s, experiments_s: CPU time. Each parallel job may use one of `jobs` parts of the rest.
-        tested, confirmed: The labels of bugs.
+        tested: The label of the bug and the signature of each group that has had an experiment.
+        confirmed: The labels of bugs.
     """
 
     runs_s: float = 0.0
     experiments_s: float = 0.0
     jobs: int = 1
-    tested: frozenset[str] = frozenset()
+    tested: frozenset[tuple[str, Signature]] = frozenset()
     confirmed: frozenset[str] = frozenset()
 
     def spare_s(self, share: float) -> float:
@@ -166,9 +167,11 @@ class Experiments:
         precondition = catalogue and catalogue.precondition(bug)
         if not precondition or precondition.removal is None:
             return outcome
-        if bug in self._allowance.tested and not self._can_afford(1, RETEST_SHARE):
-            return outcome
         named = [each for each in outcome.failures if each.clues.bug == bug]
+        tested_groups = [group for label, group in self._allowance.tested if label == bug]
+        is_retest = all(any(g.includes(each.signature) for g in tested_groups) for each in named)
+        if is_retest and not self._can_afford(1, RETEST_SHARE):
+            return outcome
         experiment = self._test_name(named, precondition, precondition.removal)
 
         def tested(failure: RunFailure) -> RunFailure:

@@ -104,11 +104,13 @@ def test_a_confirmation_compares_two_seeds(perform) -> None:
     assert perform([loss(HOLE)], [None])[1] == [(7, "2", 2)]
 
 
-def test_only_the_first_test_of_a_name_ignores_the_budget(perform) -> None:
+def test_only_the_first_test_of_a_group_ignores_the_budget(perform) -> None:
     spent = Allowance(runs_s=100, experiments_s=8)
     outcome, _ = perform([loss(THREADS)], [repeat()], spent)
     assert outcome.failures[0].experiment.result == "vanished"
-    perform([loss(THREADS)], [], spent._replace(tested=frozenset([THREADS])))
+    spent = spent._replace(tested=frozenset([(THREADS, loss().signature)]))
+    perform([loss(THREADS)], [], spent)
+    perform([failure("other-check", bug=THREADS)], [None], spent)
     perform([loss("dual-channel-aof")], [])  # it fails the hunt anyway
 
 
