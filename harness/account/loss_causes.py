@@ -306,7 +306,10 @@ def _candidates(
     if is_own and not migrations and any(each.new == reader for each in found):
         del found[0]
     restarts = _restarts_of_primaries(since, write.gone_by, recorded, reader)
-    return _in_order([*found, *(each for each in restarts if may_have_key(each.node))])
+    # The kill that interrupted a migration does not excuse the loss of a later write.
+    earlier = [each.fault for each in migrations if each.fault.possibly_until < write.written.sent]
+    restarts = [each for each in restarts if may_have_key(each.node) and each.fault not in earlier]
+    return _in_order([*found, *restarts])
 
 
 def _restarts_of_primaries(
