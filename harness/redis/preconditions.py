@@ -24,6 +24,9 @@ _DUAL_CHANNEL: Final = Precondition(
     "set `dual-channel-replication-enabled no`",
     RunChange(options=_SINGLE_CHANNEL),
 )
+_IO_THREADS: Final = Precondition(
+    "I/O threads", "set `io-threads 1`", RunChange(options={"io-threads": "1"})
+)
 _REWRITE_BEFORE_STOP: Final = "after the error, complete a BGREWRITEAOF before the server stops"
 _TOGGLE_AOF: Final = "switch the AOF off and on again with CONFIG SET"
 _CLASSIC_MIGRATION: Final = "migrate slots with CLUSTER SETSLOT and MIGRATE"
@@ -31,9 +34,7 @@ _CLASSIC_MIGRATION: Final = "migrate slots with CLUSTER SETSLOT and MIGRATE"
 # By the id of each bug of `track_record.SYMPTOMS`.
 PRECONDITIONS: Final[Mapping[str, Precondition]] = {
     # The AOF and snapshots
-    "io-threads-reply-before-fsync": Precondition(
-        "I/O threads", "set `io-threads 1`", RunChange(options={"io-threads": "1"})
-    ),
+    "io-threads-reply-before-fsync": _IO_THREADS,
     "waitaof-before-fsync": Precondition("`appendfsync everysec`", removal=_SYNC_ALWAYS),
     "default-user-off": Precondition(
         "a default user that is off",
@@ -79,6 +80,7 @@ PRECONDITIONS: Final[Mapping[str, Precondition]] = {
         "set `repl-diskless-sync no`",
         RunChange(options={"repl-diskless-sync": "no", **_SINGLE_CHANNEL}),
     ),
+    "io-threads-failed-fork": _IO_THREADS,
     "dual-channel-aof": _DUAL_CHANNEL,
     "dual-channel-field-ttl": _DUAL_CHANNEL,
     "dual-channel-exit": _DUAL_CHANNEL,

@@ -101,6 +101,12 @@ SYMPTOMS: Final[Mapping[KnownBug, Callable[[FailureFacts], bool]]] = {
         versions={"valkey": "8.0..9.2"},
     ): replication.failed_fork,
     KnownBug(
+        id="io-threads-failed-fork",
+        summary="a primary with I/O threads crashes after a failed fork",
+        reference="docs/findings/redis-failed-fork.md",
+        versions={"redis": "8.8..8.9"},
+    ): replication.io_threads_failed_fork,
+    KnownBug(
         id="dual-channel-aof",
         summary="a replica's AOF misses the writes of a dual-channel synchronization",
         reference="docs/findings/valkey-dual-channel-aof.md",

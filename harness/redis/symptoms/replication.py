@@ -30,6 +30,13 @@ def failed_fork(failure: FailureFacts) -> bool:
     return stopped_with(failure, assertion) and logged(failure, pattern)
 
 
+def io_threads_failed_fork(failure: FailureFacts) -> bool:
+    """A primary logs `BGSAVE for replication failed`, and then crashes in
+    `processClientsFromIOThread`."""
+    pattern = f"BGSAVE for replication failed{without(STARTING)}crashed by signal: 11"
+    return stopped_with(failure, "processClientsFromIOThread") and logged(failure, pattern)
+
+
 def wait_for_empty_replica(failure: FailureFacts) -> bool:
     """WAIT has confirmed a lost write that its primary executed before it logged `Replication
     backlog created`."""

@@ -274,6 +274,16 @@ CASES = [
         {"another assertion": crash("rdb.c:3728 'x == 1'"), "no failed fork": on_n1(PIPE)},
     ),
     Case(
+        "io-threads-failed-fork",
+        "Redis 8.8.0",
+        crash("SIGSEGV in processClientsFromIOThread")
+        | on_n1("BGSAVE for replication failed", "Redis 8.8.0 crashed by signal: 11"),
+        {
+            "another function": crash("SIGSEGV in freeClient"),
+            "no failed fork": on_n1("Redis 8.8.0 crashed by signal: 11"),
+        },
+    ),
+    Case(
         "dual-channel-aof",
         VALKEY,
         RELOAD | on_n1(LOADING, STREAMED, REUSED),
