@@ -58,6 +58,9 @@ PRECONDITIONS: Final[Mapping[str, Precondition]] = {
         "set `appendfsync always`, or `aof-load-corrupt-tail-max-size 4096` on Redis 8.4 and later",
         RunChange(options={"appendfsync": "always", "no-appendfsync-on-rewrite": "no"}),
     ),
+    "aof-torn-at-rewrite": Precondition(
+        "an fsync in the background", "set `appendfsync always`", _SYNC_ALWAYS
+    ),
     "aof-deleted-base": Precondition(
         "a failed sync of the AOF's directory",
         _REWRITE_BEFORE_STOP,

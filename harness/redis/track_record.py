@@ -70,6 +70,12 @@ SYMPTOMS: Final[Mapping[KnownBug, Callable[[FailureFacts], bool]]] = {
         versions={"redis": "..8.9", "valkey": "..9.2"},
     ): persistence.aof_zero_tail,
     KnownBug(
+        id="aof-torn-at-rewrite",
+        summary="a power failure at the start of a rewrite makes the next start fail",
+        reference="docs/findings/aof-torn-at-rewrite.md",
+        versions={"redis": "8.8..8.9"},
+    ): persistence.torn_before_rewrite,
+    KnownBug(
         id="aof-deleted-base",
         summary="a failed rewrite deletes the base file that its manifest names",
         reference="docs/findings/aof-deleted-base.md",

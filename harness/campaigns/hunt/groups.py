@@ -218,10 +218,12 @@ class FailureGroups:
                 spent_s=min(each.spent_s for each in (first, *others)),
                 merged={each.folder: each.what for each in others},
                 error=next((each.error for each in (first, *others) if each.error), ""),
-                bug=next((each.bug for each in (first, *others) if each.bug), ""),
+                bug=(bug := next((each.bug for each in (first, *others) if each.bug), "")),
                 harm=min((each.harm for each in (first, *others)), key=harm_order),
                 replays=all(each.replays is not False for each in others) and first.replays,
-                experiment=_strongest(*(each.experiment for each in (first, *others))),
+                experiment=_strongest(
+                    *(e.experiment for e in (first, *others) if e.bug in (bug, ""))
+                ),
             )
             for first, *others in self.by_bug()
         ]

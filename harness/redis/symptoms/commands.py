@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
+from itertools import product
 from typing import TYPE_CHECKING, Final
 
 from harness.history.event_types.differential import CONTINUED, REPLIES
@@ -20,6 +22,7 @@ from harness.redis.symptoms.logs import (
 
 if TYPE_CHECKING:
     from harness.campaigns.clues import FailureFacts
+    from harness.history.operations import Pair
 
 _COPY_CHECKS: Final = ("replication", "persistence")
 _SURPLUS_MESSAGES: Final = (
@@ -164,8 +167,9 @@ def msetex_repeated_ttl(failure: FailureFacts) -> bool:
 
 
 def misrouted_msetex(failure: FailureFacts) -> bool:
-    """A node acknowledges an MSETEX, although another node serves the next command on its keys.
-    The first node then has keys in a foreign slot, or a reply is right only without that MSETEX."""
+    """A node acknowledges an MSETEX, although another node serves the next command on its keys, or
+    while it streams an atomic migration. The first node then has keys in a foreign slot, or a reply
+    is right only without that MSETEX."""
     if failure.workload != "commands":
         return False
     misrouted, next_node = [], {}
@@ -178,7 +182,17 @@ def misrouted_msetex(failure: FailureFacts) -> bool:
                 misrouted.append(pair)
     if failure.cause == "keys in foreign slots":
         return bool(misrouted) and {*failure.nodes} <= {each.outcome.node for each in misrouted}
-    return replays.absence_explains(failure, misrouted)
+    return replays.absence_explains(failure, [*misrouted, *_msetex_during_export(failure)])
+
+
+def _msetex_during_export(failure: FailureFacts) -> Iterator[Pair]:
+    """Yield each MSETEX that a node executed between a slot's snapshot and its handover."""
+    export = rf"Beginning snapshot of slot migration{without(STARTING)}finished\. State"
+    writes = [e for e in failure.history if e.type == "ok" and command_of(e).name == "MSETEX"]
+    for period, pair in product(episodes(failure, export, failure.logs), writes):
+        is_during = period.since <= pair.outcome.time and pair.invoke.time <= period.until
+        if is_during and pair.outcome.node == period.node:
+            yield pair
 
 
 def hsetex_repeated_ttl(failure: FailureFacts) -> bool:

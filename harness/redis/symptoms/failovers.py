@@ -33,7 +33,8 @@ _FOLLOWS_REPLICA: Final = re.compile(
 def sentinels_disagree(failure: FailureFacts) -> bool:
     """The Sentinels name different primaries. One of them logged `+new-epoch` between the
     promotion and the end of its last failover, and switched to its own choice nevertheless."""
-    is_misdirected = re.search("names an address as the primary|clients are sent to", failure.cause)
+    harms = "names an address as the primary|clients are sent to|no node reports that it is"
+    is_misdirected = re.search(harms, failure.cause)
     during = without(r"\+switch-master", "-failover-abort", STARTING)
     pattern = (
         rf"\+promoted-slave{during}\+new-epoch{during}\+failover-end{during}\+switch-master"

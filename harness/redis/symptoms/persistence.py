@@ -152,6 +152,21 @@ def aof_zero_tail(failure: FailureFacts) -> bool:
     return False
 
 
+def torn_before_rewrite(failure: FailureFacts) -> bool:
+    """A node's power fails between `Creating AOF incr file` and the end of that rewrite, without
+    `appendfsync always`. The node then logs `the truncated file is not the last file`."""
+    error = "the truncated file is not the last file"
+    rewrite = (
+        rf"Creating AOF incr file \S+ on background rewrite{without(_REWRITTEN, READY)}{error}"
+    )
+    is_deferred = failure.settings.get("appendfsync") != "always"
+    return (is_deferred and stopped_with(failure, error)) and any(
+        each.since <= power_failure <= each.until
+        for each in episodes(failure, rewrite)
+        for power_failure in power_failures(failure, each.node)
+    )
+
+
 def deleted_base_file(failure: FailureFacts) -> bool:
     """A node fails to sync the AOF's directory, and later logs `Unable to obtain the AOF file`
     for a base file."""

@@ -315,13 +315,22 @@ def written_at(
 
 
 STRAY = {"check": "slots", "cause": "keys in foreign slots"}
+EXPORT = [
+    LogLine(-1, "Beginning snapshot of slot migration"),
+    LogLine(10**12, "Slot migration finished. State: success"),
+]
 NO_REPLICAS = "listLength(server.replicas) == 0"
 # For each bug, failures that must match it, and similar failures that must match no bug.
 RECORDED_BUGS = {
     "misrouted-msetex": (
-        [written_at("n2"), written_at("n2", nodes=["n2"], **STRAY)],
+        [
+            written_at("n2"),
+            written_at("n2", nodes=["n2"], **STRAY),
+            written_at("n1", logs={"n1": EXPORT}),
+        ],
         {
             "the owner of the slot": written_at("n1"),
+            "another node's migration": written_at("n1", logs={"n2": EXPORT}),
             "another command": written_at("n2", "SETNX k v"),
             "another wrong reply": written_at("n2", type="list"),
             "keys of another node": written_at("n2", nodes=["n2", "n3"], **STRAY),

@@ -32,6 +32,10 @@ ELECTION = "Starting a failover election for epoch 7."
 WON = "Failover election won: I'm the new master."
 
 
+TORN = "Fatal error: the truncated file is not the last file"
+NEW_FILE = "Creating AOF incr file appendonly.aof.4.incr.aof on background rewrite"
+
+
 def log(*texts, since_s=1, step_s=1.0):
     return [LogLine(round((since_s + i * step_s) * S), text) for i, text in enumerate(texts)]
 
@@ -229,6 +233,16 @@ CASES = [
         {
             "a later start": on_n1(SHORT_WRITE, START, BAD_FORMAT, START, READY),
             "another cause": {"cause": "no node reports that it is the primary"},
+        },
+    ),
+    Case(
+        "aof-torn-at-rewrite",
+        "Redis 8.8.0",
+        crash(TORN) | on_n1(NEW_FILE, START, TORN) | {"power_failures": power(1.5)},
+        {
+            "a sync for each write": {"settings": ALWAYS},
+            "an earlier power failure": {"power_failures": power(0.5)},
+            "a finished rewrite": on_n1(NEW_FILE, REWRITTEN, TORN),
         },
     ),
     Case(
