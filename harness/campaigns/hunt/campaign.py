@@ -25,7 +25,7 @@ from harness.campaigns.clues import catalogue_of
 from harness.campaigns.engine import Executor, Job, execute
 from harness.campaigns.hunt.avoidance import Avoidance, avoided_in
 from harness.campaigns.hunt.baseline_file import unused_entries, write_baseline
-from harness.campaigns.hunt.experiments import Allowance, Experiments
+from harness.campaigns.hunt.experiments import BORROWED_SHARE, Allowance, Experiments
 from harness.campaigns.hunt.gaps import Unexercised, unknown_reason
 from harness.campaigns.hunt.generator import MAX_ATTEMPTS, SpecGenerator
 from harness.campaigns.hunt.groups import PROGRESS, FailureGroups, Group
@@ -515,6 +515,7 @@ class Hunt:
         return Allowance(
             runs_s=self._state.spent_s,
             experiments_s=self._state.experiments_cpu_s,
+            expected_s=BORROWED_SHARE * (self._options.for_s or 0),
             jobs=max(1, self._state.jobs),
             tested=frozenset((each.bug, signature) for each, signature in done),
             confirmed=frozenset(each.bug for each, _ in done if each.result == "confirmed"),

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import cached_property
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -51,6 +51,7 @@ REPEAT: Final = "repeat"  # the folder, inside a run's, of the repeat that shows
 MAX_SHARE: Final = 0.2  # the CPU time of experiments, relative to that of the hunt's runs
 # Further tests of a name leave the rest for unjudged runs, and for the first test of each group.
 RETEST_SHARE: Final = 0.08
+BORROWED_SHARE: Final = 0.75  # of --for; the rest is for the first tests of later groups
 MIN_BASIS_S: Final = 60.0  # a shorter hunt may experiment as much as a hunt of this length
 BRIEF_FAULT_S: Final = 0.05  # too short for a failover
 
@@ -60,18 +61,20 @@ class Allowance(NamedTuple):
 
     Attributes:
         runs_s, experiments_s: CPU time. Each parallel job may use one of `jobs` parts of the rest.
+        expected_s: CPU time that the runs will take, against which unjudged runs may borrow.
         tested: The label of the bug and the signature of each group that has had an experiment.
         confirmed: The labels of bugs.
     """
 
     runs_s: float = 0.0
     experiments_s: float = 0.0
+    expected_s: float = 0.0
     jobs: int = 1
     tested: frozenset[tuple[str, Signature]] = frozenset()
     confirmed: frozenset[str] = frozenset()
 
-    def spare_s(self, share: float) -> float:
-        return (share * max(self.runs_s, MIN_BASIS_S) - self.experiments_s) / self.jobs
+    def spare_s(self, share: float, basis_s: float) -> float:
+        return (share * max(self.runs_s, basis_s, MIN_BASIS_S) - self.experiments_s) / self.jobs
 
 
 class _Repeat(NamedTuple):
@@ -140,9 +143,9 @@ class Experiments:
     def _is_accepted(self, failure: RunFailure) -> bool:
         return bool(failure.accepted_by(self._baseline, self._outcome.spec))
 
-    def _can_afford(self, repeats: int, share: float) -> bool:
+    def _can_afford(self, repeats: int, share: float, basis_s: float = 0.0) -> bool:
         needed_s = cpu_time() - self._began_s + repeats * self._outcome.cpu_s
-        return needed_s <= self._allowance.spare_s(share)
+        return needed_s <= self._allowance.spare_s(share, basis_s)
 
     def _repeat(self, spec: Spec, faults: Sequence[PlannedFault]) -> _Repeat | None:
         """Execute a changed run, which replaces the previous repeat. None if it has no verdict."""
@@ -218,22 +221,27 @@ class Experiments:
     def _judged(self, outcome: RunSummary) -> RunSummary:
         """Separate the candidates that would excuse a violation from those that would not."""
         violations, excusing, others = self._candidates()
-        if (repeat := self._repeat_without(excusing, others)) is None:
-            return outcome
-        for violation in violations:
-            found = repeat.like(Signature.of(violation))
-            if new := next((each for each in found if not self._is_accepted(each)), None):
-                self._keep_repeat()
-                return self._with_failure(outcome, violation, new)
         signatures = {Signature.of(each) for each in violations}
-        if not all(map(repeat.is_free_of, signatures)):
+        for repeat in self._repeats_without(excusing, others):
+            for violation in violations:
+                found = repeat.like(Signature.of(violation))
+                if new := next((each for each in found if not self._is_accepted(each)), None):
+                    self._keep_repeat()
+                    return self._with_failure(outcome, violation, new)
+            if all(map(repeat.is_free_of, signatures)):
+                break
+            if repeat.outcome.failures:
+                return outcome
+        else:
             return outcome
         # The violation may have vanished by luck, so the excusing events must cause it alone.
-        if (repeat := self._repeat_without(others, excusing)) is None:
-            return outcome
-        has_recurred = any(map(repeat.has_violation, signatures))
-        is_allowed = has_recurred and all(map(repeat.is_free_of, signatures))
-        return replace(outcome, is_unjudged=not is_allowed)
+        for repeat in self._repeats_without(others, excusing):
+            has_recurred = any(map(repeat.has_violation, signatures))
+            if has_recurred and all(map(repeat.is_free_of, signatures)):
+                return replace(outcome, is_unjudged=False)
+            if repeat.outcome.failures:
+                break
+        return outcome
 
     def _candidates(self) -> tuple[list[Violation], list[Event], list[Event]]:
         """Return the unjudged violations, their excusing candidates, and the other candidates."""
@@ -246,12 +254,16 @@ class Experiments:
         others = [event for each in found for event in each.cause.events if event not in excusing]
         return violations, excusing, others
 
-    def _repeat_without(self, removed: Sequence[Event], kept: Sequence[Event]) -> _Repeat | None:
-        if not (removed and kept and self._can_afford(1, MAX_SHARE)):
-            return None
-        checked = self._original
+    def _repeats_without(
+        self, removed: Sequence[Event], kept: Sequence[Event]
+    ) -> Iterator[_Repeat]:
+        """Yield a repeat with the run's seed, and then with another, while the budget lasts."""
+        checked, spec = self._original, self._outcome.spec
         plan = plan_without(checked.record.plan, Faults.of(checked.recorded), removed, kept)
-        return self._repeat(self._outcome.spec, plan)
+        for seed in (spec.seed, spec.seed + 1) if removed and kept else ():
+            is_affordable = self._can_afford(1, MAX_SHARE, self._allowance.expected_s)
+            if is_affordable and (repeat := self._repeat(replace(spec, seed=seed), plan)):
+                yield repeat
 
     def _with_failure(
         self, outcome: RunSummary, violation: Violation, found: RunFailure

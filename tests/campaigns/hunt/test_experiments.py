@@ -119,10 +119,13 @@ def test_only_the_first_test_of_a_group_ignores_the_budget(perform) -> None:
     [
         ([repeat(loss())], False, True),
         ([repeat(), repeat(allowed=True)], False, False),
-        ([repeat(), repeat()], True, False),
-        ([repeat(), repeat(allowed=True, is_unjudged=True)], True, False),
+        ([repeat(), repeat(), repeat()], True, False),
+        ([repeat(), repeat(), repeat(allowed=True)], False, False),
+        ([repeat(), repeat(loss(OTHER))], True, False),
+        ([repeat(), repeat(allowed=True, is_unjudged=True), repeat()], True, False),
         ([repeat(loss(OTHER))], True, False),
-        ([repeat(valid="unknown")], True, False),
+        ([repeat(valid="unknown"), repeat(valid="unknown")], True, False),
+        ([repeat(valid="unknown"), repeat(loss())], False, True),
     ],
 )
 def test_disagreeing_candidates_are_repeated_apart(
@@ -134,7 +137,7 @@ def test_disagreeing_candidates_are_repeated_apart(
     monkeypatch.setattr(experiments, "violation_headline", lambda *_: "")
     outcome, asked = perform([], repeats, is_unjudged=True)
     assert (outcome.is_unjudged, bool(outcome.violations)) == (is_unjudged, is_failure)
-    assert [faults for *_, faults in asked] == [2, 2][: len(repeats)]
+    assert [faults for *_, faults in asked] == [2] * len(repeats)
 
 
 def test_one_fault_is_split_into_its_restart_and_its_failover() -> None:
