@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from harness.hunting import Precondition, RunChange
+from harness.inputs.safe_steps import with_safe_steps
 
 _NO_REWRITES: Final = RunChange(
     options={"auto-aof-rewrite-percentage": "0"}, faults=("rewrite", "config-set")
@@ -28,7 +29,7 @@ _IO_THREADS: Final = Precondition(
     "I/O threads", "set `io-threads 1`", RunChange(options={"io-threads": "1"})
 )
 _REWRITE_BEFORE_STOP: Final = "after the error, complete a BGREWRITEAOF before the server stops"
-_TOGGLE_AOF: Final = "switch the AOF off and on again with CONFIG SET"
+_TOGGLE_AOF: Final = with_safe_steps("switch the AOF off and on again", {"appendonly": "yes"})
 _CLASSIC_MIGRATION: Final = "migrate slots with CLUSTER SETSLOT and MIGRATE"
 
 # By the id of each bug of `track_record.SYMPTOMS`.
@@ -55,11 +56,17 @@ PRECONDITIONS: Final[Mapping[str, Precondition]] = {
     ),
     "aof-zero-tail": Precondition(
         "unsynced appends at a power failure on ext4",
-        "set `appendfsync always`, or `aof-load-corrupt-tail-max-size 4096` on Redis 8.4 and later",
+        with_safe_steps(
+            "set `appendfsync always`, or `aof-load-corrupt-tail-max-size 4096` on Redis 8.4 and "
+            "later",
+            _SYNC_ALWAYS.options,
+        ),
         RunChange(options={"appendfsync": "always", "no-appendfsync-on-rewrite": "no"}),
     ),
     "aof-torn-at-rewrite": Precondition(
-        "an fsync in the background", "set `appendfsync always`", _SYNC_ALWAYS
+        "an fsync in the background",
+        with_safe_steps("set `appendfsync always`", _SYNC_ALWAYS.options),
+        _SYNC_ALWAYS,
     ),
     "aof-deleted-base": Precondition(
         "a failed sync of the AOF's directory",

@@ -1321,11 +1321,12 @@ declare namespace data {
    * Attributes:
    *     from_s: When the first lost write was acknowledged.
    *     until_s: When the last lost write was acknowledged.
-   *     next: The next primary and when it was promoted; the same node if it restarted.
+   *     next: The first primary that lacked the writes, and when it was promoted or restarted.
    *     faults: The faults that were active meanwhile, each with its number and start time.
    *     alike: The groups of affected keys, long-lived keys first.
    *     others: The number of affected keys that are in none of these groups.
    *     has_moved: Whether the next primary is another server behind the same name.
+   *     has_restarted: Whether the next primary began with a restart.
    */
   interface Term {
     node: string;
@@ -1337,6 +1338,7 @@ declare namespace data {
     alike: Array<KeyGroup>;
     others: number;
     has_moved: boolean;
+    has_restarted: boolean;
   }
 
   /**
