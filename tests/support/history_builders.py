@@ -70,7 +70,10 @@ def overlapping(
         at = (last + 1 + i) * MS
         if not i:
             ops += [Op(0, at, type, NEMESIS, "final") for type in ("invoke", "info")]
-        ops.append(Op(0, at, "invoke", 1000 + i, "read", [key, None]))
+        # The invocation of a transaction lists its steps.
+        steps = value if isinstance(value, list) else []
+        asked = [["r", step[1], None] for step in steps if isinstance(step, list) and "r" in step]
+        ops.append(Op(0, at, "invoke", 1000 + i, "read", [key, asked or None]))
         ops.append(Op(0, at + MS, "ok", 1000 + i, "read", [key, value], None, "n1"))
     for i, op in enumerate(ops):
         op.index = i
