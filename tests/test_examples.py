@@ -80,7 +80,7 @@ def test_a_cell_of_the_etcd_matrix_is_valid(nothing_left):
     skip_unless_available(shutil.which("etcd"), "etcd is not installed")
     cell = "--workload set --nemesis kill --runs 1 --time-limit 2 --overtime 60"
     done = run(nothing_left, f"harness matrix examples/etcd-faults.toml {cell}")
-    assert "etcd-set-kill" in done.stdout, done.stdout + done.stderr
+    assert "set under kill" in done.stdout, done.stdout + done.stderr
     (folder,) = {each.resolve().parent for each in nothing_left.rglob("results.json")}
     assert_valid_unless_overloaded(folder)
     results = Run(folder).read_results()

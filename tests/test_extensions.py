@@ -186,7 +186,7 @@ def test_custom_environment_accepts_only_its_declared_options(tmp_path: Path, ca
         f"hose: unknown option for --env {ENVIRONMENT} (available: host" in capsys.readouterr().err
     )
     assert run_redis_model(tmp_path, "--env", "simulated", "--env-option", "host=here") == 254
-    assert "for --env simulated (available: latency, jitter)" in capsys.readouterr().err
+    assert "for --env simulated (available: latency, jitter, zones)" in capsys.readouterr().err
     gc.collect()
 
 
