@@ -13,6 +13,7 @@ import msgspec
 
 from harness import pipeline
 from harness.campaigns.outcome import Signature
+from harness.campaigns.shrinking.onset import earliest_onset_s
 from harness.campaigns.unexpected import design_of
 from harness.errors import HarnessError, HistoryError, UsageError
 from harness.history.events import Digests, ReplicasCompared
@@ -60,12 +61,14 @@ class OperationRanking(msgspec.Struct, frozen=True):
         min_count: The smallest number of operations that may reproduce the violation.
         end_s: When the violation was complete; None if it appears only at the end of the run.
         related: How many of the first operations use the keys of the violation.
+        onset_s: When the first such violation of a real run had arisen, if that is known.
     """
 
     operations: Sequence[PlannedOperation]
     min_count: int
     end_s: float | None
     related: int = 0
+    onset_s: float | None = None
 
 
 class CandidateRunner:
@@ -199,7 +202,8 @@ def rank(judged: CheckedRun, violation: Violation) -> OperationRanking:
         end = max((pair.done or pair.invoke).time for pair in witness)
         generated = [pair for pair in generated if pair.invoke.time <= end]
     in_witness = {pair.invoke.index for pair in witness}
-    if not judged.record.environment.simulated:
+    is_real = not judged.record.environment.simulated
+    if is_real:
         # With other timing, an operation that failed might take effect and change all later state.
         generated = [p for p in generated if p.type != "fail" or p.invoke.index in in_witness]
 
@@ -219,6 +223,7 @@ def rank(judged: CheckedRun, violation: Violation) -> OperationRanking:
         min_count=max(MIN_OPERATIONS, len(in_witness)) if keys else MIN_OPERATIONS_WITHOUT_KEY,
         end_s=None if end is None else end / 1e9,
         related=sum(relevance(each)[0] < 2 for each in enumerate(generated)),
+        onset_s=earliest_onset_s(judged, violation) if is_real else None,
     )
 
 

@@ -85,7 +85,8 @@ class RealTrials(CandidateRunner):
     def _vote(self, candidate: Candidate) -> OperationRanking | None:
         failures = passes = 0
         while passes < MAJORITY:
-            if not self._fits(candidate, self._search_end):
+            # A trial is wasted unless there is time for all that would accept the candidate.
+            if not self._fits(candidate, self._search_end, MAJORITY - failures):
                 raise SearchTimeout
             ranking = self._timed_trial(candidate)
             failures += ranking is not None
@@ -97,8 +98,8 @@ class RealTrials(CandidateRunner):
                 return ranking
         return None
 
-    def _fits(self, candidate: Candidate, end: float) -> bool:
-        return time.monotonic() + candidate.spec.time_limit_s + self._overhead_s <= end
+    def _fits(self, candidate: Candidate, end: float, trials: int = 1) -> bool:
+        return time.monotonic() + trials * (candidate.spec.time_limit_s + self._overhead_s) <= end
 
     def _timed_trial(self, candidate: Candidate) -> OperationRanking | None:
         began = time.monotonic()

@@ -12,7 +12,8 @@ repeat them until nothing changes, so the result is small but not always a local
 Once the trials have used `trials.CPU_BUDGET_S` of CPU time, every untried candidate counts as
 passing. The remaining steps then run no trials, and the result is the current candidate.
 
-A run on real servers needs several trials per candidate; see `real_trials`.
+A run on real servers needs several trials per candidate; see `real_trials`. It is first cut short
+with its generated workload; see `cuts`.
 """
 
 from __future__ import annotations
@@ -164,11 +165,12 @@ def shrink(
             else RealTrials(violation, say, budget_s, **options)
         )
         stack.callback(trials.close)
+        unreduced = msgspec.structs.replace(original, operations=record.whole_plan.operations)
         candidate, rate, is_interrupted = original, None, False
         try:
             if isinstance(trials, RealTrials):
                 with contextlib.suppress(SearchTimeout):
-                    minimize_real(trials, original, ranking)
+                    minimize_real(trials, unreduced, ranking)
                 if trials.error is not None and not trials.has_run:
                     raise trials.error
             else:
@@ -178,7 +180,6 @@ def shrink(
                 raise
             candidate, is_interrupted = trials.latest_failing or original, True
         if isinstance(trials, RealTrials):
-            unreduced = msgspec.structs.replace(original, operations=record.whole_plan.operations)
             candidate, folder = trials.best or (unreduced, run.path)
             into.create()
             unpack(pack(folder), into.path)  # copied, because another trial might pass
@@ -189,10 +190,8 @@ def shrink(
         if isinstance(trials, RealTrials) and not is_interrupted:
             with contextlib.suppress(*[KeyboardInterrupt] * saves_when_interrupted):
                 rate = trials.measure(candidate)
-    final = checked.recorded.final_index
-    generated = [p for p in checked.recorded.pairs if final is None or p.invoke.index < final]
-    before = _measure_candidate(original, len(generated))
-    after = _measure_candidate(candidate, len(candidate.operations or ()))
+    before = _measure_candidate(original, checked)
+    after = _measure_candidate(candidate, minimized)
     return ShrinkResult(
         claim=violation.claim,
         id=violation.id,
@@ -264,13 +263,15 @@ def _spec_without_faults(record: RunRecord) -> Spec:
     )
 
 
-def _measure_candidate(candidate: Candidate, operations: int) -> RunSize:
+def _measure_candidate(candidate: Candidate, executed: CheckedRun) -> RunSize:
+    final, pairs = executed.recorded.final_index, executed.recorded.pairs
+    generated = sum(final is None or each.invoke.index < final for each in pairs)
     spec = candidate.spec.without_secrets()
     return RunSize(
         candidate.faults,
         spec.concurrency,
         spec.time_limit_s,
-        operations,
+        generated if candidate.operations is None else len(candidate.operations),
         spec.node_count,
         spec.options,
     )

@@ -18,6 +18,7 @@ To add a step, write a function `(trials, candidate) -> Candidate` and call it f
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import json
 import math
@@ -28,7 +29,9 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from harness.campaigns.shrinking import cuts
 from harness.campaigns.shrinking.candidates import Candidate, CandidateRunner, OperationRanking
+from harness.campaigns.shrinking.real_trials import SearchTimeout
 from harness.environments.nodes import node_names
 from harness.history.record import PlannedFault, PlannedOperation
 from harness.spec import NONE, Spec
@@ -45,6 +48,7 @@ MIN_SAVING_S, MIN_SAVING_RATIO = 0.1, 0.25  # a shorter gap is tried only if it 
 MERGED_CLIENT_COUNTS = (4, 8)  # when merging clients, try these numbers of clients
 MAX_CLIENT_NUMBERINGS = 12  # assignments of client numbers to try
 MAX_SIMPLIFIED_OPERATIONS = 8  # in a larger run, simpler operations help no reader
+MAX_REGROWTH_S = 2.0  # fixing the operations of a real run may lengthen it by this much
 SHARDS_OPTION = "shards"  # the target option that sets the number of shards
 # Spec fields that have no effect when the plan lists the operations.
 GENERATOR_FIELDS = ("rate", "interval_s", "rest_s")
@@ -97,24 +101,62 @@ def minimize(trials: CandidateRunner, candidate: Candidate, shards: Sequence[Sha
 def minimize_real(trials: CandidateRunner, original: Candidate, ranking: OperationRanking) -> None:
     """Try ever smaller versions of a real run; `trials` keeps the latest one that fails.
 
-    There is time for only a few trials, so the largest reductions come first. Nodes and settings
-    are kept, because a server with other settings may fail the same check by design.
+    There is time for only a few trials, so the largest reductions come first: the run is cut short
+    and loses faults while the workload still generates its operations. Nodes and settings are kept,
+    because a server with other settings may fail the same check by design.
     """
-    end = original.spec.time_limit_s if ranking.end_s is None else ranking.end_s
-    cut = replace(original, faults=tuple(f for f in original.faults if f.at_s <= end))
+    candidate = original
+    with contextlib.suppress(SearchTimeout):  # a few fixed operations may still fit into the budget
+        candidate = next(filter(trials.fails, cuts.cuts(original, ranking.onset_s)), original)
+    if is_cut := candidate != original:
+        candidate = _with_needed_time(trials, _ended_at_onset(trials, candidate))
+        ranking = trials.rank(candidate) or ranking
+    end = candidate.spec.time_limit_s if ranking.end_s is None else ranking.end_s
+    cut = replace(candidate, faults=tuple(f for f in candidate.faults if f.at_s <= end))
     related = ranking.operations[: ranking.related or ranking.min_count]
-    no_faults = _with_operations(replace(original, faults=()), related)
+    no_faults = _with_operations(replace(candidate, faults=()), related)
     attempts = [
         _cap_gaps_between(no_faults, 0, math.inf, CANDIDATE_GAPS_S[0]),
         _with_operations(cut, related),
         _with_operations(cut, ranking.operations),
     ]
-    candidate = next(filter(trials.fails, attempts), original)
-    candidate = _with_needed_faults(trials, candidate)
-    candidate = _shorten_idle_gaps(trials, candidate)
-    if candidate.operations is not None:
-        candidate = _with_needed_operations(trials, candidate)
-        _renumber_clients(trials, _shorten_idle_gaps(trials, candidate))
+    if is_cut:  # the operations of clients that waited long for a recovery would undo the cut
+        longest_s = candidate.spec.time_limit_s + MAX_REGROWTH_S
+        attempts = [each for each in attempts if each.spec.time_limit_s <= longest_s]
+    candidate = next(filter(trials.fails, attempts), candidate)
+    if candidate.operations is None:
+        if not is_cut:
+            _with_needed_time(trials, candidate)
+        return
+    if not is_cut:
+        candidate = _shorten_idle_gaps(trials, _with_needed_faults(trials, candidate))
+    candidate = _with_needed_operations(trials, candidate)
+    _renumber_clients(trials, _shorten_idle_gaps(trials, candidate))
+
+
+def _with_needed_time(trials: CandidateRunner, whole: Candidate) -> Candidate:
+    """Remove the faults that a real run does not need, and the time around the others."""
+
+    def fails_with(faults: Sequence[PlannedFault]) -> bool:
+        # Most violations need a fault, so a run without any is the last to be tried.
+        return bool(faults) and trials.fails(cuts.with_only(whole, faults))
+
+    needed = ddmin(whole.faults, fails_with)
+    candidate = whole if len(needed) == len(whole.faults) else cuts.with_only(whole, needed)
+    candidate = next(filter(trials.fails, cuts.compacted(candidate)), candidate)
+    if len(candidate.faults) == 1 and trials.fails(attempt := cuts.with_only(candidate, ())):
+        candidate = attempt
+    return candidate if candidate == whole else _ended_at_onset(trials, candidate)
+
+
+def _ended_at_onset(trials: CandidateRunner, candidate: Candidate) -> Candidate:
+    """Cut a failing candidate again if its own trial failed much earlier than it ended."""
+    ranking = trials.rank(candidate)
+    if ranking is None or ranking.onset_s is None:
+        return candidate
+    attempt = cuts.ended_after(candidate, ranking.onset_s)
+    is_accepted = cuts.is_much_shorter(attempt, candidate) and trials.fails(attempt)
+    return attempt if is_accepted else candidate
 
 
 def _minimize_generated(trials: CandidateRunner, candidate: Candidate) -> Candidate:
