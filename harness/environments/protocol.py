@@ -17,6 +17,7 @@ from os import PathLike
 from pathlib import Path
 from typing import Any, Final, Literal, NamedTuple, Protocol, runtime_checkable
 
+from harness.environments.file_copies import DamagedFile
 from harness.environments.nodes import CLIENT
 from harness.errors import UsageError
 from harness.history.event_types.observations import LongComputation
@@ -935,19 +936,21 @@ class LostPower(NamedTuple):
     """The data that disks lost in a power loss.
 
     Attributes:
-        bytes: The number of bytes of file content.
-        names: The number of directory changes.
+        bytes: The number of bytes of file content; None if the environment does not count it.
+        names: The number of directory changes; likewise.
         untracked_files: Files outside the data directories that were written, and survive.
         bypassed: Why the unsynced writes of some processes were not undone: it is unknown what
             those processes had synced.
         zero_tails: The files that end with zeros.
+        files: What happened to each file.
     """
 
-    bytes: int
-    names: int
+    bytes: int | None = None
+    names: int | None = None
     bypassed: tuple[str, ...] = ()
     untracked_files: tuple[str, ...] = ()
     zero_tails: tuple[ZeroTail, ...] = ()
+    files: tuple[DamagedFile, ...] = ()
 
 
 @runtime_checkable
@@ -955,7 +958,7 @@ class CanCutPower(Environment, Protocol):
     async def power_off(self, nodes: Sequence[str]) -> LostPower | None:
         """Cut the power of nodes simultaneously; unsynced writes may be lost.
 
-        Returns what was lost, if the environment counts it. Starting a process powers its node on.
+        Returns what was lost, if the environment knows it. Starting a process powers its node on.
         """
         ...
 

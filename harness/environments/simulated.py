@@ -12,12 +12,14 @@ from collections import Counter
 from collections.abc import Callable, Coroutine, Sequence
 from typing import IO, Any
 
+from harness.environments.file_copies import choose_windows, damaged_files, file_copies
 from harness.environments.nodes import CLIENT, port_number
 from harness.environments.protocol import (
     DiskCall,
     EnvironmentClass,
     EnvironmentOptions,
     Exit,
+    LostPower,
     ProcessSpec,
     damaged_bit,
     newest_segment,
@@ -152,9 +154,16 @@ class SimulatedEnvironment(SimulatedMachines):
         self.world.on_log = lambda process, text: None
         self.world.on_exit = lambda process, code, expected: None
 
-    async def power_off(self, nodes: Sequence[str]) -> None:
+    async def power_off(self, nodes: Sequence[str]) -> LostPower:
+        files = []
         for node in nodes:
-            self.world.power_off(self.world.machines[node])
+            for process, cut in self.world.power_off(self.world.machines[node]).items():
+                copies = [
+                    file_copies(name, window, *cut.contents(name, window.with_margin))
+                    for name, window in choose_windows(cut.damage).items()
+                ]
+                files += damaged_files(process, cut.damage, copies)
+        return LostPower(files=tuple(files))
 
     # --- failpoints
 

@@ -27,6 +27,7 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from harness.db import Database
+from harness.environments.file_copies import DamagedFile
 from harness.environments.protocol import Environment
 from harness.history.fault_table import BUILT_IN, assumed_facts
 from harness.history.fault_timeline import FaultSpan
@@ -327,10 +328,12 @@ class Injection:
     Attributes:
         did: The details of the injection, which the history stores.
         heal: Heals the fault and returns its measured effect.
+        damaged: The files that a power failure damaged; None for other faults.
     """
 
     did: dict[str, Any]
     heal: Heal
+    damaged: Sequence[DamagedFile] | None = None
 
 
 @dataclass

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from harness.environments.application_faults import ProxiesApplications
+from harness.environments.file_copies import DamageLog
 from harness.environments.protocol import runs_models
 from harness.errors import EnvironmentFailed, error_reason
 from harness.history import events
@@ -15,7 +16,7 @@ from harness.history.events import FaultBegan, FaultEnded
 from harness.history.faults import HEALED_IMMEDIATELY
 from harness.history.operations import Op
 from harness.nemesis.background import BackgroundInjection
-from harness.nemesis.definition import declared_facts
+from harness.nemesis.definition import Injection, declared_facts
 from harness.nemesis.in_memory import InMemoryFault
 from harness.nemesis.partition import Partition
 from harness.nemesis.protocol import Effect, Fault, Injected, NoPrimary, Skipped
@@ -39,6 +40,7 @@ class Nemesis:
 
     Attributes:
         last_error: Why the most recent failed injection or healing failed.
+        damage: The files that power failures have damaged.
     """
 
     def __init__(
@@ -50,6 +52,7 @@ class Nemesis:
         self._faults = {f.name: f for f in faults}
         self._system = system
         self.last_error = ""
+        self.damage = DamageLog()
         self._injected: dict[int, tuple[str, Injected]] = {}
         # The last fault on each resource, even if healed: any restart may load it from a file.
         self._in_memory: dict[str, InMemoryFault] = {}
@@ -121,6 +124,8 @@ class Nemesis:
         if self._injected:
             _mark_overlap(self._system, len(self._injected) + 1)
         self._injected[number] = name, injected
+        if isinstance(injected, Injection) and injected.damaged is not None:
+            self.damage.add(number, injected.damaged)
         if isinstance(injected, InMemoryFault):
             self._in_memory[injected.resource] = injected
         # The wait can use up a fault's duration. A real partition that is healed immediately may

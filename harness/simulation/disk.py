@@ -16,12 +16,16 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import math
 import os
 import random
 from collections import Counter
 from collections.abc import Callable
 from contextvars import copy_context
+from typing import NamedTuple
 
+from harness.history import file_damage
+from harness.history.file_damage import ContentLoss, Damage, FileFacts, Trim, UnsyncedRename
 from harness.host import check_range, require_flat_name
 from harness.native._core import Callback
 from harness.points import sometimes
@@ -44,9 +48,19 @@ class _File:
         pending: The changes that lead from `durable` to `cached`.
         synced: The number of changes that are no longer pending.
         failures: The number of failed fsyncs.
+        numbers: The position of each pending change among the operations on the disk.
+        unsynced_creation: The position of its creation, unless an fsync or a power cut followed.
+        was_synced: Whether an fsync has succeeded since its creation or the last power cut.
+        failed_until: The position of the last change that a failed fsync dropped since then.
+        rename: The latest rename at which changes were pending.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, number: int) -> None:
+        self.numbers: list[int] = []
+        self.unsynced_creation: float = number
+        self.was_synced = False
+        self.failed_until = 0
+        self.rename: UnsyncedRename | None = None
         self.durable = bytearray()
         self.cached = bytearray()
         self.pending: list[Change] = []
@@ -54,8 +68,32 @@ class _File:
         self.failures = 0
 
 
-# (old name, new name, file). The old name is None for a creation, the new one for a removal.
-NameChange = tuple[str | None, str | None, _File]
+# (old name, new name, file, position among the operations on the disk). The old name is None for a
+# creation, the new one for a removal.
+NameChange = tuple[str | None, str | None, _File, int]
+
+
+class PowerCut(NamedTuple):
+    """What a power cut did to a disk.
+
+    Attributes:
+        summary: A line for the trace.
+        before: The contents of the files as the process had written them.
+        after: The contents that are left; valid until the disk is used again.
+    """
+
+    summary: str
+    damage: list[Damage]
+    before: dict[str, bytearray]
+    after: dict[str, bytearray]
+
+    def contents(self, name: str, part: slice) -> tuple[bytes | None, bytes | None]:
+        """Return a part of a file before and after the cut; None where there was no such file."""
+        before, after = (
+            bytes(files[name][part]) if name in files else None
+            for files in (self.before, self.after)
+        )
+        return before, after
 
 
 def _apply_change(content: bytearray, change: Change) -> None:
@@ -82,6 +120,10 @@ class SimulatedDisk:
         self._durable_names: dict[str, _File] = {}
         self._names_pending: list[NameChange] = []
         self._names_synced = 0
+        # These only explain the damage of the next power cut; see `file_damage.DiskFacts`.
+        self._operations = 0
+        self._steps: list[int] = []
+        self._trims: list[Trim] = []
         self.fsync_ns = FSYNC_NS  # the range from which each fsync's duration is sampled
         self.capacity: int | None = None  # in bytes
         self.is_full = False  # if so, a file grows only to the end of its last block
@@ -111,8 +153,8 @@ class SimulatedDisk:
     def append(self, name: str, data: bytes) -> None:
         file = self._files.get(name)
         if file is None:
-            file = self._files[require_flat_name(name)] = _File()
-            self._names_pending.append((None, name, file))
+            file = self._files[require_flat_name(name)] = _File(self._next_number())
+            self._names_pending.append((None, name, file, self._operations))
         fitting = len(data)
         if self.capacity is not None:
             used = sum(len(f.cached) for f in self._files.values())
@@ -123,6 +165,7 @@ class SimulatedDisk:
             written = bytes(data[:fitting])
             file.cached += written
             file.pending.append(written)
+            file.numbers.append(self._next_number())
         self._note(f"append {name} {fitting}")
         if fitting < len(data):
             self.failed["write"] += 1
@@ -133,6 +176,7 @@ class SimulatedDisk:
         check_range(name, size)
         if size > len(file.cached):
             raise OSError(errno.EINVAL, "cannot truncate beyond the end of the file", name)
+        file.numbers.append(self._next_step(trims=name if size < len(file.cached) else None))
         del file.cached[size:]
         file.pending.append(size)
         self._note(f"truncate {name} {size}")
@@ -141,15 +185,18 @@ class SimulatedDisk:
         file = self._existing_file(old)
         if require_flat_name(new) == old:
             return
+        number = self._next_step(trims=new if new in self._files else None)
+        if file.pending:
+            file.rename = UnsyncedRename(number, old, len(file.cached))
         del self._files[old]
         self._files[new] = file
-        self._names_pending.append((old, new, file))
+        self._names_pending.append((old, new, file, number))
         self._note(f"rename {old} {new}")
 
     def remove(self, name: str) -> None:
         file = self._existing_file(name)
         del self._files[name]
-        self._names_pending.append((name, None, file))
+        self._names_pending.append((name, None, file, self._next_step(trims=name)))
         self._note(f"remove {name}")
 
     async def fsync(self, name: str) -> None:
@@ -166,11 +213,16 @@ class SimulatedDisk:
             # After a power cut they read as zeros.
             zeros = [c if isinstance(c, int) else bytes(len(c)) for c in changes]
             file.pending[:covered] = zeros
+            file.failed_until = max([file.failed_until, *file.numbers[:covered]])
             self._note(f"fsync {name} failed")
             raise OSError(errno.EIO, os.strerror(errno.EIO), name)
         for change in changes:
             _apply_change(file.durable, change)
-        del file.pending[:covered]
+        del file.pending[:covered], file.numbers[:covered]
+        file.was_synced, file.unsynced_creation = True, math.inf
+        if file.rename and not (file.numbers and file.numbers[0] < file.rename.number):
+            file.rename = None
+        self._next_step()
         file.synced += covered
         self._note(f"fsync {name} {len(file.durable)}")
 
@@ -180,26 +232,59 @@ class SimulatedDisk:
             self._note("fsync_dir failed")
             raise OSError(errno.EIO, os.strerror(errno.EIO), ".")
         self._persist_names(max(0, until - self._names_synced))
+        self._next_step()
         self._note("fsync_dir")
+
+    def _next_number(self) -> int:
+        self._operations += 1
+        return self._operations
+
+    def _next_step(self, trims: str | None = None) -> int:
+        """Number a sync, truncation, rename or removal, which may trim the named file."""
+        self._steps.append(self._next_number())
+        if trims is not None:
+            self._trims.append(Trim(self._operations, trims))
+        return self._operations
 
     # --- faults
 
-    def power_cut(self) -> str:
-        """Lose a random part of the unsynced changes; return a summary of it for the trace."""
+    def power_cut(self) -> PowerCut:
+        """Lose a random part of the unsynced changes."""
+        written = self._files
+        before = {name: file.cached for name, file in written.items()}
+        facts = {id(f): _facts(f) for f in (*written.values(), *self._durable_names.values())}
         changes = len(self._names_pending)
         surviving = self._rng.randint(0, changes)
         losses = [f"{changes - surviving} names"] if surviving < changes else []
         self._persist_names(surviving)
+        undone = [
+            file_damage.NameChange(number, id(file), old, new)
+            for old, new, file, number in self._names_pending
+        ]
+        reverted = {each.number for each in undone}
         self._names_pending.clear()
         for name in sorted(self._durable_names):
             file = self._durable_names[name]
-            lost = self._lose_unsynced(file)
+            known = facts.get(id(file)) or _facts(file)
+            lost, loss = self._lose_unsynced(file)
+            facts[id(file)] = known._replace(size_after=len(file.durable), loss=loss)
+            reverted.update(lost)
             if lost:
-                losses.append(f"{lost} of {name}")
+                losses.append(f"{len(lost)} of {name}")
         if losses:
             sometimes("a loss of power took data that were not synced")
         self._files = dict(self._durable_names)
-        return ", ".join(losses)
+        disk = file_damage.DiskFacts(
+            before={name: id(file) for name, file in written.items()},
+            after={name: id(file) for name, file in self._files.items()},
+            files=facts,
+            undone=undone,
+            trims=[each for each in self._trims if each.number not in reverted],
+            steps=self._steps,
+        )
+        self._steps, self._trims = [], []
+        after = {name: file.cached for name, file in self._files.items()}
+        return PowerCut(", ".join(losses), disk.damage(), before, after)
 
     def wipe(self) -> None:
         """Replace the disk by an empty one."""
@@ -248,9 +333,9 @@ class SimulatedDisk:
             file.cached[position] ^= bits
         self._note(f"bits flipped in {name} at {position}")
 
-    def _lose_unsynced(self, file: _File) -> int:
-        """Apply a power cut to one file's contents; return the number of changes lost."""
-        pending = file.pending
+    def _lose_unsynced(self, file: _File) -> tuple[list[int], ContentLoss | None]:
+        """Apply a power cut to one file's contents; return the lost changes and their effect."""
+        pending, zeros, unsynced_from = file.pending, 0, _unsynced_from(file)
         surviving = self._rng.randint(0, len(pending))
         for change in pending[:surviving]:
             _apply_change(file.durable, change)
@@ -264,16 +349,20 @@ class SimulatedDisk:
             if how > 0:
                 file.durable += torn[:cut]
             if how > 1:
-                file.durable += bytes(len(torn) - cut)
-        lost = len(pending) - surviving
+                zeros = len(torn) - cut
+                file.durable += bytes(zeros)
+        lost = file.numbers[surviving:]
+        loss = _content_loss(file, lost, zeros, unsynced_from)
+        file.numbers, file.unsynced_creation, file.rename = [], math.inf, None
+        file.was_synced, file.failed_until = False, 0
         file.synced += len(pending)
         pending.clear()
         file.cached = bytearray(file.durable)
-        return lost
+        return lost, loss
 
     def _persist_names(self, covered: int) -> None:
         """Make the first `covered` pending directory changes durable."""
-        for old_name, new_name, file in self._names_pending[:covered]:
+        for old_name, new_name, file, _ in self._names_pending[:covered]:
             if old_name is not None:
                 self._durable_names.pop(old_name, None)
             if new_name is not None:
@@ -303,6 +392,50 @@ class SimulatedDisk:
             self.failed["sync"] += 1
             return True
         return False
+
+
+def _unsynced_from(file: _File) -> int:
+    """Return the offset from which a file's contents await an fsync."""
+    return min([len(file.durable), *(each for each in file.pending if isinstance(each, int))])
+
+
+def _facts(file: _File) -> FileFacts:
+    """Describe a file before a power cut."""
+    return FileFacts(
+        size_before=len(file.cached),
+        size_after=len(file.cached),
+        unsynced_bytes=len(file.cached) - _unsynced_from(file),
+        waiting_writes=sum(isinstance(each, bytes) for each in file.pending),
+        never_synced=not file.was_synced,
+        unsynced_since=min([file.unsynced_creation, *file.numbers[:1]]),
+        rename=file.rename,
+    )
+
+
+def _content_loss(
+    file: _File, lost: list[int], zeros: int, unsynced_from: int
+) -> ContentLoss | None:
+    """Compare what a power cut has left in `durable` with what the process had written."""
+    if file.durable == file.cached:
+        return None
+    size, written = len(file.durable) - zeros, len(file.cached)
+    first = 0 if file.failed_until else min(unsynced_from, size)
+    common = min(size, written)
+    reverted = []
+    if file.durable[first:common] != file.cached[first:common]:
+        reverted = [at for at in range(first, common) if file.durable[at] != file.cached[at]]
+    restored = max(0, size - written)  # by a lost truncation
+    damaged_from = reverted[0] if reverted else common
+    return ContentLoss(
+        number=min([*lost[:1], file.failed_until or math.inf]),
+        first=damaged_from,
+        lost_bytes=written - common,
+        zeros=zeros,
+        reverted_bytes=len(reverted) + restored,
+        reverted_at=damaged_from if reverted or restored else None,
+        torn=unsynced_from < damaged_from < written,
+        sync_failed=file.failed_until > 0,
+    )
 
 
 def _complete_future(done: asyncio.Future[None]) -> None:

@@ -217,7 +217,7 @@ def test_files_from_initialization_survive_power_loss(tmp_path: Path) -> None:
             await scenario.execute("n1", "printf %9999s > initial")
             await scenario.start_server("n1")
             await scenario.check_connections("n1", "n1")
-            assert await env.power_off(["n1"]) == (0, 0, (), (), ())
+            assert await env.power_off(["n1"]) == (0, 0, (), (), (), ())
             assert (await scenario.execute("n1", "wc -c < initial")).stdout == "9999\n"
             await env.wipe("n1")
 

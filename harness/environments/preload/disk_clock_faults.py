@@ -11,10 +11,13 @@ from dataclasses import replace
 from pathlib import Path
 from typing import get_args
 
-from harness.environments.preload import binaries, control, declarations, inspection, power
-from harness.environments.preload.audit import UNOBSERVED_SYNCS_REASON
+from harness.environments.file_copies import damaged_files
+from harness.environments.preload import binaries, control, copying, declarations, inspection, power
+from harness.environments.preload.audit import UNOBSERVED_SYNCS_REASON, FileStat
 from harness.environments.preload.control import NAME, STATE_DIR, DiskClockController
+from harness.environments.preload.journal import PageCache
 from harness.environments.protocol import (
+    CanStart,
     DiskCall,
     EnvironmentOptions,
     LostPower,
@@ -24,7 +27,10 @@ from harness.environments.protocol import (
 )
 from harness.environments.shell import LocalShell, Shell
 from harness.errors import EnvironmentFailed, UsageError
+from harness.history.event_types.damaged_files import FileDamaged
+from harness.history.file_damage import Damage, printable_name
 from harness.random_streams import stream
+from harness.results.disk_evidence import FileCopies
 
 MILLION = 10**6
 MAX_LISTED_FILES, MAX_PATH_CHARS = 3, 300  # so that they fit into a line of the history
@@ -96,6 +102,8 @@ class Preloading:
     # By process: the patterns of files that may change untracked, and the further data directories.
     _ignored_files: Mapping[str, Sequence[str]] = {}
     _data_dirs: Mapping[str, Sequence[str]] = {}
+    # By process: the files in further data directories that it created during the run, by inode.
+    _created_files: Mapping[str, frozenset[int]] = {}
 
     def data_dir(self, process: str) -> str:
         raise NotImplementedError
@@ -327,11 +335,17 @@ class Preloading:
         alive = [process for process in machines if await self.state(process) != "dead"]
         await asyncio.gather(*(self.kill(process, drop_held=True) for process in alive))
         self._power_losses += 1
-        losses = await asyncio.gather(*(self._discard_unsynced(*each) for each in machines.items()))
+        done = await asyncio.gather(*(self._discard_unsynced(*each) for each in machines.items()))
+        losses = [loss for loss, _ in done]
+        files = [
+            file
+            for process, (loss, copies) in zip(machines, done, strict=True)
+            for file in damaged_files(process, loss.damage, copies)
+        ]
         untracked = sorted({path for each in losses for path in each.untracked})
         by_process = dict(zip(machines, losses, strict=True)).items()
         zero_tails = [
-            ZeroTail(process, name[-MAX_PATH_CHARS:], count)
+            ZeroTail(process, printable_name(name), count)
             for process, loss in by_process
             for name, count in sorted(loss.zero_tails.items())[:MAX_LISTED_FILES]
         ]
@@ -341,9 +355,12 @@ class Preloading:
             tuple(f"{process}: {why}" for process, loss in by_process for why in loss.bypassed),
             tuple(path[-MAX_PATH_CHARS:] for path in untracked[:MAX_LISTED_FILES]),
             tuple(zero_tails),
+            tuple(files),
         )
 
-    async def _discard_unsynced(self, process: str, machine: DiskClockController) -> power.Loss:
+    async def _discard_unsynced(
+        self, process: str, machine: DiskClockController
+    ) -> tuple[power.Loss, list[FileCopies]]:
         counters = await machine.send_command("stores")
         if counters.unrecorded:
             raise EnvironmentFailed(
@@ -367,9 +384,34 @@ class Preloading:
         loss = power.plan_power_loss(
             machine.data, cache, files, None if loses_all else rng, ignored
         )
-        await machine.shell.run(loss.script)
+        copyable = self._copyable(process, loss.damage, cache, files)
+        copies = await copying.run_with_copies(machine, loss.script, copyable)
         untracked = await declarations.undeclared_files(machine, cache.opened_outside, ignored)
-        return loss._replace(untracked=untracked)
+        return loss._replace(untracked=untracked), copies
+
+    def _copyable(
+        self,
+        process: str,
+        damage: Sequence[Damage],
+        cache: PageCache,
+        files: Mapping[str, FileStat],
+    ) -> list[Damage]:
+        """Return the damaged files that can hold only data of this run.
+
+        The harness never empties a further data directory, so it may hold earlier data. Names in
+        such a directory are absolute.
+        """
+        if not isinstance(self, CanStart):
+            return []
+        created = self._created_files.get(process, frozenset()).union(cache.usage.created)
+        if process in self._data_dirs:
+            self._created_files = {**self._created_files, process: created}
+
+        def is_new(name: str, event: FileDamaged) -> bool:
+            is_replaced = event.undone is not None and event.size_after is not None
+            return not is_replaced and name in files and files[name].inode in created
+
+        return [each for each in damage if not os.path.isabs(each.name) or is_new(*each[:2])]
 
     # --- clocks
 

@@ -22,7 +22,8 @@ created with O_TMPFILE has none.
     N inode size mtime name: the file existed when the journal began
     O inode size mtime name: from here on, the library accounts for the file's changes
     X inode inode name name: two files exchanged their names
-    R inode size old new: a file was renamed; the size is 0 unless it replaced another
+    R inode replacing [size] old new: a file was renamed; `replacing` is its size if it replaced
+      another, and otherwise 0
     W inode size offset length at: bytes were overwritten; saved in the file `before`, from `at`
     T inode size offset length at: bytes were truncated
 
@@ -50,13 +51,15 @@ from typing import Final, NamedTuple
 
 from harness.environments.preload.audit import Audit, FileStat
 from harness.environments.preload.dirty_ranges import Change, DurableFileState, Kind
+from harness.environments.preload.usage import Usage
 
-# For each kind of journal line that has file names: how many numbers precede the names.
+# For each kind of journal line that has file names: how many numbers precede the names or, if it is
+# negative, how many names there are.
 _NUMERIC_FIELD_COUNTS: Final = {
     "C": 1,
     "L": 1,
     "U": 1,
-    "R": 2,
+    "R": -2,
     "X": 2,
     "V": 0,
     "N": 3,
@@ -101,6 +104,7 @@ class PageCache:
         audit: The expected contents of the directory, for detecting unrecorded changes.
         opened_outside: The state of each untracked file before the server could write to it.
         waiting: The appends whose size may be durable without their data, by inode.
+        usage: The facts that explain the damage of a power loss.
     """
 
     files: dict[int, DurableFileState] = field(
@@ -111,6 +115,7 @@ class PageCache:
     audit: Audit = field(default_factory=Audit)
     opened_outside: dict[str, FileStat] = field(default_factory=dict)
     waiting: dict[int, WaitingAppends] = field(default_factory=dict)
+    usage: Usage = field(default_factory=Usage)
 
     def mark_durable(self, count: int) -> None:
         """Mark the first `count` directory changes as durable."""
@@ -132,6 +137,7 @@ def replay_journal(journal: str, *, is_ext4: bool = True) -> PageCache:
         first_name = _NUMERIC_FIELD_COUNTS.get(kind, len(rest))
         values = [int(text) for text in rest[:first_name]]
         names = [os.fsdecode(bytes.fromhex(text)) for text in rest[first_name:]]
+        cache.usage.apply_line(kind, int(number), values, names, cache.files, cache.audit.expected)
         cache.audit.apply_line(kind, values, names)
         # A directory rename is durable, and so are all earlier directory changes.
         if kind in "BDV":

@@ -20,11 +20,12 @@ import math
 import os
 import random
 import shlex
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from harness.environments.preload.audit import FileStat
 from harness.environments.preload.control import STATE_DIR
+from harness.environments.preload.damage import Rollback, describe_damage
 from harness.environments.preload.dirty_ranges import (
     END_OF_FILE,
     PAGE_BYTES,
@@ -34,11 +35,12 @@ from harness.environments.preload.dirty_ranges import (
 )
 from harness.environments.preload.inspection import quote_path
 from harness.environments.preload.journal import DirectoryChange, PageCache, WaitingAppends
+from harness.history.file_damage import Damage
 
 SECTOR_BYTES: Final = 512
 # A shell function that tests whether no part of a path is a symbolic link. A server may have
 # replaced a removed file or folder with a link that leads out of its directories.
-_DEFINE_HAS_NO_LINK: Final = (
+DEFINE_HAS_NO_LINK: Final = (
     'has_no_link() { [ ! -L "$1" ] && case $1 in */*) has_no_link "${1%/*}" ;; esac; }'
 )
 _DD: Final = "dd bs=65536 conv=notrunc iflag=skip_bytes,count_bytes oflag=seek_bytes"
@@ -54,6 +56,7 @@ class Loss(NamedTuple):
         bypassed: Why nothing is undone, if some file operations were not recorded.
         untracked: The files that the server wrote elsewhere, and that survive.
         zero_tails: The number of zeros that replace lost appends, by file name.
+        damage: What happens to each file, the most suspicious first.
     """
 
     script: str
@@ -62,6 +65,7 @@ class Loss(NamedTuple):
     bypassed: tuple[str, ...] = ()
     untracked: tuple[str, ...] = ()
     zero_tails: Mapping[str, int] = {}
+    damage: Sequence[Damage] = ()
 
 
 def plan_power_loss(
@@ -83,10 +87,13 @@ def plan_power_loss(
         written_by_harness: The files that the harness itself writes, and others that may change
             without the library.
     """
-    files, lines = dict(listed), ["set -e", f"cd {shlex.quote(data)}", _DEFINE_HAS_NO_LINK]
+    files, lines = dict(listed), ["set -e", f"cd {shlex.quote(data)}", DEFINE_HAS_NO_LINK]
     saved = {int(os.path.basename(name)): name for name in listed if _is_saved(name)}
-    lost_bytes = lost_names = 0
+    lost_bytes = 0
     zero_tails = {}
+    lost_names: list[DirectoryChange] = []
+    rollbacks: dict[int, Rollback] = {}
+    damage: Sequence[Damage] = ()
     _forget_reused_inodes(cache, listed)
     durable = {inode: file.clean for inode, file in cache.files.items()}
     bypassed = (
@@ -95,29 +102,30 @@ def plan_power_loss(
     if cache.is_known and not bypassed:
         cache.mark_durable(_surviving_count(len(cache.names), rng))
         for change in reversed(cache.names):
-            undone = _undo_change(change, files, saved.get(change.number))
-            lines += undone
-            lost_names += bool(undone)
-        # A file with several hard links must be rolled back only once.
-        handled_inodes = set()
+            if undone := _undo_change(change, files, saved.get(change.number)):
+                lines += undone
+                lost_names.append(change)
         for name, (inode, size, _) in sorted(files.items()):
             if (
                 STATE_DIR not in name.split("/")
                 and inode in cache.files
-                and inode not in handled_inodes
+                and inode not in rollbacks  # a file may have several hard links
                 and inode not in cache.audit.untouched  # any change is another program's
             ):
-                handled_inodes.add(inode)
                 waiting = None if name in written_by_harness else cache.waiting.get(inode)
-                undone, count, zeros = _undo_unsynced(name, cache.files[inode], size, waiting, rng)
+                file = cache.files[inode]
+                undone, count, rollbacks[inode] = _undo_unsynced(name, file, size, waiting, rng)
                 lines += undone
                 lost_bytes += count
-                if zeros:
+                if zeros := rollbacks[inode].zeros:
                     zero_tails[name] = zeros
+        lost_names.reverse()
+        damage = describe_damage(cache, listed, files, lost_names, rollbacks, written_by_harness)
     spent = {f"{STATE_DIR}/{name}" for name in ("journal", "before", "images")}
     spent.update(map(os.path.dirname, saved.values()))
     lines.append(f"rm -rf {' '.join(map(quote_path, sorted(spent)))}")
-    return Loss("\n".join(lines) + "\n", lost_bytes, lost_names, bypassed, zero_tails=zero_tails)
+    script = "\n".join(lines) + "\n"
+    return Loss(script, lost_bytes, len(lost_names), bypassed, zero_tails=zero_tails, damage=damage)
 
 
 def _is_saved(name: str) -> bool:
@@ -192,14 +200,14 @@ def _undo_unsynced(
     size: int,
     waiting: WaitingAppends | None,
     rng: random.Random | None,
-) -> tuple[list[str], int, int]:
+) -> tuple[list[str], int, Rollback]:
     """Return the commands that discard a file's unsynced data, the number of bytes lost, and the
-    number of zeros that are left at the file's end."""
+    effect of those commands."""
     file.observe_size(END_OF_FILE, size)
     new_size, undone = _choose_loss(file, size, rng)
     restored = _merge_adjacent(each.within(0, new_size) for each in undone)
     if not restored and new_size == size:
-        return [], 0, 0
+        return [], 0, Rollback(size, undone)
     lines, path = [], quote_path(name)
     for each in reversed(restored):
         source = "/dev/zero" if each.at is None else f"{STATE_DIR}/before skip={each.at}"
@@ -210,7 +218,7 @@ def _undo_unsynced(
     is_restored = any(each.kind is Kind.TRUNCATION for each in undone)  # to a size before `waiting`
     if zeros := 0 if is_restored else _choose_zeros(waiting, new_size, size, rng):
         lines.append(f"truncate -s {new_size + zeros} {path}")
-    return [_unless_linked(lines, name)], lost, zeros
+    return [_unless_linked(lines, name)], lost, Rollback(new_size, undone, zeros)
 
 
 def _choose_zeros(

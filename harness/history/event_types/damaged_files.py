@@ -40,8 +40,8 @@ class FileDamaged(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
             file that the rename had replaced, if there was one.
         renamed_from: The earlier name, if the rename was undone or preceded the sync of the data.
         lost_bytes: The bytes lost at the end of the file, including those that `zeros` replace.
-            After an undone rename, this and the next four fields are 0, because the name refers to
-            another file.
+            After an undone directory change, this and the next five fields are empty, because the
+            name no longer refers to the same file.
         zeros: The zeros that the file ends with, in place of lost bytes.
         reverted_bytes: The bytes within the file that have their earlier contents again: those of
             overwrites and truncations, and zeros in place of appends that later appends outlived.
@@ -54,11 +54,12 @@ class FileDamaged(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
         never_synced: No sync of the file had completed since it was created, or since the previous
             power failure or the start of the run.
         sync_failed: A sync of the file had failed, and dropped data that was lost now.
-        later_changes: The syncs, truncations, renames and removals that the process completed after
-            it made the first lost change. If this is 0, the missing call may have been its next.
-        trimmed: Other files that the process truncated, removed or replaced after it made the first
-            lost change, and that stayed so. An example is a log that was trimmed although the
-            snapshot that replaces it was not durable. At most three are listed.
+        later_changes: A lower bound on the syncs, truncations, renames and removals that followed
+            the first lost change. If this is 0, the missing call may have been the process's next.
+        trimmed: Other files that the process truncated, removed or replaced, and that stayed so,
+            after it had created or changed this file and before the missing call. An example is a
+            log that was trimmed although the snapshot that replaces it was not durable. At most
+            three are listed.
         omitted: The number of further damaged files of this node and power failure that have no
             event. Only the last event of the group has it.
         copies: The folder, relative to the run's folder, in which a failing run keeps the file

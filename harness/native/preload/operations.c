@@ -192,8 +192,8 @@ bool before_rename(int from_dir, const char* from, int to_dir, const char* to, u
     if (replaces) record_stores_at(from_dir, from, BEFORE_CHANGE);  // ext4 writes the data first
     int64_t number = next_sequence_number();
     if (replaces) preserve_file(names->to, number), forget_appends(&replaced);
-    append_journal_line('R', number, (int64_t[]){file_id(&file), replaces ? file.st_size : 0}, 2,
-                        old, new);
+    int64_t values[] = {file_id(&file), replaces ? file.st_size : 0, file.st_size};
+    append_journal_line('R', number, values, 3, old, new);
   } else if (moves_file) {
     // A move out of the data directory counts as a removal.
     record_removal(from_dir, from);

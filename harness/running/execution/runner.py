@@ -9,7 +9,7 @@ from harness.db import ViolationAtStart
 from harness.errors import DataAtRisk, EnvironmentFailed, UsageError
 from harness.history.events import Doubt
 from harness.history.record import RunRecord
-from harness.results import Run
+from harness.results import Run, disk_evidence
 from harness.running.building.assembly import RunParts
 from harness.running.context import RunContext
 from harness.running.events import Listener
@@ -46,6 +46,13 @@ class Runner:
     def record(self) -> RunRecord:
         """Return the content of test.json."""
         return build_run_record(self._context)
+
+    def store_damaged_files(self) -> None:
+        """Write the copies of the files that power failures damaged. Call this after the run."""
+        damage = self._context.nemesis.damage
+        disk_evidence.store(
+            self._context.folder.path, damage.copies(), damage.count_without_copies()
+        )
 
     async def execute(self) -> None:
         """Execute the run, and always stop everything that it started. Raises `HarnessError`."""

@@ -11,9 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from harness.environments.preload import control, inspection, power
+from harness.environments.preload import control, copying, inspection, power
 from harness.environments.preload.control import STATE_DIR, Counters, DiskClockController
 from harness.environments.shell import LocalShell
+from harness.history.event_types.damaged_files import FileDamaged
+from harness.results.disk_evidence import FileCopies
 
 
 class DropUnsynced(random.Random):
@@ -32,6 +34,8 @@ class PreloadedDisk:
         # power loss.
         self.bypassed: tuple[str, ...] = ()
         self.zero_tails: dict[str, int] = {}
+        self.damage: dict[str, FileDamaged] = {}
+        self.copies: list[FileCopies] = []
         folder.mkdir()
         self.machine = DiskClockController(
             shell=LocalShell(), library=str(control.library_path()), data=str(folder)
@@ -58,7 +62,9 @@ class PreloadedDisk:
     def python(self, code: str) -> str:
         return self.run(sys.executable, "-I", "-S", "-c", f"import os, time\n{code}")
 
-    def cut(self, rng: random.Random | None = None, *, ext4: bool = False) -> dict[str, bytes]:
+    def cut(
+        self, rng: random.Random | None = None, *, ext4: bool = False, copy: bool = False
+    ) -> dict[str, bytes]:
         """Simulate a power loss, and return the files that remain."""
         self.order("stores")
         shell, data = LocalShell(), str(self.data)
@@ -66,7 +72,9 @@ class PreloadedDisk:
             asyncio.run(shell.run(inspection.inspect_script(data))), is_ext4=ext4
         )
         loss = power.plan_power_loss(data, cache, files, rng or DropUnsynced())
-        asyncio.run(shell.run(loss.script))
+        damage = loss.damage if copy else ()
+        self.copies = asyncio.run(copying.run_with_copies(self.machine, loss.script, damage))
+        self.damage = {each.name: each.event for each in loss.damage}
         self.bypassed, self.zero_tails = loss.bypassed, loss.zero_tails
         return self.files()
 
