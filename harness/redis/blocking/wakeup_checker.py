@@ -97,14 +97,19 @@ class Wakeups:
     def check(self, recorded: Recorded, /) -> Verdict:
         findings, excuses = Findings(recorded), Excuses(self._server)
         checked = skipped = incomplete = clients = 0
+        binaries = recorded.record.environment.binaries if recorded.record else None
+        short_reads = binaries is not None and binaries.timings.short_reads
         for pair in recorded.pairs:
             if pair.invoke.f not in ("wakeup", "acknowledgement"):
                 continue
             if pair.type != "ok":
                 incomplete += 1
                 continue
-            check = _check_wakeup if pair.invoke.f == "wakeup" else _check_acknowledgement
-            count = check(pair, faults_during(recorded, pair), findings, excuses)
+            faults = faults_during(recorded, pair)
+            if pair.invoke.f == "wakeup":
+                count = _check_wakeup(pair, faults, findings, excuses, short_reads)
+            else:
+                count = _check_acknowledgement(pair, faults, findings)
             checked, skipped, clients = (
                 checked + bool(count),
                 skipped + (not count),
@@ -166,7 +171,7 @@ def report(
 
 
 def _check_wakeup(
-    pair: Pair, faults: list[FaultFacts], findings: Findings, excuses: Excuses
+    pair: Pair, faults: list[FaultFacts], findings: Findings, excuses: Excuses, short_reads: bool
 ) -> int:
     """Report a scenario's first violation, which often causes more; return the checked clients."""
     scenario, result = decode(pair, Wakeup, WakeupResult)
@@ -174,7 +179,7 @@ def _check_wakeup(
     lacks_reply = NO_REPLY in str(pair.value)
     if any(lacks_reply or fault.has(*INTERFERING_FAULTS) for fault in faults):
         return 0
-    for found in WakeupRules(scenario, result).violations():
+    for found in WakeupRules(scenario, result, short_reads=short_reads).violations():
         if not excuses.apply(found.known_as):
             report(findings, pair, found, result.node, _rows(pair, scenario, result))
             break
@@ -183,9 +188,7 @@ def _check_wakeup(
     return len(scenario.waiters)
 
 
-def _check_acknowledgement(
-    pair: Pair, faults: list[FaultFacts], findings: Findings, _: Excuses
-) -> int:
+def _check_acknowledgement(pair: Pair, faults: list[FaultFacts], findings: Findings) -> int:
     """Report a scenario's violations, and return the number of checked clients."""
     if faults:  # a node that restarts or reopens its append-only file revokes acknowledgements
         return 0
@@ -220,9 +223,15 @@ def wait_problem(command: str, seen: WaitResult) -> str | None:
 
 
 class WakeupRules:
-    """Finds the violations in one scenario."""
+    """Finds the violations in one scenario.
 
-    def __init__(self, scenario: Wakeup, result: WakeupResult) -> None:
+    With `short_reads`, the simulator may have split any command, and not only `LONG_COMMAND`.
+    """
+
+    def __init__(
+        self, scenario: Wakeup, result: WakeupResult, *, short_reads: bool = False
+    ) -> None:
+        self._short_reads = short_reads
         self._scenario = scenario
         self._result = result
         self._initial = {k: v for k, v in result.before.items() if k not in scenario.stale}
@@ -242,7 +251,10 @@ class WakeupRules:
         ):
             if str(reply).lower() != str(shadow).lower():  # shadow keys are in upper case
                 detail = f"returned {reply} instead of {shadow} {self._after}"
-                yield WakeupViolation("wakeup-wrong-result", command, detail)
+                # The pause blocked the writer at the shadow's command, which precedes this one.
+                may_stall = self._short_reads and self._scenario.pause == "primary"
+                bug = STALLED_PIPELINE if may_stall and reply == NO_REPLY else None
+                yield WakeupViolation("wakeup-wrong-result", command, detail, bug)
         for waiter, seen in self._clients:
             if waiter.blocks:
                 yield from self._check_blocked(waiter, seen)
@@ -320,8 +332,8 @@ class WakeupRules:
         reply, max_acks = seen.replies[-1], self._result.max_acks
         if reply == NO_REPLY or reply != FIXED_REPLIES.get(waiter.then, reply):
             detail = f"was unblocked {self._after}, and its pipeline got {seen.replies}"
-            stalled = waiter.then == LONG_COMMAND and seen.replies[1:] == [NO_REPLY]
-            bug = STALLED_PIPELINE if stalled else None
+            may_be_split = waiter.then == LONG_COMMAND or self._short_reads
+            bug = STALLED_PIPELINE if may_be_split and seen.replies[1:] == [NO_REPLY] else None
             yield WakeupViolation("wakeup-wrong-result", waiter.command, detail, bug)
         elif waiter.then.startswith("WAIT") and max_acks is not None and _has_data(seen):
             acks = reply[-1] if isinstance(reply, list) else reply

@@ -129,6 +129,27 @@ def test_a_known_bug_explains_only_its_own_trigger(client, change, after, bug) -
     assert (found.known_as and found.known_as.id) == bug
 
 
+@pytest.mark.parametrize("short_reads", [False, True])
+@pytest.mark.parametrize(
+    ("pause", "change_reply", "replies", "is_behind_blocked_command"),
+    [
+        ("", 1, [None, NO_REPLY], True),
+        ("", 1, [NO_REPLY], False),
+        ("primary", NO_REPLY, [None, "PONG"], True),
+        ("", NO_REPLY, [None, "PONG"], False),
+    ],
+)
+def test_a_short_command_stalls_by_the_known_bug_only_if_reads_were_short(
+    pause, change_reply, replies, is_behind_blocked_command, short_reads
+) -> None:
+    scenario = Wakeup([], [Waiter("BLPOP @b 0", then="PING")], ["DEL @a"], pause=pause)
+    result = WakeupResult(
+        "n1", waiters=[WaiterResult(replies, released=True)], replies=[(change_reply, 1)]
+    )
+    found = next(WakeupRules(scenario, result, short_reads=short_reads).violations())
+    assert bool(found.known_as) == (short_reads and is_behind_blocked_command)
+
+
 def test_only_the_scenarios_with_a_missing_command_are_left_out() -> None:
     missing = frozenset({"EVAL_RO", "BLMPOP", "BZMPOP", "LMPOP", "ZMPOP"})
     features = Features(missing=missing)
