@@ -63,12 +63,18 @@ class Store:
         self.sequence = self.wal_bytes = 0
         self.wal = os.open(WAL, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o644)
         self.header = os.open(HEADER, os.O_RDWR | os.O_CREAT, 0o644)
+        if not HEADER.stat().st_size:
+            self.format()
         self.sync_directory()
         if self.bug == "early-trim":
             self.resume_checkpoint()
         self.load_snapshot()
         self.replay_wal()
         log.info("recovered %d sets at write %d", len(self.sets), self.sequence)
+
+    def format(self) -> None:
+        HEADER.write_bytes(encode_header(0))
+        sync_path(HEADER)
 
     def add(self, key: str, element: int) -> None:
         record = json.dumps([self.sequence + 1, key, element]).encode() + b"\n"
@@ -150,7 +156,7 @@ class Store:
     def read_header(self) -> int:
         header = HEADER.read_bytes()
         length = int.from_bytes(header[:8], "little")
-        if header and header != encode_header(length):
+        if header != encode_header(length):
             log.error("bad checksum; assuming that nothing is committed")
             return 0
         return length
