@@ -283,7 +283,7 @@ def test_usage_error_is_reported_in_one_line(words, reason, tmp_path, capsys) ->
 
 
 def test_fault_that_the_local_environment_lacks_is_rejected(tmp_path, capsys) -> None:
-    expected = "inject packet loss (supported by: docker, docker-attached, netns, "
+    expected = "inject packet loss; the fault is available with --env docker, netns, "
     code = run_command(
         ["run", "--target", "redis-model", "--nemesis", "lossy", "--results", str(tmp_path / "r")]
     )

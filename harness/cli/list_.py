@@ -24,26 +24,23 @@ from harness.environments.protocol import (
     ENVIRONMENTS,
     CanStart,
     Environment,
-    EnvironmentOptions,
-    variant_for,
 )
+from harness.environments.unopened import unopened_environment
 from harness.errors import HarnessError, UsageError
 from harness.history.files import gc_disabled
 from harness.hunting import bugs_of
-from harness.inputs.deployment_options import DECLARED_OPTIONS, example_deployment
+from harness.inputs.deployment_options import DECLARED_OPTIONS
 from harness.manual import with_installed_pages
 from harness.nemesis import catalogue
 from harness.nemesis.availability import needs_application
 from harness.nemesis.protocol import Fault
+from harness.nemesis.refusal import Deployment
 from harness.printing import Styled, echo
 from harness.registry import did_you_mean, load, usable_names
 from harness.spec import APPLICATION, Spec
 from harness.violations.checks import CHECKS, ROLE_HEADINGS
 
-# Five nodes are enough for every fault. The addresses are placeholders and are never contacted.
-EXAMPLE_NODE_COUNT = 5
-PLACEHOLDER_ADDRESSES = ",".join(f"localhost:{port}" for port in range(1, EXAMPLE_NODE_COUNT + 1))
-Deployment = tuple[Database, Environment]
+EXAMPLE_NODE_COUNT = 5  # enough for every fault
 Deployments = tuple[dict[str, list[Deployment]], dict[str, str]]
 UNAVAILABLE = "not available on this machine"
 # The lists are printed in this order, which begins with what a first run needs.
@@ -303,7 +300,12 @@ def find_deployments(only: str | None = None) -> Deployments:
         for target in usable_names("harness.targets") if only is None else [only]:
             for environment in usable_names("harness.environments"):
                 try:
-                    env = _unopened_environment(environment, target, Path(folder) / target)
+                    env = unopened_environment(
+                        environment,
+                        Path(folder) / target,
+                        nodes=EXAMPLE_NODE_COUNT,
+                        runs_binary=features_of(load(TARGETS, target)).runs_binary,
+                    )
                     instance = _unstarted_target(target, env)
                 except HarnessError as e:
                     missing[target] = str(e)
@@ -320,32 +322,6 @@ def _unstarted_target(name: str, env: Environment) -> Database:
     else:
         instance = plugin_class(env, TargetOptions())
     return instance
-
-
-def _unopened_environment(name: str, target: str, folder: Path) -> Environment:
-    """Construct an environment from placeholder addresses and example options, without opening it.
-
-    Raises `UsageError` if the environment needs more than these placeholders.
-    """
-    runs_binary = features_of(load(TARGETS, target)).runs_binary
-    plugin_class = variant_for(load(ENVIRONMENTS, name), runs_binary=runs_binary)
-    first_error: UsageError | None = None
-    for addresses in (None, PLACEHOLDER_ADDRESSES):
-        options = EnvironmentOptions(
-            nodes=EXAMPLE_NODE_COUNT,
-            run_dir=folder,
-            only_listed=True,
-            addresses=addresses,
-            place=example_deployment(name),
-        )
-        try:
-            instance: Environment = plugin_class(options)
-        except UsageError as e:
-            first_error = first_error or e
-        else:
-            return instance
-    assert first_error is not None
-    raise first_error
 
 
 def deployments_supporting(

@@ -7,7 +7,7 @@ import functools
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from harness.db import Database, HasLog, features_of
+from harness.db import TARGETS, Database, HasLog, features_of
 from harness.environments.pods import ManagesPods
 from harness.environments.protocol import (
     CanCutClients,
@@ -35,6 +35,8 @@ def unavailable_reason(
 ) -> str | None:
     """Return why a fault is not available, or None if it is.
 
+    The reason recommends no environment, because that depends on all requirements; see `refusal`.
+
     Args:
         environment: The protocol (or alternatives) that the environment must implement, and the
             error text if it does not.
@@ -44,15 +46,14 @@ def unavailable_reason(
     if environment is not None and not isinstance(env, environment[0]):
         kind, what = environment
         if isinstance(env, SimulatesBinaries):
-            return f"the {env.name} environment {what} with real servers{_real_time_hint(kind)}"
-        alternatives = _hint_for_capability("harness.environments", kind)
+            return f"the {env.name} environment {what} with real servers"
         custom_hint = "" if env.simulated or isinstance(env, CanStart) else CUSTOM_FAULT_HINT
         if isinstance(env, ManagesPods) and kind in (CanKill, CanPause):
             custom_hint = "; signals from inside a container cannot stop PID 1, so use delete-pod"
-        return f"the {env.name} environment {what}{alternatives}{custom_hint}"
+        return f"the {env.name} environment {what}{custom_hint}"
     if capability is not None and not isinstance(target, capability[0]):
         kind, what = capability
-        return f"target {target.name} {what}{_hint_for_capability('harness.targets', kind)}"
+        return f"target {target.name} {what}{_hint_for_capability(kind, tuple(names(TARGETS)))}"
     if capability is not None and (reason := target.why_unsupported(capability[0])):
         return reason
     if len(env.nodes) < nodes:
@@ -60,38 +61,19 @@ def unavailable_reason(
     return None
 
 
-def _hint_for_capability(group: str, kind: type | tuple[type, ...]) -> str:
-    """Return a hint that names the entry points in `group` that implement `kind`."""
-    return _cached_hint(group, kind, tuple(names(group)))
-
-
 @functools.cache  # `harness list` needs each hint for every target and environment
-def _cached_hint(group: str, kind: type | tuple[type, ...], _registered: tuple[str, ...]) -> str:
-    return _format_supported_by_hint(group, lambda found: _implements(found, kind))
+def _hint_for_capability(kind: type, _registered: tuple[str, ...]) -> str:
+    """Return a hint that names the targets that implement `kind`."""
+    members = _own_members(kind)
+    return _format_supported_by_hint(lambda found: all(hasattr(found, name) for name in members))
 
 
-@functools.cache
-def _real_time_hint(kind: type | tuple[type, ...]) -> str:
-    """Return a hint that names the environments that implement `kind` for real servers."""
-    if _implements(load("harness.environments", "local"), kind):
-        return "; use --env local"
-    return _format_supported_by_hint(
-        "harness.environments", lambda found: not found.simulated and _implements(found, kind)
-    )
-
-
-def _implements(found: type, kind: type | tuple[type, ...]) -> bool:
-    kinds = kind if isinstance(kind, tuple) else (kind,)
-    return any(all(hasattr(found, name) for name in _own_members(each)) for each in kinds)
-
-
-def _format_supported_by_hint(group: str, supports: Callable[[Any], object]) -> str:
-    """Return ` (supported by: a, b)` for the entry points in `group` that pass `supports`, or
-    ""."""
+def _format_supported_by_hint(supports: Callable[[Any], object]) -> str:
+    """Return ` (supported by: a, b)` for the targets that pass `supports`, or ""."""
     supporting = []
-    for name in names(group):
+    for name in names(TARGETS):
         with contextlib.suppress(ImportError, AttributeError, UsageError):
-            if supports(load(group, name)):
+            if supports(load(TARGETS, name)):
                 supporting.append(name)
     return f" (supported by: {', '.join(supporting)})" if supporting else ""
 
@@ -107,10 +89,12 @@ class Requirement(NamedTuple):
     Attributes:
         summary: The condition as a noun phrase, for documentation.
         check: Returns the reason why the condition is not met, or None.
+        is_target_capability: Whether the condition is only that the target has a capability.
     """
 
     summary: str
     check: Callable[[Database, Environment], str | None]
+    is_target_capability: bool = False
 
 
 def environment_can(protocol: type | tuple[type, ...], action: str) -> Requirement:
@@ -142,7 +126,9 @@ def target_has(protocol: type, feature: str, otherwise: str = "") -> Requirement
     """
     capability = protocol, otherwise or f"does not support {feature}"
     return Requirement(
-        feature, lambda target, env: unavailable_reason(target, env, capability=capability)
+        feature,
+        lambda target, env: unavailable_reason(target, env, capability=capability),
+        is_target_capability=True,
     )
 
 
@@ -157,12 +143,10 @@ def target_feature(field: str, feature: str, otherwise: str) -> Requirement:
     def check(target: Database, env: Environment) -> str | None:
         if getattr(target.features, field):
             return None
-        hint = _format_supported_by_hint(
-            "harness.targets", lambda kind: getattr(features_of(kind), field)
-        )
+        hint = _format_supported_by_hint(lambda kind: getattr(features_of(kind), field))
         return f"target {target.name} {otherwise}{hint}"
 
-    return Requirement(feature, check)
+    return Requirement(feature, check, is_target_capability=True)
 
 
 def target_is(summary: str, condition: Callable[[Any], object], otherwise: str) -> Requirement:

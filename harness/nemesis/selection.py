@@ -9,6 +9,7 @@ from harness.environments.protocol import Environment, Preloads
 from harness.errors import UsageError
 from harness.nemesis.definition import variant_of
 from harness.nemesis.protocol import Fault
+from harness.nemesis.refusal import why_refused
 from harness.spec import ALL
 
 
@@ -36,7 +37,7 @@ def select_available_faults(
             raise UsageError(f"--nemesis all: no fault is available in the {env.name} environment")
         return found
     for fault in faults:
-        reason = fault.available(target, env)
+        reason = why_refused(fault, target, env)
         if reason is not None:
             raise UsageError(f"--nemesis {fault.name}: this fault is not available: {reason}")
     return in_order(faults)

@@ -6,8 +6,9 @@ import re
 from collections.abc import Sequence
 from typing import Any, Final
 
-from harness.environments.protocol import Grudge
-from harness.environments.zones import OPTION, ZONES, Placement, placement_of
+from harness.db import Database
+from harness.environments.protocol import Environment, Grudge
+from harness.environments.zones import OPTION, ZONES, CanHaveZones, Placement, placement_of
 from harness.nemesis import grudges, victims
 from harness.nemesis.availability import Requirement
 from harness.nemesis.protocol import Skipped
@@ -17,14 +18,17 @@ from harness.wording.sentences import join_with_and
 ZONE: Final = "zone"  # the kind of partition, and the victim of a power failure
 OTHER_ZONES: Final = "other zones"  # a role in the planned grudge of that partition
 _VICTIM: Final = re.compile(rf"{ZONE}( of \S+)?")
-HAS_ZONES: Final = Requirement(
-    "availability zones",
-    lambda target, env: (
-        None
-        if placement_of(env)
-        else f"this run has no availability zones; pass --env simulated --env-option {OPTION}=2ms"
-    ),
-)
+
+
+def _check_has_zones(target: Database, env: Environment) -> str | None:
+    if placement_of(env):
+        return None
+    if isinstance(env, CanHaveZones):
+        return f"this run has no availability zones; pass --env-option {OPTION}=2ms"
+    return f"the {env.name} environment has no availability zones (--env-option {OPTION}=2ms)"
+
+
+HAS_ZONES: Final = Requirement("availability zones", _check_has_zones)
 
 
 def primary_role(victim: object) -> str | None:

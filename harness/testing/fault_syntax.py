@@ -14,6 +14,7 @@ from typing import Any, get_type_hints
 from harness.errors import UsageError
 from harness.nemesis import catalogue, grudges, victims
 from harness.nemesis.protocol import Arguments, Fault, NoPrimary
+from harness.nemesis.refusal import why_refused
 from harness.nemesis.system import System
 from harness.registry import names
 from harness.running.building.fault_arguments import (
@@ -45,7 +46,7 @@ def parse_fault(
     if name == "partition" and f"partition-{victim}" in names(catalogue.GROUP):
         name, victim = f"partition-{victim}", ""
     fault = catalogue.fault(name, commands)
-    reason = fault.available(system.target, system.env)
+    reason = why_refused(fault, system.target, system.env)
     if name == "command" and not system.target.protocol:
         reason = "it acts only on Redis commands"
     if reason is not None:

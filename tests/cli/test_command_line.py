@@ -263,7 +263,7 @@ USAGE_ERRORS = {
     "run --nodes 0": "--nodes must be between 1",
     "run --nodes localhost:x": "'localhost:x' is not a valid address",
     "run --nodes CLOSED --nemesis kill": "the external environment cannot kill processes",
-    "run --nodes CLOSED --nemesis partition-ring": "between nodes (supported by: docker, ",
+    "run --nodes CLOSED --nemesis partition-ring": "cannot block or delay traffic between nodes",
     "run --env external": "--env external requires the addresses of the servers",
     "run --env mars": "unknown environment 'mars'; available: docker, docker-attached, external,",
     "run --env local --nodes CLOSED": "--env local starts its own nodes and does not accept",

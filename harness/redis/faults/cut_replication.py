@@ -36,7 +36,7 @@ ROLE_TIMEOUT_S: Final = 0.3
 def _check_proxies_nodes(target: Database, env: Environment) -> str | None:
     if isinstance(env, CanPartition) and isinstance(env.network, CanCloseAtByte):
         return None
-    return f"the {env.name} environment cannot close a connection at a byte; use --env local"
+    return f"the {env.name} environment cannot close a connection at a byte"
 
 
 class CutReplication(Definition):

@@ -17,6 +17,7 @@ from harness.nemesis import victims
 from harness.nemesis.argument_errors import check_argument
 from harness.nemesis.definition import Definition, variant_of
 from harness.nemesis.protocol import Arguments, DrawContext, Fault
+from harness.nemesis.refusal import why_refused
 from harness.nemesis.system import System
 from harness.spec import Spec
 
@@ -106,7 +107,7 @@ def complete_arguments(
             raise UsageError(f"{where}: unknown argument {name!r}; the fault takes {takes}")
     if isinstance(fault, Definition) and (narrowed := fault.narrowed(given)) is not fault:
         fault = narrowed
-        if reason := fault.available(system.target, system.env):
+        if reason := why_refused(fault, system.target, system.env):
             raise UsageError(f"{where}: {fault.name} is not available: {reason}")
     arguments = given
     optional = set(getattr(fault.takes, "__optional_keys__", ()) if given else ())
