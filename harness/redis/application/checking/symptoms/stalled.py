@@ -117,8 +117,7 @@ def _stall(queue: QueueActivity, recovery: Recovery, dues: list[int]) -> Symptom
         return with_deadline(found, recovery, has_ended=has_ended)
     if waited < 2 * queue.pause:
         return None
-    end = "never again" if queue.resumed is None else f"again only at {secs(queue.resumed)}"
-    cause = f"{queue.command} worked until the {fault.name} fault at {secs(fault.since)} and {end}"
+    cause = _describe_gap(queue, fault)
     if is_harmful and _is_overdue(queue, recovery, fault, until):
         allowed = CATCH_UP_NS if has_ended else MIN_GRACE_NS
         unless = f"the consumer {'paused' if queue.resumed else 'exited'} on purpose"
@@ -127,6 +126,21 @@ def _stall(queue: QueueActivity, recovery: Recovery, dues: list[int]) -> Symptom
         return with_deadline(found, recovery, has_ended=has_ended)
     sentence = f"the consumer of {queue.key} finished, slept or stalled: {harm}; {cause}"
     return symptom(sentence, since, waited, proven=False)
+
+
+def _describe_gap(queue: QueueActivity, fault: Fault) -> str:
+    """Return from when until when the consuming command did not work."""
+    began = f"the {fault.name} fault at {secs(fault.since)}"
+    # A consumer may outlast the start of a fault, for example at an isolated primary.
+    if queue.last > fault.since and secs(queue.last) != secs(fault.since):
+        began = f"{secs(queue.last)}, after {began},"
+    if queue.resumed is not None:
+        end = f"again only at {secs(queue.resumed)}"
+    elif queue.deleted is not None:  # this interval does not show what the consumer did afterwards
+        end = f"not again before the items were removed at {secs(queue.deleted)}"
+    else:
+        end = "never again"
+    return f"{queue.command} worked until {began} and {end}"
 
 
 def _waiting_since(

@@ -64,6 +64,27 @@ def test_a_consumer_that_a_fault_ended_has_stalled(tmp_path, push, pop):
     assert verdict.evidence["guide"] == "docs/reference/client-failures.md#stalled-consumer"
 
 
+@pytest.mark.parametrize(
+    ("last", "deleted", "ending"),
+    [
+        (2.0, None, "the partition fault at 2.0 s and never again"),
+        (6.0, None, "5.9 s, after the partition fault at 2.0 s, and never again"),
+        (2.0, 18.0, "the partition fault at 2.0 s and not again before the items were removed at"),
+    ],
+)
+def test_the_sentence_names_the_time_in_which_nothing_was_consumed(tmp_path, last, deleted, ending):
+    run = Scenario(tmp_path)
+    consumer, producer = run.connect(0), run.connect(0)
+    run.calls(every(0.1, 0.01, last), consumer, "LPOP q", NULL)
+    run.fault("partition", 2, 7)
+    run.close(last + 0.005, consumer, by=frames.BY_SERVER)
+    produce(run, every(0.1, 7.05, 17), producer, "RPUSH q job")
+    if deleted:
+        run.call(deleted, producer, "DEL q", ONE)
+        run.calls(every(0.1, 18.5, 20), run.connect(18.4), "LPOP q", NULL)
+    assert f"LPOP worked until {ending}" in run.verdicts(20)["stalled"].why
+
+
 @pytest.mark.parametrize(("push", "pop"), QUEUES)
 def test_a_consumer_that_comes_back_passes(tmp_path, push, pop):
     run = interrupted(tmp_path, push, pop)
