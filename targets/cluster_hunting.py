@@ -66,7 +66,12 @@ CONTENTION: Final = HuntScenario(
 
 
 def cluster_hunting(
-    workloads: Sequence[str], domains: Mapping[str, Sequence[str]], *, linearizable: bool
+    workloads: Sequence[str],
+    domains: Mapping[str, Sequence[str]],
+    *,
+    linearizable: bool,
+    runs_alone: bool = True,
+    is_resizable: bool = True,
 ) -> Hunting:
     """Return a configuration that opens with two workloads under each general scenario.
 
@@ -74,6 +79,8 @@ def cluster_hunting(
         workloads: The supported workloads. The first runs under every scenario.
         domains: Alternative values, by target option.
         linearizable: Whether the database claims linearizability, as a consensus group does.
+        runs_alone: Whether the database can run as a single node.
+        is_resizable: Whether it can run with any other number of nodes than the default.
     """
     scenarios = [*SINGLE_FAILURES, *(QUORUM_FAILURES if linearizable else ())]
     others = itertools.cycle(workloads[1:] or workloads)
@@ -90,6 +97,12 @@ def cluster_hunting(
     )
     append_only = [name for name in APPEND_ONLY if name in workloads] or workloads[:1]
     power = [replace(each, workloads=append_only) for each in POWER_FAILURES if linearizable]
+    if not (runs_alone and is_resizable):
+        power = [replace(each, nodes=None) for each in power]
+    # Two nodes have no quorum during any fault, so such a run proves nothing.
+    settings: dict[str, Sequence[Any]] = (
+        {"nodes": (4, 5), "clients": ("stubborn", "any")} if linearizable else {}
+    )
     transactional = [name for name in CONTENTION.workloads if name in workloads]
     contention = [replace(CONTENTION, workloads=transactional)] if transactional else []
     return Hunting(
@@ -97,6 +110,5 @@ def cluster_hunting(
         trials=[fault_free, *power, *with_faults, *contention],
         domains=domains,
         option_percent=50,  # the options are few, and were listed in order to be tested
-        # Two nodes have no quorum during any fault, so such a run proves nothing.
-        settings={"nodes": (4, 5), "clients": ("stubborn", "any")} if linearizable else {},
+        settings=settings if is_resizable else settings | {"nodes": ()},
     )

@@ -25,6 +25,7 @@ from harness import (
 from harness.db import ProposesRemovals
 from harness.environments import embedded
 from harness.inputs.description import Description
+from harness.inputs.placeholders import names_in
 from targets.cluster_hunting import cluster_hunting
 from targets.custom.steps import NoMatch, StepRunner
 from targets.custom.templates import Scope, Templates
@@ -88,10 +89,20 @@ class CustomDatabase(Database):
     @staticmethod
     def hunting_for(description: Description) -> Hunting:
         """Return the search space of `harness hunt` for a described cluster."""
+        # These actions always have other nodes; a single node performs the rest.
+        alone = description.actions.keys() - {"join", "member", "remove", "add"}
+        templates = [text for _, text in description.process_templates()]
+        templates += [t for name in alone for s in description.actions[name] for t in s.templates]
+        used = {name for text in templates for name in names_in(text)}
+        # The first node may be a seed for any number of nodes. A further name belongs to a fixed
+        # list of members, which would lack any additional node.
+        named = {name.partition(".")[0] for name in used if re.match(r"n\d+\.", name)}
         return cluster_hunting(
             description.workloads or ["register"],
             {name: values[1:] for name, values in description.choices.items() if values[1:]},
             linearizable=description.consistency in ("linearizable", "strict-serializable"),
+            runs_alone="others" not in used,
+            is_resizable=named <= {"n1", *description.processes},
         )
 
     def is_definite(self, message: str, /) -> bool:

@@ -123,7 +123,8 @@ class SearchSpace:
         self.time_scale = _time_scale_for(self.hunting, self.fixed)
         runs_models = self.fixed["environment"] == SIMULATED and not self.simulates_binaries
         waits = SIMULATED_FAULT_WAITS if runs_models else REAL_FAULT_WAITS
-        self.settings = {**ALTERNATIVE_SETTINGS, **waits, **self.hunting.settings}
+        settings = {**ALTERNATIVE_SETTINGS, **waits, **self.hunting.settings}
+        self.settings = {name: values for name, values in settings.items() if values}
         self._defaults = dict(DEFAULTS)
         if fixed.get("client_program"):  # each client is a process, so keep the usual number
             del self._defaults["concurrency"], self.settings["concurrency"]
@@ -334,7 +335,7 @@ class SearchSpace:
         """
         scenario_setups = [scenario_setup(scenario) for scenario in self.hunting.trials]
         domains = self.hunting.domains.items()
-        single_changes = [{"nodes": nodes} for nodes in self.settings["nodes"]]
+        single_changes = [{"nodes": nodes} for nodes in self.settings.get("nodes", ())]
         single_changes += [
             {"options": {name: value}} for name, values in domains for value in values
         ]

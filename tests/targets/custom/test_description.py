@@ -8,6 +8,7 @@ import pytest
 
 from harness import Spec, UsageError
 from harness.campaigns.hunt.generator import SpecGenerator
+from harness.campaigns.hunt.space import SearchSpace
 from harness.campaigns.matrix import Matrix
 from harness.history.server_logs.crash_reports import find_crashes
 from harness.inputs.description_file import _READERS
@@ -126,6 +127,24 @@ def test_a_hunt_varies_the_choices_that_the_user_has_not_set(tmp_path):
     assert any(spec.nemesis == "partition" and spec.clients == "any" for spec in specs)
     assert all(spec.node_count != 2 and "membership" not in spec.nemesis for spec in specs)
     assert {"power-all" in spec.nemesis for spec in specs if spec.node_count == 1} == {True}
+
+
+@pytest.mark.parametrize(
+    ("text", "counts"),
+    [
+        ('start = "true {peers}"', {1, 3, 4, 5}),
+        ('start = "true {n1.address}"\njoin.send = "JOIN {others}"', {1, 3, 4, 5}),
+        ('start = "true {others}"', {3, 4, 5}),
+        ('start = "true"\nfiles.conf = "routes: {others}"', {3, 4, 5}),
+        ('start = "true"\ninit.send = "MEET {others}"', {3, 4, 5}),
+        ('start = "true {n1.address},{n2.address},{n3.address}"', {3}),
+    ],
+)
+def test_a_hunt_chooses_only_node_counts_that_the_file_can_run(tmp_path, text, counts):
+    description = describe(tmp_path, f'protocol = "redis"\nconsistency = "linearizable"\n{text}')
+    space = SearchSpace("custom-redis", {"database": description, "environment": "local"}, ())
+    chosen = [*space.settings.get("nodes", ()), *(each.nodes for each in space.scenarios)]
+    assert {Spec(nodes=nodes).node_count for nodes in chosen} == counts
 
 
 def test_a_value_stays_one_unchanged_argument(tmp_path):
