@@ -193,9 +193,17 @@ def _has_server_changed(
     process = subprocess.run(command, cwd=cwd, env=env, capture_output=True, text=True, check=False)
     if process.returncode != 0:
         return False
-    found = json.loads(process.stdout)
-    hashes = original["sha256"], found["sha256"]
-    return bool(original["options"] != found["options"] or (all(hashes) and hashes[0] != hashes[1]))
+    return _fingerprints_differ(original, json.loads(process.stdout))
+
+
+def _fingerprints_differ(original: Mapping[str, Any], found: Mapping[str, Any]) -> bool:
+    """Compare the options, and the most specific hash that both fingerprints have."""
+    if original["options"] != found["options"]:
+        return True
+    for key in ("program", "sha256"):
+        if original.get(key) and found.get(key):
+            return bool(original[key] != found[key])
+    return False
 
 
 def _check_regression(

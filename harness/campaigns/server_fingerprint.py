@@ -15,12 +15,15 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
+from harness.campaigns.server_program import program_files, python_files
 from harness.environments.plugins import executable
 from harness.errors import UsageError
 from harness.history.record import RunRecord
+from harness.inputs.placeholders import expand
 from harness.results import Run
+from harness.spec import Spec
 
 HASH_DIGITS: Final = 16
 BUILT_IN_PACKAGE: Final = "targets"
@@ -34,10 +37,14 @@ class ServerFingerprint(TypedDict):
 
     Attributes:
         sha256: The start of the hash of each binary, or of the code; empty if neither is known.
+        program: The hash of the user's program, if a command names it, and of the description's
+            commands and files. If two fingerprints have it, it replaces `sha256`, which may be
+            the hash of an interpreter. Tests of release 0.9 lack it.
         options: The options that a fix may change. A configuration file appears as its hash.
     """
 
     sha256: list[str]
+    program: NotRequired[str]
     options: dict[str, str]
 
 
@@ -57,7 +64,46 @@ def server_fingerprint(record: RunRecord, config_files: Mapping[str, str]) -> Se
         lines = (line.strip() for line in text.splitlines())
         directives = (line for line in lines if line and not line.startswith("#"))
         options[field] = _hash(f"{line}\n".encode() for line in directives)
-    return {"sha256": sorted(set(_server_hashes(record))), "options": options}
+    found: ServerFingerprint = {"sha256": sorted(set(_server_hashes(record))), "options": options}
+    with suppress(OSError):
+        if code := _program_code(record.spec):
+            found["program"] = _hash(hashlib.sha256(each).digest() for each in code)
+    return found
+
+
+def _program_code(spec: Spec) -> list[bytes]:
+    """Return the content of the user's program and its description; empty if it is unknown."""
+    if spec.addresses is not None or spec.place.given():
+        return []
+    if spec.program is not None:
+        return [file.read_bytes() for file in program_files(shlex.split(spec.program), {})]
+    if (description := spec.database) is None or not description.start:
+        return []
+    options = {name: values[0] for name, values in description.choices.items()} | spec.options
+    constants = {f"option.{name}": value for name, value in options.items()}
+    constants["here"] = str(Path(description.file).absolute().parent)
+
+    def expanded(template: str) -> str:
+        return expand(template, lambda name: constants.get(name, f"{{{name}}}"))
+
+    program, *arguments = map(expanded, description.start)
+    variables = {name: expanded(text) for name, text in description.variables.items()}
+    commands = [[spec.binary or program, *arguments]]
+    commands += [list(map(expanded, argv)) for argv in description.processes.values()]
+    files = [file for argv in commands for file in program_files(argv, variables)]
+    # A fix may be a flag or a line of a configuration file. Templates contain no machine's paths.
+    preparation = [description.actions.get(name, ()) for name in ("setup", "init", "join")]
+    templates = [
+        *description.start[1:],
+        *description.bootstrap_arguments,
+        *description.rejoin_arguments,
+        *description.files.values(),
+        *description.variables.values(),
+        *(text for argv in description.processes.values() for text in argv),
+        *(text for steps in preparation for step in steps for text in step.templates if text),
+    ]
+    code = [file.read_bytes() for file in files]
+    return [*code, *(text.encode() for text in templates)] if code else []
 
 
 def _server_hashes(record: RunRecord) -> list[str]:
@@ -84,12 +130,9 @@ def _model_modules(record: RunRecord) -> list[str]:
 
 
 def _source_files(module: str) -> list[Path]:
-    """Return the files of a module or package, except tests, such as the regression test."""
-    found = find_spec(module)
-    if found is None or found.submodule_search_locations is None:
-        return [Path(found.origin)] if found and found.origin else []
-    files = (file for each in found.submodule_search_locations for file in Path(each).rglob("*.py"))
-    return sorted(file for file in files if not file.name.startswith("test_"))
+    if (found := find_spec(module)) is None:
+        return []
+    return python_files(found.submodule_search_locations or filter(None, [found.origin]))
 
 
 def _local_binaries(record: RunRecord) -> Iterator[str | Path]:

@@ -1,6 +1,8 @@
 """A regression test passes only with evidence of a fix."""
 
+import hashlib
 import json
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -12,6 +14,7 @@ from consistency_harness import pytest_plugin as plugin
 from harness.campaigns.server_fingerprint import server_fingerprint
 from harness.cli.commands import run_command
 from harness.history.record import RunRecord
+from tests.support.environments.custom_targets import describe
 from tests.support.fault_plans import plan_file
 from tests.support.scripted_runs import fault, partition
 
@@ -107,6 +110,46 @@ def test_a_fingerprint_has_the_servers_binary_or_code(tmp_path, monkeypatch):
     assert [fingerprint(**each) for each in servers] == before
     file.write_text("FIXED = True")
     assert all(fingerprint(**each) not in before for each in servers)
+
+
+def described(folder, start):
+    text = f'start = {json.dumps(start)}\nvariables.PYTHONPATH = "{{here}}"'
+    return fingerprint(target="custom", database=msgspec.to_builtins(describe(folder, text)))
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(
+    ("start", "code"),
+    [
+        ("python3 -u {here}/server.py {port}", "server.py"),
+        ("python3 -S -m store.server {port}", "store/log.py"),
+        ("env -u PYTHONPATH PYTHONPATH={here}/lib python3 -m kv", "lib/kv.py"),
+        ("sh -c 'mkdir -p {dir}; cd {here} && exec node server.js 2>{here}/out.sh'", "server.js"),
+        ("env PATH={here}/bin nice -n 5 kv --log {here}/out.log", "bin/kv"),
+        ("env java -Xmx1g -jar {here}/kv.jar", "kv.jar"),
+        ("env java -cp {here}/lib/*:{here}/classes Main", "lib/raft.jar"),
+        ("env java -cp {here}/lib/*:{here}/classes Main", "classes/Main.class"),
+    ],
+)
+def test_a_described_server_has_changed_only_if_its_program_has(tmp_path, start, code):
+    (tmp_path / code).parent.mkdir(exist_ok=True)
+    (tmp_path / code).touch(0o755 if code.startswith("bin") else 0o644)
+    before = described(tmp_path, start)
+    for output in "out.log", "out.sh", "test_lost_write.py":
+        (tmp_path / output).write_text("written by a run")
+    other_interpreter = described(tmp_path, start) | {"sha256": ["of another machine"]}
+    assert not plugin._fingerprints_differ(before, other_interpreter)
+    (tmp_path / code).write_text("FIXED = True")
+    assert plugin._fingerprints_differ(before, described(tmp_path, start))
+
+
+def test_a_new_flag_is_a_change_but_a_new_kind_of_hash_is_not(tmp_path):
+    (tmp_path / "server.sh").touch()
+    now = described(tmp_path, "sh {here}/server.sh")
+    assert plugin._fingerprints_differ(now, described(tmp_path, "sh {here}/server.sh --fsync"))
+    shell = hashlib.sha256(Path(shutil.which("sh")).read_bytes()).hexdigest()[:16]
+    of_0_9 = {"sha256": [shell], "options": now["options"]}
+    assert not plugin._fingerprints_differ(of_0_9, now)
 
 
 OLD_TESTS = """
