@@ -57,6 +57,15 @@ def test_a_reliable_failure_is_reduced_to_its_cause(monkeypatch) -> None:
         assert str(trials.measure(best)) == "reproduced in 10 of 10 fresh trials"
 
 
+def test_operations_that_passed_once_do_not_replace_a_run_that_always_failed(monkeypatch) -> None:
+    with contextlib.closing(FlakyTrials(monkeypatch, 1, 1000)) as trials:
+        best, _ = trials.best
+        # At this chance, the three trials would fail, pass and fail.
+        trials.chance, trials.rng = 0.5, SimpleNamespace(random=iter([0, 1, 0]).__next__)
+        assert not trials.fails(Candidate(ORIGINAL.spec, best.faults, tuple(OPERATIONS[7:9])))
+        assert trials.best[0] == best
+
+
 @pytest.mark.parametrize("seed", seeds(20))
 def test_the_rate_counts_only_fresh_trials_within_the_budget(monkeypatch, seed: int) -> None:
     rng = random.Random(seed)

@@ -65,6 +65,7 @@ class RealTrials(CandidateRunner):
     ) -> None:
         super().__init__(wanted, say, by_design=by_design, password=password, undecided=undecided)
         self.best: tuple[Candidate, Path] | None = None
+        self._best_always_failed = False
         now = time.monotonic()
         self._search_end, self._end = now + SEARCH_SHARE * budget_s, now + budget_s
         self._overhead_s = 0.0  # how much longer the latest trial took than its time limit
@@ -84,7 +85,9 @@ class RealTrials(CandidateRunner):
 
     def _vote(self, candidate: Candidate) -> OperationRanking | None:
         failures = passes = 0
-        while passes < MAJORITY:
+        # Operations are removed in many small steps, each of which could make the failure rarer.
+        is_strict = candidate.operations is not None and self._best_always_failed
+        while passes < (1 if is_strict else MAJORITY):
             # A trial is wasted unless there is time for all that would accept the candidate.
             if not self._fits(candidate, self._search_end, MAJORITY - failures):
                 raise SearchTimeout
@@ -95,6 +98,7 @@ class RealTrials(CandidateRunner):
                 best = self._folder / "best"
                 shutil.rmtree(best, ignore_errors=True)
                 self.best = candidate, self._latest.path.rename(best)
+                self._best_always_failed = not passes
                 return ranking
         return None
 
