@@ -307,6 +307,7 @@ class Database:
 
     _leaders: Sequence[str] = ()
     _polled_at: int | None = None  # None before the first poll and after `close`
+    _has_settled = False
     _leaders_as_of: int | None = None  # when the poll that returned `_leaders` began
     _polling: asyncio.Task[str] | None = None
 
@@ -402,9 +403,12 @@ class Database:
         while (problem := await self._not_ready_reason()) is not None:
             if self.env.now() > deadline:
                 node, reason = problem
-                log = await self._quote_log(node)
+                # After faults, a healthy node may only be waiting for broken ones. The story then
+                # quotes the new errors of all nodes.
+                log = "" if self._has_settled else await self._quote_log(node)
                 raise EnvironmentFailed(f"{reason} after {timeout_s:.0f} s{log}")
             await asyncio.sleep(POLL_S)
+        self._has_settled = True
 
     async def _not_ready_reason(self) -> tuple[str, str] | None:
         """Return a node whose log may help and why the database is not ready, or None if it is.

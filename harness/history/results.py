@@ -10,6 +10,7 @@ import msgspec
 
 from harness.history.schema.deployment import DeploymentComparison
 from harness.history.schema.exemptions import Exemption
+from harness.history.schema.postmortem import Aftermath
 from harness.history.schema.reasons import Reason
 from harness.history.schema.requirements import Requirements
 from harness.verdicts import CODES, PASSED, UNKNOWN, VERDICT_NAMES, Basis, Valid, worst, worst_code
@@ -87,6 +88,9 @@ class Verdict(msgspec.Struct, kw_only=True):
         unreached_limit: The check's limit, if the run could not have exceeded it.
         brief: A short statement of a passed check's result; empty if `why` must serve.
         transcript: The faults, commands and replies of a failed check's first counterexample.
+            An unknown check has one if a node or the database did not return after a fault.
+        postmortem: The files that the power failures of `transcript` damaged, and each node's
+            first new error.
     """
 
     valid: Valid
@@ -104,6 +108,7 @@ class Verdict(msgspec.Struct, kw_only=True):
     unreached_limit: UnreachedLimit | None = None
     brief: str = ""
     transcript: tuple[str, ...] = ()
+    postmortem: tuple[Aftermath, ...] = ()
 
     def __post_init__(self) -> None:
         if self.valid == UNKNOWN:  # a user's checker may pass the plain string
@@ -465,6 +470,18 @@ class Results(msgspec.Struct, kw_only=True):
     def gate(self) -> tuple[str, ...]:
         """The checks that --gate names."""
         return self.requirements.gate if self.requirements else ()
+
+    def told_check(self, leading: str) -> Verdict | None:
+        """Return the check whose transcript and post-mortem the outputs show.
+
+        That is the check with which they lead. If it has not failed, an unknown check may tell why
+        the database did not return.
+        """
+        check = self.claims.get(leading)
+        if check is not None and self.gated_claims[leading].valid is False:
+            return check
+        unknown = (each for each in self.claims.values() if each.valid == UNKNOWN)
+        return next((each for each in unknown if each.transcript), check)
 
     @property
     def gated_claims(self) -> dict[str, Verdict]:

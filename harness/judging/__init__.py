@@ -9,7 +9,8 @@ that word it. Continue in this order:
 3. What failed: `violations`, `failures`, `violation_time`, `serving_roles`.
 4. Why it failed, and whether the design allows that: `missing_writes`, `restarts`, `attribution`,
    `expected_loss`.
-5. How a violation is explained: `causes`, `story`, `story_wording`, `impact`, `headline`.
+5. How a violation is explained: `causes`, `origins`, `story`, `story_wording`, `impact`,
+   `headline`.
 6. What else the outputs state: `principal`, `briefs`, `caveats`, `overlaps`, `limits`.
 7. What follows the verdict: `application_result`, `checked_run`, `stored_results`, `baseline`.
 """

@@ -6,14 +6,23 @@ each accepts the run that another has produced.
 
 from __future__ import annotations
 
+from typing import Final
+
 from msgspec.structs import replace
 
 from harness.checkers.health.global_invariants import OBSERVER_CHECK
+from harness.history.event_types.observations import ServiceExamined
+from harness.history.events import Crashed, ProcessEnded, Settled
 from harness.history.recorded import Recorded
 from harness.history.results import Results
 from harness.history.schema.requirements import AppliedRule
+from harness.judging.origins import FAILED_RECOVERY
 from harness.judging.violations import Violation, violations
+from harness.verdicts import UNKNOWN
 from harness.wording.conclusion import conclude
+
+# The checks that a database which is still down at the end makes unknown.
+_RECOVERY_CHECKS: Final = (FAILED_RECOVERY, "crashes", "coverage")
 
 
 def failures(results: Results, recorded: Recorded) -> list[Violation]:
@@ -34,3 +43,35 @@ def failures(results: Results, recorded: Recorded) -> list[Violation]:
         return found
     leading = conclude(results, rule).check
     return sorted(found, key=lambda each: each.claim != leading)
+
+
+def unproven_failure(results: Results, recorded: Recorded) -> Violation | None:
+    """Return a failure to recover or to restart that makes a check only unknown.
+
+    It is no violation, but its story is the same, and the database's author needs it as much.
+    """
+    unknown = {name for name, c in results.claims.items() if c.judged and c.valid == UNKNOWN}
+    events = recorded.events
+    is_down = any(each.error for each in events.of(Settled)) or any(
+        each.what.problems for each in events.of(ServiceExamined)
+    )
+    exits = [(e.what.process, e.what.at) for e in events.of(ProcessEnded) if e.what.at]
+    exits += [(e.what.process, e.what.until) for e in events.of(Crashed) if e.what.fatal]
+    if is_down and (claim := next(filter(unknown.__contains__, _RECOVERY_CHECKS), None)):
+        sentence = "the database had not recovered"
+        return Violation(
+            claim=claim, id=FAILED_RECOVERY, kind=claim, rank="time", sentence=sentence
+        )
+    if exits and "crashes" in unknown:
+        node, time = min(exits, key=lambda each: each[1] or 0)
+        return Violation(
+            claim="crashes",
+            id="restart-failed",
+            kind="crashes",
+            rank="crash",
+            sentence=f"{node} exited",
+            nodes=[node],
+            start_ns=time,
+            end_ns=time,
+        )
+    return None

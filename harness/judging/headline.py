@@ -25,8 +25,9 @@ from harness.history.results import Results, Verdict
 from harness.history.schema.exemptions import ANOMALY, LOST_WRITE, Excuse
 from harness.judging.impact import lost_of_acknowledged
 from harness.judging.limits import limits
+from harness.judging.origins import FAILED_RECOVERY
 from harness.judging.story import story_of
-from harness.judging.story_wording import circumstance_clause, stale_primary_clause
+from harness.judging.story_wording import circumstance_clause, origin_clause, stale_primary_clause
 from harness.judging.violations import Violation, violations, with_diagnoses
 from harness.verdicts import UNKNOWN
 from harness.violations.wording import subject
@@ -281,11 +282,13 @@ def _wording(violation: Violation, recorded: Recorded) -> _Wording:
         anomaly=violation.heading,
         with_cause=f"{violation.heading}{cause.clause}",
         detail=summary,
-        keeps_cause=is_outage or cause.at_stale_primary,
+        keeps_cause=is_outage or cause.at_stale_primary or violation.id == FAILED_RECOVERY,
     )
 
 
 def _cause_of(violation: Violation, recorded: Recorded) -> _Cause:
+    if violation.id == FAILED_RECOVERY:
+        return _Cause(origin_clause(story_of(violation, recorded)))
     if violation.start_ns is None or violation.end_ns is None:
         return _Cause()
     story = story_of(violation, recorded)

@@ -2,8 +2,8 @@
 
 The headline, the terminal's steps, the report's diagram and the page of a minimized run render this
 list, and select nothing themselves. It has the counterexample's operations, the cause of a missing
-write, the promotions that changed the serving node, and the faults that led to them. Times are in
-ns.
+write, the promotions that changed the serving node, and the faults that led to them. It begins with
+the faults at which service or data ended (`origins`). Times are in ns.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from harness.history.recorded import Recorded
 from harness.history.values.keyed_values import key_of
 from harness.judging import causes
 from harness.judging.missing_writes import ViolationCause, cause_of
+from harness.judging.origins import Origins, origins_of
 from harness.judging.serving_roles import PRIMARY, role_of
 from harness.judging.violation_time import endpoints, loss_window_of
 from harness.judging.violations import Violation
@@ -107,6 +108,7 @@ class Story(Struct, frozen=True, kw_only=True):
     events: list[StoryEvent]
     found: ViolationCause = ViolationCause(Cause())
     window: tuple[int, int] = (0, 0)
+    origins: Origins = Origins()
 
     def of_kind(self, *kinds: Kind) -> list[StoryEvent]:
         return [each for each in self.events if each.kind in kinds]
@@ -143,27 +145,47 @@ def lags_log_replica(fault: FaultSpan) -> bool:
 
 
 def story_of(violation: Violation, recorded: Recorded) -> Story:
-    """Return the story of a violation. That of a minimized run has everything that happened."""
+    """Return the story of a violation. That of a minimized run has all that happened until then."""
     found, window = cause_of(violation, recorded), _window_of(violation, recorded)
-    teller = _Teller(recorded, _operations_of(violation, recorded))
+    until = _proven_at(violation, found, recorded)
+    teller = _Teller(recorded, _operations_of(violation, until, recorded))
     if found.write is not None and violation.rank != "time":
         teller.add_cause(found.cause, found.write)
     span = violation.start_ns or 0, violation.end_ns or 0
     if window is not None and not Story(events=teller.events(None)).notable(span):
         _add_coincident(teller, violation, found, window, recorded)
     teller.add_changes_of_serving_node()
+    origins = origins_of(violation, found, recorded)
+    are_candidates = origins.is_final and len(origins.faults) > 1
+    teller.add_faults(origins.faults, Part.CANDIDATE if are_candidates else Part.CONTEXT)
     if not violation.operations:
-        end = recorded.ended_at if violation.end_ns is None else violation.end_ns
-        earlier = Faults.of(recorded).effective().where(lambda each: each.began <= end)
-        teller.add_faults([*earlier][-MAX_OTHER_FAULTS - 1 :])
+        teller.add_faults(_last_faults(origins, until, recorded))
     if violation.id == "availability":
         for change in PrimaryChanges.of(recorded).changes:
             if change.new and span[0] <= change.latest <= span[1]:
                 teller.add(change, Part.CONTEXT, since=change.latest)
     if recorded.record is not None and recorded.record.minimized:
-        teller.add_everything()
-    events = teller.events(violation.end_ns)
-    return Story(events=events, found=found, window=window or (0, 0))
+        teller.add_everything(until)
+    events = teller.events(violation.end_ns if violation.operations else until)
+    return Story(events=events, found=found, window=window or (0, 0), origins=origins)
+
+
+def _proven_at(violation: Violation, found: ViolationCause, recorded: Recorded) -> int:
+    """Return when a violation was complete. Only the end of the run shows some losses."""
+    is_unread = found.write is not None and found.write.missed is None
+    if violation.end_ns is None or violation.claim == "loss" or is_unread:
+        return recorded.ended_at
+    return violation.end_ns
+
+
+def _last_faults(origins: Origins, until: int, recorded: Recorded) -> list[FaultSpan]:
+    """Return the last faults before a violation that no operation shows, such as an outage."""
+    faults = [each for each in Faults.of(recorded).effective() if each.began <= until]
+    if not origins.is_final:
+        return faults[-MAX_OTHER_FAULTS - 1 :]
+    since = min((each.began for each in origins.faults), default=0)
+    later = [each for each in faults if each.began >= since and each not in origins.faults]
+    return later[-MAX_OTHER_FAULTS:]
 
 
 def story_of_operations(pairs: Sequence[Pair], recorded: Recorded) -> Story:
@@ -184,12 +206,14 @@ def story_of_operations(pairs: Sequence[Pair], recorded: Recorded) -> Story:
     return Story(events=teller.events(None))
 
 
-def _operations_of(violation: Violation, recorded: Recorded) -> list[Pair]:
+def _operations_of(violation: Violation, until: int, recorded: Recorded) -> list[Pair]:
     indices = {each.index for each in violation.operations}
     if recorded.record is not None and recorded.record.minimized:
         final = recorded.final_index
         planned = [
-            p.invoke.index for p in recorded.pairs if final is None or p.invoke.index < final
+            p.invoke.index
+            for p in recorded.pairs
+            if p.invoke.time <= until and (final is None or p.invoke.index < final)
         ]
         indices.update(planned if len(planned) <= MAX_OPERATIONS else ())
         if violation.claim == "loss" and final is not None:  # only the final reads show this loss
@@ -275,7 +299,7 @@ class _Teller:
         self._changes: list[tuple[Change, Part]] = []
         self._faults: list[tuple[FaultSpan, Part]] = []
         self._healed_too_late: FaultSpan | None = None
-        self._is_whole = False
+        self._whole_until: int | None = None
 
     def add_cause(self, cause: Cause, write: MissingWrite) -> None:
         """Add the cause of a missing write, or the candidates that preceded its disappearance."""
@@ -365,12 +389,13 @@ class _Teller:
         is_new = bool(routes_to(node_of(before))) and not routes_to(node_of(after))
         return is_new and after.outcome.role == PRIMARY
 
-    def add_everything(self) -> None:
-        self._is_whole = True
+    def add_everything(self, until: int) -> None:
+        """Add all promotions, demotions and faults up to a time."""
+        self._whole_until = until
         for change in self._all_changes.changes:
-            if change.new:
+            if change.new and self._promotion(change, Part.CONTEXT).time <= until:
                 self.add(change, Part.CONTEXT, since=change.latest)
-        self.add_faults([*Faults.of(self._recorded).effective()])
+        self.add_faults([f for f in Faults.of(self._recorded).effective() if f.began <= until])
 
     def events(self, end: int | None) -> list[StoryEvent]:
         """Return the events. A healing is listed only if another event, or `end`, follows it."""
@@ -382,7 +407,7 @@ class _Teller:
         events += [*self._requests(Story(events=events)), *self._preparations()]
         last = max([*(e.time for e in events), *(p.outcome.time for p in self._pairs), end or 0])
         later = [*self._healings(), *self._resumptions()]
-        later += self._demotions() if self._is_whole else ()
+        later += (each for each in self._demotions() if each.time <= (self._whole_until or 0))
         events += [each for each in later if each.time < last or each.part is not Part.CONTEXT]
         order = list(Kind)
         return sorted(events, key=lambda each: (each.time, order.index(each.kind)))
@@ -487,6 +512,8 @@ class _Teller:
                 )
 
     def _demotions(self) -> Iterator[StoryEvent]:
+        if self._whole_until is None:
+            return
         primaries = Primaries.of(self._recorded)
         for node in primaries.polled_nodes:
             for before, role in pairwise(each for each in primaries.roles_of(node) if each.role):

@@ -76,12 +76,39 @@ def _describe_end_of_partition(fault: FaultSpan) -> str:
 
 def describe_event(event: StoryEvent, story: Story) -> str:
     """Return the label of an event with its details, and with its part in the violation."""
-    text = label_of(event) + _details(event, story)
+    text, notes = label_of(event) + _details(event, story), _what_ended(event, story)
     if event.part is Part.CANDIDATE:
-        return f"{text}  (a candidate for the cause)"
-    return (
-        f"{text}  (the cause: {_how_it_lost(event, story)})" if event.part is Part.CAUSE else text
-    )
+        notes.append("a candidate for the cause")
+    elif event.part is Part.CAUSE:
+        notes.append(f"the cause: {_how_it_lost(event, story)}")
+    return f"{text}  ({'; '.join(notes)})" if notes else text
+
+
+def _what_ended(event: StoryEvent, story: Story) -> list[str]:
+    """Return what the history shows to have stopped working at a fault."""
+    origins = story.origins
+    if event.kind is not Kind.FAULT or not origins.is_final:
+        return []
+    ends = [each for each in origins.of_nodes if each.fault == event.fault]
+    notes = ["service ended here"] if [event.fault] == [*origins.of_service] else []
+    if exited := [each.node for each in ends if each.exits]:
+        notes.append(f"{join_with_and(exited)} exited after the restart")
+    elif not notes and ends:
+        notes.append(f"{join_with_and([each.node for each in ends])} never served again")
+    return notes
+
+
+def origin_clause(story: Story) -> str:
+    """Return a clause such as ` after n1 lost power at 2.8 s`, for a failure to recover."""
+    faults = story.origins.faults
+    events = [each for each in story.of_kind(Kind.FAULT) if each.fault in faults]
+    if not events or not story.origins.of_service:
+        return ""
+    if faults[1:]:
+        are_alike = all(each.facts.has("cuts-power") for each in faults)
+        return f" after {len(faults)} power failures" if are_alike else ""
+    label = faults[0].label if len(faults[0].label) <= MAX_LABEL_CHARS else "a fault"
+    return f" after {label} at {events[0].time / 1e9:.1f} s"
 
 
 def _details(event: StoryEvent, story: Story) -> str:

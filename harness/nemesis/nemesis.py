@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from harness.environments.application_faults import ProxiesApplications
@@ -41,6 +41,7 @@ class Nemesis:
     Attributes:
         last_error: Why the most recent failed injection or healing failed.
         damage: The files that power failures have damaged.
+        before_injection: Called with a fault's number just before the fault is injected.
     """
 
     def __init__(
@@ -53,6 +54,7 @@ class Nemesis:
         self._system = system
         self.last_error = ""
         self.damage = DamageLog()
+        self.before_injection: Callable[[int], None] = lambda number: None
         self._injected: dict[int, tuple[str, Injected]] = {}
         # The last fault on each resource, even if healed: any restart may load it from a file.
         self._in_memory: dict[str, InMemoryFault] = {}
@@ -115,6 +117,7 @@ class Nemesis:
     ) -> FaultBegan:
         await self._follow_in_memory_faults()  # a supervisor may have restarted a server
         self._system.injections += 1
+        self.before_injection(number)
         try:
             injected, waited = await self._inject_after_election(name, arguments)
         except Skipped as e:

@@ -11,19 +11,21 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from harness.history.recorded import Recorded
 from harness.history.results import Results
-from harness.judging.failures import failures
+from harness.judging.failures import failures, unproven_failure
 from harness.judging.story import Story, story_of
 from harness.judging.story_wording import describe_event
 from harness.judging.violations import Violation
 from harness.printing import escape_unprintable
 from harness.report.drawings.bars import Operation
 from harness.report.explanations import Explainer
+from harness.report.postmortem import postmortem_of
 from harness.wording.details import timestamp_decimals
 from harness.wording.names import use_naming
 from harness.wording.sentences import format_count
@@ -43,15 +45,26 @@ class Line(NamedTuple):
     role: str = ""
 
 
-def with_transcripts(results: Results, recorded: Recorded) -> Results:
-    """Return results in which each failed check has its first counterexample as a transcript."""
-    if all(check.valid is not False for check in results.gated_claims.values()):
+def with_transcripts(results: Results, recorded: Recorded, folder: Path | None = None) -> Results:
+    """Return results in which each failed check has its first counterexample as a transcript.
+
+    The post-mortem of each transcript quotes the logs in the run's `folder`.
+    """
+    has_failed = any(check.valid is False for check in results.gated_claims.values())
+    found, claims = failures(results, recorded) if has_failed else [], dict(results.claims)
+    unproven = unproven_failure(results, recorded)
+    told = [*found, *filter(None, [unproven])]
+    if not told:
         return results
-    found, claims = failures(results, recorded), dict(results.claims)
-    for violation in {each.claim: each for each in reversed(found)}.values():
+    for violation in {each.claim: each for each in reversed(told)}.values():
+        story = story_of(violation, recorded)
+        if violation is unproven and not story.origins.faults:
+            continue
+        postmortem = postmortem_of(story, recorded, folder)
+        claims[violation.claim] = replace(claims[violation.claim], postmortem=postmortem)
         if violation.reproduction or violation.difference:
             continue  # it has its own list of commands
-        lines = story_lines(violation, story_of(violation, recorded), recorded)
+        lines = story_lines(violation, story, recorded)
         operations = [each for each in lines if each.node]
         is_minimized = recorded.record is not None and recorded.record.minimized
         if is_minimized and violation.id == LOSS_WINDOW:  # `shrink` prints no check's reason

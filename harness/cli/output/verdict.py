@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from harness.cli.output import screen
 from harness.cli.output.conclusion import conclusion_block, explain_outcome, piped_lead
 from harness.cli.output.differences import difference_lines, differences_of
+from harness.cli.output.postmortem import postmortem_rows, story_text
 from harness.cli.output.screen import Line, copyable_line, paragraph
 from harness.history.record import SET_BY_HARNESS, RunRecord
 from harness.history.results import NOT_TESTED, Results, Verdict
@@ -105,8 +106,7 @@ def print_verdict(
     checks = _checks_to_list(results, record)
     print_line = _line_printer(checks)
     print_line(f"  {summary.headline}")
-    for line in _transcript(results, summary):
-        echo(f"    {line}")
+    _print_piped_story(results.told_check(summary.check), folder)
     for label, texts in (
         ("design", [design] if design else []),
         ("result", [str(each) for each in summary.principal]),
@@ -149,10 +149,10 @@ def print_story(
     """
     summary = summarize(record, results, folder.path)
     subject, paths = _describe_run(results, record), links(folder, record)
-    story = results.claims[check].transcript if check in results.claims else ()
     if screen.is_terminal():
+        story = _story_lines(results.claims.get(check), folder)
         screen.show(
-            [(), *_step_lines(story)] if story else [],
+            [(), *story] if story else [],
             [()],
             *(copyable_line(label, text) for label, text in paths.items()),
             conclusion_block(summary, subject, headline, design),
@@ -160,8 +160,7 @@ def print_story(
         return
     _print_first_line(summary, subject)
     echo(f"  {headline}")
-    for line in story:
-        echo(f"    {line}")
+    _print_piped_story(results.claims.get(check), folder)
     echo(f"  {'design':8}{design}")
     for label, text in paths.items():
         echo(f"{label:8}{text}")
@@ -207,7 +206,7 @@ def _print_for_terminal(
     failures = check_lines(checks) + _labelled_paragraphs(
         Styled("lost", "red"), _lost_write_lines(results)
     )
-    failures += _step_lines(_transcript(results, summary))
+    failures += _story_lines(results.told_check(summary.check), folder)
     link_lines = [line for label, text in paths.items() for line in copyable_line(label, text)]
     if step := summary.next:
         link_lines += paragraph("next", with_installed_pages(step.text))
@@ -232,9 +231,22 @@ def _print_for_terminal(
     screen.show(tested, anomalies, notes, failures, guarantees, [()], link_lines, replay, end)
 
 
-def _transcript(results: Results, summary: Conclusion) -> Sequence[str]:
-    """Return the counterexample of the check that the output leads with."""
-    return results.claims[summary.check].transcript if summary.check in results.claims else ()
+def _print_piped_story(check: Verdict | None, folder: Run) -> None:
+    for line in story_text(check, folder.path):
+        echo(f"    {line}")
+
+
+def _story_lines(check: Verdict | None, folder: Run) -> list[Line]:
+    """Return a check's steps and its post-mortem, wrapped for a terminal."""
+    if check is None:
+        return []
+    lines = _step_lines(check.transcript)
+    for columns, text in postmortem_rows(check.postmortem, folder.path):
+        lead = " " * screen.INDENT + columns
+        for row in screen.wrap_text(text, len(lead)) or [""]:
+            lines.append((lead, row))
+            lead = " " * len(lead)
+    return lines
 
 
 def _other_warnings(results: Results, printed: Mapping[str, Verdict]) -> list[str]:

@@ -222,7 +222,7 @@ def find_crashes(
             kind=report.kind,
             cause=report.cause,
             fatal=report is fatal,
-            quote=_quote(" ".join(lines[report.at : report.at + 1])),
+            quote=quote_log_line(" ".join(lines[report.at : report.at + 1])),
         )
         for report in _one_per_cause(reports, fatal)[-MAX_CRASHES:]
         if not _is_resource_shortage(lines, report.at, report.cause)
@@ -310,7 +310,7 @@ def failed_start_reason(log: Sequence[str], code: int) -> str | None:
 
     Returns None if a signal, the machine or a missing program may explain the exit.
     """
-    lines = [_LOG_PREFIX.sub("", line)[:MAX_LINE_CHARS] for line in log if line.strip()]
+    lines = [log_message(line)[:MAX_LINE_CHARS] for line in log if line.strip()]
     if not 0 < code < 126 or any(  # a shell returns 126 or 127 if it cannot run the program
         _ENVIRONMENT_FAILURE.search(line) or _RESOURCE_SHORTAGE.search(line) for line in lines
     ):
@@ -320,10 +320,21 @@ def failed_start_reason(log: Sequence[str], code: int) -> str | None:
     # The report repeats the reason, which matters if the log's tail begins within the report.
     report = [_SNAPSHOT_REPORT.sub("", line) for line in lines if _SNAPSHOT_REPORT.match(line)]
     reasons = [*filter(_REDIS_LOAD_FAILURE.search, [*tail, *report]), *lines[-1:]]
-    return _quote(reasons[0]) if reasons else f"exit code {code}"
+    return quote_log_line(reasons[0]) if reasons else f"exit code {code}"
 
 
-def _quote(line: str) -> str:
+def log_message(line: str) -> str:
+    """Return a log line without the prefix that Redis, Valkey or the simulator gave it."""
+    return _LOG_PREFIX.sub("", line)
+
+
+def without_timestamp(line: str) -> str:
+    found = _TIMESTAMP.match(line)
+    return line[found.end() :] if found else line
+
+
+def quote_log_line(line: str) -> str:
+    """Return a log line as messages quote it: short, and without secrets."""
     return " ".join(redact_evidence(line).split())[:MAX_QUOTE_CHARS]
 
 

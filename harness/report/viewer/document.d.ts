@@ -13,6 +13,8 @@ declare namespace data {
    *     explained: The violations, grouped by type, the most severe first. Those of the check that
    *         the summary cites precede the others.
    *     has_counterexample: Whether the first of `explained` belongs to that check.
+   *     steps: The transcript of the failure, unless the page draws it.
+   *     postmortem: The damaged files and new errors of that failure.
    *     tested: The scope of the run: what it tested.
    *     tested_lines: The scope as lines of text.
    *     table: All client operations.
@@ -79,6 +81,8 @@ declare namespace data {
     load: string;
     client_note: string;
     cause: string;
+    steps: Array<string>;
+    postmortem: Array<Aftermath>;
   }
 
   /**
@@ -1447,5 +1451,30 @@ declare namespace data {
     top: string;
     buckets: number;
     replicas: Record<string, Array<[number, number]>>;
+  }
+
+  /**
+   * The files that one fault damaged, and the errors that first appeared after it.
+   *
+   * Attributes:
+   *     heading: Names the fault, and says whether it damaged any file.
+   *     copies: The folders, relative to the run's folder, that keep the damaged files.
+   */
+  interface Aftermath {
+    heading: string;
+    findings: Array<NodeFinding>;
+    copies: Array<string>;
+  }
+
+  /**
+   * A damaged file, or an error in a log.
+   *
+   * Attributes:
+   *     subject: The name of the file, or `logged`.
+   */
+  interface NodeFinding {
+    node: string;
+    subject: string;
+    text: string;
   }
 }

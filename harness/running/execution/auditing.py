@@ -42,6 +42,8 @@ async def look_for_crashes(run: RunContext) -> None:
         run.note(BugHit(bug=bug, hits=hits))
     for event in (*run.probes.restores(logs), *await exits_and_crashes(run, logs)):
         run.note(event)
+    if positions := run.log_counter.positions(run.env.exits, run.since_begin):
+        run.note(positions)
     for broken in broken_invariants(features, logs):
         run.note(broken)
     _note_global_invariants(run)

@@ -1,0 +1,120 @@
+"""Finds the first error that a process logged after some line, and never before it.
+
+It needs no knowledge of the server's messages. Two lines count as the same error if they differ
+only in times, directories and numbers.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Container, Iterable, Iterator
+from functools import lru_cache
+from itertools import islice
+from typing import Final, NamedTuple
+
+from harness.history.server_logs.crash_reports import (
+    MAX_LINE_CHARS,
+    log_message,
+    normalize_log_line,
+    quote_log_line,
+    without_timestamp,
+)
+
+MAX_LINES_AFTER: Final = 100_000  # limits the search after the position
+
+_ERROR: Final = re.compile(
+    r"(?i:\b(?:error|fatal|panic(?:ked)?|critical|exception|fail(?:ed|ure)|corrupt\w*|mismatch"
+    r"|cannot|can't|could not|couldn't|unable to|invalid|bad (?:file|checksum|magic)|short read)\b)"
+    r"|\w(?:Error|Exception)\b|\bERR\b|^[EF]\d{4} "
+)
+# Fields that report the absence of an error, such as `error=nil` or `0 failed`.
+_NO_ERROR: Final = re.compile(
+    r"""(?i)\b(?:error|failed)"?[=:] ?"?(?:<?nil>?|null|none|false|0)(?![\w.])"""
+    r"|\b(?:no|without|0) (?:error|failed|failure|corruption)\b"
+)
+# Every node logs these while another node is down, so they rarely show what is wrong with a node.
+_CONNECTION_ERROR: Final = re.compile(
+    r"(?i)connection ?(?:refused|reset|aborted|closed|lost|timed out)|broken ?pipe|i/o timeout"
+    r"|no route to host|\bECONN|\bEPIPE\b|(?:to|not|can't) (?:re)?connect\b|condition on socket"
+    r"|during processing of request from"
+)
+_TRACEBACK: Final = "Traceback (most recent call last):"
+_CHAINED: Final = ("During handling of the above exception", "The above exception was the direct")
+_JAVA_EXCEPTION: Final = re.compile(r"(?:\w+\.)+\w*(?:Exception|Error)\b")
+_STACK_FRAME: Final = re.compile(r"\s+(?:at |File \"|\.\.\. \d+ more|/\S+:\d+)")
+
+
+class NewError(NamedTuple):
+    """An error in a log.
+
+    Attributes:
+        line: The number of its line, from 1.
+        exception: The exception whose stack trace directly follows that line, if any.
+        count: How often it occurs among the searched lines.
+        follows_connection_errors: New connection errors, which were passed over, precede it.
+    """
+
+    line: int
+    message: str
+    exception: str = ""
+    count: int = 1
+    follows_connection_errors: bool = False
+
+
+def first_new_error(
+    lines: Iterable[str], position: int, last_lines: Container[int] = ()
+) -> NewError | None:
+    """Return the first error after `position` lines that does not occur among those lines.
+
+    A connection error is returned only if no other error is new.
+
+    Args:
+        last_lines: The numbers of the last lines before unexpected exits. They count as errors
+            whatever their words.
+    """
+    normalize = lru_cache(maxsize=1024)(normalize_log_line)
+    known: set[tuple[str, str]] = set()
+    first: dict[bool, tuple[tuple[str, str], NewError]] = {}  # by "is a connection error"
+    for error in _errors(islice(lines, position + MAX_LINES_AFTER), last_lines):
+        form = normalize(error.message), normalize(error.exception)
+        if error.line <= position:
+            known.add(form)
+        elif form not in known:
+            is_connection = bool(_CONNECTION_ERROR.search(error.exception or error.message))
+            new = error._replace(count=0, follows_connection_errors=bool(first))
+            first_form, found = first.setdefault(is_connection, (form, new))
+            if form == first_form:
+                first[is_connection] = form, found._replace(count=found.count + 1)
+    if not first:
+        return None
+    _, error = first[min(first)]
+    return error._replace(
+        message=quote_log_line(without_timestamp(error.message)),
+        exception=quote_log_line(error.exception),
+    )
+
+
+def _errors(lines: Iterable[str], last_lines: Container[int]) -> Iterator[NewError]:
+    """Yield the errors of a log. A stack trace and the line that announces it are one error."""
+    pending: NewError | None = None  # a stack trace may still follow it
+    in_traceback = False
+    for number, raw in enumerate(lines, 1):
+        line = log_message(raw[:MAX_LINE_CHARS]).rstrip()
+        if line.endswith(_TRACEBACK):
+            in_traceback = True
+            continue
+        if not line or _STACK_FRAME.match(line) or line.startswith(_CHAINED):
+            continue
+        if in_traceback and line[0].isspace():  # the source line of a frame
+            continue
+        is_exception, in_traceback = in_traceback or bool(_JAVA_EXCEPTION.match(line)), False
+        if pending is not None:
+            yield pending._replace(exception=line) if is_exception else pending
+        elif is_exception:
+            yield NewError(number, line)
+        is_error = number in last_lines or (
+            _ERROR.search(line) and _ERROR.search(_NO_ERROR.sub("", line))
+        )
+        pending = NewError(number, line) if is_error and not is_exception else None
+    if pending is not None:
+        yield pending

@@ -1,0 +1,73 @@
+"""Words what a power failure did to a file, and the call that would have prevented it."""
+
+from __future__ import annotations
+
+from harness.history.event_types.damaged_files import FileDamaged, MissingCall
+from harness.wording.sentences import format_count, join_with_and
+
+
+def describe_damage(damage: FileDamaged) -> str:
+    """Return a text such as `written but not synced; now empty (9 bytes lost); missing: …`."""
+    clauses = [_what_happened(damage), _state(damage)]
+    if damage.trimmed:
+        files = join_with_and(list(damage.trimmed))
+        clauses.append(f"meanwhile {damage.node} had truncated, replaced or removed {files}")
+    if calls := [_call(each, damage) for each in damage.missing]:
+        # A correct server is also interrupted between a change and its sync.
+        label = "missing" if shows_omission(damage) else "not yet completed"
+        clauses.append(f"{label}: {', and '.join(calls)}")
+    return "; ".join(filter(None, clauses))
+
+
+def shows_omission(damage: FileDamaged) -> bool:
+    """Return whether the process had gone on without the call, which was thus not its next one."""
+    is_renamed = "sync-before-rename" in damage.missing
+    return bool(is_renamed or damage.later_changes or damage.trimmed or damage.waiting_writes > 1)
+
+
+def _call(call: MissingCall, damage: FileDamaged) -> str:
+    if call == "directory-sync":
+        return f"fsync of the directory after the {damage.undone or 'change'}"
+    return "fsync of the file" if call == "file-sync" else "fsync before the rename"
+
+
+def _what_happened(damage: FileDamaged) -> str:
+    source = f" from {damage.renamed_from}" if damage.renamed_from else ""
+    if damage.undone is not None:
+        change = {"creation": "created", "rename": f"renamed{source}", "removal": "removed"}
+        if damage.missing != ("directory-sync",):
+            return f"{change[damage.undone]}, but neither its data nor its directory was synced"
+        return f"{change[damage.undone]}, but its directory was not synced"
+    if "sync-before-rename" in damage.missing:
+        return f"renamed{source} before its data was synced"
+    change_of_data = "overwritten in place" if damage.overwritten else "written"
+    if damage.sync_failed:
+        return f"{change_of_data}, but its sync had failed"
+    return f"{change_of_data} but {'never' if damage.never_synced else 'not'} synced"
+
+
+def _state(damage: FileDamaged) -> str:
+    if damage.size_after is None:
+        lost = f" ({format_count(damage.size_before, 'byte')} lost)" if damage.size_before else ""
+        return f"now gone{lost}"
+    if damage.undone == "removal":
+        return "now back again"
+    if damage.undone is not None:
+        sizes = (
+            f" ({format_count(damage.size_after, 'byte')} instead of {damage.size_before or 0:,})"
+        )
+        return "now the earlier file again" + (
+            sizes if damage.size_after != damage.size_before else ""
+        )
+    parts = []
+    if damage.lost_bytes and not damage.size_after:
+        parts.append(f"now empty ({format_count(damage.lost_bytes, 'byte')} lost)")
+    elif damage.lost_bytes:
+        total = f" of {damage.size_before:,}" if damage.size_before else ""
+        parts.append(f"lost its last {format_count(damage.lost_bytes, 'byte')}{total}")
+    if damage.zeros:
+        parts.append(f"now ends with {format_count(damage.zeros, 'zero byte')}")
+    if damage.reverted_bytes:
+        at = "" if damage.reverted_at is None else f" from offset {damage.reverted_at:,}"
+        parts.append(f"{format_count(damage.reverted_bytes, 'byte')}{at} reverted to old contents")
+    return ", ".join(parts) + (" (a torn write)" if damage.torn and parts else "")
