@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from harness.checkers.deadlines import DEFAULT_RECOVERY_S, convergence_deadline
 from harness.checkers.durability.commits import DurableCommits
-from harness.environments.protocol import CanReplay, runs_models
+from harness.environments.protocol import CanReplay, CanStart, runs_models
 from harness.formats.run_history import read_run_history
 from harness.generators import (
     PENDING,
@@ -44,7 +44,7 @@ from harness.running.execution.record import start_history_clock
 from harness.running.execution.replica_reader import ReplicaReader
 from harness.running.execution.request_schedule import RequestSchedule
 from harness.running.execution.until_recovered import OpenOutages, UntilRecovered
-from harness.running.healing import ConcurrentHealing, PlannedDuration
+from harness.running.healing import ConcurrentHealing, PlannedDuration, recovery_limit
 from harness.workloads.base import ScriptContext, Scripted, retry_until_ok
 from harness.workloads.promises import RelaxableWorkload
 
@@ -169,14 +169,15 @@ def _spreads_keys(run: RunContext) -> bool:
 
 
 class _FirstSuccessDeadline(Struct, frozen=True):
-    """Ends a generator if no operation succeeds within `FIRST_SUCCESS_TIMEOUT_S` of the first.
+    """Ends a generator if no operation succeeds within `timeout_s` of the first.
 
-    If every operation has failed, the client is probably broken, and retries only delay its error.
+    If the client is broken or the database is dead, retries only delay the result.
     The final reads are still attempted, because they may reveal the effect of an unsuccessful
     write.
     """
 
     inner: Generator
+    timeout_s: float
     deadline: int | None = None  # in ns; set by the first invocation
 
     def next(self, ctx: Context, /) -> Step:
@@ -188,8 +189,22 @@ class _FirstSuccessDeadline(Struct, frozen=True):
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
         inner = self.inner.update(ctx, op)
-        deadline = self.deadline or ctx.time + seconds(FIRST_SUCCESS_TIMEOUT_S)
-        return inner if op.type == "ok" else _FirstSuccessDeadline(inner, deadline)
+        deadline = self.deadline or ctx.time + seconds(self.timeout_s)
+        return inner if op.type == "ok" else replace(self, inner=inner, deadline=deadline)
+
+
+async def _is_given_up(run: RunContext) -> bool:
+    """Return whether a failed recovery has had all its time, or has left no node running.
+
+    After a shorter wait, the remaining nodes may still elect a leader and reveal a lost write.
+    """
+    if not run.recovery_failed or run.recovery_deadline is None or run.env.simulated:
+        return False
+    healed_at = run.recovery_deadline - recovery_limit(run).ns
+    if run.now() >= max(run.recovery_deadline, healed_at + seconds(DEFAULT_RECOVERY_S)):
+        return True
+    nodes = run.target.current_members if isinstance(run.env, CanStart) else ()
+    return {await run.env.state(node) for node in nodes} == {"dead"}
 
 
 async def run_final_reads(run: RunContext) -> None:
@@ -211,7 +226,11 @@ async def run_final_reads(run: RunContext) -> None:
             limit = seconds(DEGRADED_READS_TIMEOUT_S)
     # A model's seed must keep its history.
     if not run.recorder.any_succeeded and not runs_models(run.env):
-        final = _FirstSuccessDeadline(final)
+        final = _FirstSuccessDeadline(final, FIRST_SUCCESS_TIMEOUT_S)
+    elif await _is_given_up(run):
+        # Some nodes may still serve reads, so a client needs the time to try each of them.
+        each_node_s = (len(run.env.nodes) + 1) * run.target.options.timeout_s
+        final = _FirstSuccessDeadline(final, max(DEGRADED_READS_TIMEOUT_S, each_node_s))
     await _run_generators(run, TimeLimit(final, limit), "final/")
     claims = run.workload.claims() if run.workload.weaker_models else {}
     if isinstance(durable := claims.get("durable"), DurableCommits):

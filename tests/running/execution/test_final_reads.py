@@ -1,4 +1,4 @@
-"""The final reads end early in a run in which no operation succeeds."""
+"""The final reads end early in a run in which no operation succeeds, or whose database is dead."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from harness.db import Features, TargetOptions
 from harness.history import Op
 from harness.history.recorder import Recorder
 from harness.running.execution.driving import FIRST_SUCCESS_TIMEOUT_S, run_final_reads
@@ -21,13 +22,19 @@ KEYS = list(range(10))
 
 
 def read_keys(
-    folder: Path, earlier: Any, *, reply_s: float | None = None, simulated: bool = False
+    folder: Path,
+    earlier: Any,
+    *,
+    reply_s: float | None = None,
+    simulated: bool = False,
+    failed_after_s: int | None = None,
 ) -> tuple[list[int], float]:
     """Run final reads in virtual time, and return the attempted keys and the duration in s.
 
     Args:
         earlier: The completion type of the run's only earlier operation.
         reply_s: The time after which a read succeeds; None if every read fails.
+        failed_after_s: How long after the healing the recovery failed, if it did.
     """
     attempted: dict[int, None] = {}
 
@@ -43,7 +50,10 @@ def read_keys(
         run: Any = SimpleNamespace(
             workload=stub_workload(final=lambda: final_reads(KEYS)),
             clients=SimpleNamespace(begin_final_reads=lambda: None, of=lambda worker: client),
-            env=SimpleNamespace(simulated=simulated),
+            env=SimpleNamespace(simulated=simulated, nodes=["n1", "n2", "n3"]),
+            target=SimpleNamespace(features=Features(), options=TargetOptions()),
+            recovery_failed=failed_after_s is not None,
+            recovery_deadline=loop.now_ns + (60 - (failed_after_s or 0)) * 10**9,
             spec=Spec(seed=1, concurrency=3),
             begin=lambda *phase: None,
             note=lambda event: None,
@@ -78,3 +88,13 @@ def test_all_keys_are_read_once_a_final_read_succeeds(tmp_path, reply_s):
 @pytest.mark.parametrize(("earlier", "simulated"), [("ok", False), ("fail", True)])
 def test_all_keys_are_attempted_after_a_success_or_in_a_simulation(tmp_path, earlier, simulated):
     assert read_keys(tmp_path, earlier, simulated=simulated)[0] == KEYS
+
+
+def test_a_database_that_never_recovered_is_not_awaited_a_second_time(tmp_path):
+    _, duration_s = read_keys(tmp_path, "ok", failed_after_s=60)
+    assert duration_s < 6
+
+
+@pytest.mark.parametrize(("failed_after_s", "reply_s"), [(60, 0.5), (60, 5.5), (1, None)])
+def test_a_failed_recovery_keeps_the_reads_that_may_show_a_loss(tmp_path, failed_after_s, reply_s):
+    assert read_keys(tmp_path, "ok", reply_s=reply_s, failed_after_s=failed_after_s)[0] == KEYS
