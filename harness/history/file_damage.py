@@ -163,7 +163,8 @@ class DiskFacts:
         rename, number = facts.rename, loss.number
         missing: list[MissingCall] = ["file-sync"]
         # An append has no exact number, but its offset shows whether it preceded the rename.
-        if rename and (number < rename.number or (loss.first < rename.size and loss.lost_bytes)):
+        tail = facts.size_before - loss.lost_bytes if loss.lost_bytes else math.inf
+        if rename and (number < rename.number or tail < rename.size):
             number = min(number, rename.number - 0.5)
             missing = ["sync-before-rename", *(missing if facts.size_before > rename.size else ())]
         else:

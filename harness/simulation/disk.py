@@ -177,6 +177,8 @@ class SimulatedDisk:
         if size > len(file.cached):
             raise OSError(errno.EINVAL, "cannot truncate beyond the end of the file", name)
         file.numbers.append(self._next_step(trims=name if size < len(file.cached) else None))
+        if file.rename:
+            file.rename = file.rename._replace(size=min(size, file.rename.size))
         del file.cached[size:]
         file.pending.append(size)
         self._note(f"truncate {name} {size}")

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from harness import pipeline
 from harness.environments import file_copies
 from harness.environments.file_copies import (
     MAX_FILES,
@@ -16,10 +17,12 @@ from harness.environments.file_copies import (
     damaged_files,
 )
 from harness.history.event_types.damaged_files import FileDamaged
+from harness.history.events import FaultBegan
 from harness.history.file_damage import Damage
 from harness.inputs import known_secrets
-from harness.results import disk_evidence
+from harness.results import Run, disk_evidence
 from harness.results.disk_evidence import MAX_COPY_BYTES, MAX_FAILURE_BYTES, FileCopies
+from harness.spec import Spec
 
 SECRET = b"tr0ub4dor-and-3-horses"
 
@@ -91,3 +94,41 @@ def test_harmless_damage_does_not_displace_suspicious_damage(monkeypatch) -> Non
     assert [folder for folder, _ in log.copies()] == folders
     assert [each.copies for each in log.events() if each.copies] == folders
     assert (len(log.events()), log.count_without_copies()) == (9, 6)
+
+
+def run_model(folder: Path, nemesis: str) -> tuple[bool, list[FileDamaged], set[int]]:
+    """Return whether a run passed, its damaged files, and the numbers of its power failures."""
+    spec = Spec(
+        target="redis-model",
+        environment="simulated",
+        workload="set",
+        nemesis=nemesis,
+        seed=1,
+        time_limit_s=6,
+        options={"appendonly": "yes", "appendfsync": "everysec"},
+    )
+    pipeline.execute(spec, Run(folder))
+    assert disk_evidence.kept_folders(folder), "the run must have evidence to keep or to delete"
+    checked = pipeline.judge(Run(folder))
+    events = checked.recorded.events
+    faults = {each.what.number for each in events.of(FaultBegan)}
+    return checked.results.exit_code == 0, [each.what for each in events.of(FileDamaged)], faults
+
+
+@pytest.mark.system
+def test_a_failing_run_keeps_the_files_of_its_events(tmp_path) -> None:
+    passed, damage, faults = run_model(tmp_path / "run", "power-all")
+    assert not passed
+    assert {each.fault for each in damage} <= faults
+    assert set(disk_evidence.kept_folders(tmp_path / "run")) == {each.copies for each in damage}
+    for each in damage:
+        paths = [tmp_path / "run" / each.copies / side / each.file for side in ("before", "after")]
+        sizes = [path.stat().st_size if path.exists() else None for path in paths]
+        assert sizes == [each.size_before, each.size_after]
+
+
+@pytest.mark.system
+def test_a_passing_run_keeps_nothing(tmp_path) -> None:
+    passed, _, _ = run_model(tmp_path / "run", "power:victim=replica")
+    assert passed
+    assert not (tmp_path / "run" / disk_evidence.DISKS).exists()

@@ -197,4 +197,5 @@ def test_without_seccomp_a_server_that_never_syncs_counts_as_a_bypass(
     for steps, bypassed in (("write", (UNOBSERVED_SYNCS_REASON,)), ("write fsync write", ())):
         (bench.data / "a").write_bytes(b"a")
         bench.run(program, "forbid-seccomp", "listen", "open-append", *steps.split())
-        assert asyncio.run(env._discard_unsynced("n1", bench.machine)).bypassed == bypassed
+        loss, _ = asyncio.run(env._discard_unsynced("n1", bench.machine))
+        assert loss.bypassed == bypassed

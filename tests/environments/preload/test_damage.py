@@ -109,6 +109,15 @@ def test_the_listing_after_a_power_loss_is_no_sync_by_the_server(bench) -> None:
     assert damage_of(bench)["log"].never_synced
 
 
+def test_changes_after_a_rename_that_ext4_wrote_back_lack_only_a_sync(bench) -> None:
+    bench.python(
+        f"{CALLS}{SYNCED_LOG}; put('tmp', b'abc'); os.rename('tmp', 'log'); sync_folder()\n"
+        "put('log', b'x', at=0); put('log', b'tail')"
+    )
+    event = damage_of(bench, ext4=True)["log"]
+    assert (event.missing, event.reverted_bytes, event.lost_bytes) == (("file-sync",), 1, 4)
+
+
 def random_call(rng: random.Random) -> str:
     name, other = rng.sample("abc", 2)
     data = f"bytes([{rng.randint(1, 255)}]) * {rng.choice((1, 300, 5000))}"
