@@ -7,14 +7,15 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import cycle
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import pytest
 
+from harness.history.event_types.damaged_files import FileDamaged
 from harness.results.disk_evidence import DISKS, kept_folders
 from tests.calibration.runs import INVALID, VALID, Outcome, Scenario, run
 from tests.calibration.systems import HERE, Change
@@ -24,11 +25,18 @@ pytestmark = [
     pytest.mark.real,
     pytest.mark.skipif(sys.platform != "linux", reason="the interceptors are for Linux"),
 ]
+Plan = Sequence[Mapping[str, Any]]
+
 INTERCEPTORS = "preload", "seccomp"
 FAILING_RUNS = 10
 # The store takes a snapshot after 16 writes, so the last 4 are only in its log.
 WRITES = [{"at_s": 0, "client": 0, "f": "add", "value": [0, element]} for element in range(20)]
 POWER_FAILURE = [{"fault": "power", "at_s": 1.2, "until_s": 1.3}]
+# The power fails while a write awaits its sync, so even a correct store's file is damaged.
+INTERRUPTED_SYNC = [
+    {"fault": "stalled-disk", "at_s": 0.7, "until_s": 1.5},
+    {"fault": "power", "at_s": 1.3, "until_s": 1.4},
+]
 
 
 class Defect(NamedTuple):
@@ -64,12 +72,10 @@ def snapshot_store(folder: Path, changes: Sequence[Change]) -> Iterator[list[str
     yield [str(HERE / "snapshot_store" / "store.toml")]
 
 
-def run_scripted(folder: Path, bug: str, interceptor: str) -> Outcome:
-    """Write across one snapshot, and then lose every unsynced change."""
+def scripted(bug: str, interceptor: str, plan: Plan, operations: Plan | None = None) -> Scenario:
+    """Return a scenario whose power failure loses every unsynced change."""
     options = f"--option bug={bug} --env-option intercept={interceptor} --env-option unsynced=lost"
-    scenario = Scenario(bug, "set", 1.8, POWER_FAILURE, Change(options), snapshot_store, WRITES)
-    # The defect is in the store, but `run` completes the plan only if it receives a change.
-    return run(folder, scenario) if bug == "none" else run(folder, scenario, Change())
+    return Scenario(bug, "set", 1.8, plan, Change(options), snapshot_store, operations)
 
 
 def run_random(folder: Path, bug: str, interceptor: str, seed: int) -> Outcome:
@@ -122,7 +128,8 @@ def assert_passes_without_evidence(folder: Path, outcome: Outcome) -> None:
     ],
 )
 def test_a_loss_names_and_keeps_the_file(nothing_left, bug, interceptor) -> None:
-    outcome = run_scripted(nothing_left, bug, interceptor)
+    # The defect is in the store, but `run` completes the plan only if it receives a change.
+    outcome = run(nothing_left, scripted(bug, interceptor, POWER_FAILURE, WRITES), Change())
     assert outcome.verdict == INVALID, outcome.output
     assert names_the_defect(outcome, DEFECTS[bug]), outcome.output
     assert_keeps_the_file(nothing_left, outcome, DEFECTS[bug].file)
@@ -130,7 +137,22 @@ def test_a_loss_names_and_keeps_the_file(nothing_left, bug, interceptor) -> None
 
 @pytest.mark.parametrize("interceptor", [soak("preload"), "seccomp"])
 def test_the_correct_store_passes_and_keeps_no_file(nothing_left, interceptor) -> None:
-    assert_passes_without_evidence(nothing_left, run_scripted(nothing_left, "none", interceptor))
+    outcome = run(nothing_left, scripted("none", interceptor, INTERRUPTED_SYNC))
+    assert FileDamaged.NAME in (nothing_left / "latest" / "history.jsonl").read_text()
+    assert_passes_without_evidence(nothing_left, outcome)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("interceptor", INTERCEPTORS)
+def test_a_file_whose_sync_was_in_flight_is_not_blamed(nothing_left, interceptor) -> None:
+    late = [
+        {"at_s": 0.7 + number / 10, "client": 0, "f": "add", "value": [0, 100 + number]}
+        for number in range(10)
+    ]
+    scenario = scripted("early-rename", interceptor, INTERRUPTED_SYNC, WRITES + late)
+    outcome = run(nothing_left, scenario, Change())
+    assert re.search(r"n1 +store\.(wal|header) ", outcome.output), outcome.output
+    assert names_the_defect(outcome, DEFECTS["early-rename"]), outcome.output
 
 
 @pytest.mark.soak
