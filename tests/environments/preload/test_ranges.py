@@ -209,7 +209,8 @@ def lose_power(disk, code, **declared):
     env.processes, env.machine = {"n1": "n1"}, lambda process: disk.machine
     asyncio.run(env._declare_files(ProcessSpec(name="n1", node="n1", **declared)))
     disk.python(code)
-    return asyncio.run(env._discard_unsynced("n1", disk.machine))
+    loss, _ = asyncio.run(env._discard_unsynced("n1", disk.machine))
+    return loss
 
 
 def test_every_surviving_file_that_was_written_elsewhere_is_named(disk, tmp_path):
