@@ -9,9 +9,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from harness.campaigns.shrinking import cuts, real_trials
+from harness.campaigns.shrinking import cuts, onset, real_trials
 from harness.campaigns.shrinking.candidates import Candidate, OperationRanking
-from harness.campaigns.shrinking.onset import earliest_onset_s, service_ended_at
+from harness.campaigns.shrinking.onset import earliest_onset_s
 from harness.campaigns.shrinking.real_trials import RealTrials, SearchTimeout
 from harness.campaigns.shrinking.shrink import REAL_BUDGET_S
 from harness.campaigns.shrinking.steps import minimize_real
@@ -183,8 +183,9 @@ def test_a_loss_that_only_the_final_reads_show_arose_at_its_fault(tmp_path) -> N
 
 
 @pytest.mark.system
-def test_a_failed_recovery_arose_when_service_ended(tmp_path) -> None:
-    checked = simulate(tmp_path, fault("kill", 2, 6, victim="n1"), rate=20, **ONE_NODE)
-    pairs = [each for each in checked.recorded.pairs if each.invoke.time < 5e9]
-    assert 2 <= service_ended_at(pairs) / 1e9 < 2.5
-    assert service_ended_at([each for each in pairs if each.invoke.time < 1e9]) is None
+def test_a_failed_recovery_arose_at_the_fault_that_ended_service(tmp_path, monkeypatch) -> None:
+    faults = [fault("pause", 1, 1.2, victim="n1"), fault("kill", 2, 6, victim="n1")]
+    checked = simulate(tmp_path, *faults, rate=20, **ONE_NODE)
+    failed = Violation(claim="recovers", id="recovers", kind="recovers", rank="time", sentence="")
+    monkeypatch.setattr(onset, "failures", lambda *_: [failed])  # the model always restarts
+    assert 2 <= earliest_onset_s(checked, failed) < 2.1

@@ -5,11 +5,9 @@ The estimate only chooses which shorter run is tried first, and is never reporte
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
+from harness.account.service_end import faults_that_ended_service, node_ends
 from harness.campaigns.outcome import Signature
 from harness.campaigns.unexpected import design_of
-from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.judging.checked_run import CheckedRun
 from harness.judging.failures import failures
@@ -35,22 +33,18 @@ def _onsets(violation: Violation, recorded: Recorded) -> list[int]:
     generated = [p for p in recorded.pairs if final is None or p.invoke.index < final]
     times = []
     if generated and violation.end_ns is not None:
-        last = max(each.outcome.time for each in generated)
+        last = max((each.done or each.invoke).time for each in generated)
         times += [violation.end_ns] if violation.end_ns <= last else []
     found = cause_of(violation, recorded)
     if found.write is not None and found.write.is_lost:
         # The final reads of a shorter run will show the loss just as well.
         written = found.write.written.answered
         times += [max(written, each.time) for each in found.cause.events[:1]]
-    if not violation.operations and (ended := service_ended_at(generated)) is not None:
-        times.append(ended)  # a failed recovery is only established at the end of the run
+    if not violation.operations and not times:
+        # A failed recovery is only established at the end of the run.
+        faults = [
+            *faults_that_ended_service(recorded)[-1:],
+            *(e.fault for e in node_ends(recorded)),
+        ]
+        times += [each.began for each in faults]
     return times
-
-
-def service_ended_at(pairs: Sequence[Pair]) -> int | None:
-    """Return when an operation first failed after the last success; None if none did.
-
-    The last success would be too early, because it may precede the fault that ended the service.
-    """
-    served = max((each.invoke.time for each in pairs if each.type == "ok"), default=-1)
-    return min((each.outcome.time for each in pairs if each.invoke.time > served), default=None)

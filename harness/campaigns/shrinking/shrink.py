@@ -40,6 +40,7 @@ from harness.campaigns.shrinking.real_trials import (
     ReproductionRate,
     SearchTimeout,
     can_repeat,
+    is_failed_restart,
 )
 from harness.campaigns.shrinking.steps import (
     OPTIONAL_FIELDS,
@@ -162,7 +163,13 @@ def shrink(
         trials = (
             CandidateRunner(violation, say, **options)
             if record.environment.simulated
-            else RealTrials(violation, say, budget_s, **options)
+            else RealTrials(
+                violation,
+                say,
+                budget_s,
+                failed_restart=is_failed_restart(violation, checked),
+                **options,
+            )
         )
         stack.callback(trials.close)
         unreduced = msgspec.structs.replace(original, operations=record.whole_plan.operations)
