@@ -75,8 +75,8 @@ def last_served(node: str, recorded: Recorded) -> int | None:
 def node_ends(recorded: Recorded) -> list[NodeEnd]:
     """Return for each process the first fault that stopped it, and after which it never served.
 
-    Replicas and auxiliary processes need not serve clients, so one that never did has an end only
-    if it exited by itself.
+    A replica, such as a former primary, need not serve clients. A process therefore has an end only
+    if it exited by itself, or if it kept failing operations.
     """
     kills = Faults.of(recorded).effective().tagged("kills")
     ends = []
@@ -86,9 +86,16 @@ def node_ends(recorded: Recorded) -> list[NodeEnd]:
         exited = _first_exit_without_return(node, recorded)
         if exited is not None and (before := [f for f in later if f.began <= exited]):
             ends.append(NodeEnd(node, before[-1], exits=True))
-        elif served is not None and later:
+        elif served is not None and later and _fails_since(node, later[0], recorded):
             ends.append(NodeEnd(node, later[0], exits=False))
     return sorted(ends, key=lambda each: each.fault.began)
+
+
+def _fails_since(node: str, fault: FaultSpan, recorded: Recorded) -> bool:
+    """Return whether clients tried a node in vain after the last fault on it."""
+    since = max(each.healed or each.injected for each in (fault, *Faults.of(recorded).on(node)))
+    errors = recorded.table.between("began", since).completed().with_error(bool)
+    return len(errors.where(lambda p: p.done and p.done.node == node)) >= MIN_FAILURES
 
 
 def stopped_by(fault: FaultSpan) -> int:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from harness.checkers.health.global_invariants import OBSERVER_CHECK
 from harness.history.event_types.observations import ServiceExamined
-from harness.history.events import Crashed, ProcessEnded, Settled
+from harness.history.events import ProcessEnded, Settled
 from harness.history.recorded import Recorded
 from harness.history.results import Results
 from harness.history.schema.requirements import AppliedRule
@@ -55,15 +55,14 @@ def unproven_failure(results: Results, recorded: Recorded) -> Violation | None:
     is_down = any(each.error for each in events.of(Settled)) or any(
         each.what.problems for each in events.of(ServiceExamined)
     )
-    exits = [(e.what.process, e.what.at) for e in events.of(ProcessEnded) if e.what.at]
-    exits += [(e.what.process, e.what.until) for e in events.of(Crashed) if e.what.fatal]
+    exits = [(e.what.at, e.what.process) for e in events.of(ProcessEnded) if e.what.at]
     if is_down and (claim := next(filter(unknown.__contains__, _RECOVERY_CHECKS), None)):
         sentence = "the database had not recovered"
         return Violation(
             claim=claim, id=FAILED_RECOVERY, kind=claim, rank="time", sentence=sentence
         )
     if exits and "crashes" in unknown:
-        node, time = min(exits, key=lambda each: each[1] or 0)
+        time, node = min(exits)
         return Violation(
             claim="crashes",
             id="restart-failed",

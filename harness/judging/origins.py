@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from harness.account.faults import Faults
-from harness.account.file_damage import damaged_nodes, damaging_power_failures
+from harness.account.file_damage import damaged_nodes, damaging_power_failures, files_damaged_by
 from harness.account.service_end import (
     NodeEnd,
     faults_at,
@@ -87,8 +87,12 @@ def _with_damage(origins: Origins, nodes: Sequence[str], end: int, recorded: Rec
     if not unproven and any(each.facts.has("kills") for each in origins.faults):
         unproven = earlier[-1:]
     onset = max((each.began for each in origins.faults), default=end)
-    nearest = sorted(unproven, key=lambda each: (each.began > onset, abs(each.began - onset)))
-    others = [each for each in nearest if each not in origins.faults]
+
+    def priority(fault: FaultSpan) -> tuple[bool, bool, int]:
+        is_suspect = any(each.shows_omission for each in files_damaged_by(fault, recorded))
+        return fault.began > onset, not is_suspect, abs(fault.began - onset)
+
+    others = [each for each in sorted(unproven, key=priority) if each not in origins.faults]
     return origins._replace(damaging=others[:MAX_POWER_FAILURES], is_final=True)
 
 

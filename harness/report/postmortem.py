@@ -7,11 +7,12 @@ what was recorded, and calls no file the cause: a correct server also loses unsy
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from itertools import groupby
+from itertools import groupby, islice
 from pathlib import Path
 from typing import Final
 
-from harness.account.file_damage import files_damaged_by, has_lost_data
+from harness.account.faults import Faults
+from harness.account.file_damage import damaging_power_failures, files_damaged_by, has_lost_data
 from harness.account.service_end import stopped_by
 from harness.history.event_types.damaged_files import FileDamaged
 from harness.history.event_types.log_positions import LogPositions
@@ -21,8 +22,8 @@ from harness.history.schema.postmortem import Aftermath, NodeFinding
 from harness.history.server_logs.crash_reports import MAX_LINE_CHARS
 from harness.history.server_logs.new_errors import NewError, first_new_error
 from harness.judging.story import Kind, Part, Story
-from harness.results.disk_evidence import kept_folders
-from harness.wording.file_damage import describe_damage, shows_omission
+from harness.results.disk_evidence import DISKS, kept_folders
+from harness.wording.file_damage import describe_damage
 from harness.wording.sentences import format_count
 
 MAX_FAULTS: Final = 4
@@ -62,6 +63,12 @@ def postmortem_of(story: Story, recorded: Recorded, folder: Path | None) -> tupl
             aftermaths.append(
                 Aftermath(heading=heading, findings=tuple(findings), copies=(*copies,)[:MAX_NODES])
             )
+    if aftermaths and (others := [f for f in damaging_power_failures(recorded) if f not in faults]):
+        heading = f"{format_count(len(others), 'other power failure')} damaged files"
+        are_kept = any(
+            each.copies in kept for f in others for each in files_damaged_by(f, recorded)
+        )
+        aftermaths.append(Aftermath(heading=heading + (f"; see {DISKS}/" if are_kept else "")))
     return tuple(aftermaths)
 
 
@@ -82,7 +89,7 @@ def _heading(fault: FaultSpan, time: int, files: Sequence[FileDamaged]) -> str:
 def _file_findings(files: Sequence[FileDamaged]) -> Iterator[NodeFinding]:
     """Yield the first files of each node. Nodes that omitted a call precede the others."""
     by_node = groupby(sorted(files, key=lambda each: each.node), key=lambda each: each.node)
-    groups = sorted(([*own] for _, own in by_node), key=lambda own: not shows_omission(own[0]))
+    groups = sorted(([*own] for _, own in by_node), key=lambda own: not own[0].shows_omission)
     for own in groups[:MAX_NODES]:
         for each in own[:MAX_FILES_PER_NODE]:
             yield NodeFinding(node=each.node, subject=each.file, text=describe_damage(each))
@@ -99,7 +106,7 @@ def _new_errors(
     positions = next((each.what for each in recorded.events.of(LogPositions)), None)
     if positions is None:
         return
-    found = 0
+    found, kills = 0, Faults.of(recorded).effective().tagged("kills")
     for path in sorted(folder.glob("logs/*/*.log")):
         node = path.stem
         last_lines = {e.lines for e in positions.exits if e.process == node and e.unexpected}
@@ -107,10 +114,12 @@ def _new_errors(
         # because the errors after a fault that the database survived were evidently harmless.
         own = [e.fault for e in story.origins.of_nodes if e.node == node and e.fault in faults]
         for fault in [*own, *(each for each in reversed(faults) if each not in own)]:
-            position = _position(node, fault, positions)
-            if position is not None and (
-                error := first_new_error(_lines_of(path), position, last_lines)
-            ):
+            if (position := _position(node, fault, positions)) is None:
+                continue
+            # What follows the next kill or power failure must not be attributed to this fault.
+            ends = (_position(node, each, positions) for each in kills if each.began > fault.began)
+            end = next((each for each in ends if each is not None), None)
+            if error := first_new_error(islice(_lines_of(path), end), position, last_lines):
                 text = _describe_error(error, path.relative_to(folder).as_posix())
                 yield fault, NodeFinding(node=node, subject="logged", text=text)
                 found += 1
@@ -145,9 +154,10 @@ def _lines_of(path: Path) -> Iterator[str]:
 
 def _describe_error(error: NewError, log: str) -> str:
     quote = " with ".join(f'"{each}"' for each in (error.message, error.exception) if each)
+    passed_over = " after connection errors" if error.follows_connection_errors else ""
     notes = [
-        "first new error" + (" after connection errors" if error.follows_connection_errors else ""),
-        f"{error.count:,} times" if error.count > 1 else "",
+        f"first new {'warning' if error.is_warning else 'error'}{passed_over}",
+        f"{error.occurrences:,} times" if error.occurrences > 1 else "",
         f"{log}:{error.line}",
     ]
     return f"{quote} ({'; '.join(filter(None, notes))})"

@@ -9,20 +9,14 @@ from harness.wording.sentences import format_count, join_with_and
 def describe_damage(damage: FileDamaged) -> str:
     """Return a text such as `written but not synced; now empty (9 bytes lost); missing: …`."""
     clauses = [_what_happened(damage), _state(damage)]
-    if damage.trimmed:
+    if damage.trimmed and not damage.overwritten:
         files = join_with_and(list(damage.trimmed))
-        clauses.append(f"meanwhile {damage.node} had truncated, replaced or removed {files}")
+        clauses.append(f"{damage.node} trimmed or replaced {files} before this file was durable")
     if calls := [_call(each, damage) for each in damage.missing]:
         # A correct server is also interrupted between a change and its sync.
-        label = "missing" if shows_omission(damage) else "not yet completed"
+        label = "missing" if damage.shows_omission else "not yet completed"
         clauses.append(f"{label}: {', and '.join(calls)}")
     return "; ".join(filter(None, clauses))
-
-
-def shows_omission(damage: FileDamaged) -> bool:
-    """Return whether the process had gone on without the call, which was thus not its next one."""
-    is_renamed = "sync-before-rename" in damage.missing
-    return bool(is_renamed or damage.later_changes or damage.trimmed or damage.waiting_writes > 1)
 
 
 def _call(call: MissingCall, damage: FileDamaged) -> str:
@@ -41,9 +35,16 @@ def _what_happened(damage: FileDamaged) -> str:
     if "sync-before-rename" in damage.missing:
         return f"renamed{source} before its data was synced"
     change_of_data = "overwritten in place" if damage.overwritten else "written"
+    if _has_grown(damage):
+        change_of_data = "truncated and written" if damage.size_before else "truncated"
     if damage.sync_failed:
         return f"{change_of_data}, but its sync had failed"
     return f"{change_of_data} but {'never' if damage.never_synced else 'not'} synced"
+
+
+def _has_grown(damage: FileDamaged) -> bool:
+    """Only an undone truncation makes a file longer."""
+    return (damage.size_after or 0) > (damage.size_before or 0)
 
 
 def _state(damage: FileDamaged) -> str:
@@ -59,6 +60,9 @@ def _state(damage: FileDamaged) -> str:
         return "now the earlier file again" + (
             sizes if damage.size_after != damage.size_before else ""
         )
+    if _has_grown(damage):
+        size = format_count(damage.size_after, "byte")
+        return f"now {size} with earlier contents, instead of {damage.size_before or 0:,}"
     parts = []
     if damage.lost_bytes and not damage.size_after:
         parts.append(f"now empty ({format_count(damage.lost_bytes, 'byte')} lost)")

@@ -51,6 +51,8 @@ REFUSED = "ConnectionRefusedError: [Errno 111] Connection refused"
             ["7:M 08 Jan 2027 10:00:00.123 # Bad file format reading the append only file"],
             (1, "Bad file format reading the append only file", ""),
         ),
+        "a warning": ([], [REFUSED, "WARN short log"], (2, "WARN short log", "")),
+        "a warning first": ([], ["WARN short log", "bad magic"], (2, "bad magic", "")),
         "only a connection error": ([], [REFUSED], (1, REFUSED, "")),
         "a connection error first": ([], [REFUSED, "bad magic"], (2, "bad magic", "")),
     },
@@ -61,7 +63,7 @@ def test_the_first_new_error(before, after, expected):
 
 
 def test_repetitions_are_counted():
-    assert first_new_error(["error 1", "fatal", "error 2", "error 3"], 0).count == 3
+    assert first_new_error(["error 1", "fatal", "error 2", "error 3"], 0).occurrences == 3
 
 
 @pytest.mark.parametrize(("first", "expected"), [(REFUSED, True), ("started", False)])
@@ -75,4 +77,4 @@ def test_the_last_line_before_an_exit_is_an_error():
 
 def test_an_endless_log_is_searched_only_in_part(monkeypatch):
     monkeypatch.setattr(new_errors, "MAX_LINES_AFTER", 10)
-    assert first_new_error(iter(lambda: "error " + "x" * 10_000, None), 0).count == 10
+    assert first_new_error(iter(lambda: "error " + "x" * 10_000, None), 0).occurrences == 10

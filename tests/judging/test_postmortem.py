@@ -92,8 +92,13 @@ def write_logs(folder, **logs):
             [1000, 3000],
         ),
         "a cluster dies in stages": (
-            [served(900), power(1000), served(1900, "n3"), power(2000, "n3")],
+            [served(900), power(1000), served(1900, "n3"), power(2000, "n3")]
+            + [refused(at) for at in (1200, 1300, 1400)],
             [1000, 2000],
+        ),
+        "a former primary need not serve": (
+            [served(900), power(1000), served(1900, "n3"), power(2000, "n3")],
+            [2000],
         ),
         "a replica exits after its restart": (
             [
@@ -180,6 +185,13 @@ def test_an_unknown_recovery_shows_files_errors_and_copies(tmp_path, monkeypatch
     ]
 
 
+def test_an_error_after_a_later_power_failure_is_not_attributed_to_the_first(tmp_path):
+    write_logs(tmp_path, n1=["started", "error: torn"])
+    positions = exits(("n1", 1000, 0, False), ("n1", 2000, 1, False))
+    steps = [served(900), power(1000), damaged(0), power(2000), positions]
+    assert "torn" not in "".join(text_of(steps, tmp_path))
+
+
 def test_several_damaging_failures_are_candidates():
     lines = text_of([served(900), power(1000), damaged(0), power(2000), damaged(1)])
     assert [line for line in lines if line.startswith("The power")] == [
@@ -227,11 +239,16 @@ def test_unrecorded_damage_is_not_denied(effect, expected):
             "overwritten in place but not synced; 8 bytes from offset 4 reverted to old contents "
             "(a torn write); missing: fsync of the file",
         ),
+        "an undone truncation": (
+            {"size_after": 224, "lost_bytes": 0, "reverted_bytes": 224, "later_changes": 1},
+            "truncated and written but not synced; now 224 bytes with earlier contents, instead of "
+            "90; missing: fsync of the file",
+        ),
         "an undone rename": (
             {"undone": "rename", "renamed_from": "new", "missing": ("directory-sync",)}
             | {"trimmed": ("wal",)},
             "renamed from new, but its directory was not synced; now the earlier file again "
-            "(60 bytes instead of 90); meanwhile n1 had truncated, replaced or removed wal; "
+            "(60 bytes instead of 90); n1 trimmed or replaced wal before this file was durable; "
             "missing: fsync of the directory after the rename",
         ),
     },

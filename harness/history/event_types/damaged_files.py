@@ -91,3 +91,9 @@ class FileDamaged(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     trimmed: tuple[str, ...] = ()
     omitted: int = 0
     copies: str = ""
+
+    @property
+    def shows_omission(self) -> bool:
+        """Whether the process had gone on without the call, which was thus not its next one."""
+        is_renamed = "sync-before-rename" in self.missing
+        return bool(is_renamed or self.later_changes or self.trimmed or self.waiting_writes > 1)

@@ -27,6 +27,7 @@ _ERROR: Final = re.compile(
     r"|cannot|can't|could not|couldn't|unable to|invalid|bad (?:file|checksum|magic)|short read)\b)"
     r"|\w(?:Error|Exception)\b|\bERR\b|^[EF]\d{4} "
 )
+_WARNING: Final = re.compile(r"(?i)\bwarn(?:ing)?\b")
 # Fields that report the absence of an error, such as `error=nil` or `0 failed`.
 _NO_ERROR: Final = re.compile(
     r"""(?i)\b(?:error|failed)"?[=:] ?"?(?:<?nil>?|null|none|false|0)(?![\w.])"""
@@ -50,14 +51,15 @@ class NewError(NamedTuple):
     Attributes:
         line: The number of its line, from 1.
         exception: The exception whose stack trace directly follows that line, if any.
-        count: How often it occurs among the searched lines.
+        occurrences: How often it occurs among the searched lines.
         follows_connection_errors: New connection errors, which were passed over, precede it.
     """
 
     line: int
     message: str
     exception: str = ""
-    count: int = 1
+    occurrences: int = 1
+    is_warning: bool = False
     follows_connection_errors: bool = False
 
 
@@ -66,7 +68,7 @@ def first_new_error(
 ) -> NewError | None:
     """Return the first error after `position` lines that does not occur among those lines.
 
-    A connection error is returned only if no other error is new.
+    If there is none, a warning is returned, and otherwise a connection error.
 
     Args:
         last_lines: The numbers of the last lines before unexpected exits. They count as errors
@@ -74,17 +76,19 @@ def first_new_error(
     """
     normalize = lru_cache(maxsize=1024)(normalize_log_line)
     known: set[tuple[str, str]] = set()
-    first: dict[bool, tuple[tuple[str, str], NewError]] = {}  # by "is a connection error"
+    # By (is about a connection, is a warning), so that the least key is the most telling.
+    first: dict[tuple[bool, bool], tuple[tuple[str, str], NewError]] = {}
     for error in _errors(islice(lines, position + MAX_LINES_AFTER), last_lines):
         form = normalize(error.message), normalize(error.exception)
         if error.line <= position:
             known.add(form)
         elif form not in known:
             is_connection = bool(_CONNECTION_ERROR.search(error.exception or error.message))
-            new = error._replace(count=0, follows_connection_errors=bool(first))
-            first_form, found = first.setdefault(is_connection, (form, new))
+            rank, is_late = (is_connection, error.is_warning), (True, False) in first
+            new = error._replace(occurrences=0, follows_connection_errors=is_late)
+            first_form, found = first.setdefault(rank, (form, new))
             if form == first_form:
-                first[is_connection] = form, found._replace(count=found.count + 1)
+                first[rank] = form, found._replace(occurrences=found.occurrences + 1)
     if not first:
         return None
     _, error = first[min(first)]
@@ -109,12 +113,13 @@ def _errors(lines: Iterable[str], last_lines: Container[int]) -> Iterator[NewErr
             continue
         is_exception, in_traceback = in_traceback or bool(_JAVA_EXCEPTION.match(line)), False
         if pending is not None:
-            yield pending._replace(exception=line) if is_exception else pending
+            yield pending._replace(exception=line, is_warning=False) if is_exception else pending
         elif is_exception:
             yield NewError(number, line)
         is_error = number in last_lines or (
             _ERROR.search(line) and _ERROR.search(_NO_ERROR.sub("", line))
         )
-        pending = NewError(number, line) if is_error and not is_exception else None
+        is_notable = (is_error or _WARNING.search(line)) and not is_exception
+        pending = NewError(number, line, is_warning=not is_error) if is_notable else None
     if pending is not None:
         yield pending
