@@ -9,7 +9,6 @@ from typing import Final, NamedTuple
 
 from harness.account.faults import Faults
 from harness.history.event_types.log_positions import LogPositions
-from harness.history.events import Crashed
 from harness.history.fault_timeline import FaultSpan
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
@@ -110,7 +109,4 @@ def _first_exit_without_return(node: str, recorded: Recorded) -> int | None:
     for event in recorded.events.of(LogPositions):
         for each in (each for each in event.what.exits if each.process == node):
             first = (first or each.time) if each.unexpected else None
-    crashes = (each.what for each in recorded.events.of(Crashed) if each.what.process == node)
-    # `after` is the exit that preceded the failed start.
-    starts = [each.after + 1 for each in crashes if each.kind in ("data", "restart") and each.after]
-    return first or min(starts, default=None)
+    return first

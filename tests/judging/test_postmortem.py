@@ -13,7 +13,6 @@ from harness.judging.violations import Violation
 from harness.report.transcript import with_transcripts
 from harness.running.execution.log_positions import LogCounter
 from harness.wording.file_damage import describe_damage
-from tests.judging.test_story_selection import LOSS, OUTAGE, outline, routes, story_with
 from tests.support.history_builders import MS
 from tests.support.judged_runs import END_MS
 from tests.support.short_runs import ShortRun, call, event, fault, read, table
@@ -143,22 +142,6 @@ def test_later_faults_never_displace_the_origin_and_all_faults_end(seed):
     assert began[0].began == fatal * MS
     assert story.origins.faults == began[:1]
     assert [each.fault for each in story.of_kind(Kind.HEALING)] == began
-
-
-def test_an_outage_keeps_the_fault_that_preceded_its_start():
-    steps = [power(18_000), *map(pause, (22_000, 23_000, 24_000, 25_000))]
-    assert outline(story_with(steps, **OUTAGE))[:2] == ["18000 fault", "18100 healing"]
-
-
-def test_a_loss_keeps_the_power_failure_that_damaged_a_replica():
-    steps = [call(10_000, "add", 99), power(12_000, "n2"), damaged(0, "n2"), read(20_000, [])]
-    assert "12000 fault" in outline(story_with([routes(), *steps, power(15_000)], **LOSS))
-
-
-def test_a_minimized_story_ends_at_the_violation():
-    steps = [call(10_000, "add", 99), pause(12_000), read(20_000, []), read(21_000, [])]
-    story = story_with([*steps, pause(22_000)], whole=True, **LOSS)
-    assert [each.time // MS for each in story.events] == [10_000, 12_000, 12_100, 20_000]
 
 
 def test_an_unknown_recovery_shows_files_errors_and_copies(tmp_path, monkeypatch):

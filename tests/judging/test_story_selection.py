@@ -454,3 +454,23 @@ KILLED_IN_BACKGROUND = {COMPLETED: {"after_ms": 1_000, "did": {"node": "n1"}}}
 def test_the_bounds_of_a_promotion(steps, bounds):
     promotions = story_with(steps, whole=True, **OUTAGE).of_kind(Kind.PROMOTION)
     assert [(e.earliest // MS, e.time // MS) for e in promotions if e.node == "n2"] == [bounds]
+
+
+def power(node, began, lost_bytes=0):
+    return fault("power", began, began + 100, nodes=[node], effect={"lost_bytes": lost_bytes})
+
+
+def test_an_outage_keeps_the_fault_that_preceded_its_start():
+    steps = [power("n1", 18_000), *(pause("n3", at) for at in range(22_000, 26_000, 1000))]
+    assert outline(story_with(steps, **OUTAGE))[:2] == ["18000 fault", "18100 healing"]
+
+
+def test_a_loss_keeps_the_power_failure_that_damaged_a_replica():
+    steps = [call(10_000, "add", 99), power("n2", 12_000, 9), power("n1", 15_000), read(20_000, [])]
+    assert "12000 fault" in outline(story_with([routes(), *steps], **LOSS))
+
+
+def test_a_minimized_story_ends_at_the_violation():
+    steps = [call(10_000, "add", 99), pause("n1", 12_000, 12_100), read(20_000, [])]
+    story = story_with([*steps, read(21_000, []), pause("n1", 22_000)], whole=True, **LOSS)
+    assert [each.time // MS for each in story.events] == [10_000, 12_000, 12_100, 20_000]
