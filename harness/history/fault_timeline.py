@@ -42,6 +42,7 @@ class FaultSpan(msgspec.Struct, frozen=True, kw_only=True):
         index, healing_index: Where the injection and the healing begin in a run's history.
         skipped: Why the fault was skipped, if it was.
         error, healing_error: Why the injection, or the last failed attempt to heal, failed.
+        failed_healing: When the first failed attempt to heal began.
         interrupted: Whether the history ends during the injection.
         lingers: How long after its injection the fault may act, even if it is healed sooner. It
             includes the time for which other faults may have suspended the fault's node.
@@ -65,6 +66,7 @@ class FaultSpan(msgspec.Struct, frozen=True, kw_only=True):
     skipped: str | None = None
     error: str | None = None
     healing_error: str | None = None
+    failed_healing: int | None = None
     interrupted: bool = False
     lingers: int = 0
 
@@ -217,6 +219,8 @@ def _joined(events: Events, facts_of: FactsOf) -> Iterator[FaultSpan]:
     from harness.history.events import LINGERS_MS, FaultEnded
 
     errors = {(e.what.fault, e.what.number): e.error for e in events.of(FaultEnded) if e.error}
+    failed = [e for e in events.of(FaultEnded) if e.error]
+    attempts = {(e.what.fault, e.what.number): e.time for e in reversed(failed)}
     for start, stop in events.faults():
         effect = {} if stop is None else stop.what.effect
         fault, details, facts = start.what.fault, start.what.did, facts_of(start.what)
@@ -240,6 +244,7 @@ def _joined(events: Events, facts_of: FactsOf) -> Iterator[FaultSpan]:
             skipped=start.what.skipped,
             error=start.error,
             healing_error=errors.get((fault, start.what.number)),
+            failed_healing=attempts.get((fault, start.what.number)),
             interrupted=start.ended is None,
             lingers=_duration_ns(effect.get(LINGERS_MS)) or 0,
         )

@@ -70,6 +70,7 @@ class StoryEvent(Struct, frozen=True, kw_only=True):
         role: The role of an operation's node at that time; empty if it is not known.
         fault: The fault that began or was healed, or that requested the promotion.
         earliest: The time after which a promotion happened, by all the evidence of the run.
+        failed: The healing was an attempt to restart the victims, which did not all return.
     """
 
     kind: Kind
@@ -81,6 +82,7 @@ class StoryEvent(Struct, frozen=True, kw_only=True):
     fault: FaultSpan | None = None
     change: Change | None = None
     earliest: int = 0
+    failed: bool = False
 
     @property
     def began(self) -> int:
@@ -166,7 +168,8 @@ def story_of(violation: Violation, recorded: Recorded) -> Story:
                 teller.add(change, Part.CONTEXT, since=change.latest)
     if recorded.record is not None and recorded.record.minimized:
         teller.add_everything(until)
-    events = teller.events(violation.end_ns if violation.operations else until)
+    # A simulated server may exit at the very time of its restart.
+    events = teller.events(violation.end_ns if violation.operations else until + 1)
     return Story(events=events, found=found, window=window or (0, 0), origins=origins)
 
 
@@ -406,7 +409,7 @@ class _Teller:
         ]
         events += [*self._requests(Story(events=events)), *self._preparations()]
         last = max([*(e.time for e in events), *(p.outcome.time for p in self._pairs), end or 0])
-        later = [*self._healings(), *self._resumptions()]
+        later = [*self._healings(), *self._resumptions(), *self._failed_restarts(last)]
         later += (each for each in self._demotions() if each.time <= (self._whole_until or 0))
         events += [each for each in later if each.time < last or each.part is not Part.CONTEXT]
         order = list(Kind)
@@ -510,6 +513,14 @@ class _Teller:
                     part=part if self._healing_has_part(fault) else Part.CONTEXT,
                     fault=fault,
                 )
+
+    def _failed_restarts(self, last: int) -> Iterator[StoryEvent]:
+        """Yield the first attempt to restart the victims of a fault that lasted beyond `last`."""
+        for fault, _ in self._faults:
+            is_unhealed = fault.healing is None or fault.healing >= last
+            time = fault.failed_healing
+            if time is not None and fault.facts.has("down") and fault.victims and is_unhealed:
+                yield StoryEvent(kind=Kind.HEALING, time=time, fault=fault, failed=True)
 
     def _demotions(self) -> Iterator[StoryEvent]:
         if self._whole_until is None:

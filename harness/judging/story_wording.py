@@ -26,6 +26,8 @@ def label_of(event: StoryEvent) -> str:
         return f"a failover was requested{f' with {command}' if command else ''}"
     if event.kind is Kind.RESUMPTION:
         return f"{_subject(fault.details['paused'])} resumed"
+    if event.failed:
+        return f"a restart of {join_with_and(sorted(fault.victims))} was attempted"
     if event.kind is Kind.HEALING:
         return _describe_healing(fault)
     if event.kind is Kind.PREPARATION:

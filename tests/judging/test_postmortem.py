@@ -8,6 +8,7 @@ import pytest
 from harness.cli.output.postmortem import story_text
 from harness.history.event_types.damaged_files import FileDamaged
 from harness.history.event_types.log_positions import ExitPosition, LogPositions
+from harness.history.events import FaultEnded
 from harness.judging.story import Kind, Part, story_of
 from harness.judging.violations import Violation
 from harness.report.transcript import with_transcripts
@@ -173,6 +174,14 @@ def test_an_error_after_a_later_power_failure_is_not_attributed_to_the_first(tmp
     positions = exits(("n1", 1000, 0, False), ("n1", 2000, 1, False))
     steps = [served(900), power(1000), damaged(0), power(2000), positions]
     assert "torn" not in "".join(text_of(steps, tmp_path))
+
+
+def test_a_failed_restart_is_listed():
+    def failed_healing(run):
+        run.event(1100, FaultEnded(fault="power", number=0), "n1 exited")
+
+    lines = text_of([served(900), fault("power", 1000, nodes=["n1"]), failed_healing])
+    assert lines[1] == "1.100 s a restart of n1 was attempted"
 
 
 def test_several_damaging_failures_are_candidates():

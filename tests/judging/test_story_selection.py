@@ -465,6 +465,12 @@ def test_an_outage_keeps_the_fault_that_preceded_its_start():
     assert outline(story_with(steps, **OUTAGE))[:2] == ["18000 fault", "18100 healing"]
 
 
+def test_a_restart_is_listed_if_the_node_exits_at_the_same_time():
+    crash = {"id": "data-refused", "rank": "crash", "nodes": ["n1"], "at": ()}
+    story = story_with([power("n1", 18_000)], **crash, start=18_100, end=18_100)
+    assert outline(story) == ["18000 fault", "18100 healing"]
+
+
 def test_a_loss_keeps_the_power_failure_that_damaged_a_replica():
     steps = [call(10_000, "add", 99), power("n2", 12_000, 9), power("n1", 15_000), read(20_000, [])]
     assert "12000 fault" in outline(story_with([routes(), *steps], **LOSS))
