@@ -11,7 +11,7 @@ import pytest
 
 from harness import pipeline
 from harness.campaigns.outcome import run_one
-from harness.campaigns.shrinking import candidates, real_trials, shrink
+from harness.campaigns.shrinking import real_trials, shrink
 from harness.campaigns.shrinking.candidates import Candidate, OperationRanking
 from harness.campaigns.shrinking.real_trials import RealTrials, SearchTimeout
 from harness.campaigns.shrinking.steps import minimize_real
@@ -64,21 +64,6 @@ def test_operations_that_passed_once_do_not_replace_a_run_that_always_failed(mon
         trials.chance, trials.rng = 0.5, SimpleNamespace(random=iter([0, 1, 0]).__next__)
         assert not trials.fails(Candidate(ORIGINAL.spec, best.faults, tuple(OPERATIONS[7:9])))
         assert trials.best[0] == best
-
-
-@pytest.mark.parametrize("exits", [True, False])
-def test_a_failed_restart_is_recognized_by_its_exit_and_not_by_its_log(monkeypatch, exits) -> None:
-    wanted, found = (
-        Violation(claim="recovers", id="recovers", kind="", rank="time", sentence="", cause=log)
-        for log in ("error | error", "ready | error")
-    )
-    monkeypatch.setattr(candidates, "failures", lambda *_: [found])
-    monkeypatch.setattr(real_trials, "node_ends", lambda _: [SimpleNamespace(exits=exits)])
-    with contextlib.closing(
-        RealTrials(wanted, print, 1, by_design=True, failed_restart=True)
-    ) as trials:
-        shown = trials.violation_in(SimpleNamespace(results=None, recorded=None))
-    assert shown == (found if exits else None)
 
 
 @pytest.mark.parametrize("seed", seeds(20))

@@ -19,6 +19,12 @@ RUN = Mock(record=Mock(nodes=["n1", "n2", "n10", "db-a"]))
         ),
         ("n1 and n2 each claim it", "n1, n2 and n10 each claim it", True),
         ("n1 exited: a line", "n2 exited: another line", True),
+        (
+            "n1 exited with code 1; the log of n1 ends with: error | error",
+            "n2 exited with code 1; the log of n2 ends with: ready | error",
+            True,
+        ),
+        ("n1 exited with code 1: bad header", "n1 exited with code 1: no space", False),
         ("n1 waits; last error: ROLE returned [1]", "n1 waits; last error: ROLE returned []", True),
         ("n1 waits; last error: MISCONF x", "n1 waits; last error: LOADING x", False),
         ("n1 exited", "n1 has not caught up", False),

@@ -9,10 +9,7 @@ from typing import Final
 
 import msgspec
 
-from harness.account.service_end import node_ends
 from harness.campaigns.shrinking.candidates import Candidate, CandidateRunner, OperationRanking
-from harness.judging.checked_run import CheckedRun
-from harness.judging.origins import FAILED_RECOVERY
 from harness.judging.violations import Violation
 from harness.running.execution.progress import Notify
 from harness.spec import Spec
@@ -46,18 +43,11 @@ def can_repeat(spec: Spec) -> bool:
     return spec.starts_local_servers
 
 
-def is_failed_restart(violation: Violation, checked: CheckedRun) -> bool:
-    """Return whether a violation is a failed recovery in which a restarted node exited."""
-    return violation.id == FAILED_RECOVERY and any(e.exits for e in node_ends(checked.recorded))
-
-
 class RealTrials(CandidateRunner):
     """Runs each candidate repeatedly. `fails` and `rank` raise `SearchTimeout`.
 
     Args:
         budget_s: The wall-clock time for all trials. No trial starts that is expected to end later.
-        failed_restart: Whether `wanted` is a failed restart. Its cause quotes the end of a log,
-            which changes with the number of restarts, so any failed restart counts as the same.
 
     Attributes:
         best: The latest accepted candidate, and the folder of a trial in which it failed.
@@ -72,10 +62,7 @@ class RealTrials(CandidateRunner):
         by_design: bool = False,
         password: str | None = None,
         undecided: bool = False,
-        failed_restart: bool = False,
     ) -> None:
-        self._failed_restart = failed_restart
-        wanted = msgspec.structs.replace(wanted, cause="") if failed_restart else wanted
         super().__init__(wanted, say, by_design=by_design, password=password, undecided=undecided)
         self.best: tuple[Candidate, Path] | None = None
         self._best_always_failed = False
@@ -88,11 +75,6 @@ class RealTrials(CandidateRunner):
         if cache_key not in self._cache:
             self._cache[cache_key] = self._vote(candidate)
         return self._cache[cache_key]
-
-    def violation_in(self, checked: CheckedRun) -> Violation | None:
-        found = super().violation_in(checked)
-        is_other = found and self._failed_restart and not is_failed_restart(found, checked)
-        return None if is_other else found
 
     def measure(self, candidate: Candidate) -> ReproductionRate:
         """Run a candidate up to `FRESH_TRIALS` more times, and count its failures."""

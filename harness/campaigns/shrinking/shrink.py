@@ -40,7 +40,6 @@ from harness.campaigns.shrinking.real_trials import (
     ReproductionRate,
     SearchTimeout,
     can_repeat,
-    is_failed_restart,
 )
 from harness.campaigns.shrinking.steps import (
     OPTIONAL_FIELDS,
@@ -163,13 +162,7 @@ def shrink(
         trials = (
             CandidateRunner(violation, say, **options)
             if record.environment.simulated
-            else RealTrials(
-                violation,
-                say,
-                budget_s,
-                failed_restart=is_failed_restart(violation, checked),
-                **options,
-            )
+            else RealTrials(violation, say, budget_s, **options)
         )
         stack.callback(trials.close)
         unreduced = msgspec.structs.replace(original, operations=record.whole_plan.operations)
