@@ -71,7 +71,7 @@ class FileFacts(NamedTuple):
     """A file at a power failure. See `FileDamaged` for most fields.
 
     Attributes:
-        unsynced_since: The earliest known operation on the file that no sync of it has followed.
+        unsynced_since: The earliest known change of the file's data that no sync has followed.
         rename: The latest rename, if it preceded the sync of the file's data.
         loss: None if the contents survived.
     """
@@ -139,8 +139,8 @@ class DiskFacts:
         explained = {each.event.renamed_from for each in found if each.event.undone}
         for name in self.after.keys() - self.before.keys():
             if printable_name(name) not in explained and (removal := departures.get(name)):
-                event = self._event(name, ("directory-sync",), removal.number, math.inf)
-                found.append(Damage(name, replace(event, undone="removal")))
+                event = self._event(name, ("directory-sync",), removal.number)
+                found.append(Damage(name, replace(event, undone="removal", trimmed=())))
         found.sort(key=lambda each: each.name)
         return sorted(found, key=lambda each: suspicion(each.event), reverse=True)
 
@@ -155,7 +155,7 @@ class DiskFacts:
             missing += ["sync-before-rename"] if facts.rename and has_lost_data else []
         elif facts.unsynced_bytes:
             missing.insert(0 if self.sync_covers_name else 1, "file-sync")
-        event = self._event(name, missing, change.number, change.number)
+        event = self._event(name, missing, change.number)
         old = change.old and printable_name(survivor or change.old)
         return Damage(name, replace(event, undone=undone, renamed_from=old))
 
@@ -170,7 +170,7 @@ class DiskFacts:
         else:
             rename = None
         event = replace(
-            self._event(name, missing, number, min(number, facts.unsynced_since)),
+            self._event(name, missing, min(number, facts.unsynced_since)),
             renamed_from=printable_name(rename.old) if rename else None,
             lost_bytes=loss.lost_bytes,
             zeros=loss.zeros,
@@ -183,7 +183,7 @@ class DiskFacts:
         return Damage(name, event, loss.first)
 
     def _event(
-        self, name: str, missing: Iterable[MissingCall], lost_at: float, unsynced_since: float
+        self, name: str, missing: Iterable[MissingCall], unsynced_since: float
     ) -> FileDamaged:
         """Return the fields that every kind of damage has."""
         written = self.files[self.before[name]] if name in self.before else None
@@ -197,7 +197,7 @@ class DiskFacts:
             unsynced_bytes=written.unsynced_bytes if written else 0,
             waiting_writes=written.waiting_writes if written else 0,
             never_synced=written.never_synced if written else False,
-            later_changes=len(self.steps) - bisect.bisect_right(self.steps, lost_at),
+            later_changes=len(self.steps) - bisect.bisect_right(self.steps, unsynced_since),
             trimmed=tuple(map(printable_name, list(dict.fromkeys(trimmed))[:MAX_TRIMMED])),
         )
 

@@ -475,11 +475,14 @@ class Results(msgspec.Struct, kw_only=True):
         """Return the check whose transcript and post-mortem the outputs show.
 
         That is the check with which they lead. If it has not failed, an unknown check may tell why
-        the database did not return.
+        the database did not return. A check whose counterexample spans no power failure takes the
+        post-mortem of another failed check.
         """
         check = self.claims.get(leading)
         if check is not None and self.gated_claims[leading].valid is False:
-            return check
+            failed = (check, *(each for each in self.claims.values() if each.valid is False))
+            postmortem = next((each.postmortem for each in failed if each.postmortem), ())
+            return msgspec.structs.replace(check, postmortem=postmortem)
         unknown = (each for each in self.claims.values() if each.valid == UNKNOWN)
         return next((each for each in unknown if each.transcript), check)
 

@@ -51,10 +51,11 @@ def postmortem_of(story: Story, recorded: Recorded, folder: Path | None) -> tupl
     errors = [*_new_errors(story, origins or faults, recorded, folder)] if folder else []
     kept = kept_folders(folder) if folder else []
     damaging = [each for each in faults if files_damaged_by(each, recorded) or has_lost_data(each)]
+    is_loss = not story.origins.is_final and bool(story.of_kind(Kind.OPERATION))
     aftermaths = []
     for fault in faults:
         files = files_damaged_by(fault, recorded)
-        findings = [*_file_findings(files), *(each for f, each in errors if f == fault)]
+        findings = [*_file_findings(files, is_loss), *(each for f, each in errors if f == fault)]
         if findings or fault.facts.has("cuts-power"):
             heading = _heading(fault, times[fault.number], files)
             if fault in damaging and damaging[1:] and not is_measured:
@@ -86,13 +87,14 @@ def _heading(fault: FaultSpan, time: int, files: Sequence[FileDamaged]) -> str:
     return f"The power failure {at} {outcome or 'damaged no file'}"
 
 
-def _file_findings(files: Sequence[FileDamaged]) -> Iterator[NodeFinding]:
+def _file_findings(files: Sequence[FileDamaged], is_loss: bool) -> Iterator[NodeFinding]:
     """Yield the first files of each node. Nodes that omitted a call precede the others."""
     by_node = groupby(sorted(files, key=lambda each: each.node), key=lambda each: each.node)
     groups = sorted(([*own] for _, own in by_node), key=lambda own: not own[0].shows_omission)
     for own in groups[:MAX_NODES]:
         for each in own[:MAX_FILES_PER_NODE]:
-            yield NodeFinding(node=each.node, subject=each.file, text=describe_damage(each))
+            text = describe_damage(each, is_loss=is_loss)
+            yield NodeFinding(node=each.node, subject=each.file, text=text)
         if rest := len(own[MAX_FILES_PER_NODE:]) + sum(each.omitted for each in own):
             yield NodeFinding(node=own[0].node, subject="…", text=format_count(rest, "more file"))
     if others := groups[MAX_NODES:]:

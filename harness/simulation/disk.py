@@ -49,16 +49,15 @@ class _File:
         synced: The number of changes that are no longer pending.
         failures: The number of failed fsyncs.
         numbers: The position of each pending change among the operations on the disk.
-        unsynced_creation: The position of its creation, unless an fsync or a power cut followed.
-        was_synced: Whether an fsync has succeeded since its creation or the last power cut.
-        failed_until: The position of the last change that a failed fsync dropped since then.
+        is_new: Whether neither a successful fsync nor a power cut has followed its creation.
+        failed_until: The position of the last change that a failed fsync dropped since the last
+            power cut.
         rename: The latest rename at which changes were pending.
     """
 
-    def __init__(self, number: int) -> None:
+    def __init__(self) -> None:
         self.numbers: list[int] = []
-        self.unsynced_creation: float = number
-        self.was_synced = False
+        self.is_new = True
         self.failed_until = 0
         self.rename: UnsyncedRename | None = None
         self.durable = bytearray()
@@ -153,7 +152,7 @@ class SimulatedDisk:
     def append(self, name: str, data: bytes) -> None:
         file = self._files.get(name)
         if file is None:
-            file = self._files[require_flat_name(name)] = _File(self._next_number())
+            file = self._files[require_flat_name(name)] = _File()
             self._names_pending.append((None, name, file, self._operations))
         fitting = len(data)
         if self.capacity is not None:
@@ -221,7 +220,7 @@ class SimulatedDisk:
         for change in changes:
             _apply_change(file.durable, change)
         del file.pending[:covered], file.numbers[:covered]
-        file.was_synced, file.unsynced_creation = True, math.inf
+        file.is_new = False
         if file.rename and not (file.numbers and file.numbers[0] < file.rename.number):
             file.rename = None
         self._next_step()
@@ -355,8 +354,8 @@ class SimulatedDisk:
                 file.durable += bytes(zeros)
         lost = file.numbers[surviving:]
         loss = _content_loss(file, lost, zeros, unsynced_from)
-        file.numbers, file.unsynced_creation, file.rename = [], math.inf, None
-        file.was_synced, file.failed_until = False, 0
+        file.numbers, file.rename = [], None
+        file.is_new, file.failed_until = False, 0
         file.synced += len(pending)
         pending.clear()
         file.cached = bytearray(file.durable)
@@ -408,8 +407,8 @@ def _facts(file: _File) -> FileFacts:
         size_after=len(file.cached),
         unsynced_bytes=len(file.cached) - _unsynced_from(file),
         waiting_writes=sum(isinstance(each, bytes) for each in file.pending),
-        never_synced=not file.was_synced,
-        unsynced_since=min([file.unsynced_creation, *file.numbers[:1]]),
+        never_synced=file.is_new,
+        unsynced_since=min(file.numbers, default=math.inf),
         rename=file.rename,
     )
 

@@ -6,17 +6,27 @@ from harness.history.event_types.damaged_files import FileDamaged, MissingCall
 from harness.wording.sentences import format_count, join_with_and
 
 
-def describe_damage(damage: FileDamaged) -> str:
-    """Return a text such as `written but not synced; now empty (9 bytes lost); missing: …`."""
+def describe_damage(damage: FileDamaged, *, is_loss: bool = False) -> str:
+    """Return a text such as `written but not synced; now empty (9 bytes lost); missing: …`.
+
+    Args:
+        is_loss: Whether the text explains a lost write or a wrong read, rather than an outage.
+    """
     clauses = [_what_happened(damage), _state(damage)]
     if damage.trimmed and not damage.overwritten:
         files = join_with_and(list(damage.trimmed))
         clauses.append(f"{damage.node} trimmed or replaced {files} before this file was durable")
     if calls := [_call(each, damage) for each in damage.missing]:
-        # A correct server is also interrupted between a change and its sync.
-        label = "missing" if damage.shows_omission else "not yet completed"
-        clauses.append(f"{label}: {', and '.join(calls)}")
+        clauses.append(f"{_label(damage, is_loss)}: {', and '.join(calls)}")
     return "; ".join(filter(None, clauses))
+
+
+def _label(damage: FileDamaged, is_loss: bool) -> str:
+    """A correct server is also interrupted before a sync, even one that covers several writes."""
+    has_several = damage.waiting_writes > 1
+    if damage.shows_omission or (has_several and is_loss):
+        return "missing"
+    return f"awaited by {damage.waiting_writes:,} writes" if has_several else "not yet completed"
 
 
 def _call(call: MissingCall, damage: FileDamaged) -> str:

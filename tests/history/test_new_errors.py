@@ -21,6 +21,11 @@ REFUSED = "ConnectionRefusedError: [Errno 111] Connection refused"
     "before, after, expected",
     {
         "no error": ([], ["started", "sync done, error=nil", "0 failed"], None),
+        "the exception of Node.js, not its source line": (
+            [],
+            ["file:///s.mjs:3", "  throw new Error(reason);", "        ^", "", "Error: locked"],
+            (5, "Error: locked", ""),
+        ),
         "an old error with other numbers": (["error: peer 1"], ["error: peer 22"], None),
         "a new error after an old one": (
             ["2027-01-08 10:00:00 ERROR slow disk"],

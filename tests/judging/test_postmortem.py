@@ -221,9 +221,10 @@ def test_unrecorded_damage_is_not_denied(effect, expected):
             "written but not synced; lost its last 30 bytes of 90; "
             "not yet completed: fsync of the file",
         ),
-        "a log without syncs": (
+        "a group commit, or a log without syncs": (
             {"never_synced": True, "waiting_writes": 3},
-            "written but never synced; lost its last 30 bytes of 90; missing: fsync of the file",
+            "written but never synced; lost its last 30 bytes of 90; "
+            "awaited by 3 writes: fsync of the file",
         ),
         "a torn header": (
             {"lost_bytes": 0, "reverted_bytes": 8, "reverted_at": 4, "overwritten": True}
@@ -248,6 +249,8 @@ def test_unrecorded_damage_is_not_denied(effect, expected):
 def test_the_wording_of_damage(fields, expected):
     damage = FileDamaged(**{"node": "n1", "missing": ("file-sync",), **SHORT_LOG, **fields})
     assert describe_damage(damage) == expected
+    in_loss = expected.replace("awaited by 3 writes", "missing")
+    assert describe_damage(damage, is_loss=True) == in_loss
 
 
 def test_lines_are_counted_at_each_fault(tmp_path):

@@ -94,15 +94,14 @@ def _file_facts(cache: PageCache, inode: int, size: int, rollback: Rollback | No
     # One call can cause several lines, but not for the same offset.
     rewrites = Counter(each.first for each in changes if each.kind is Kind.OVERWRITE)
     appends = usage.waiting_appends.get(inode, 0)
-    never_synced = inode not in usage.synced
-    created = usage.created.get(inode, math.inf) if never_synced else math.inf
+    first_append = usage.waiting_since.get(inode, math.inf)
     return FileFacts(
         size_before=size,
         size_after=rollback.size + rollback.zeros,
         unsynced_bytes=_covered(unsynced),
         waiting_writes=max(appends, *rewrites.values(), int(_covered(unsynced) > 0)),
-        never_synced=never_synced,
-        unsynced_since=min([created, *(each.number for each in changes)]),
+        never_synced=inode in usage.created and inode not in usage.synced,
+        unsynced_since=min([first_append, *(each.number for each in changes)]),
         rename=usage.unsynced_renames.get(inode),
         loss=_content_loss(file, size, rollback, unsynced),
     )

@@ -9,7 +9,8 @@ created with O_TMPFILE has none.
     F inode size [first end]: that sync failed
     Y inode size first end: a range is about to be written synchronously
     G inode size new-size: a file is about to be extended without a write
-    A inode size count: at the power loss, no sync had begun for `count` appends behind `size`
+    A inode size count number: at the power loss, no sync had begun for `count` appends behind
+      `size`, of which the first has that sequence number
     D inode size: a directory was synced
     B: all names and files were synced
     C inode name: a file was created
@@ -147,7 +148,7 @@ def replay_journal(journal: str, *, is_ext4: bool = True) -> PageCache:
             if names[0] not in cache.opened_outside or not any(values):
                 cache.opened_outside[names[0]] = FileStat(*values)
         elif kind == "A" and is_ext4:
-            cache.waiting[values[0]] = WaitingAppends(*values[1:])
+            cache.waiting[values[0]] = WaitingAppends(*values[1:3])
         elif kind in "CLRUX":
             _apply_directory_change(cache, kind, int(number), values, names, is_ext4)
         elif kind in "FGSTWY":

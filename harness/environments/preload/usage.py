@@ -24,6 +24,7 @@ class Usage:
         synced: The files of which at least a part was synced since the journal began.
         unsynced_renames: Each file's latest rename, if some data was unsynced then, and still is.
         waiting_appends: The number of appends for which no sync had begun.
+        waiting_since: The number of the first of those appends.
     """
 
     steps: list[int] = field(default_factory=list)
@@ -32,6 +33,7 @@ class Usage:
     synced: set[int] = field(default_factory=set)
     unsynced_renames: dict[int, UnsyncedRename] = field(default_factory=dict)
     waiting_appends: dict[int, int] = field(default_factory=dict)
+    waiting_since: dict[int, int] = field(default_factory=dict)
 
     def apply_line(
         self,
@@ -50,12 +52,11 @@ class Usage:
             self.unsynced_renames.pop(inode, None)
         if kind in "SY":
             self.synced.add(inode)
-        elif kind in "CN":  # the listing at a journal's start has an S for each file, before its N
+        elif kind == "C":  # the inode may be reused
             self.synced.discard(inode)
-            if kind == "C":
-                self.created[inode] = number
+            self.created[inode] = number
         elif kind == "A":
-            self.waiting_appends[inode] = values[2]
+            self.waiting_appends[inode], self.waiting_since[inode] = values[2:]
         elif kind == "T":
             self.trims.append((number, inode))
         elif kind == "U" and names:

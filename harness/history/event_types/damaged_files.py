@@ -49,15 +49,15 @@ class FileDamaged(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
         overwritten: Some of the reverted bytes had been overwritten in place.
         torn: One part of the unsynced data survived, and another part did not.
         unsynced_bytes: The bytes that awaited a sync, whether or not they survived.
-        waiting_writes: A lower bound on the writes that awaited a sync. If there are several, the
-            process wrote again without waiting for a sync.
-        never_synced: No sync of the file had completed since it was created, or since the previous
-            power failure or the start of the run.
+        waiting_writes: A lower bound on the writes that awaited a sync. A correct server may also
+            gather several writes for one sync.
+        never_synced: The file was created after the previous power failure, and no sync of it had
+            completed.
         sync_failed: A sync of the file had failed, and dropped data that was lost now.
         later_changes: A lower bound on the syncs, truncations, renames and removals that followed
-            the first lost change. If this is 0, the missing call may have been the process's next.
+            the first unsynced change. If this is 0, the missing call may have been the next.
         trimmed: Other files that the process truncated, removed or replaced, and that stayed so,
-            after it had created or changed this file and before the missing call. An example is a
+            between the first unsynced change of this file and the missing call. An example is a
             log that was trimmed although the snapshot that replaces it was not durable. At most
             three are listed.
         omitted: The number of further damaged files of this node and power failure that have no
@@ -96,4 +96,4 @@ class FileDamaged(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     def shows_omission(self) -> bool:
         """Whether the process had gone on without the call, which was thus not its next one."""
         is_renamed = "sync-before-rename" in self.missing
-        return bool(is_renamed or self.later_changes or self.trimmed or self.waiting_writes > 1)
+        return bool(is_renamed or self.later_changes or self.trimmed)

@@ -42,6 +42,7 @@ _CONNECTION_ERROR: Final = re.compile(
 _TRACEBACK: Final = "Traceback (most recent call last):"
 _CHAINED: Final = ("During handling of the above exception", "The above exception was the direct")
 _JAVA_EXCEPTION: Final = re.compile(r"(?:\w+\.)+\w*(?:Exception|Error)\b")
+_SOURCE_MARKER: Final = re.compile(r"\s*\^+")
 _STACK_FRAME: Final = re.compile(r"\s+(?:at |File \"|\.\.\. \d+ more|/\S+:\d+)")
 
 
@@ -106,6 +107,9 @@ def _errors(lines: Iterable[str], last_lines: Container[int]) -> Iterator[NewErr
         line = log_message(raw[:MAX_LINE_CHARS]).rstrip()
         if line.endswith(_TRACEBACK):
             in_traceback = True
+            continue
+        if _SOURCE_MARKER.fullmatch(line) and not in_traceback:
+            pending = None  # Node.js shows the line of source code before its exception
             continue
         if not line or _STACK_FRAME.match(line) or line.startswith(_CHAINED):
             continue

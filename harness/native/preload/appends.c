@@ -19,6 +19,7 @@ void count_append(const struct stat* file) {
     int64_t unused = 0;
     if (each->file || !atomic_compare_exchange_strong(&each->file, &unused, id)) continue;
     each->first = file->st_size;
+    each->number = next_sequence_number();
     each->count++;
     return;
   }
@@ -47,7 +48,8 @@ void record_waiting_appends(void) {
   FOR_EACH_ENTRY(each) {
     if (each->file)
       append_journal_line('A', next_sequence_number(),
-                          (int64_t[]){each->file, each->first, each->count}, 3, NULL, NULL);
+                          (int64_t[]){each->file, each->first, each->count, each->number}, 4, NULL,
+                          NULL);
     release(each);
   }
 }

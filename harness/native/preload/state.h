@@ -23,11 +23,11 @@ enum { FILE_PAGE_BYTES = 4096 };  // the unit of write-back in the model, on eve
 typedef _Atomic int64_t SharedInt;
 
 // The appends to one file that no sync, finished or not, covers. `file` is 0 in an unused entry,
-// and `first` is the file's size before these appends.
+// `first` is the file's size before these appends, and `number` orders the first of them.
 struct WaitingAppends {
-  SharedInt file, first, count;
+  SharedInt file, first, count, number;
 };
-enum { MAX_WAITING_FILES = 128 };
+enum { MAX_WAITING_FILES = 120 };
 
 // The disk faults and counters of a machine, in a shared memory page.
 struct DiskState {

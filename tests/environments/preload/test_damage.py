@@ -69,6 +69,11 @@ BUGS = {
         "dump",
         {"missing": ("file-sync",), "size_before": 3, "size_after": 0, "trimmed": ("log",)},
     ),
+    "an append after a correct rotation": (
+        f"{SYNCED_LOG}; put('new', b''); os.remove('log'); sync_folder(); put('new', b'b')",
+        "new",
+        {"missing": ("file-sync",), "later_changes": 0, "trimmed": ()},
+    ),
     "a header that is overwritten in place": (
         f"{SYNCED_LOG}; put('log', b'12345678', at=4)",
         "log",
@@ -102,11 +107,11 @@ def damage_of(disk: PreloadedDisk, *args, **options) -> dict[str, FileDamaged]:
     return disk.damage
 
 
-def test_the_listing_after_a_power_loss_is_no_sync_by_the_server(bench) -> None:
+def test_a_file_that_was_synced_before_an_earlier_power_loss_is_not_new(bench) -> None:
     bench.python(CALLS + SYNCED_LOG)
     bench.cut()
     bench.python(CALLS + "put('log', b'b')")
-    assert damage_of(bench)["log"].never_synced
+    assert not damage_of(bench)["log"].never_synced
 
 
 def test_changes_after_a_rename_that_ext4_wrote_back_lack_only_a_sync(bench) -> None:

@@ -25,7 +25,7 @@ def test_zeros_fill_the_last_synced_block_behind_a_whole_write(is_ext4: bool) ->
         syncing = synced + rng.choice((0, rng.randint(1, 900)))
         appends = [rng.randint(1, 3000) for _ in range(rng.randint(1, 4))]
         size, name = syncing + sum(appends), b"log".hex()
-        lines = f"B 1\nC 2 7 {name}\nS 3 7 {synced}\nA 4 7 {syncing} {len(appends)}"
+        lines = f"B 1\nC 2 7 {name}\nS 3 7 {synced}\nA 5 7 {syncing} {len(appends)} 4"
         cache = journal.replay_journal(lines, is_ext4=is_ext4)
         loss = power.plan_power_loss("d", cache, {"log": FileStat(7, size)}, rng)
         if zeros := loss.zero_tails.get("log"):
