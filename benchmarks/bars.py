@@ -9,7 +9,7 @@ not depend on it. Needs redis-server and redis-benchmark on PATH, and `.[bench]`
 
 Update `BASELINES` after a speedup or a deliberate slowdown, and justify a slowdown in the commit.
 Baselines are fixed because comparing with the previous commit lets small regressions accumulate.
-Porcupine is not used here: it needs Go and its source, and takes a hundred times as long.
+Porcupine is not used here: it needs a compiled driver, and takes a hundred times as long.
 """
 
 from __future__ import annotations

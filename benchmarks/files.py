@@ -2,33 +2,35 @@
 
     python benchmarks/files.py [--operations 1000000] [--transactions 2400000]
                                [--only PATTERN] [--rounds 3]
-    python benchmarks/files.py --awdit PROGRAM --porcupine SOURCE [--operations 1000000]
-                               [--only PATTERN] [--rounds 3]
+    python benchmarks/files.py [--awdit PROGRAM] [--porcupine PROGRAM] [--fastlin PROGRAM]
+                               [--operations 1000000] [--seed 1] [--only PATTERN] [--rounds 3]
+    python benchmarks/files.py --veristrong PROGRAM FOLDER [--number 0] [--peer-limit 8]
+                               [--twins] [--seed 1] [--only PATTERN] [--rounds 3]
 
 Checks run sequentially, each in a new process and without the cache. Each shape of a file
 (`file_shapes.py`) and each kind of violation (`violations.py`) alternates with valid plain events,
 and its line shows the ratios of the medians. List-append transactions come from `isolation.py`;
 2,400,000 take 1 GB as JSON Lines. Needs `.[bench]`.
 
-With `--awdit` or `--porcupine`, whole processes of the harness alternate with those of the peer,
-and each line shows the medians and the peer's CPU time divided by that of the harness.
+With a peer, whole processes of the harness alternate with those of the peer, and each line shows
+the medians and the peer's CPU time divided by that of the harness.
 
 - https://github.com/lassemoldrup/AWDIT and the harness read the same file of register transactions
   from `isolation.py`, in Plume's format. Each transaction counts as one operation.
-- Porcupine (see `peer.py`) runs on one thread and reads lines of seven integers, while the harness
-  reads JSON Lines. Written values are unique. Porcupine's memory is quadratic in the operations of
-  a key, so the history of one key is limited to `MAX_OPERATIONS_ON_ONE_KEY`.
+- Porcupine (see `peer.py`) runs on one thread. It reads the same JSON Lines as the harness, or
+  lines of seven integers. Written values are unique. Porcupine's memory is quadratic in the
+  operations of a key, so the history of one key is limited to `MAX_OPERATIONS_ON_ONE_KEY`.
+- https://github.com/solarrabbit99/fastlin reads a stack, a queue or a priority queue in its own
+  format, and the harness reads CSV with the same operations and their clients.
+- https://github.com/CzxingcHen/VeriStrong (see `veristrong.py`) reads the histories in FOLDER,
+  which is `history` in its repository.
 """
 
 from __future__ import annotations
 
 import argparse
 import itertools
-import os
 import re
-import statistics
-import subprocess
-import sys
 import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -36,14 +38,22 @@ from typing import NamedTuple
 
 import file_shapes
 import isolation
+import veristrong
 import violations
 from file_shapes import FUNCTION_NAMES
-from histories import NEVER_COMPLETED, READ, RegisterHistory, generate_register_history
+from histories import (
+    NEVER_COMPLETED,
+    NO_VALUE,
+    READ,
+    RegisterHistory,
+    generate_container_history,
+    generate_register_history,
+)
 from peer import Porcupine, write_porcupine_history
+from process_cost import HARNESS, medians, time_process
 
 from harness.history import Op, encode
 
-HARNESS = Path(sys.executable).with_name("harness")
 # The harness's name for each of AWDIT's isolation levels.
 AWDIT_LEVELS = {
     "read-committed": "strong-session-read-committed",
@@ -51,6 +61,31 @@ AWDIT_LEVELS = {
     "causal": "causal",
 }
 MAX_OPERATIONS_ON_ONE_KEY = 100_000
+CONTAINER_CLIENTS = 16
+
+
+class Container(NamedTuple):
+    """The names of one container in both programs.
+
+    Attributes:
+        goes_next: The argument of `generate_container_history`.
+        functions: The harness's names for an insertion and a removal.
+    """
+
+    goes_next: str
+    model: str
+    functions: tuple[str, str]
+    fastlin_type: str
+    fastlin_functions: tuple[str, str]
+
+
+CONTAINERS = (
+    Container("last", "stack", ("push", "pop"), "stack", ("push", "pop")),
+    Container("first", "fifo-queue", ("enqueue", "dequeue"), "queue", ("enq", "deq")),
+    Container(
+        "least", "priority-queue", ("insert", "remove-min"), "priorityqueue", ("insert", "poll")
+    ),
+)
 
 
 def history_events(history: RegisterHistory) -> Iterator[Op]:
@@ -84,29 +119,6 @@ def history_events(history: RegisterHistory) -> Iterator[Op]:
                 ret, ret * 1000, "ok", process, FUNCTION_NAMES[f], [key, value] if keyed else value
             )
     return (op for op in found if op is not None)
-
-
-def time_process(
-    command: Sequence[str | Path], expected: int = 0, begins: str = ""
-) -> tuple[float, float]:
-    """Run a command; return its seconds of CPU time, and its memory in MB.
-
-    Raises SystemExit unless the exit code is `expected` and a line of output starts with `begins`.
-    """
-    with tempfile.TemporaryFile("w+") as output, tempfile.TemporaryDirectory() as cache:
-        env = {**os.environ, "GOMAXPROCS": "1", "XDG_CACHE_HOME": cache}
-        process = subprocess.Popen(command, stdout=output, stderr=subprocess.STDOUT, env=env)
-        _, status, used = os.wait4(process.pid, 0)
-        process.returncode = os.waitstatus_to_exitcode(status)
-        output.seek(0)
-        text = output.read()
-    if process.returncode != expected or f"\n{begins}" not in f"\n{text}":
-        raise SystemExit(f"{command[0]}, exit code {process.returncode}: {text}")
-    return used.ru_utime + used.ru_stime, used.ru_maxrss / 1024
-
-
-def medians(costs: Sequence[tuple[float, float]]) -> list[float]:
-    return [statistics.median(column) for column in zip(*costs, strict=True)]
 
 
 def print_check_cost(name: str, path: Path, model: str, expected: int, rounds: int) -> None:
@@ -193,25 +205,64 @@ def awdit_comparisons(program: str, count: int, folder: Path) -> Iterator[Compar
         )
 
 
-def write_both_formats(ours: Path, theirs: Path, count: int, clients: int, keys: int) -> None:
-    """Write one register history as JSON Lines, and in the format of Porcupine's driver."""
-    history = generate_register_history(count, clients, keys=keys)
+def write_both_formats(
+    ours: Path, theirs: Path, count: int, clients: int, keys: int, seed: int
+) -> None:
+    """Write one register history as JSON Lines, and as lines of integers."""
+    history = generate_register_history(count, clients, keys=keys, seed=seed)
     with ours.open("wb") as file:
         file.writelines(encode(op) + b"\n" for op in history_events(history))
     write_porcupine_history(theirs, history)
 
 
-def porcupine_comparisons(source: Path, operations: int, folder: Path) -> Iterator[Comparison]:
-    porcupine, ours, theirs = Porcupine(source), folder / "history.jsonl", folder / "history.txt"
+def porcupine_comparisons(args: argparse.Namespace, folder: Path) -> Iterator[Comparison]:
+    porcupine, events = Porcupine(args.porcupine), folder / "history.jsonl"
+    integers = folder / "history.txt"
     for keys, clients in ((1, 5), (1000, 50)):
-        count = operations if keys > 1 else min(operations, MAX_OPERATIONS_ON_ONE_KEY)
-        isolation.run_in_subprocess(write_both_formats, ours, theirs, count, clients, keys)
+        count = args.operations if keys > 1 else min(args.operations, MAX_OPERATIONS_ON_ONE_KEY)
+        isolation.run_in_subprocess(
+            write_both_formats, events, integers, count, clients, keys, args.seed
+        )
+        for form, path in (("the same JSON Lines", events), ("integers", integers)):
+            yield Comparison(
+                f"Porcupine, {count:,} operations, {keys:,} {'keys' if keys > 1 else 'key'}, "
+                f"{clients} clients, {form}",
+                ["--model", "register", *(["--independent"] if keys > 1 else []), events],
+                porcupine.command(path, 0),  # a busy machine would exceed a wall-clock limit
+                "Ok",
+            )
+
+
+def write_container(ours: Path, theirs: Path, container: Container, count: int, seed: int) -> None:
+    """Write one history of a container as CSV, and in fastlin's format.
+
+    All times differ, because the programs treat intervals that touch differently. The priority
+    queue of fastlin removes the greatest value, so it gets the values in reverse order.
+    """
+    history = generate_container_history(count, CONTAINER_CLIENTS, container.goes_next, seed=seed)
+    columns = history.process, history.kind, history.value, history.call + 1, history.ret + 1
+    with ours.open("w") as table, theirs.open("w") as log:
+        table.write("client,op,value,start,end\n")
+        log.write(f"# {container.fastlin_type}\n")
+        for client, kind, value, start, end in zip(*(c.tolist() for c in columns), strict=True):
+            is_empty = value == NO_VALUE
+            cell = "" if is_empty else value
+            table.write(f"{client},{container.functions[kind]},{cell},{start},{end}\n")
+            number = -1 if is_empty else count - value if container.goes_next == "least" else value
+            log.write(f"{container.fastlin_functions[kind]} {number} {start} {end}\n")
+
+
+def fastlin_comparisons(args: argparse.Namespace, folder: Path) -> Iterator[Comparison]:
+    ours, theirs = folder / "history.csv", folder / "history.log"
+    for container in CONTAINERS:
+        isolation.run_in_subprocess(
+            write_container, ours, theirs, container, args.operations, args.seed
+        )
         yield Comparison(
-            f"Porcupine, {count:,} operations, {keys:,} {'keys' if keys > 1 else 'key'}, "
-            f"{clients} clients",
-            ["--model", "register", *(["--independent"] if keys > 1 else []), ours],
-            porcupine.command(theirs, 0),  # a busy machine would exceed a wall-clock limit
-            "Ok",
+            f"fastlin -x, {args.operations:,} operations, {container.model}",
+            ["--model", container.model, ours],
+            [args.fastlin, "-x", theirs],
+            "1",
         )
 
 
@@ -232,11 +283,23 @@ def print_comparison(comparison: Comparison, rounds: int) -> None:
 def compare_with_peers(args: argparse.Namespace, folder: Path) -> None:
     comparisons = itertools.chain(
         awdit_comparisons(args.awdit, args.operations, folder) if args.awdit else (),
-        porcupine_comparisons(args.porcupine, args.operations, folder) if args.porcupine else (),
+        porcupine_comparisons(args, folder) if args.porcupine else (),
+        fastlin_comparisons(args, folder) if args.fastlin else (),
     )
     for comparison in comparisons:
         if re.search(args.only, comparison.name):
             print_comparison(comparison, args.rounds)
+
+
+def compare_with_veristrong(args: argparse.Namespace, folder: Path) -> None:
+    program, root = args.veristrong
+    histories = veristrong.find_histories(Path(root), args.number, args.only)
+    if not histories:
+        raise SystemExit(f"{root} has no history that --number and --only select")
+    twin_seed = args.seed if args.twins else None
+    veristrong.compare(
+        program, histories, folder, rounds=args.rounds, limit_s=args.peer_limit, twin_seed=twin_seed
+    )
 
 
 def main() -> None:
@@ -245,12 +308,20 @@ def main() -> None:
     parser.add_argument("--transactions", type=int, default=0)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--awdit", metavar="PROGRAM")
-    parser.add_argument("--porcupine", metavar="SOURCE", type=Path)
+    parser.add_argument("--porcupine", metavar="PROGRAM", help="Porcupine's driver")
+    parser.add_argument("--fastlin", metavar="PROGRAM")
+    parser.add_argument("--veristrong", nargs=2, metavar=("PROGRAM", "FOLDER"))
+    parser.add_argument("--number", type=int, default=0, help="of each of VeriStrong's histories")
+    parser.add_argument("--peer-limit", type=int, default=8, help="VeriStrong's CPU seconds")
+    parser.add_argument("--twins", action="store_true", help="invalidate VeriStrong's histories")
+    parser.add_argument("--seed", type=int, default=1, help="for fastlin, Porcupine and --twins")
     parser.add_argument("--only", metavar="PATTERN", default="", help="of the names of comparisons")
     args = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
-        if args.awdit or args.porcupine:
+        if args.awdit or args.porcupine or args.fastlin or args.veristrong:
             compare_with_peers(args, Path(folder))
+            if args.veristrong:
+                compare_with_veristrong(args, Path(folder))
             return
         compare_shapes(args, Path(folder))
         compare_violations(args, Path(folder))

@@ -1,9 +1,9 @@
 """Plot checking time against history length and client count, compared with Porcupine.
 
-    python benchmarks/growth.py [--porcupine FOLDER] [--out FILE] [--longest 10000000]
+    python benchmarks/growth.py [--porcupine PROGRAM] [--out FILE] [--longest 10000000]
 
 Histories have one register, with either unique writes or five values and compare-and-set. Clients
-are always busy, and checks use one thread. Porcupine is measured if FOLDER has its source;
+are always busy, and checks use one thread. Porcupine is measured if PROGRAM is its driver;
 otherwise recorded timings are used. Needs `.[bench]`.
 """
 
@@ -39,7 +39,7 @@ COLOURS = {5: "#1b6ca8", 10: "#2a9d8f", 20: "#8a6fae", 50: "#c77d2e", 100: "#6b6
 
 def main() -> None:
     parser = argparse.ArgumentParser()
-    parser.add_argument("--porcupine", type=Path)
+    parser.add_argument("--porcupine", metavar="PROGRAM")
     parser.add_argument("--out", type=Path, default=Path("docs/images/growth.svg"))
     parser.add_argument("--longest", type=int, default=LENGTHS[-1])
     args = parser.parse_args()

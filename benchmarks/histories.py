@@ -136,6 +136,7 @@ class ContainerHistory:
         goes_next: Which value a removal returns: first, last or least.
     """
 
+    process: np.ndarray
     call: np.ndarray
     ret: np.ndarray
     kind: np.ndarray
@@ -198,7 +199,7 @@ def generate_container_history(
                 value[a], value[others[-1]] = value[others[-1]], value[a]
                 break
     call, ret = _times_to_event_indices(call, ret)
-    return ContainerHistory(call, ret, kind, value, goes_next, valid)
+    return ContainerHistory(order // per_client, call, ret, kind, value, goes_next, valid)
 
 
 def _fill_read_results(effect: np.ndarray, f: np.ndarray, key: np.ndarray, a: np.ndarray) -> None:

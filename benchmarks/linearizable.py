@@ -1,10 +1,10 @@
 """Compare the linearizability checker with Porcupine on the histories of `histories.py`.
 
-    python benchmarks/linearizable.py [--rounds 5] [--quick] [--porcupine FOLDER] [--only TEXT]
+    python benchmarks/linearizable.py [--rounds 5] [--quick] [--porcupine PROGRAM] [--only TEXT]
 
 Each row shows the operation count, verdict, median time, target time, memory, speedup and
 algorithm. Time and memory exclude building the input arrays. Checks use one thread unless the row
-says otherwise. Porcupine is built from FOLDER; without it, recorded timings are used and marked
+says otherwise. PROGRAM is Porcupine's driver; without it, recorded timings are used and marked
 `*`. `>` means that Porcupine exceeded 20 s or 8 GB. Needs `.[bench]`.
 """
 
@@ -251,7 +251,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--quick", action="store_true", help="skip histories longer than a million")
     parser.add_argument("--only", default="", help="only cases whose names contain this")
-    parser.add_argument("--porcupine", type=Path, help="folder of Porcupine's source")
+    parser.add_argument("--porcupine", metavar="PROGRAM", help="Porcupine's driver")
     args = parser.parse_args()
     peer = Porcupine(args.porcupine) if args.porcupine else None
     print(

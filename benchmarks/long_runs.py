@@ -17,7 +17,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from files import HARNESS, medians, time_process
+from process_cost import HARNESS, medians, time_process
 
 OPERATIONS_PER_S = 4000  # an estimate; overtime makes up for a slower machine
 

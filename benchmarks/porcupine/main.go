@@ -1,10 +1,15 @@
-// Times Porcupine on histories of registers: one line of "call ret key f a b swapped" an operation;
-// ret -1: of unknown outcome; f: 0 read a, 1 write a, 2 compare with a and set b; -1: nothing.
-// Prints "RESULT SECONDS PEAK_KB". Built against a copy of Porcupine's source by peer.py.
+// Times Porcupine on a history of registers: driver FILE LIMIT_SECONDS.
+// Prints "RESULT SECONDS PEAK_KB".
+//
+// A FILE that ends in .jsonl has the harness's events, with reads and writes of integers. Any other
+// has one line of "call ret key f a b swapped" for each operation. A ret of -1 is an unknown outcome;
+// f is 0 to read a, 1 to write a, and 2 to compare with a and set b; -1 is the initial value.
 package main
 
 import (
 	"bufio"
+	"bytes"
+	"encoding/json"
 	"fmt"
 	"math"
 	"os"
@@ -21,6 +26,8 @@ type answer struct {
 	known, swapped bool
 	seen           int
 }
+
+var functions = map[string]int{"read": 0, "write": 1}
 
 var register = porcupine.Model{
 	Partition: byKey,
@@ -60,14 +67,53 @@ func byKey(history []porcupine.Operation) [][]porcupine.Operation {
 	return parts
 }
 
-func read(path string) []porcupine.Operation {
-	file, err := os.Open(path)
-	if err != nil {
-		panic(err)
-	}
-	defer file.Close()
+// readEvents decodes each line once, directly into integers.
+func readEvents(lines *bufio.Scanner) []porcupine.Operation {
 	var history []porcupine.Operation
-	lines := bufio.NewScanner(file)
+	var event struct {
+		Type, F string
+		Time    int64
+		Process int
+		Value   interface{}
+	}
+	var pair [2]int          // the key and the value
+	var target interface{}   // the part of pair that the field "value" holds
+	pending := map[int]int{} // the index in history of each process's operation
+	for lines.Scan() {
+		if target == nil {
+			target = &pair[1]
+			if bytes.Contains(lines.Bytes(), []byte(`"value":[`)) {
+				target = &pair
+			}
+		}
+		pair, event.Value = [2]int{0, -1}, target // null leaves an integer unchanged
+		if err := json.Unmarshal(lines.Bytes(), &event); err != nil {
+			panic(err)
+		}
+		f, isKnown := functions[event.F]
+		switch {
+		case isKnown && event.Type == "invoke":
+			pending[event.Process] = len(history)
+			history = append(history, porcupine.Operation{
+				ClientId: event.Process,
+				Call:     event.Time,
+				Return:   math.MaxInt64,
+				Input:    asked{key: pair[0], f: f, a: pair[1]},
+				Output:   answer{},
+			})
+		case isKnown && event.Type == "ok":
+			op := &history[pending[event.Process]]
+			op.Return, op.Output = event.Time, answer{known: true, seen: pair[1]}
+		default:
+			panic("unsupported event: " + lines.Text())
+		}
+	}
+	return history
+}
+
+func readIntegers(lines *bufio.Scanner) []porcupine.Operation {
+	var err error
+	var history []porcupine.Operation
 	for lines.Scan() {
 		var v [7]int64
 		for i, word := range strings.Fields(lines.Text()) {
@@ -88,6 +134,18 @@ func read(path string) []porcupine.Operation {
 		history = append(history, op)
 	}
 	return history
+}
+
+func read(path string) []porcupine.Operation {
+	file, err := os.Open(path)
+	if err != nil {
+		panic(err)
+	}
+	defer file.Close()
+	if strings.HasSuffix(path, ".jsonl") {
+		return readEvents(bufio.NewScanner(file))
+	}
+	return readIntegers(bufio.NewScanner(file))
 }
 
 func peak() string {
