@@ -96,7 +96,7 @@ class SeparatedReads:
         self._certain = [self._rewritten(t, {}) for t in transactions]
 
     def with_writers(self, chosen: Mapping[AmbiguousRead, Writer]) -> list[Transaction]:
-        """Return the history in which reads saw the chosen writers, without other ambiguous reads."""
+        """Return the history with the chosen writers, and without the other ambiguous reads."""
         readers = {read.reader for read in chosen}
         return [self._rewritten(t, chosen) if t.began in readers else t for t in self._certain]
 
