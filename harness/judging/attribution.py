@@ -94,8 +94,8 @@ def attribute(
 
 def _open_pops(queue: object, recorded: Recorded) -> int:
     """Return the number of pops from one queue whose outcome is unknown."""
-    pops = (each for each in recorded.primary_pairs if each.invoke.f == "pop")
-    return sum(each.type == "info" and key_of(each.invoke) == queue for each in pops)
+    pops = recorded.primary_table.where(lambda p: p.invoke.f == "pop" and p.type == "info")
+    return sum(key_of(each.invoke) == queue for each in pops)
 
 
 def _attribute_alone(

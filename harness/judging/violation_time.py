@@ -11,11 +11,12 @@ to 14 s, so a failover at 12 s explains the loss and a failover at 5 s does not.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from harness.account.faults import Faults
 from harness.checkers.accesses import accesses
+from harness.history.columns import freeze
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.results import Results
@@ -185,12 +186,8 @@ def _is_final_read_elsewhere(pair: Pair, exposing: Pair, recorded: Recorded) -> 
 
 def write_of(value: Any, read: Pair, recorded: Recorded) -> Pair | None:
     """Return the last operation before `read` that may have written `value` to its key."""
-    writes = (
-        pair
-        for pair in reversed(_on_key_of(read, recorded.table))
-        if pair.invoke.index <= read.invoke.index and pair.type != "fail"
-        if _writes(pair, value)
-    )
+    earlier = _on_key_of(read, recorded).between("call", high=read.invoke.index)
+    writes = (pair for pair in reversed(earlier) if pair.type != "fail" and _writes(pair, value))
     return next(writes, None)
 
 
@@ -203,7 +200,7 @@ def increment_behind(pair: Pair, recorded: Recorded) -> Pair | None:
         return pair
     adds = [
         each
-        for each in _on_key_of(pair, recorded.table)
+        for each in _on_key_of(pair, recorded)
         if each.invoke.f == "add" and each.invoke.index < pair.outcome.index
     ]
     same = [e for e in adds if payload_of(e) == [payload_of(e.invoke), payload_of(pair)]]
@@ -244,10 +241,10 @@ def loss_window(
     )
     if not _is_keyed(first):
         return LossWindow(since, until, node)
-    later = recorded.primary_table.between("began", since + 1)
+    later = _on_key_of(first, recorded).where(recorded.on_primary).between("began", since + 1)
     if exposing is not None:
         later = later.between("call", high=exposing.invoke.index - 1)
-    for pair in _on_key_of(first, later):
+    for pair in later:
         if pair.done is None or pair.type != "ok" or pair.invoke.time <= since:
             continue
         present = presence(pair)
@@ -328,8 +325,17 @@ def _is_keyed(pair: Pair) -> bool:
     return isinstance(value, list) and len(value) == 2 and not isinstance(value[0], list)
 
 
-def _on_key_of(pair: Pair, table: OperationTable) -> OperationTable:
+def _on_key_of(pair: Pair, recorded: Recorded) -> OperationTable:
     """Return the operations that have the same key as `pair`."""
-    return table.where(
-        lambda p: _is_keyed(p) and _is_keyed(pair) and key_of(p) == key_of(pair), by="key"
-    )
+    label, nothing = _key_label(pair), recorded.table[:0]
+    return nothing if label is None else recorded.derived(_operations_by_key).get(label, nothing)
+
+
+def _operations_by_key(recorded: Recorded) -> Mapping[Hashable, OperationTable]:
+    """Group the history once, because every violation needs the operations on its key."""
+    return recorded.table.groups(_key_label, by="key")
+
+
+def _key_label(pair: Pair) -> Hashable:
+    """Return a label that is equal for equal keys, or None if the operation has no key."""
+    return (freeze(key_of(pair)),) if _is_keyed(pair) else None

@@ -1,4 +1,4 @@
-"""Tests the interval in which a queue element was lost, as inferred from later replies."""
+"""Tests when a value was written and lost, as inferred from the operations on its key."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ import pytest
 
 from harness.history import History, Op
 from harness.history.recorded import Recorded
-from harness.judging.violation_time import element_presence, loss_window
+from harness.judging import violation_time
+from harness.judging.violation_time import element_presence, loss_window, write_of
 
 MS = 1_000_000
 
@@ -42,3 +43,18 @@ def test_a_reply_shows_whether_an_element_was_still_in_its_queue(
     )
     first, last = history.pairs[1], history.pairs[-1]
     assert loss_window(element_presence(1, first), first, last, history).until == gone * MS
+
+
+def test_the_history_is_grouped_by_key_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Every key gets the same value, so only the key tells the writes apart."""
+    keys: list[Any] = [*range(50), "0", None, {"table": [1]}, {"table": [2]}]
+    history = History()
+    for f in ("write", "read"):
+        for key in keys:
+            history.append(Op(len(history), len(history), "invoke", 0, f, [key, 7]))
+            history.append(Op(len(history), len(history), "ok", 0, f, [key, 7]))
+    recorded, calls, key_of = Recorded(history), [], violation_time.key_of
+    monkeypatch.setattr(violation_time, "key_of", lambda op: calls.append(op) or key_of(op))
+    writes, reads = recorded.pairs[: len(keys)], recorded.pairs[len(keys) :]
+    assert [write_of(7, read, recorded) for read in reads] == writes
+    assert len(calls) <= len(recorded.pairs) + len(reads)
