@@ -11,8 +11,7 @@ client on asyncio streams, and the medians are compared.
 `--sentinel` instead times whole `harness run` commands on real Sentinels by the clock, from the
 start of the interpreter to the written report. Rounds alternate between `--env local` and
 `--env simulated`, with the same seed and `SENTINEL_RUN`, at the default rate and at 100 operations
-a second. The command replays an invalid simulated run to verify it, so simulated runs are timed
-both without and with that replay. The ratio of the medians excludes it.
+a second.
 
 `--against` instead compares the CPU time per client operation with that of another installation,
 for executing and checking the `memorydb` runs in `CASES`. Each installation has one worker process,
@@ -167,17 +166,16 @@ def measure_simulation_speed(target: str, rate: float, time_limit_s: float) -> t
     return time_limit_s / took, done / took
 
 
-def time_command(environment: str, options: Sequence[str]) -> tuple[float, float]:
-    """Return the seconds until a run's report is written, and until the command has ended."""
+def time_command(environment: str, options: Sequence[str]) -> float:
+    """Return the seconds until a run's report is written."""
     with tempfile.TemporaryDirectory() as folder:
         argv = [sys.executable, "-m", "harness", "run", "--env", environment, *options]
         began = time.time()  # noqa: TID251 - the clock of the report's modification time
         ended = subprocess.run(argv, cwd=folder, capture_output=True, text=True, check=False)
-        took = time.time() - began  # noqa: TID251
         if ended.returncode not in CODES.values():
             sys.exit(f"{' '.join(argv)} has no verdict: {ended.stderr}")
         report = Run(Path(folder) / "results" / "latest").report
-        return report.stat().st_mtime - began, took
+        return report.stat().st_mtime - began
 
 
 def compare_sentinel_runs(binary: str | None, seconds: float, rounds: int) -> None:
@@ -192,13 +190,13 @@ def compare_sentinel_runs(binary: str | None, seconds: float, rounds: int) -> No
         local, simulated = [], []
         for seed in range(1, rounds + 1):
             options = [*common, *rate, "--seed", str(seed)]
-            local.append(time_command("local", options)[0])
+            local.append(time_command("local", options))
             simulated.append(time_command("simulated", options))
         local_s = statistics.median(local)
-        simulated_s, verified_s = map(statistics.median, zip(*simulated, strict=True))
+        simulated_s = statistics.median(simulated)
         print(
-            f"Sentinel at {label}: {local_s:.1f} s in real time, {simulated_s:.1f} s simulated "
-            f"({verified_s:.1f} s with the verifying replay); ratio {local_s / simulated_s:.1f}"
+            f"Sentinel at {label}: {local_s:.1f} s in real time, {simulated_s:.1f} s simulated; "
+            f"ratio {local_s / simulated_s:.1f}"
         )
 
 

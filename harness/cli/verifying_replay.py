@@ -1,7 +1,8 @@
-"""Replays a single invalid run of simulated real servers, after its verdict has been printed.
+"""Replays a single short invalid run of simulated real servers, after its verdict has been printed.
 
 A real server could use something that the simulator neither controls nor detects. Only a second
 run shows that. The verdict belongs to the recorded history, so no outcome of the replay changes it.
+A replay costs almost as much as the run, so a longer run is left to `harness replay`.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import os
 import shlex
+from typing import Final
 
 from harness.campaigns.matrix import IN_MATRIX_VARIABLE
 from harness.campaigns.replay import verify
@@ -16,28 +18,55 @@ from harness.cli.output import screen
 from harness.cli.output.results import Outputs
 from harness.cli.output.text import LiveLine
 from harness.errors import HarnessError
+from harness.history.results import Results
 from harness.printing import Styled, display_path, echo
 from harness.results import Run, write_json
 from harness.spec import Spec
 
+# The largest run that is replayed. The limits are not CPU time, so that a seed has one output.
+# A whole Sentinel run takes about 2 s of CPU for 5 s and 2,500 operations, 4 s for 5 s and
+# 10,000 operations, and 10 s for 30 s and 20,000 operations.
+MAX_TIME_LIMIT_S: Final = 5
+MAX_OPERATIONS: Final = 5_000
 
-def verify_by_replay(spec: Spec, folder: Run, password: str | None, outputs: Outputs) -> None:
-    """Replay an invalid run if it simulated real servers outside a matrix; report the outcome."""
+
+def verify_by_replay(
+    spec: Spec, results: Results, folder: Run, password: str | None, outputs: Outputs
+) -> None:
+    """Replay a short invalid run of simulated real servers outside a matrix; report the outcome."""
     record = folder.read_record()
     if record.environment.binaries is None or IN_MATRIX_VARIABLE in os.environ:
         return
     is_text = outputs.form == "text"
-    identical, text = _replay(spec, folder, password, quiet=not is_text)
+    if _is_short(spec, results):
+        identical, text = _replay(spec, folder, password, quiet=not is_text)
+        label = "checked" if identical else "warning"
+    else:
+        identical, label = None, "note"
+        text = (
+            f"no replay verified this run, because it exceeds {MAX_TIME_LIMIT_S} s or "
+            f"{MAX_OPERATIONS:,} operations; `{_replay_command(folder)}` verifies it"
+        )
     with contextlib.suppress(HarnessError):  # the exit code must not depend on this file
         write_json(folder.verification, {"identical": identical, "why": text})
     if is_text and screen.is_terminal():
         # Without a label, the sentence continues the closing block, which has the outcome.
-        sentence = Styled(f"{text[0].upper()}{text[1:]}.", None if identical else "yellow")
+        sentence = Styled(f"{text[0].upper()}{text[1:]}.", "yellow" if label == "warning" else None)
         screen.show(screen.paragraph("", sentence))
     elif is_text:
-        echo(f"{'checked' if identical else 'warning':8}{text}")
+        echo(f"{label:8}{text}")
     elif not identical:  # --json and --quiet print exactly one line for each run
-        echo(f"warning: {text}", err=True)
+        echo(f"{label}: {text}", err=True)
+
+
+def _is_short(spec: Spec, results: Results) -> bool:
+    scope = results.tested
+    operations = 0 if scope is None else sum(scope.operations.values()) + scope.unsuccessful
+    return spec.time_limit_s <= MAX_TIME_LIMIT_S and operations <= MAX_OPERATIONS
+
+
+def _replay_command(folder: Run) -> str:
+    return shlex.join(["harness", "replay", display_path(folder.path)])
 
 
 def _replay(
@@ -55,8 +84,7 @@ def _replay(
         return None, f"the verifying replay failed ({e}); {stands}"
     if identical:
         return True, "a replay of this run was identical"
-    command = shlex.join(["harness", "replay", display_path(folder.path)])
     return False, (
         f"a replay differed from this run, so the seed may not reproduce it; {stands}, and "
-        f"`{command}` shows the first difference"
+        f"`{_replay_command(folder)}` shows the first difference"
     )

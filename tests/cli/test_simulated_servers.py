@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 import harness
 from harness.campaigns import replay
-from harness.cli import run_command
+from harness.cli import run_command, verifying_replay
 from harness.cli.output import screen
 from harness.errors import EnvironmentFailed
 from harness.results import find_run
@@ -180,6 +180,22 @@ class TestVerifyingReplay:
         code, out, _ = command(INVALID)
         assert code == 1
         assert "the verifying replay failed (n1 escaped)" in out
+
+    @pytest.mark.parametrize(
+        ("limit", "value", "form"), [("MAX_TIME_LIMIT_S", 2, ""), ("MAX_OPERATIONS", 50, "--json")]
+    )
+    def test_a_long_run_is_left_to_the_command(
+        self, command, tmp_path, monkeypatch, limit, value, form
+    ):
+        monkeypatch.setattr(verifying_replay, limit, value)
+        monkeypatch.setattr(replay, "execute", lambda *a, **k: pytest.fail("the run was replayed"))
+        code, out, err = command(f"{INVALID} {form}")
+        assert code == 1
+        note = re.search(
+            r"no replay verified this run.*`harness replay (.*)`", err if form else out
+        )
+        assert (tmp_path / note[1]).samefile(latest(tmp_path).path)
+        assert stored_outcome(tmp_path) is None
 
     def test_a_series_is_not_replayed(self, command, tmp_path):
         assert command(f"{INVALID} --runs 2")[0] == 1
