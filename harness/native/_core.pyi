@@ -469,11 +469,28 @@ class Transactions:
 
         Return (whether an execution exists or None if undecided, a counterexample).
         """
-    def contradiction(self, level: str) -> list[int] | None:
+    def found_execution(self) -> tuple[list[int], list[int], list[list[int]]]:
+        """Return (order, snapshots, writers) of the latest successful search; see `Execution`."""
+    def flow_cycle(self, kinds: int, brief: bool) -> list[int] | None:
+        """Return transactions that form a cycle over `kinds`, whichever writes their reads saw.
+
+        `kinds` has no rw edges. Return [] if a cycle can be avoided, and None if undecided.
+        """
+    def contradiction(self, level: str, brief: bool = False) -> list[int] | None:
         """Return transactions that violate `level`, which is causal consistency or weaker.
 
         Return [] if the level holds, and None if the search could not decide.
         """
+    def replay(
+        self,
+        level: str,
+        kinds: int,
+        phantoms: bool,
+        order: Sequence[int],
+        snapshots: Sequence[int],
+        writers: Sequence[Sequence[int]],
+    ) -> bool:
+        """Return whether an execution satisfies `level`, by code that no search shares."""
     def with_readers(self, wanted: list[int]) -> list[int]:
         """Return `wanted`, plus the longest reader of each list that two of them access.
 

@@ -96,6 +96,7 @@ class ExcerptBuilder {
     std::sort(all.begin(), all.end());
     Steps found;
     found.ranges = steps_.ranges;
+    found.has_initial_value = steps_.has_initial_value;
     std::map<int32_t, int32_t> keys;
     for (int32_t t : all) {
       found.begin(steps_.session[t], steps_.began[t], steps_.ended[t], steps_.outcome[t]);

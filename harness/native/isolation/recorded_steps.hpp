@@ -26,7 +26,9 @@ class StepsBuilder {
 
   // `initial`: the initial value of registers. `whole`: keys that are registers whose values happen
   // to be lists, rather than append-only lists.
-  StepsBuilder(Token initial, const std::set<int32_t>& whole) : initial_(initial), whole_(whole) {}
+  StepsBuilder(Token initial, const std::set<int32_t>& whole) : initial_(initial), whole_(whole) {
+    steps.has_initial_value = initial != NIL;
+  }
 
   // Starts a transaction. `began` and `ended` are positions in the history.
   void begin(int32_t session, int64_t began, int64_t ended, Outcome outcome) {
@@ -48,12 +50,11 @@ class StepsBuilder {
     bool is_delete = what == "delete", is_write = what == "w" || what == "write" || is_delete;
     check(is_write || what == "append");
     Token written = source.value();
-    bool may_have_committed = steps.outcome.back() != Outcome::aborted;
     if (is_write && written == NIL)
       check(initial_ == NIL);  // otherwise the state after a deletion is ambiguous
     else
-      check(!is_delete && written != NIL &&
-            !(is_write && may_have_committed && written == initial_));
+      check(!is_delete && written != NIL);
+    if (is_write && written == initial_) written = NIL;
     steps.add(is_write ? Step::write : Step::append, key, written);
   }
 

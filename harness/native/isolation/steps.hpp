@@ -4,7 +4,7 @@
 // a list sees all earlier appends, so consistent reads of a list are prefixes of the longest one.
 // Only that longest read is stored, plus the length of the others, so a read costs constant memory.
 //
-// Writing nil deletes a key.
+// The token NIL stands for the initial value. If that value is nil, writing it deletes a key.
 #pragma once
 #include <algorithm>
 #include <cstdint>
@@ -53,7 +53,7 @@ enum class Outcome : uint8_t { committed, unknown, aborted };
 // The type of a micro-operation. `list` is a read that returned a list.
 enum class Step : uint8_t { read, write, append, list };
 
-// Thrown if the history cannot be checked, for example because a value is written twice.
+// Thrown if the history cannot be checked, for example because a value is appended twice.
 // `transactions` lists the transactions at fault.
 struct MalformedHistory : std::runtime_error {
   std::vector<int32_t> transactions;
@@ -151,6 +151,10 @@ struct Steps {
 
   std::vector<TokenRange> ranges;  // the value ranges of range queries; see RANGE_MISS
 
+  // Whether keys start with a value other than nil. Writing NIL then restores that value, which is
+  // an ordinary write and not a deletion.
+  bool has_initial_value = false;
+
   // List reads that are not a prefix of the longest read.
   std::vector<ListRead> irregular;
   // By entry of `irregular`: whether the list read lacks the reader's own appends.
@@ -170,6 +174,9 @@ struct Steps {
   // Returns whether `t` is known to have ended. Otherwise it may take effect at any later time, so
   // it precedes no other transaction of its session.
   bool has_ended(int32_t t) const { return ended[t] != FOREVER; }
+  int32_t transaction_of(uint32_t step) const {
+    return static_cast<int32_t>(std::ranges::upper_bound(first, step) - first.begin() - 1);
+  }
   int32_t keys() const { return static_cast<int32_t>(longest.size()); }
 
   // Reserves capacity for `steps` steps and as many transactions. Untouched pages cost no memory.

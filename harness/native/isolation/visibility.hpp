@@ -65,6 +65,10 @@ class VisibilityChecker {
     return found;
   }
 
+  // Returns the nodes in a commit order that satisfies the level, if `find_counterexample` found
+  // that it holds.
+  const std::vector<int32_t>& commit_order() const { return commit_order_; }
+
  private:
   // Edge kind: an append is part of a list that was read.
   static constexpr uint8_t IN_LIST_READ = 128;
@@ -85,8 +89,9 @@ class VisibilityChecker {
   int32_t nodes_;
   uint8_t respected_ = ALL;  // the edge kinds that the level respects
   std::vector<ImpliedEdge> implied_;
-  std::vector<int32_t> rank_;      // by node: its priority when a commit order is guessed
-  std::vector<int32_t> position_;  // by node: its index in the guessed commit order
+  std::vector<int32_t> commit_order_;  // the latest topological order
+  std::vector<int32_t> rank_;          // by node: its priority when a commit order is guessed
+  std::vector<int32_t> position_;      // by node: its index in the guessed commit order
   // Each key's versions in the guessed commit order. Those of a key start at
   // `versions_.first[key]`.
   std::vector<int32_t> sorted_;
@@ -98,6 +103,12 @@ class VisibilityChecker {
   std::unordered_map<int32_t, std::vector<int32_t>> by_session_;
 
   uint8_t causal_edge_kinds() const { return CAUSES & respected_; }
+
+  // Sets `commit_order_` to a topological order. Returns false if the graph has a cycle.
+  bool sort_commits(const Digraph& graph) {
+    commit_order_ = graph.topological_order(respected_);
+    return static_cast<int32_t>(commit_order_.size()) == nodes_;
+  }
 
   // Ranks each node by the longest path to it. A transaction with many predecessors probably ran
   // late, so this order contradicts few reads.
@@ -139,7 +150,7 @@ class VisibilityChecker {
     Digraph graph(nodes_, edges_);
     if (!direct_conflict_.empty())
       return conflict_counterexample(graph, direct_conflict_[1], direct_conflict_[0]);
-    if (static_cast<int32_t>(graph.topological_order(respected_).size()) == nodes_) return {};
+    if (sort_commits(graph)) return {};
     // Only a counterexample needs to know which reader implies each edge, so the readers are
     // collected only now.
     write_order.for_each_implied_edge(
@@ -152,19 +163,18 @@ class VisibilityChecker {
   std::vector<int32_t> check_causal() {
     Digraph graph(nodes_, edges_);
     bool many_sessions = sessions_->count > static_cast<int32_t>(SCAN_LIMIT);
-    std::vector<int32_t> order =
-        many_sessions ? guess_order(graph) : graph.topological_order(respected_);
-    if (static_cast<int32_t>(order.size()) < nodes_) return cycle_counterexample(graph);
+    commit_order_ = many_sessions ? guess_order(graph) : graph.topological_order(respected_);
+    if (static_cast<int32_t>(commit_order_.size()) < nodes_) return cycle_counterexample(graph);
     if (many_sessions && !has_intervening_versions()) return {};
     CausalWriteOrder(steps_, versions_, *sessions_, graph, CAUSES)
-        .for_each_visible_version(order, [&](int32_t t, uint32_t step, int32_t version) {
+        .for_each_visible_version(commit_order_, [&](int32_t t, uint32_t step, int32_t version) {
           add_implied_order(t, step, version);
         });
     if (!direct_conflict_.empty())
       return conflict_counterexample(graph, direct_conflict_[1], direct_conflict_[0]);
     if (implied_.empty()) return {};
     graph = Digraph(nodes_, edges_);
-    if (static_cast<int32_t>(graph.topological_order(respected_).size()) == nodes_) return {};
+    if (sort_commits(graph)) return {};
     return cycle_counterexample(graph);
   }
 
@@ -173,8 +183,8 @@ class VisibilityChecker {
   std::vector<int32_t> check_by_saturation(VisibilityLevel level) {
     while (true) {
       Digraph graph(nodes_, edges_);
-      if (static_cast<int32_t>(guess_order(graph).size()) < nodes_)
-        return cycle_counterexample(graph);
+      commit_order_ = guess_order(graph);
+      if (static_cast<int32_t>(commit_order_.size()) < nodes_) return cycle_counterexample(graph);
       size_t known = edges_.size();
       add_visible_versions(level);
       if (!direct_conflict_.empty())
