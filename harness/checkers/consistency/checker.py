@@ -116,11 +116,7 @@ class Sessions:
                 named = diagnosis_of_anomaly(anomaly.name, keys)
                 return ModelResult(False, explanations.explain_anomaly(anomaly), began, named)
         if model in LEVELS:
-            found = self._levels.check_level(LEVELS[model])
-            diagnosis = found.diagnosis if found.valid is False else None
-            return ModelResult(
-                found.valid, found.why, tuple(found.operations), diagnosis, found.reasons
-            )
+            return _check_as_level(self._levels, model)
         try:
             if model in CAUSAL:
                 violation = CAUSAL[model](self.observed, self._operations)
@@ -146,12 +142,19 @@ class Sessions:
         return {model: found[model] for model in MODELS}
 
 
+def _check_as_level(levels: Levels, model: str) -> ModelResult:
+    """Check a model that is equivalent to an isolation level."""
+    found = levels.check_level(LEVELS[model])
+    diagnosis = found.diagnosis if found.valid is False else None
+    return ModelResult(found.valid, found.why, tuple(found.operations), diagnosis, found.reasons)
+
+
 class RepeatedValueSessions(Sessions):
     """Checks consistency models on a history in which some value is written more than once.
 
-    The writer of a repeated value is ambiguous; see `isolation.repeats`. A model holds if it holds
-    with guessed writers, and is violated if the unambiguous operations violate it. Otherwise the
-    result is unknown.
+    The writer of a repeated value is ambiguous; see `isolation.repeated_values`. A model holds if
+    it holds with guessed writers, and is violated if the unambiguous operations violate it.
+    Otherwise the result is unknown, unless the search of the isolation checker applies.
     """
 
     def __init__(self, pairs: Iterable[Pair], *, keyed: bool, initial: Any, why: str) -> None:
@@ -163,7 +166,8 @@ class RepeatedValueSessions(Sessions):
         Args:
             why: Names a repeated value; used as the reason for an unknown verdict.
         """
-        certain, guessed = operations.unique_transactions(pairs, keyed=keyed, initial=initial)
+        self._pairs, self._keyed = [*pairs], keyed
+        certain, guessed = operations.unique_transactions(self._pairs, keyed=keyed, initial=initial)
         super().__init__(operations.observe_transactions(guessed or (), initial), keyed=keyed)
         self._certain = Sessions(operations.observe_transactions(certain, initial), keyed=keyed)
         self._why = why
@@ -173,7 +177,17 @@ class RepeatedValueSessions(Sessions):
         if guessed.valid is True:
             return guessed
         found = self._certain.judge(model)
-        return ModelResult(UNKNOWN, f"not decided: {self._why}") if found.valid is True else found
+        if found.valid is not True:
+            return found
+        if model in LEVELS and self._search is not None:
+            return _check_as_level(self._search, model)
+        return ModelResult(UNKNOWN, f"not decided: {self._why}")
+
+    @cached_property
+    def _search(self) -> Levels | None:
+        return operations.searchable_levels(
+            self._pairs, keyed=self._keyed, initial=self.observed.initial, timed=False
+        )
 
 
 class Consistency:

@@ -6,6 +6,7 @@ a read and a write.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Any
@@ -17,9 +18,12 @@ from harness.checkers.isolation.analysis import (
     format_invocation_time,
     value_text,
 )
+from harness.checkers.isolation.checker import Levels
+from harness.checkers.isolation.outcome import RepeatedValue
 from harness.checkers.isolation.repeated_values import UniqueHistories, make_unique
 from harness.history.columns import freeze, split_key_value
 from harness.history.operations import Pair
+from harness.models.initial import initial_of
 
 DEFAULT_KEY = "the object"  # the key that is used if the history has no keys
 
@@ -46,8 +50,29 @@ def transactions(pairs: Iterable[Pair], *, keyed: bool) -> list[Transaction]:
     return _confirm_cas_operations(_to_transactions(pairs, keyed))
 
 
+def searchable_levels(
+    pairs: Iterable[Pair], *, keyed: bool, initial: Any, timed: bool
+) -> Levels | None:
+    """Return an exact checker for operations with repeated values, or None if there is none.
+
+    The search covers no repeated appends. Nor does it cover a compare-and-set of unknown outcome
+    whose new value has another writer, because it ignores the reads of such transactions.
+    """
+    found = _to_transactions(pairs, keyed)
+    writes = Counter(step for t in found if not t.aborted for step in t.steps if step[0] != "r")
+    for t in found:
+        if not t.known and not t.aborted and len(t.steps) == 2:
+            _, key, new = t.steps[1]
+            if writes[t.steps[1]] > 1 or new == initial_of(initial, key):
+                return None
+    try:
+        return Levels(_confirm_cas_operations(found), initial, timed=timed)
+    except RepeatedValue:
+        return None
+
+
 def unique_transactions(pairs: Iterable[Pair], *, keyed: bool, initial: Any) -> UniqueHistories:
-    """Convert operations with repeated values to transactions; see `isolation.repeats`."""
+    """Convert operations with repeated values to transactions; see `make_unique`."""
     # A read proves that a compare-and-set took effect only if the value is unique.
     certain, guessed = make_unique(_to_transactions(pairs, keyed), initial)
     return UniqueHistories(

@@ -5,7 +5,9 @@ from __future__ import annotations
 from harness.checkers.consistency import Consistency, operations
 from harness.checkers.consistency.checker import RepeatedValueSessions
 from harness.checkers.history_files.loading import HistoryUnderCheck
+from harness.checkers.isolation.ambiguous_reads import describe_repeated_write
 from harness.checkers.isolation.checker import Levels
+from harness.checkers.isolation.outcome import RepeatedValue
 from harness.checkers.isolation.repeated_values import RepeatedLevels
 from harness.checkers.model_names import (
     CONSISTENCY_MODELS,
@@ -24,10 +26,18 @@ def check_single_operations(subject: HistoryUnderCheck, model: str, repeated: st
         return checker.verdict(
             RepeatedValueSessions(recorded.pairs, keyed=keyed, initial=initial, why=repeated)
         )
+    pairs, keyed = subject.pairs, subject.keyed
     if repeated:
-        unique = operations.unique_transactions(subject.pairs, keyed=subject.keyed, initial=initial)
-        found = RepeatedLevels(unique, initial, timed=timed, why=repeated).verdict(model)
+        levels = operations.searchable_levels(pairs, keyed=keyed, initial=initial, timed=timed)
+        if levels is None:
+            unique = operations.unique_transactions(pairs, keyed=keyed, initial=initial)
+            levels = RepeatedLevels(unique, initial, timed=timed, why=repeated)
     else:
-        found = Levels(subject.transactions(), initial, timed=timed).verdict(model)
+        transactions = subject.transactions()
+        # A read confirms a compare-and-set of unknown outcome only if the value is unique.
+        if repetition := describe_repeated_write(transactions, initial):
+            raise RepeatedValue(repetition)
+        levels = Levels(transactions, initial, timed=timed)
+    found = levels.verdict(model)
     found.why += "; each operation was treated as a transaction"
     return found

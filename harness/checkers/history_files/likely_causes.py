@@ -94,6 +94,9 @@ def _relevant_pairs(
     subject: HistoryUnderCheck, verdict: Verdict, witness: Witness
 ) -> Sequence[Pair] | None:
     """Return the operations up to a counterexample; None if decoding them cannot pay off."""
+    # These formats have one type of values and no times, so only an unwritten value has a cause.
+    if _is_plain_transaction_format(subject) and not has_unwritten_value(verdict.evidence):
+        return None
     pairs = subject.pairs
     if max(witness.operations) <= pairs[min(len(pairs), MAX_OPERATIONS) - 1].invoke.index:
         return pairs[:MAX_OPERATIONS]
@@ -230,10 +233,15 @@ def _appends(pairs: Sequence[Pair]) -> bool:
 
 def _knows_initial_values(subject: HistoryUnderCheck) -> bool:
     """Return whether the user states the initial values, or the format defines them."""
-    how, form = subject.how, subject.form
+    how = subject.how
     is_stated = how.is_initial_known or subject.initial is not None
     is_run = subject.ours or export_marks.STARTS_EMPTY in subject.marks
-    return is_stated or is_run or not (form.source or form.timed)  # AWDIT, Plume and dbcop
+    return is_stated or is_run or _is_plain_transaction_format(subject)
+
+
+def _is_plain_transaction_format(subject: HistoryUnderCheck) -> bool:
+    """Return whether the file has the format of AWDIT, Plume or dbcop."""
+    return not (subject.form.source or subject.form.timed)
 
 
 def _option(name: str, value: Any) -> str:

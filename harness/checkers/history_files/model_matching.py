@@ -191,17 +191,19 @@ class _ModelMatcher:
         """Check every isolation level that the file's timestamps allow, the strongest first."""
         subject, timed = self._subject, self._subject.form.timed
         known = [name for name, each in reversed([*LEVELS.items()]) if timed or not each.timed]
-        grouped, strict = bool(subject.how.independent), None
+        grouped, strict, why = bool(subject.how.independent), None, ""
+        checker: Levels | None = None
         try:
             checker = Levels(subject.recorded.pairs, subject.initial, grouped=grouped, timed=timed)
         except RepeatedValue as e:
             why = str(e)
-            strict = self._check_with_time_share(2, STRICT) if timed else None
-            if strict is not None and strict.valid is True:
+        if timed and (checker is None or checker.needs_search_over_reads):
+            strict = self._check_with_time_share(2, STRICT)
+            if strict.valid is True:
                 return self._check_strongest_first(
                     known, levels.implied_levels, lambda _: strict, explained=True
                 )
-            checker = levels_of(subject, why)
+        checker = checker or levels_of(subject, why)
 
         def check_one_level(level: str) -> Verdict:
             each = checker.check_level(level)

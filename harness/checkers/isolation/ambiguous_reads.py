@@ -14,7 +14,7 @@ from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
-from harness.checkers.isolation.analysis import Transaction
+from harness.checkers.isolation.analysis import Transaction, value_text
 from harness.checkers.isolation.selects import Step
 from harness.checkers.isolation.value_copies import Copy
 from harness.models.initial import initial_of
@@ -67,6 +67,22 @@ class _GuessedList(NamedTuple):
     """A read of a list, whose repeated elements are assigned to the appends in commit order."""
 
     step: Step
+
+
+def describe_repeated_write(transactions: Sequence[Transaction], initial: Any) -> str:
+    """Describe the first write of a value that its register had before, or return ""."""
+    written = set()
+    for t in transactions:
+        for kind, key, value in () if t.aborted else t.steps:
+            if kind != "w" or value is None:
+                continue
+            if (key, value) in written or value == initial_of(initial, key):
+                return (
+                    f"{key!r} gets the value {value_text(value)} more than once, so a read of it "
+                    f"cannot be matched to one write: see {t.name}"
+                )
+            written.add((key, value))
+    return ""
 
 
 class SeparatedReads:

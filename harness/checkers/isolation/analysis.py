@@ -8,7 +8,7 @@ shows that 1 was appended before 3. A register reveals the order only where a tr
 version and then wrote the next. This module does not guess the rest. `Versions.rest` lists the
 writers whose position is unknown, and `search` tries their orders if a level depends on them.
 
-A history that writes a value twice raises `RepeatedValue`; `RepeatedLevels` checks such histories.
+A history that writes a value twice raises `RepeatedValue`; `ambiguous_reads` makes values unique.
 """
 
 from __future__ import annotations

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 from harness.checkers.isolation.ambiguous_reads import SeparatedReads
 from harness.checkers.isolation.analysis import Transaction
-from harness.checkers.isolation.checker import Contradiction, LevelBounds, Levels
+from harness.checkers.isolation.checker import Contradiction, Execution, LevelBounds, Levels
 
 
 class UniqueHistories(NamedTuple):
@@ -76,6 +76,9 @@ class RepeatedLevels(Levels):
         if self._guessed is not None and self._guessed.holds(level, work) is True:
             return Contradiction()
         return Contradiction(undecided=f"not decided: {self._why}")
+
+    def _is_confirmed(self, level: str, execution: Execution | None) -> bool:
+        return True  # the checker of each rewritten history has replayed its own execution
 
     def _known_level_bounds(self, level: str) -> LevelBounds:
         return (

@@ -1,6 +1,6 @@
 """Distinguishes several writes of the same value to one key.
 
-The isolation checker needs unique values, so `make_unique` wraps each repeated value in a `Copy`.
+The analysis in Python needs unique values, so `SeparatedReads` wraps each repeat in a `Copy`.
 """
 
 from __future__ import annotations

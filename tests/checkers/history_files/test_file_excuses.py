@@ -206,7 +206,7 @@ REPEATED = [write(1), write(2), write(1), write(3), read(1)]
 def test_linearizability_proves_every_level_but_refutes_only_the_strictest(
     exit_code, monkeypatch, model, operations, code
 ):
-    def undecided(subject, model, repeated=""):
+    def undecided(subject, model, repeated="", meter=None):
         if not repeated:
             raise RepeatedValue("1 is written twice")
         return Verdict(valid="unknown", why=repeated)
