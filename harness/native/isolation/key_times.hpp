@@ -91,7 +91,15 @@ class PerKeyRealTimeEdges {
   std::vector<uint32_t> last_read_index_;  // by version: the index of its last read-only access
 
   // Returns one entry for each transaction and each key that it accessed, in transaction order.
+  //
+  // If reads are ambiguous, the reads of one value count as reads of one version. That omits only
+  // the edges between two readers of equal values.
   std::vector<KeyAccess> collect_accesses() const {
+    std::map<std::pair<int32_t, Token>, int32_t> version_of_value;
+    if (!versions_.ambiguous_reads.empty())
+      for (uint32_t step = 0; step < steps_.what.size(); step++)
+        if (steps_.what[step] == Step::write && steps_.value[step] != NIL)
+          version_of_value[{steps_.key[step], steps_.value[step]}] = versions_.version[step];
     std::vector<KeyAccess> found;
     std::vector<size_t> last_access(steps_.keys());  // by key: 1 + the index of its last access
     for (int32_t t = 0; t < steps_.size(); t++) {
@@ -100,6 +108,12 @@ class PerKeyRealTimeEdges {
         int32_t key = steps_.key[step];
         bool writes = steps_.what[step] == Step::write || steps_.what[step] == Step::append;
         int32_t version = writes ? WROTE_KEY : versions_.version[step];
+        if (steps_.what[step] == Step::read && !steps_.is_range_miss(step) &&
+            !versions_.ambiguous_reads.empty()) {
+          auto same = version_of_value.find({key, steps_.value[step]});
+          if (same != version_of_value.end()) version = same->second;
+          if (steps_.value[step] == NIL) version = INITIAL;
+        }
         if (!writes && (version == NOT_EXTERNAL || steps_.outcome[t] != Outcome::committed))
           continue;
         if (last_access[key] > 0 && found[last_access[key] - 1].transaction == t) {

@@ -50,7 +50,7 @@ class OrderReplay {
   }
 
  private:
-  static constexpr int32_t START = -1;     // the position of the initial state
+  static constexpr int32_t START = -1;      // the position of the initial state
   static constexpr int32_t NO_SOURCE = -2;  // not a read of another transaction's write
 
   // The state of a key after a commit. For a list, `value` is its length.
@@ -262,7 +262,8 @@ class OrderReplay {
       return visible != START && std::ranges::any_of(steps_at(at), [&](uint32_t step) {
                if (source_[step] == NO_SOURCE || source_[step] >= visible) return false;
                const auto& known = writes[chain[visible]];
-               auto next = std::ranges::upper_bound(known, std::pair(steps_.key[step], source_[step]));
+               auto next =
+                   std::ranges::upper_bound(known, std::pair(steps_.key[step], source_[step]));
                return next != known.end() && *next <= std::pair(steps_.key[step], visible);
              });
     };
