@@ -57,7 +57,7 @@ class AmbiguousRead:
     @property
     def latest_writer(self) -> Writer:
         """The last writer that completed before the read began, or else the first writer."""
-        earlier = bisect_left(self.same_value, self.reader, key=lambda each: each.ended)
+        earlier = bisect_left(self.same_value, float(self.reader), key=lambda each: each.ended)
         if earlier:
             return self.same_value[earlier - 1]
         return next(each for each in self.same_value if each.event != self.reader)

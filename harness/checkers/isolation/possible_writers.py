@@ -24,6 +24,7 @@ from harness.wording.names import client_name
 MAX_TRIED_TRANSACTIONS: Final = 400_000
 MAX_CASES: Final = 200  # the limit on the cases of a proof, each of which is explained in Python
 MAX_WORDED: Final = 4  # the cases, reads or events that a sentence lists before it counts the rest
+MAX_NESTED: Final = 3  # a sentence has all cases of a proof that refutes at most this many reads
 
 Choices = Mapping[AmbiguousRead, Writer]
 
@@ -180,19 +181,39 @@ def _as_result(proof: Refutation, transactions: Sequence[Transaction]) -> LevelR
     ]
     shown = {event for anomaly in anomalies for event in anomaly.operations}
     shown |= {event for read in reads for event in (read.reader, *_writer_events(read))}
-    # Writers that fail for the same reason share a clause.
-    by_reason: dict[str, list[Writer]] = {}
-    for writer, outcome in proof.cases:
-        by_reason.setdefault(_reason(proof.read, writer, outcome), []).append(writer)
-    clauses = [f"if it saw {_writers_text(same, 'or')}, {why}" for why, same in by_reason.items()]
-    if omitted := sum(map(len, [*by_reason.values()][MAX_WORDED:])):
-        clauses[MAX_WORDED:] = [f"the evidence has the reason for {omitted} more"]
     reader = by_event[proof.read.reader]
     why = (
         f"{reader.who} read {_read_text(proof.read)}, but none of its {len(proof.cases)} possible "
-        f"writers fits: {'; '.join(clauses)}"
+        f"writers fits: {_cases_text(proof, is_small=len([*proof.nested()]) <= MAX_NESTED)}"
     )
     return LevelResult(False, why, operations=sorted(shown), reads=[_as_evidence(proof)])
+
+
+def _cases_text(proof: Refutation, *, is_small: bool) -> str:
+    """Say why each writer does not fit. Writers that fail for the same reason share a clause.
+
+    Args:
+        is_small: Whether there is room for the cases of further reads.
+    """
+    by_reason: dict[str, list[Writer]] = {}
+    for writer, outcome in proof.cases:
+        if isinstance(outcome, LevelResult):
+            reason = _reason(proof.read, writer, outcome)
+        else:
+            other = outcome.read
+            reason = (
+                f"the read of {_read_text(other)} by {client_name(other.process)} (event "
+                f"{other.reader}) fits none of its writers"
+            )
+            if is_small:
+                reason += f" ({_cases_text(outcome, is_small=True)})"
+            else:
+                reason += f", {_writers_text(other.writers, 'and')}"
+        by_reason.setdefault(reason, []).append(writer)
+    clauses = [f"if it saw {_writers_text(same, 'or')}, {why}" for why, same in by_reason.items()]
+    if others := [writer for same in [*by_reason.values()][MAX_WORDED:] for writer in same]:
+        clauses[MAX_WORDED:] = [f"{_writers_text(others, 'and')} cannot be the writer either"]
+    return "; ".join(clauses)
 
 
 def _as_evidence(proof: Refutation) -> dict[str, Any]:
@@ -213,14 +234,8 @@ def _as_evidence(proof: Refutation) -> dict[str, Any]:
     }
 
 
-def _reason(read: AmbiguousRead, writer: Writer, outcome: LevelResult | Refutation) -> str:
+def _reason(read: AmbiguousRead, writer: Writer, outcome: LevelResult) -> str:
     """Return a clause that says why a read cannot have seen a writer."""
-    if isinstance(outcome, Refutation):
-        other = outcome.read
-        return (
-            f"the read of {_read_text(other)} by {client_name(other.process)} (event "
-            f"{other.reader}) fits none of its writers, {_writers_text(other.writers, 'and')}"
-        )
     seen = None if writer.event is None else read.value  # edges have None for the initial value
     for i, edge in enumerate(outcome.cycle):
         before, after = edge.operations
