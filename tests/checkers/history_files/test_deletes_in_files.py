@@ -13,8 +13,7 @@ from harness.checkers.history_files.check import HistoryFileOptions, check_file
 from harness.checkers.history_files.model_matching import check_all
 from tests.support.histories.files import jsonl, txn
 
-# The value 1 is written twice, so the checker falls back to a state-machine model of the
-# transactions, which must support deletes.
+# The value 1 is written twice, so the last read is ambiguous.
 STEPS = (["delete", 1, None], ["w", 1, 1], ["delete", 1, None], ["w", 1, 1], ["r", 1, 1])
 ENCODINGS: dict[str, Callable[[str], bytes]] = {
     "plain.json": str.encode,
