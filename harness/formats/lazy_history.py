@@ -40,7 +40,6 @@ from harness.native import _core
 if TYPE_CHECKING:
     from collections.abc import Buffer
 
-_NUMBERS: Final = {"call": "q", "ret": "q"}  # Array type codes; all other columns use `i`.
 # A large history is sampled in this many runs of consecutive operations, from its start to its end.
 SAMPLE_WINDOWS: Final = 8
 WINDOW_OPERATIONS: Final = 250
@@ -306,7 +305,7 @@ def decode_columns(parse: Callable[[], dict[str, Any]]) -> Columns | None:
     except _core.Unusual, msgspec.DecodeError:
         return None
     for name in ("call", "ret", "key", "f", "shape", "a", "b", "c"):
-        getattr(columns, name).frombytes(found.pop(name))
+        setattr(columns, name, found[name])
     return columns
 
 
@@ -330,7 +329,9 @@ class _PairsByIndex(Mapping[int, Pair]):
 def _decode_values(text: bytes) -> list[Any]:
     """Decode the C++ parser's table of distinct values, which is a JSON array."""
     values: list[Any] = _json_decoder.decode(text)
-    if {list, dict, bool}.isdisjoint(map(type, values)):
+    # Searching the text is faster than inspecting each value. Both true and false contain an e.
+    is_plain = text.find(b"[", 1) < 0 and b"{" not in text and b"e" not in text
+    if is_plain or {list, dict, bool}.isdisjoint(map(type, values)):
         return values
     return [freeze(with_strict_bools(value)) for value in values]
 

@@ -72,6 +72,12 @@ def containers(
     value: Buffer,
     keys: int,
 ) -> list[tuple[int, str, list[int], int, int, int]]: ...
+def gather(table: Buffer, ids: Buffer) -> bytes:
+    """Return `table[id]` for each id. All three are arrays of 32-bit integers."""
+
+def ranks(values: Buffer) -> bytes:
+    """Return the 32-bit rank of each of some distinct 64-bit integers."""
+
 def letters(
     f: Buffer, shape: Buffer, a: Buffer, b: Buffer, c: Buffer, ret: Buffer
 ) -> tuple[bytes, list[int]]: ...
@@ -471,10 +477,10 @@ class Transactions:
         """
     def found_execution(self) -> tuple[list[int], list[int], list[list[int]]]:
         """Return (order, snapshots, writers) of the latest successful search; see `Execution`."""
-    def flow_cycle(self, kinds: int, brief: bool) -> list[int] | None:
+    def flow_cycle(self, kinds: int) -> list[int]:
         """Return transactions that form a cycle over `kinds`, whichever writes their reads saw.
 
-        `kinds` has no rw edges. Return [] if a cycle can be avoided, and None if undecided.
+        `kinds` has no rw edges. Return [] if a cycle can be avoided.
         """
     def contradiction(self, level: str, brief: bool = False) -> list[int] | None:
         """Return transactions that violate `level`, which is causal consistency or weaker.
@@ -691,7 +697,7 @@ class Text:
     def check_logs(self, options: object) -> bytes:
         """Apply the function `check_logs` to these operations."""
     def columns(self, keyed: bool, primary: bool) -> dict[str, Any]:
-        """Return the history's columns as bytes, by name. Raise `Unusual` for unsupported values.
+        """Return the history's columns as arrays, by name. Raise `Unusual` for unusual values.
 
         The entries `keys` and `values` decode the ids in the columns. Each is a JSON array.
         """

@@ -279,6 +279,23 @@ def test_values_are_equal_in_any_spelling(tmp_path, model, written, read, are_eq
     assert check_file(path, how).verdict.valid is are_equal
 
 
+@pytest.mark.parametrize("suffix", ["csv", "jsonl"])
+@pytest.mark.parametrize("spread", [3, 100, 10_000])
+def test_numbers_of_every_length_in_any_order_mean_the_same_to_both_readers(
+    tmp_path, suffix, spread
+):
+    rng = random.Random(spread)
+    records = []
+    for i in range(400):
+        start = 10 ** (3 + i // 25) + i + rng.randrange(spread)
+        value = rng.choice([1, 1, -1]) * rng.randrange(1, 10 ** rng.randint(1, 21))
+        end = start + rng.randrange(spread)
+        records.append({"process": i, "f": "write", "start": start, "end": end, "value": value})
+    if spread == 100:
+        rng.shuffle(records)
+    assert is_scanned(write(tmp_path, records, suffix))
+
+
 def test_the_first_known_field_of_an_object_holds_the_records(tmp_path):
     path = tmp_path / "history.json"
     path.write_text(json.dumps({"data": sequential(key="ignored"), "history": sequential()}))

@@ -11,6 +11,9 @@
 #include <cstring>
 #include <stdexcept>
 #include <string_view>
+#include <utility>
+
+#include "formats/words.hpp"
 
 namespace harness {
 
@@ -62,14 +65,14 @@ class JsonScanner {
   char peek() const { return at_ < end_ ? *at_ : '\0'; }
   const char* position() const { return at_; }
 
-  void skip_space() {
+  [[gnu::always_inline]] void skip_space() {
     while (at_ < end_ && *at_ <= ' ' &&
            (*at_ == ' ' || *at_ == '\n' || *at_ == '\t' || *at_ == '\r'))
       at_++;
   }
 
   // Consumes `c` if it is the next character after any whitespace. Returns whether it was.
-  bool consume(char c) {
+  [[gnu::always_inline]] bool consume(char c) {
     if (peek() != c) skip_space();
     if (at_ == end_ || *at_ != c) return false;
     at_++;
@@ -78,7 +81,7 @@ class JsonScanner {
 
   // Consumes `text` if it comes next exactly. This compiles to integer comparisons.
   template <size_t N>
-  bool consume(const char (&text)[N]) {
+  [[gnu::always_inline]] bool consume(const char (&text)[N]) {
     if (static_cast<size_t>(end_ - at_) < N - 1 || __builtin_memcmp(at_, text, N - 1)) return false;
     at_ += N - 1;
     return true;
@@ -133,17 +136,22 @@ class JsonScanner {
     return {begin, static_cast<size_t>(at_ - begin)};
   }
 
+  // Like `consume_value`, for hot loops in which the value is usually a scalar. Each inlined copy
+  // has its own branch predictions, and the values in one place of a record tend to be alike.
+  [[gnu::always_inline]] std::string_view consume_likely_scalar() {
+    const char* after = find_plain_value_end(at_);
+    if (!after) return consume_value();
+    return {std::exchange(at_, after), after};
+  }
+
   // Consumes and returns a non-negative integer, the most common kind of value. For anything else,
   // returns -1 and consumes only whitespace.
   int64_t consume_unsigned() {
     skip_space();
-    const char* at = at_;
-    int64_t found = 0;
-    while (at < end_ && *at >= '0' && *at <= '9' && at - at_ < MAX_DIGITS)
-      found = 10 * found + (*at++ - '0');
-    bool is_number = at > at_ && (*at_ != '0' || at - at_ == 1);
-    if (!is_number || at == end_ || !is_delimiter(*at)) return -1;
-    at_ = at;
+    const char* end = words::skip_digits(at_, end_);
+    if (end == end_ || end - at_ > MAX_DIGITS || !is_delimiter(*end)) return -1;
+    int64_t found = words::parse_unsigned({at_, end});
+    if (found >= 0) at_ = end;
     return found;
   }
 
@@ -164,16 +172,16 @@ class JsonScanner {
   static bool is_delimiter(char c) { return CLASSES[static_cast<unsigned char>(c)] & END; }
 
   // Returns the end of an unsigned integer, or nullptr if there is none or it may overflow 64 bits.
-  const char* find_integer_end(const char* at) const {
+  [[gnu::always_inline]] const char* find_integer_end(const char* at) const {
     const char* begin = at;
-    while (at < end_ && *at >= '0' && *at <= '9') at++;
+    at = words::skip_digits(at, end_);
     return at == begin || at - begin > MAX_DIGITS || (*begin == '0' && at - begin > 1) ? nullptr
                                                                                        : at;
   }
 
   // Returns the end of a plain value: a non-negative integer, null, or an ASCII string without
   // escapes. Returns nullptr for anything else.
-  const char* find_plain_value_end(const char* at) const {
+  [[gnu::always_inline]] const char* find_plain_value_end(const char* at) const {
     if (at == end_) return nullptr;
     if (*at == '"') {
       do at++;

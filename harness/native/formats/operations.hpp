@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "formats/json.hpp"
+#include "large_arrays.hpp"
 
 namespace harness {
 
@@ -60,7 +61,7 @@ class OperationScanner : public Operations {
   template <typename Progress>
   OperationScanner(std::string_view text, ReadOptions dialect, Progress progress)
       : text_(text), dialect_(dialect) {
-    all.reserve(text.size() / TYPICAL_OPERATION_BYTES);  // untouched pages cost no memory
+    reserve_large(all, text.size() / TYPICAL_OPERATION_BYTES);  // untouched pages cost no memory
     for_each_event([&](const Event& event, size_t line) {
       bool is_nemesis = equals_literal(event.process, "\"nemesis\"");
       if (dialect_.own || !is_nemesis) track_time(event);
@@ -144,7 +145,7 @@ class OperationScanner : public Operations {
       run += !by_time.empty() && event.time < by_time.back().time;
       by_time.push_back({event.time, line, run});
     });
-    std::ranges::stable_sort(by_time, {}, &TimedEvent::time);
+    sort_nearly_sorted(by_time, [](const auto& a, const auto& b) { return a.time < b.time; });
     all.clear();
     names.clear();
     std::ranges::fill(in_flight_, -1);
@@ -192,9 +193,9 @@ class OperationScanner : public Operations {
       else if (json.consume("\"type\":"))
         found.type = parse_event_type(json);
       else if (json.consume("\"process\":"))
-        found.process = json.consume_value();
+        found.process = json.consume_likely_scalar();
       else if (json.consume("\"f\":"))
-        found.f = json.consume_value();
+        found.f = json.consume_likely_scalar();
       else if (json.consume("\"value\":"))
         found.value = json.consume_value(), found.standard_fields |= VALUE;
       else
@@ -268,19 +269,11 @@ class OperationScanner : public Operations {
     return numeric_process_ids_[number_];
   }
 
-  // For short strings, an inline loop is faster than a call to memcmp.
-  static bool short_strings_equal(std::string_view one, std::string_view other) {
-    if (one.size() != other.size()) return false;
-    for (size_t i = 0; i < one.size(); i++)
-      if (one[i] != other[i]) return false;
-    return true;
-  }
-
   // Returns the id of a function name, which `text` holds in quotes, and registers a new name.
   int32_t function_id(std::string_view text) {
     text = text.substr(1, text.size() - 2);
     for (size_t i = 0; i < names.size(); i++)
-      if (short_strings_equal(names[i], text)) return static_cast<int32_t>(i);
+      if (words::equal(names[i], text)) return static_cast<int32_t>(i);
     if (names.size() == MAX_NAMES || !dialect_.is_plain_function(text)) throw UnsupportedInput();
     is_write_.resize(names.size());
     is_write_.push_back(dialect_.is_write(text));
@@ -308,11 +301,11 @@ class OperationScanner : public Operations {
     if (process == static_cast<int32_t>(in_flight_.size())) in_flight_.push_back(-1);
     if (event.type != Type::invoke) return complete_operation(process, f, event, at, line);
     if (in_flight_[process] >= 0) throw UnsupportedInput();
-    if (dialect_.keyed && !dialect_.own && names[f] == "cas")
+    if (dialect_.keyed && !dialect_.own && equals_literal(names[f], "cas"))
       // Throws for the form [key, old, new], which only the Python reader supports.
       split_key_value(event.value);
     in_flight_[process] = static_cast<int32_t>(all.size());
-    Operation op{};
+    Operation& op = all.emplace_back();
     op.invoked = event.value;
     op.call = at;
     op.ret = -1;
@@ -321,7 +314,6 @@ class OperationScanner : public Operations {
     op.f = f;
     op.ended = CompletionType::info;
     op.bypasses_primary = !equals_literal(event.node, "null");
-    all.push_back(op);
   }
 
   // Completes the operation that `process` has in flight. `at` is the position in the history.
@@ -357,10 +349,11 @@ class OperationScanner : public Operations {
 
   // Checks the completion of a successful operation, and marks a read of nil for dropping.
   void check_completion(Operation& op) {
-    bool is_read = names[op.f] == "read", is_nil = equals_literal(op.completed, "null");
+    bool is_read = equals_literal(names[op.f], "read"),
+         is_nil = equals_literal(op.completed, "null");
     if (dialect_.keyed && !is_nil && op.invoked != op.completed) {
       auto [key, value] = split_key_value(op.completed);
-      if (split_key_value(op.invoked).first != key) throw UnsupportedInput();
+      if (!words::equal(split_key_value(op.invoked).first, key)) throw UnsupportedInput();
       is_nil = equals_literal(value, "null");
       if (!is_read && !is_log_operation(op)) throw UnsupportedInput();
     } else if (dialect_.keyed && is_read && !is_nil) {
@@ -402,9 +395,9 @@ class OperationScanner : public Operations {
   static std::pair<std::string_view, std::string_view> split_key_value(std::string_view text) {
     JsonScanner json(text);
     if (!json.consume('[')) throw UnsupportedInput();
-    std::string_view key = json.consume_value();
+    std::string_view key = json.consume_likely_scalar();
     if (!json.consume(',')) throw UnsupportedInput();
-    std::string_view value = json.consume_value();
+    std::string_view value = json.consume_likely_scalar();
     if (!json.consume(']')) throw UnsupportedInput();
     return {key, value};
   }

@@ -1,9 +1,11 @@
 // Orders the invocations and completions of records by time. `harness.formats.events` explains the
 // rules and chooses among them, and tests compare the two readers.
 #pragma once
+#include <numeric>
 #include <utility>
 
 #include "formats/record_times.hpp"
+#include "large_arrays.hpp"
 
 namespace harness::records {
 
@@ -34,7 +36,7 @@ inline void sort_intervals(std::vector<Interval>& ops) {
     if (a.end != b.end) return a.end < b.end;
     return a.last_line != b.last_line ? a.last_line < b.last_line : a.first_line < b.first_line;
   };
-  if (!std::is_sorted(ops.begin(), ops.end(), less)) std::sort(ops.begin(), ops.end(), less);
+  sort_nearly_sorted(ops, less);
 }
 
 // Events in the order of their lines, and stably sorted by time.
@@ -48,7 +50,7 @@ class EventOrder {
   EventOrder(const std::vector<Interval>& ops, const std::vector<EventId>& by_line,
              size_t processes) {
     std::vector<Timed> events;
-    events.reserve(by_line.size());
+    reserve_large(events, by_line.size());
     std::vector<Time> latest(processes);
     bool increases = false;
     for (EventId event : by_line) {
@@ -62,7 +64,7 @@ class EventOrder {
       events.push_back(next);
     }
     if (!increases) throw UnsupportedInput();  // the file may list the newest event first
-    std::sort(events.begin(), events.end(), [&](const Timed& a, const Timed& b) {
+    sort_nearly_sorted(events, [&](const Timed& a, const Timed& b) {
       return a.time != b.time ? a.time < b.time : line_of(ops, a.event) < line_of(ops, b.event);
     });
     find_ambiguous_ties(ops, events);
@@ -102,28 +104,27 @@ class EventOrder {
 };
 
 // Calls `emit(event, lane)` for each event of sorted operations, in real-time order,
-// and `overlaps(operation)` for an operation that starts while its process is busy.
+// and `overlaps(operation)` for an operation that starts while its process is busy. No operation
+// may end before it starts.
 template <typename Emit, typename Overlaps>
 void for_each_event(const std::vector<Interval>& ops, size_t processes, Emit emit,
                     Overlaps overlaps) {
   constexpr Time FREE = -1;
   std::vector<std::vector<Time>> lane_ends(processes);
-  std::vector<uint32_t> lane_of(ops.size());
-  std::vector<std::pair<Time, size_t>> pending;  // a min-heap of (end, operation)
+  std::vector<uint32_t> lane_of, by_end;
+  assign_large(lane_of, ops.size());
+  assign_large(by_end, ops.size());
+  std::iota(by_end.begin(), by_end.end(), 0);
+  sort_nearly_sorted(by_end,
+                     [at = ops.data()](uint32_t a, uint32_t b) { return at[a].end < at[b].end; });
   std::vector<EventId> tied;
-  for (size_t next = 0; next < ops.size() || !pending.empty();) {
-    Time now = next < ops.size() ? ops[next].start : pending[0].first;
-    if (!pending.empty()) now = std::min(now, pending[0].first);
+  for (size_t started = 0, ended = 0, count = ops.size(); ended < count;) {
+    Time now = ops[by_end[ended]].end;
+    if (started < count) now = std::min(now, ops[started].start);
     tied.clear();
-    for (; next < ops.size() && ops[next].start == now; next++) {
-      tied.push_back(2 * next);
-      pending.emplace_back(ops[next].end, next);
-      std::push_heap(pending.begin(), pending.end(), std::greater());
-    }
-    for (; !pending.empty() && pending[0].first == now; pending.pop_back()) {
-      tied.push_back(2 * pending[0].second + 1);
-      std::pop_heap(pending.begin(), pending.end(), std::greater());
-    }
+    for (; started < count && ops[started].start == now; started++) tied.push_back(2 * started);
+    for (; ended < count && ops[by_end[ended]].end == now; ended++)
+      tied.push_back(2 * by_end[ended] + 1);
     auto same_process = [&](size_t e) { return ops[e / 2].process == ops[tied[0] / 2].process; };
     if (tied.size() > 1 && std::ranges::all_of(tied, same_process))
       std::sort(tied.begin(), tied.end());

@@ -59,34 +59,39 @@ class RowReader : public Row {
   bool is_array_ = false;
   std::deque<std::string> unquoted_;  // by field; a deque, because `cells` points into it
 
-  bool skip(char c) { return at_ < end_ && *at_ == c && ++at_; }
+  [[gnu::always_inline]] bool skip(char c) { return at_ < end_ && *at_ == c && ++at_; }
 
   void read_table_row() {
     const char *begin = at_, delimiter = syntax_.delimiter;
+    auto first_cell_end = [delimiter](uint64_t word) {
+      using words::first_equal;
+      return first_equal(word, delimiter) | first_equal(word, '\n') | first_equal(word, '\r');
+    };
     line = next_line_++;
-    cells.clear();
+    size_t count = 0;
     do {
-      std::string_view found;
+      const char *from = at_, *to;
       if (skip('"')) {
-        found = read_quoted_cell();
+        std::string_view quoted = read_quoted_cell(count);
+        from = quoted.data();
+        to = from + quoted.size();
       } else {
-        const char* at = at_;
-        while (at < end_ && *at != delimiter && *at != '\n' && *at != '\r') at++;
-        found = {at_, at};
-        at_ = at;
+        at_ = to = words::find(from, end_, first_cell_end);
       }
-      while (found.starts_with(' ')) found.remove_prefix(1);
-      while (found.ends_with(' ')) found.remove_suffix(1);
-      cells.push_back(found);
-    } while (cells.size() < MAX_FIELDS && skip(delimiter));
+      while (from < to && *from == ' ') from++;
+      while (from < to && to[-1] == ' ') to--;
+      if (count == cells.size()) cells.emplace_back();
+      cells[count++] = {from, to};
+    } while (count < MAX_FIELDS && skip(delimiter));
+    if (count < cells.size()) cells.resize(count);
     text = {begin, at_};
     skip('\r');
     if (!skip('\n') && at_ < end_) throw UnsupportedInput();
   }
 
-  std::string_view read_quoted_cell() {
-    if (unquoted_.size() <= cells.size()) unquoted_.resize(cells.size() + 1);
-    std::string& found = unquoted_[cells.size()];
+  std::string_view read_quoted_cell(size_t field) {
+    if (unquoted_.size() <= field) unquoted_.resize(field + 1);
+    std::string& found = unquoted_[field];
     found.clear();
     while (at_ < end_ && found.size() < MAX_QUOTED_BYTES) {
       char c = *at_++;
@@ -199,8 +204,7 @@ class RowReader : public Row {
 
   // Finds the end of a value. `CellShapes` validates it, or leaves that to Python.
   std::string_view read_value() {
-    const char *begin = at_, *at = at_;
-    while (at < end_ && is_digit(*at)) at++;
+    const char *begin = at_, *at = words::skip_digits(at_, end_);
     for (size_t depth = 0; at < end_;) {
       char c = *at++;
       if (!depth && (c == ',' || c == '}' || c == ']' || c <= ' ')) {

@@ -10,16 +10,12 @@
 namespace harness::records {
 
 using Hash = uint64_t;
-
-inline Hash mix(Hash hash, uint64_t item) {
-  hash = (std::rotl(hash, 23) + 0x9e3779b97f4a7c15) * 0xbf58476d1ce4e5b9 ^ item;
-  hash = (hash ^ hash >> 31) * 0x94d049bb133111eb;
-  return hash ^ hash >> 29;
-}
+using words::hash_text;
+using words::mix;
 
 // Hashes a text after applying `fold` to each character.
-template <typename Fold = std::identity>
-Hash hash_text(std::string_view text, Fold fold = {}) {
+template <typename Fold>
+Hash hash_folded(std::string_view text, Fold fold) {
   Hash hash = text.size();
   uint64_t block = 0;
   for (size_t i = 0; i < text.size(); i++) {
@@ -32,7 +28,7 @@ Hash hash_text(std::string_view text, Fold fold = {}) {
 // Hashes a cell, ignoring case and quotes.
 inline Hash hash_word(std::string_view text) {
   if (text.size() > 1 && text.starts_with('"')) text = text.substr(1, text.size() - 2);
-  return hash_text(text, [](char c) { return c >= 'A' && c <= 'Z' ? c + 32 : c; });
+  return hash_folded(text, [](char c) { return c >= 'A' && c <= 'Z' ? c + 32 : c; });
 }
 
 // Hashes a text so that v17 equals v18, and req-3fa8 equals req-09bc: digits and hexadecimal ids
@@ -51,7 +47,7 @@ inline Hash hash_without_ids(std::string_view text) {
     }
     bool is_id = has_digit && is_hexadecimal && end - begin >= 4;
     std::string_view kept = is_id ? text.substr(end, 1) : text.substr(begin, end - begin + 1);
-    hash = mix(hash + is_id, hash_text(kept, [](char c) { return is_digit(c) ? '1' : c; }));
+    hash = mix(hash + is_id, hash_folded(kept, [](char c) { return is_digit(c) ? '1' : c; }));
   }
   return hash;
 }
@@ -83,6 +79,7 @@ class CellShapes {
 
   CellShape of(std::string_view cell, bool is_json, Use use) {
     if (cell.empty()) return literal(cell);
+    if (words::parse_unsigned(cell) > 0) return is_word(cell) ? literal(cell) : CellShape{INTEGER};
     if (is_number(cell)) return of_number(cell, use);
     if (cell[0] != '[' && cell[0] != '{') return of_text(cell, is_json, use);
     if (use == Use::key || use == Use::process) return literal(cell);
@@ -129,9 +126,14 @@ class CellShapes {
            cell.find_first_not_of("0123456789+-", exponent + 1) == cell.npos;
   }
 
+  bool is_word(std::string_view number) const {
+    for (const std::string& word : numbers_)
+      if (words::equal(word, number)) return true;
+    return false;
+  }
+
   CellShape of_number(std::string_view cell, Use use) const {
-    for (const std::string& number : numbers_)
-      if (number[0] == cell[0] && number == cell) return literal(cell);
+    if (is_word(cell)) return literal(cell);
     std::string_view digits = cell.substr(cell[0] == '-');
     bool is_whole = std::ranges::all_of(digits, [](char c) { return is_digit(c); });
     if (is_whole && digits[0] != '0') return {INTEGER};

@@ -36,7 +36,7 @@ struct Placeholder {
     if (!members.empty()) return add_pairs(out, cell);
     if (cell.starts_with('[') || cell.starts_with('{')) return add_compact(out, cell);
     if (in_string && cell.starts_with('"')) return out.add(cell.substr(1, cell.size() - 2));
-    if (rows.is_json || is_number(cell)) return out.add(cell);
+    if (rows.is_json || words::parse_unsigned(cell) >= 0 || is_number(cell)) return out.add(cell);
     if (!in_string) out.add('"');
     for (char c : cell) {
       if (c == '"' || c == '\\') out.add('\\');

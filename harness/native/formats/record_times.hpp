@@ -24,6 +24,7 @@ constexpr auto POWERS_OF_TEN = [] {
 
 // Returns a time multiplied by 10^`exponent`, and rounded half up.
 inline Time shifted(Time time, int exponent) {
+  if (exponent == 0 && time < POWERS_OF_TEN[MAX_TIME_DIGITS]) return time;
   if (exponent < -MAX_TIME_DIGITS) return 0;
   if (exponent < 0) return (time + POWERS_OF_TEN[-exponent] / 2) / POWERS_OF_TEN[-exponent];
   if (exponent > MAX_TIME_DIGITS || time >= POWERS_OF_TEN[MAX_TIME_DIGITS - exponent])
@@ -78,6 +79,7 @@ class TimeParser {
         parse_minute_(std::move(parse_minute)) {}
 
   Form form(std::string_view cell, bool is_duration) {
+    if (words::parse_unsigned(cell) >= 0) return NUMBER;
     std::optional<Decimal> number = parse_number(cell);
     if (number && is_duration) {
       has_fractional_durations |= number->places > 0;
@@ -90,6 +92,8 @@ class TimeParser {
   Time parse(const Row& row, const TimeField& from) {
     if (from.field < 0) return 0;
     std::string_view cell = row.cell(from.field);
+    if (int64_t whole = words::parse_unsigned(cell); whole >= 0)
+      return shifted(whole, places + from.exponent);
     if (std::optional<Decimal> number = parse_number(cell)) {
       if (from.is_duration) number->round_to(duration_places_);
       has_fraction |= number->places > 0;

@@ -1,7 +1,5 @@
 // The operations of a file of records, after their templates have been filled in.
 #pragma once
-#include <deque>
-
 #include "formats/record_order.hpp"
 #include "formats/record_templates.hpp"
 #include "formats/text_ids.hpp"
@@ -20,7 +18,7 @@ class Translation {
   static constexpr size_t MAX_WARNINGS = 10;  // further overlaps are only counted
 
   // --- the input, which `Records` adds
-  std::deque<Template> templates;
+  std::vector<Template> templates;
   std::vector<Interval> ops;
   std::vector<EventId> events;  // in the order of the lines, if the records are events
   TextBuffer values;
@@ -51,7 +49,8 @@ class Translation {
     std::vector<EventId> input = std::exchange(events, {});
     if (order == Order::times) input = std::move(time_order_.value().by_time);
     time_order_.reset();
-    events.reserve(2 * ops.size());
+    reserve_large(events, 2 * ops.size());
+    is_in_time_order_ = order != Order::lines;
     if (order != Order::intervals) {
       for (EventId event : input) append_event(event, 0);
       return;
@@ -68,9 +67,10 @@ class Translation {
   // Returns the arranged operations, whose `line` and `end_line` are the ids of their events.
   Operations operations() const {
     Operations found;
-    found.all.reserve(ops.size());
+    reserve_large(found.all, ops.size());
     found.timed = is_timed();
-    std::vector<uint32_t> position(ops.size());
+    std::vector<uint32_t> position;
+    assign_large(position, ops.size());
     std::vector<int32_t> function_ids(templates.size(), -1), process_ids(processes.size(), -1);
     TextIds functions;
     int32_t sessions = 0;
@@ -118,17 +118,20 @@ class Translation {
   std::optional<EventOrder> time_order_;
   Time origin_ = 0;
   int exponent_ = 0;
+  bool is_in_time_order_ = false;
 
   Time nanoseconds(Time time) const { return shifted(time - origin_, exponent_); }
 
   std::string_view value_of(EventId event) const {
     const Interval& op = ops[event / 2];
-    return event % 2 ? values.text().substr(op.values + op.invoked_bytes, op.completed_bytes)
-                     : values.text().substr(op.values, op.invoked_bytes);
+    const char* invoked = values.text().data() + op.values;
+    if (event % 2) return {invoked + op.invoked_bytes, op.completed_bytes};
+    return {invoked, op.invoked_bytes};
   }
 
   // Returns whether the times never decrease, and are not all 0.
   bool is_timed() const {
+    if (is_in_time_order_ && !events.empty()) return nanoseconds(time_of(ops, events.back())) > 0;
     Time last = origin_;
     for (EventId event : events) {
       Time time = time_of(ops, event);

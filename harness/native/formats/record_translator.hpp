@@ -32,7 +32,7 @@ class Translator {
   Translator(std::vector<ShapeInfo> shapes, TimeParser& times, bool is_json, Derive derive,
              size_t rows)
       : shapes_(std::move(shapes)), times_(times), is_json_(is_json), derive_(std::move(derive)) {
-    out_->ops.reserve(rows);  // untouched pages cost no memory
+    reserve_large(out_->ops, rows);  // untouched pages cost no memory
   }
 
   void add(const ShapedRow& each) {

@@ -7,6 +7,8 @@
 #include <new>
 #include <string_view>
 
+#include "formats/words.hpp"
+
 namespace harness {
 
 // A growable byte buffer without a terminator.
@@ -32,6 +34,8 @@ class TextBuffer {
     char* at = reserve(piece.size() + BLOCK_BYTES);
     if (piece.size() <= BLOCK_BYTES && readable >= BLOCK_BYTES)
       std::memcpy(at, piece.data(), BLOCK_BYTES);
+    else if (piece.size() - 1 < 8)
+      words::store(at, words::load_prefix(piece));
     else
       std::memcpy(at, piece.data(), piece.size());
     size_ += piece.size();

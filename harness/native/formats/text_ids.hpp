@@ -1,11 +1,11 @@
 // Assigns dense ids to texts.
 #pragma once
 #include <cstdint>
-#include <functional>
 #include <string_view>
 #include <vector>
 
 #include "formats/text_buffer.hpp"
+#include "large_arrays.hpp"
 
 namespace harness {
 
@@ -17,16 +17,22 @@ class TextIds {
 
   // The view is valid until the next call of `id_of`.
   std::string_view text(size_t id) const {
-    return texts_.text().substr(ends_[id], ends_[id + 1] - ends_[id]);
+    return {texts_.text().data() + ends_[id], ends_[id + 1] - ends_[id]};
+  }
+
+  // Starts to load the slot that `id_of` will need, which is rarely cached in a large table.
+  void prefetch(std::string_view wanted) const {
+    __builtin_prefetch(&slots_[words::hash_text(wanted) & (slots_.size() - 1)]);
   }
 
   // Returns the id of a text. A new text gets the id `size()`.
   uint32_t id_of(std::string_view wanted) {
     if (2 * size() >= slots_.size()) grow();
-    auto hash = static_cast<uint32_t>(std::hash<std::string_view>()(wanted));
+    auto hash = static_cast<uint32_t>(words::hash_text(wanted));
     size_t at = hash & (slots_.size() - 1);
     for (; slots_[at].id != EMPTY; at = (at + 1) & (slots_.size() - 1))
-      if (slots_[at].hash == hash && text(slots_[at].id) == wanted) return slots_[at].id;
+      if (slots_[at].hash == hash && words::equal(text(slots_[at].id), wanted))
+        return slots_[at].id;
     slots_[at] = {hash, static_cast<uint32_t>(size())};
     texts_.add(wanted);
     ends_.push_back(texts_.size());
@@ -43,7 +49,8 @@ class TextIds {
   TextBuffer texts_;
 
   void grow() {
-    std::vector<Slot> larger(2 * slots_.size());
+    std::vector<Slot> larger;
+    assign_large(larger, 2 * slots_.size(), Slot{0, EMPTY});
     for (Slot slot : slots_) {
       if (slot.id == EMPTY) continue;
       size_t at = slot.hash & (larger.size() - 1);

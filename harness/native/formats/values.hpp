@@ -29,6 +29,8 @@ class ValueTokens {
   Token token(std::string_view text) {
     if (equals_literal(text, "null")) return NIL;
     char c = text[0];
+    if (int64_t number = words::parse_unsigned(text); number >= 0 && text.size() <= MAX_DIGITS)
+      return 2 * number;
     if (c == '-' || is_digit(c)) return number_token(text);
     if (c == '[') return list_token(text);
     if (c == '{') return object_token(text);

@@ -72,6 +72,7 @@ class FifoQueueChecker {
   // Checks that no value is dequeued ahead of a value that was enqueued before it.
   bool dequeues_are_in_order() {
     std::vector<const ValueLifetime*> by_in_ret, by_in_call;
+    for (auto* each : {&by_in_ret, &by_in_call}) reserve_large(*each, insertions_.lifetimes.size());
     for (const ValueLifetime& v : insertions_.lifetimes) {
       if (v.insert < 0) continue;
       if (v.in_ret != NEVER) by_in_ret.push_back(&v);
@@ -94,12 +95,14 @@ class FifoQueueChecker {
   // Checks that each dequeue that found the queue empty spans an instant at which no value is
   // certainly in the queue.
   bool empty_dequeues_are_legal() {
+    if (std::ranges::none_of(ops_, &ContainerOp::found_nothing)) return true;
     // An interval during which a value is certainly in the queue.
     struct PresenceInterval {
       int32_t from, to;
       const ValueLifetime* value;
     };
     std::vector<PresenceInterval> inside;
+    reserve_large(inside, insertions_.lifetimes.size());
     for (const ValueLifetime& v : insertions_.lifetimes)
       if (v.insert >= 0 && v.in_ret < v.out_call) inside.push_back({v.in_ret, v.out_call, &v});
     sort_by_rank(inside, [](const PresenceInterval& interval) { return interval.from; });
@@ -114,7 +117,7 @@ class FifoQueueChecker {
     }
     for (int32_t i = 0; i < static_cast<int32_t>(ops_.size()); i++) {
       const ContainerOp& op = ops_[i];
-      if (op.kind != REMOVE || op.value >= 0 || op.ret == NEVER) continue;
+      if (!op.found_nothing()) continue;
       auto after = std::upper_bound(covered.begin(), covered.end(), op.call,
                                     [](int32_t t, const auto& c) { return t < c.first.from; });
       if (after == covered.begin()) continue;

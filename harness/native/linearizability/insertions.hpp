@@ -2,6 +2,7 @@
 // the queue, stack and priority queue checks, which all require unique values.
 #pragma once
 #include "history.hpp"
+#include "large_arrays.hpp"
 
 namespace harness {
 
@@ -11,6 +12,7 @@ enum ContainerOpKind : int32_t { INSERT, REMOVE };
 // An operation on a queue, stack or priority queue. `call` and `ret` are ranks, as in `Op`.
 struct ContainerOp {
   int32_t call, ret, kind, value;  // value: an id from 0, or -1 if the container was empty
+  bool found_nothing() const { return kind == REMOVE && value < 0 && ret != NEVER; }
 };
 
 // The time that a value spends in the container: the operations that insert and remove it (or -1),
@@ -30,7 +32,7 @@ class InsertionMatcher {
   bool match(std::span<const ContainerOp> ops, int32_t values, Verdict& verdict) {
     ops_ = ops;
     verdict_ = &verdict;
-    lifetimes.assign(values, {});
+    assign_large(lifetimes, values);
     has_unknown_removals = false;
     return pair_operations() && tighten_bounds();
   }
@@ -115,11 +117,18 @@ class InsertionMatcher {
   }
 };
 
-// Replaces the times of `ops` by dense ranks from 0, and returns the number of calls and returns.
+// Replaces the times of `ops` by ranks from 0 that have few gaps, and returns the last rank plus 1.
 //
 // Slot r is the gap between the events with ranks r and r + 1. An operation can take effect in any
 // slot from `call` to `ret - 1`.
-inline int32_t rank_times_densely(std::vector<ContainerOp>& ops) {
+inline int32_t rank_times_densely(std::span<ContainerOp> ops) {
+  int32_t first = NEVER, last = 0;
+  for (const ContainerOp& op : ops) {
+    first = std::min(first, op.call);
+    last = std::max(last, op.ret == NEVER ? op.call : op.ret);
+  }
+  // An unused rank only splits a slot into two equivalent slots, so a few of them may stay.
+  if (first == 0 && static_cast<size_t>(last) < 3 * ops.size()) return last + 1;
   struct Event {
     int32_t rank;
     int32_t* time;

@@ -23,20 +23,25 @@ namespace harness {
 class PriorityQueueChecker {
  public:
   // Checks the operations of one queue. `values` is the number of distinct values, and value 0 has
-  // the highest priority.
+  // the highest priority. The times in `ops` are overwritten.
   //
   // The verdict is undecided with "not unique" if a value is inserted twice, and with "removals of
   // unknown outcome" if such removals might explain an apparent violation.
-  Verdict check(std::span<const ContainerOp> ops, int32_t values) {
-    ops_.assign(ops.begin(), ops.end());
+  Verdict check(std::span<ContainerOp> ops, int32_t values) {
+    ops_ = ops;
     int32_t slots = rank_times_densely(ops_);
     Verdict verdict;
     verdict.how = "priority queue";
     if (!insertions_.match(ops_, values, verdict)) return verdict;
-    next_.resize(slots + 2);
+    assign_large(next_, slots + 2);
     for (int32_t s = 0; s <= slots + 1; s++) next_[s] = s;
     removed_at_.assign(values, 0);
     for (int32_t value = 0; value < values; value++) {
+      if (value + PREFETCH_DISTANCE < values) {  // the order of priority jumps about in time
+        const ValueLifetime& later = insertions_.lifetimes[value + PREFETCH_DISTANCE];
+        for (int32_t slot : {later.in_ret, later.out_call})
+          __builtin_prefetch(&next_[std::min(slot, slots)]);
+      }
       const ValueLifetime& v = insertions_.lifetimes[value];
       if (v.insert < 0) continue;
       int32_t removed_at = slots;
@@ -54,7 +59,7 @@ class PriorityQueueChecker {
     }
     for (int32_t i = 0; i < static_cast<int32_t>(ops_.size()); i++) {
       const ContainerOp& op = ops_[i];
-      if (op.kind != REMOVE || op.value >= 0 || op.ret == NEVER) continue;
+      if (!op.found_nothing()) continue;
       if (next_free_slot(op.call) >= op.ret)
         return violation_verdict(verdict, values, i, op.call, op.ret,
                                  "empty while a value was inside");
@@ -64,7 +69,8 @@ class PriorityQueueChecker {
   }
 
  private:
-  std::vector<ContainerOp> ops_;
+  static constexpr int32_t PREFETCH_DISTANCE = 8;
+  std::span<ContainerOp> ops_;
   InsertionMatcher insertions_;
   // Union-find, by time slot: the next slot in which no higher-priority value is in the queue.
   std::vector<int32_t> next_;

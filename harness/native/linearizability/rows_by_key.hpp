@@ -3,6 +3,7 @@
 #include <memory>
 
 #include "history.hpp"
+#include "large_arrays.hpp"
 #include "linearizability/threads.hpp"
 
 namespace harness {
@@ -41,6 +42,8 @@ class RowsByKey {
     items_ = std::make_unique_for_overwrite<Item[]>(at);
     row = {rows_.get(), static_cast<size_t>(at)};
     items = {items_.get(), static_cast<size_t>(at)};
+    prefer_huge_pages(row.data(), row.size_bytes());
+    prefer_huge_pages(items.data(), items.size_bytes());
     run_parts_in_parallel(parts, [&](size_t part) {
       for_each_row(part, [&](size_t i, int32_t& index) {
         row[index] = static_cast<int32_t>(i);
