@@ -54,9 +54,9 @@ def as_history(txns: list[SessionSteps]) -> History:
     return History(Op(i, i, kind, who, "txn", steps) for i, (kind, who, steps) in enumerate(events))
 
 
-def saturated_verdicts(history: History) -> dict[str, bool | None]:
+def saturated_verdicts(history: History, initial: int | None = None) -> dict[str, bool | None]:
     """Return the verdicts of a search that saturates first, and verify its counterexamples."""
-    core, found = _core.Transactions(history.pairs(), False, False, None, freeze), {}
+    core, found = _core.Transactions(history.pairs(), False, False, initial, freeze), {}
     for name in SEARCHED_LEVELS:
         if forbidden_anomalies(name) & core.anomalies().keys():
             continue
@@ -98,6 +98,36 @@ def test_saturation_agrees_with_the_direct_search_on_longer_histories() -> None:
             assert valid is levels.holds(level), (seed, level)
             verdicts[valid] += 1
     assert min(verdicts[True], verdicts[False]) > 10
+
+
+def with_few_values(txns: list[SessionSteps], count: int) -> list[SessionSteps]:
+    """Map the values to 0 .. `count` - 1, where 0 is also the initial value."""
+    return [(who, [[f, k, (v or 0) % count] for f, k, v in steps]) for who, steps in txns]
+
+
+@pytest.mark.slow
+def test_discarding_candidates_keeps_executions_and_justifies_violations() -> None:
+    violations = 0
+    for seed in seeds(40):
+        rng = random.Random(seed)
+        sessions, values = rng.choice((2, 4)), rng.choice((5, 12))
+        serial = with_few_values(blind_writes(rng, 40, sessions=sessions, keys=12), values)
+        assert {*saturated_verdicts(as_history(serial), 0).values()} == {True}, seed
+        stale = blind_writes(rng, 40, sessions=sessions, keys=12, stale=0.1)
+        verdicts = saturated_verdicts(as_history(with_few_values(stale, values)), 0)
+        # Merging values only adds candidates, so it cannot introduce a violation.
+        for level, valid in saturated_verdicts(as_history(stale)).items():
+            assert verdicts[level] or not valid, (seed, level)
+        violations += [*verdicts.values()].count(False)
+    assert violations > 10
+
+
+def test_read_committed_needs_no_search_over_repeated_values() -> None:
+    # Each transaction reads a value that only later ones write, until the last breaks the chain.
+    chain: list[SessionSteps] = [(i, [["r", i // 2 + 1, 1], ["w", i // 2, 1]]) for i in range(2000)]
+    for last, valid in (([["w", 1000, 1]], True), ([["r", 0, 1], ["w", 1000, 1]], False)):
+        history = as_history([*chain, (2000, [*last])])
+        assert Levels(history.pairs(), timed=False).holds("read-committed", 0) is valid
 
 
 @pytest.mark.slow
