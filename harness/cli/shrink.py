@@ -13,6 +13,7 @@ from harness.cli.output import screen
 from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.output.verdict import print_story, print_verdict
 from harness.cli.parameters import SYSTEM_OPTIONS, Command, Time
+from harness.cli.verifying_replay import verify_minimized
 from harness.errors import Interrupted
 from harness.history.results import Design
 from harness.printing import display_path, echo
@@ -84,6 +85,7 @@ def command(run: Path, for_s: float | None, results_dir: Path, binary: str | Non
     _print_result(done, folder)
     if done.is_interrupted:
         raise Interrupted(f"interrupted; the smallest run so far is {display_path(folder.path)}")
+    verify_minimized(folder, binary)
     reproduces = done.rate is None or done.rate.failures > 0
     return 0 if done.is_reproduced and reproduces else 1
 

@@ -2,7 +2,8 @@
 
 A real server could use something that the simulator neither controls nor detects. Only a second
 run shows that. The verdict belongs to the recorded history, so no outcome of the replay changes it.
-A replay costs almost as much as the run, so a longer run is left to `harness replay`.
+A replay costs almost as much as the run, so a longer run is left to `harness replay`. A minimized
+run is always replayed, because others will rely on its reproduction.
 """
 
 from __future__ import annotations
@@ -10,10 +11,11 @@ from __future__ import annotations
 import contextlib
 import os
 import shlex
+from collections.abc import Callable
 from typing import Final
 
 from harness.campaigns.matrix import IN_MATRIX_VARIABLE
-from harness.campaigns.replay import verify
+from harness.campaigns.replay import replay, verify
 from harness.cli.output import screen
 from harness.cli.output.results import Outputs
 from harness.cli.output.text import LiveLine
@@ -39,7 +41,7 @@ def verify_by_replay(
         return
     is_text = outputs.form == "text"
     if _is_short(spec, results):
-        identical, text = _replay(spec, folder, password, quiet=not is_text)
+        identical, text = _replay(folder, lambda: verify(folder, spec, password), quiet=not is_text)
         label = "checked" if identical else "warning"
     else:
         identical, label = None, "note"
@@ -47,6 +49,17 @@ def verify_by_replay(
             f"no replay verified this run, because it exceeds {MAX_TIME_LIMIT_S} s or "
             f"{MAX_OPERATIONS:,} operations; `{_replay_command(folder)}` verifies it"
         )
+    _report(folder, identical, label, text, is_text=is_text)
+
+
+def verify_minimized(folder: Run, binary: str | None) -> None:
+    """Replay a minimized run of simulated real servers, and report the outcome."""
+    if folder.read_record().environment.binaries is not None:
+        identical, text = _replay(folder, lambda: replay(folder, binary).identical, quiet=False)
+        _report(folder, identical, "checked" if identical else "warning", text, is_text=True)
+
+
+def _report(folder: Run, identical: bool | None, label: str, text: str, *, is_text: bool) -> None:
     with contextlib.suppress(HarnessError):  # the exit code must not depend on this file
         write_json(folder.verification, {"identical": identical, "why": text})
     if is_text and screen.is_terminal():
@@ -70,14 +83,14 @@ def _replay_command(folder: Run) -> str:
 
 
 def _replay(
-    spec: Spec, folder: Run, password: str | None, *, quiet: bool
+    folder: Run, is_identical: Callable[[], bool], *, quiet: bool
 ) -> tuple[bool | None, str]:
     """Return (whether the replay was identical, or None if it did not finish; a sentence)."""
     stands = "the verdict on the recorded history stands"
     try:
         with LiveLine(quiet=quiet) as line:
             line("replaying the run to verify that it repeats (Ctrl-C skips this)")
-            identical = verify(folder, spec, password)
+            identical = is_identical()
     except KeyboardInterrupt:
         return None, f"the verifying replay was interrupted; {stands}"
     except HarnessError as e:

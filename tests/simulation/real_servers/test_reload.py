@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from pathlib import Path
 
@@ -69,6 +70,7 @@ def test_a_server_that_exits_on_its_file_fails_only_this_check(nothing_left: Pat
 
     small = nothing_left / "small"
     assert run_command(["shrink", str(checked.run.path), "--results", str(small)]) == 0
+    assert json.loads((small / "latest/replay.json").read_text())["identical"] is True
     shrunk = pipeline.load_checked_run(Run(small / "latest"))
     assert (shrunk.record.spec.gate, shrunk.results.exit_code) == ((), 1)
     assert failures(shrunk.results, shrunk.recorded)[0].id == "saved-data-unloadable"
