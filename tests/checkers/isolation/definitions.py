@@ -60,6 +60,19 @@ def history(transactions: Sequence[Txn]) -> History:
     return built_history
 
 
+def sequential_history(*txns: list[list[Any]], kinds: dict[int, str] | None = None) -> History:
+    """Return a history of consecutive transactions, each given as [process, *steps].
+
+    Args:
+        kinds: The completion type by position, for transactions that do not end with "ok".
+    """
+    ops = []
+    for i, (process, *steps) in enumerate(txns):
+        for kind in ("invoke", (kinds or {}).get(i, "ok")):
+            ops.append(Op(len(ops), len(ops), kind, process, "txn", steps))
+    return History(ops)
+
+
 def generate_transactions(rng: random.Random) -> list[Txn]:
     """Generate a few transactions on registers and lists, some of which read old versions."""
     generated: list[Txn] = []

@@ -13,7 +13,7 @@ from harness.checkers.isolation.checker import Levels
 from harness.cli import run_command
 from harness.history.columns import freeze
 from harness.native import _core
-from tests.checkers.isolation.test_rows import sequential_history
+from tests.checkers.isolation.definitions import sequential_history
 from tests.support.histories.files import jsonl, txn
 
 X1, X2, Y1 = ["w", "x", 1], ["w", "x", 2], ["w", "y", 1]

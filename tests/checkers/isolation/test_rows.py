@@ -20,24 +20,12 @@ from harness.checkers.isolation.checker import Levels
 from harness.cli import run_command
 from harness.history import History, Op
 from tests.checkers.isolation import brute_force_levels, delete_select_oracle
+from tests.checkers.isolation.definitions import sequential_history
 from tests.conftest import ROOT
 from tests.support import exploration
 from tests.support.exploration import seeds
 
 BY_KEY = "strong-partition-serializable"  # this checker does not define this level for selects
-
-
-def sequential_history(*txns: list[list[Any]], kinds: dict[int, str] | None = None) -> History:
-    """Return a history of consecutive transactions, each given as [process, *steps].
-
-    Args:
-        kinds: The completion type by position, for transactions that do not end with "ok".
-    """
-    ops = []
-    for i, (process, *steps) in enumerate(txns):
-        for kind in ("invoke", (kinds or {}).get(i, "ok")):
-            ops.append(Op(len(ops), len(ops), kind, process, "txn", steps))
-    return History(ops)
 
 
 @pytest.mark.slow
