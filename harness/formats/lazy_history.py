@@ -177,11 +177,11 @@ class LazySessionHistory(LazyHistory):
 
     def pair(self, at: int) -> Pair:
         return parse_plume_transaction(
-            *self._sessions.lines(at), 2 * at, self._keys_written_zero.__contains__
+            *self._sessions.lines(at), 2 * at, self.keys_written_zero.__contains__
         )
 
     @cached_property
-    def _keys_written_zero(self) -> Collection[str]:
+    def keys_written_zero(self) -> Collection[str]:
         """The keys to which 0 is written. For other keys, a read of 0 means the initial value."""
         if not self._sessions.has_zero_writes:  # saves a second pass over the file
             return ()

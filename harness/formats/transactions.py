@@ -19,7 +19,6 @@ from harness.formats.text import nonempty_lines, read_text
 from harness.history import History, Op
 from harness.history.operations import OpType, Pair
 
-_AWDIT = re.compile(r"([rw])\s+(\S+)\s+(\S+)\Z")
 _PLUME = re.compile(r"([rw])\(([^,()]+),([^,()]+),([^,()]+),([^,()]+)\)\Z")
 ABORTED = "-1"  # The transaction id that marks aborted transactions.
 Step = list[str | int | None]
@@ -35,16 +34,16 @@ def read_awdit(path: Path) -> History:
     steps: list[Step] = []
     done: list[tuple[int, list[Step]]] = []
     for number, line in nonempty_lines(path):
-        if set(line) == {"-"} or set(line) == {"="}:
+        step: Step = [*line.split()]
+        if len(step) == 3 and step[0] in ("r", "w"):
+            found = True
+            steps.append(step)
+        elif set(line) in ({"-"}, {"="}):
             done.append((session, steps))
             steps = []
             session += line[0] == "="
-            continue
-        match = _AWDIT.match(line)
-        if match is None:
+        else:
             raise HistoryError(f"{path}:{number}: expected 'r KEY VALUE', 'w KEY VALUE', -- or ==")
-        found = True
-        steps.append(list(match.groups()))
     if not found:
         raise HistoryError(f"{path}: the file contains no transactions")
     return _build_history([(session, "ok", steps) for session, steps in [*done, (session, steps)]])
@@ -155,11 +154,10 @@ def _build_history(transactions: list[tuple[int, OpType, list[Step]]]) -> Histor
     for session, outcome, steps in transactions:
         if not steps:
             continue
-        seen = [
-            [what, key, None if what == "r" and value in ("0", 0) and key not in written else value]
-            for what, key, value in steps
-        ]
+        for step in steps:
+            if step[2] in ("0", 0) and step[0] == "r" and step[1] not in written:
+                step[2] = None
         for kind in ("invoke", outcome):
             at = len(history)
-            history.append(Op(at, at, kind, session, "txn", seen))
+            history.append(Op(at, at, kind, session, "txn", steps))
     return history

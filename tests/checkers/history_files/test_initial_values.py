@@ -12,6 +12,7 @@ import pytest
 
 from harness.checkers.isolation import LEVELS, Isolation
 from harness.checkers.linearizability import check
+from harness.cli import run_command
 from harness.history.recorded import Recorded
 from harness.models.initial import PerKey
 from harness.models.transactions import Transactions
@@ -146,3 +147,47 @@ def test_replacing_nil_by_initial_values_keeps_every_verdict() -> None:
         assert found.valid == Isolation(level).check(Recorded(history(plain))).valid, seed
         expected = check(history(plain), Transactions()).valid
         assert check(with_values, Transactions(initial)).valid == expected, seed
+
+
+def in_session_format(name: str, sessions: list[list[str]]) -> str:
+    """Return sessions of transactions such as `r 1 0, w 1 1` as a file of AWDIT, Plume or dbcop."""
+    steps = [[[s.split() for s in t.split(", ")] for t in each] for each in sessions]
+    if name == "awdit":
+        return "\n=\n".join("\n-\n".join(each) for each in sessions).replace(", ", "\n") + "\n"
+    if name == "plume":
+        return "".join(
+            f"{f}({key},{value},{session},{100 * session + number})\n"
+            for session, each in enumerate(steps)
+            for number, transaction in enumerate(each)
+            for f, key, value in transaction
+        )
+
+    def event(f, key, value):
+        return {"Read" if f == "r" else "Write": {"variable": int(key), "version": int(value)}}
+
+    return json.dumps(
+        [[{"events": [event(*s) for s in t], "committed": True} for t in each] for each in steps]
+    )
+
+
+FLAG = ["r 1 0, r 2 0", "w 1 1", "w 1 0"]
+LOST_UPDATE = [["r 1 0, w 1 1"], ["r 1 0, w 1 1"]]
+
+
+@pytest.mark.parametrize("name", ["awdit", "plume", "dbcop"])
+@pytest.mark.parametrize(
+    ("sessions", "options", "code"),
+    [
+        ([[*FLAG, "w 1 1"]], [], 0),
+        ([[*FLAG, "w 1 1", "r 1 0"]], [], 1),
+        ([[*FLAG, "w 1 1"]], ["--initial", "null"], 1),
+        ([FLAG], [], 1),
+        ([FLAG], ["--initial", "0"], 0),
+        ([["w 1 0"], *LOST_UPDATE], [], 1),
+    ],
+)
+def test_a_flag_begins_at_zero_and_returns_to_it(tmp_path, capsys, name, sessions, options, code):
+    file = tmp_path / "history.txt"
+    file.write_text(in_session_format(name, sessions))
+    arguments = ["--format", name, "--model", "strong-session-serializable", *options]
+    assert run_command(["check", *arguments, str(file)]) == code, capsys.readouterr().out
