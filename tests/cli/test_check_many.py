@@ -282,8 +282,8 @@ def test_the_strongest_model_comes_first(folder: Path, capsys: pytest.CaptureFix
                 txn(0, ["w", "x", 2]),
                 txn(0, ["r", "x", 1]),
             ),
-            2,
-            "not decided: 1 is written twice to 'x'",
+            1,
+            "read 1 from x, but none of its 2 possible writers fits",
         ),
     ],
 )

@@ -29,11 +29,16 @@ from harness.models.initial import PerKey
 from harness.wording.sentences import format_value
 
 UNBOUNDED_CONFIGURATIONS: Final = 1 << 60  # a limit on search states that is never reached
+# The search states and model steps of a brief attempt: a fixed number, plus some per operation.
+BRIEF_CONFIGURATIONS: Final = 20_000
+BRIEF_CONFIGURATIONS_PER_OPERATION: Final = 8
 
 
-def check_linearizable(subject: HistoryUnderCheck, model: str, meter: Meter) -> Verdict:
+def check_linearizable(
+    subject: HistoryUnderCheck, model: str, meter: Meter, *, brief: bool = False
+) -> Verdict:
     instance = named_models.model(model, subject.initial, WEAK_MODELS)
-    verdict = _run_search(subject, instance, meter, model)
+    verdict = _run_search(subject, instance, meter, model, brief=brief)
     if Reason.NO_COUNTEREXAMPLE in verdict.reasons and (
         found := first_unsupported_operation(subject, model)
     ):
@@ -42,10 +47,11 @@ def check_linearizable(subject: HistoryUnderCheck, model: str, meter: Meter) -> 
     return verdict
 
 
-def try_linearizability(subject: HistoryUnderCheck, meter: Meter) -> Verdict | None:
+def try_linearizability(subject: HistoryUnderCheck, meter: Meter, *, brief: bool) -> Verdict | None:
     """Check linearizability, which implies all weaker models and needs no unique values.
 
     Returns None if no sequential model applies, or if half of the remaining time was not enough.
+    A `brief` attempt visits only a few search states for each operation.
     """
     from harness.checkers.isolation.table_model import Table  # loads the isolation checker
 
@@ -56,13 +62,15 @@ def try_linearizability(subject: HistoryUnderCheck, meter: Meter) -> Verdict | N
     try:
         with enforce_limits(None if left is None else left / 2, subject.bytes) as half:
             if subject.has_rows:
-                return _run_search(subject, Table(subject.initial), half)
-            return check_linearizable(subject, stronger, half)
+                return _run_search(subject, Table(subject.initial), half, brief=brief)
+            return check_linearizable(subject, stronger, half, brief=brief)
     except (BudgetExceeded, *MODEL_ERRORS):
         return None
 
 
-def _run_search(subject: HistoryUnderCheck, model: Model, meter: Meter, name: str = "") -> Verdict:
+def _run_search(
+    subject: HistoryUnderCheck, model: Model, meter: Meter, name: str = "", *, brief: bool
+) -> Verdict:
     """Run the linearizability search on the history.
 
     Args:
@@ -71,6 +79,9 @@ def _run_search(subject: HistoryUnderCheck, model: Model, meter: Meter, name: st
     """
     columns, pairs = subject.columns()
     budget = _search_budget(subject.how, len(columns), meter)
+    if brief:
+        limit = BRIEF_CONFIGURATIONS + BRIEF_CONFIGURATIONS_PER_OPERATION * len(columns)
+        budget = replace(budget, configurations=limit, steps=limit)
     keys = columns.keys if isinstance(subject.initial, PerKey) else ()
     models = [named_models.model(name, subject.initial, key=key) for key in keys]
     scanned, omitted = subject.scanned, None

@@ -4,6 +4,7 @@ order.
 
 from __future__ import annotations
 
+import itertools
 import random
 from collections import Counter
 
@@ -18,29 +19,34 @@ from tests.support.exploration import amount, seeds
 
 
 def hot_rows_history(count: int) -> History:
-    """Return the transactions of eight clients on a correct store, with many deletes."""
+    """Return the transactions of eight clients on a correct store, with many deletes.
+
+    A transaction takes effect some time after its invocation, so the recorded order is not serial.
+    """
     rng, state = random.Random(1), dict[int, int]()
     events: list[tuple[str, int, list]] = []
     running: dict[int, list] = {}
+    values = itertools.count(1)
     while count or running:
         client = rng.randrange(8)
-        if client in running:
+        if running.get(client):
             events.append(("ok", client, running.pop(client)))
-        elif count:
-            count -= 1
-            steps: list[list] = []
+        elif client in running:
+            steps = running[client]
             for _ in range(rng.randint(1, 4)):
                 key, roll = rng.randrange(20), rng.random()
                 if roll < 0.3:
                     steps.append(["delete", key, None])
                     state.pop(key, None)
                 elif roll < 0.6:
-                    state[key] = 8 * len(events) + len(steps)
+                    state[key] = next(values)
                     steps.append(["w", key, state[key]])
                 else:
                     steps.append(["r", key, state.get(key)])
-            events.append(("invoke", client, steps))
-            running[client] = steps
+        elif count:
+            count -= 1
+            running[client] = []
+            events.append(("invoke", client, running[client]))
     return History(Op(at, at, kind, i, "txn", steps) for at, (kind, i, steps) in enumerate(events))
 
 
