@@ -25,7 +25,6 @@ from harness.formats.layout import Layout
 from harness.history.columns import DIFFERED, Columns, freeze
 from harness.history.values.strict_bool import with_strict_bools
 from harness.native import _core
-from harness.results import write_whole
 
 VERSION = 4
 MAX_CACHE_BYTES = 2 << 30
@@ -170,6 +169,8 @@ def save(history: Path, how: list[Any], columns: Columns, layout: Layout) -> Non
             layout,
         )
         body = msgspec.msgpack.encode(stored)
+        from harness.results import write_whole  # would add a sixth to every check's start-up
+
         write_whole(_cache_file(checksum), _CRC.calc(body).to_bytes(8, "little") + body)
         _delete_oldest()
 

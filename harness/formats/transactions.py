@@ -33,16 +33,15 @@ def read_awdit(path: Path) -> History:
     session, found = 0, False
     steps: list[Step] = []
     done: list[tuple[int, list[Step]]] = []
-    for number, line in nonempty_lines(path):
-        step: Step = [*line.split()]
-        if len(step) == 3 and step[0] in ("r", "w"):
+    for number, words in enumerate(map(str.split, read_text(path).split("\n")), 1):
+        if len(words) == 3 and words[0] in ("r", "w"):
             found = True
-            steps.append(step)
-        elif set(line) in ({"-"}, {"="}):
+            steps.append([*words])
+        elif len(words) == 1 and set(words[0]) in ({"-"}, {"="}):
             done.append((session, steps))
             steps = []
-            session += line[0] == "="
-        else:
+            session += words[0][0] == "="
+        elif words:
             raise HistoryError(f"{path}:{number}: expected 'r KEY VALUE', 'w KEY VALUE', -- or ==")
     if not found:
         raise HistoryError(f"{path}: the file contains no transactions")
