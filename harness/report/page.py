@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -17,8 +18,9 @@ from harness.report.data import Document, document
 from harness.report.drawings import charts
 from harness.report.template import TEMPLATES, rendered
 from harness.results import write_whole
+from harness.results.campaigns import campaign_of
 from harness.wording.details import label_faults
-from harness.wording.simulation import describe_model
+from harness.wording.simulation import describe_simulation
 
 TEMPLATE = TEMPLATES / "report.html.j2"
 
@@ -41,13 +43,14 @@ def write_report(
 
 
 def render(
-    shown: Document, folder: Path, template: Path = TEMPLATE, connect: str = "'none'"
+    shown: Document, folder: Path, template: Path = TEMPLATE, connect: str = "'none'", **data: str
 ) -> str:
     """Return the HTML report of the run in `folder`.
 
     Args:
         template: The report template, or one that extends it.
         connect: The `connect-src` of the page's Content Security Policy.
+        data: Further variables of `template`.
     """
     record = shown.record
     return rendered(
@@ -57,16 +60,31 @@ def render(
         shown=shown,
         spec=record.spec,
         world=record.spec.world,
-        simulation=describe_model(record.environment),
+        simulation=describe_simulation(record.environment),
         kinds=list(
             dict.fromkeys(label_faults(fault.fault, shown.tested) for fault in shown.faults)
         ),
         still=charts.static_chart(shown.series, shown.axis.lanes),
         ladder=ladder(shown.ladder),
         where=_setup_rows(record),
-        logs=sorted(each.name for each in folder.glob("logs/*")),
+        logs=_log_files(folder),
+        campaign=_campaign_link(folder),
         folder="." if record.minimized else shlex.quote(str(folder)),  # it is meant to be moved
+        **data,
     )
+
+
+def _log_files(folder: Path) -> list[Path]:
+    """Return the relative paths of a run's logs. A link to a folder works only without a server."""
+    return sorted(path.relative_to(folder) for path in folder.glob("logs/**/*") if path.is_file())
+
+
+def _campaign_link(folder: Path) -> tuple[str, str] | None:
+    """Return the kind and the relative URL of the matrix or hunt that made a run, if any."""
+    campaign = campaign_of(folder)
+    if campaign is None:
+        return None
+    return campaign.kind, os.path.relpath(campaign.page, folder.resolve())
 
 
 def _setup_rows(record: RunRecord) -> dict[str, str]:

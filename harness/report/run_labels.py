@@ -1,16 +1,22 @@
 """The word and colour of a run in lists and tables, which follow its exit code.
 
-A run without results has no conclusion, so its verdict (`running` or `error`) stands in.
+A run without results has no conclusion. It is an `error`, or has `no verdict`. Only `harness serve`
+can see that such a run is still in progress, and then labels it `running`.
 """
 
 from __future__ import annotations
 
+from typing import Final
+
 from harness.results.listing import Entry
+
+IN_PROGRESS: Final = "running"
+UNFINISHED: Final = "no verdict"
 
 
 def label_of(run: Entry) -> str:
     """Return the word that leads; see `Conclusion.label`."""
-    return run.label or run.verdict
+    return run.label or (UNFINISHED if run.verdict == "running" else run.verdict)
 
 
 def tone_of(run: Entry) -> str:
@@ -20,14 +26,14 @@ def tone_of(run: Entry) -> str:
 
 def overrides_verdict(run: Entry) -> bool:
     """Return whether the verdict alone would mislead, so that it is shown second."""
-    return label_of(run) != run.verdict
+    return run.label not in ("", run.verdict)
 
 
 def label_with_verdict(run: Entry) -> str:
     """Return a text such as `valid` or `failed (verdict: valid)`."""
-    if run.has_failed_gate:
+    if run.has_failed_gate or not overrides_verdict(run):
         return label_of(run)
-    return f"{run.label} (verdict: {run.verdict})" if overrides_verdict(run) else run.verdict
+    return f"{run.label} (verdict: {run.verdict})"
 
 
 def needs_reason(run: Entry) -> bool:

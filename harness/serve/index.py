@@ -14,7 +14,7 @@ from harness.results import write_whole
 from harness.results.listing import Entry, entry, runs_below
 
 CACHE_FILE_NAME = ".runs.json"
-FORMAT = 8  # version 1 had no format field
+FORMAT = 9  # version 1 had no format field
 
 
 class _CachedEntry(msgspec.Struct, frozen=True):

@@ -70,6 +70,15 @@ def key_name(key: object) -> str:
     return str(key)
 
 
+def key_number(name: str) -> int | None:
+    """Return the numbered key that has this display name, if any; the inverse of `key_name`."""
+    for multiple, prefix in {0: "", **_KEY_PREFIXES}.items():
+        digits = name.removeprefix(prefix)
+        if name.startswith(prefix) and digits.isdecimal() and len(digits) < 20:
+            return multiple * _KEY_RANGE + int(digits)
+    return None
+
+
 @depends_only_on_key
 def key_names(op: Op) -> list[str]:
     """Return the display names of the keys that an operation uses.

@@ -49,6 +49,14 @@ def describe_model(environment: EnvironmentInfo) -> str | None:
     )
 
 
+def describe_simulation(environment: EnvironmentInfo) -> str | None:
+    """Return `describe_model`, but for every simulated run, including one of Python models."""
+    model = describe_model(environment)
+    if not environment.runs_models:
+        return model
+    return f"Python models in the simulator; {model or 'times are modelled, not measured'}"
+
+
 def _describe_zones(environment: EnvironmentInfo) -> str:
     if (zones := environment.zones) is None:
         return ""

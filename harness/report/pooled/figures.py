@@ -211,7 +211,9 @@ WRITABLE: Final = _service("writable_percent", "writable in %", _writable)
 STALE_READS: Final = Figure("stale_reads", "stale replica reads", Group.SERVICE, tally=_stale_reads)
 REPLICA_LAG: Final = _service("replica_lag_ms", "longest replica lag in ms", _replica_lag)
 FAULT_SHARE: Final = _service(
-    "under_faults_percent", "under faults in %", lambda each: _reading(each.run.fault_share, 100)
+    "under_faults_percent",
+    "time filled by faults in %",
+    lambda each: _reading(each.run.fault_share, 100),
 )._replace(is_detail=True)
 WRITE_P50: Final = _latency_figure("write_p50_ms", "write p50", WRITE_LATENCY)
 READ_P50: Final = _latency_figure("read_p50_ms", "read p50", READ_LATENCY)
