@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from harness.environments.protocol import Grudge
 from harness.wording.sentences import join_with_and
 
-MAX_NAMES = 4  # the most process names in a sentence; a longer list is abbreviated
+MAX_NAMES = 12  # the most process names on one side of a partition; the others are counted
 _CLIENT_HOST = re.compile(r"c[0-9]+")
 
 
@@ -129,7 +129,11 @@ def is_client_host(name: str) -> bool:
 
 
 def describe(grudge: Mapping[str, Sequence[str]]) -> str:
-    """Return a sentence such as `n1 was partitioned from n2 and n3`."""
+    """Return a sentence such as `n1 was partitioned from n2 and n3`.
+
+    Both sides are named. A recorded grudge omits the processes that lost no link, such as the
+    middle of a bridge, so it cannot show that a process was partitioned from all others.
+    """
     groups: dict[tuple[str, ...], list[str]] = {}
     for sink, sources in grudge.items():
         if sources:
@@ -138,8 +142,6 @@ def describe(grudge: Mapping[str, Sequence[str]]) -> str:
     clauses = []
     for sources, sinks in sorted(flows.items(), key=lambda flow: (len(flow[0]), flow)):
         one, other = _format_processes(sources), _format_processes(sinks)
-        if len(sinks) > MAX_NAMES and {*sources, *sinks} >= grudge.keys():
-            other = "all others"
         if flows.get(sinks) != sources:
             clauses.append(f"traffic from {one} to {other} was blocked")
         elif (len(sources), sources) < (len(sinks), sinks):
