@@ -30,6 +30,7 @@ VIEWER: Final = Path(__file__).with_name("viewer")
 SCRIPTS: Final = (
     "page",
     "address",
+    "jump",
     "copy",
     "operations",
     "points",

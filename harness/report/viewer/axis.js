@@ -12,8 +12,6 @@ const TICKS_PX = 20; // space for the time labels
 const SERIES = [...OUTCOME_NAMES, "median", "99th percentile"];
 const HELP =
   "Drag or Ctrl+scroll to zoom. Keys: + − zoom, ← → pan, Home resets, ↑ ↓ select an operation.";
-// Delay before a zoom is stored in the URL, because browsers rate-limit changes to the URL.
-const SETTLE_MS = 150;
 
 /** @typedef {{kind: keyof typeof ROW_HEIGHT_PX, name: string, top: number, lane?: data.Lane}} AxisRow */
 
@@ -30,7 +28,8 @@ views.set("axis", async (place, shown) => {
     place.append(axis.view);
     place.dataset.drawn = "";
     await axis.draw();
-    revealShared(place, ["from", "to", "hide"]);
+    const { plot } = axis;
+    addSubject(["from", "to", "hide"], () => jumpTo(place.parentElement ?? place, plot));
   };
   window.addEventListener("grown", draw);
   await draw();
@@ -75,13 +74,12 @@ class TimeAxis {
     this.legend = SERIES.map((name) => this.switchOf(name));
     const bar = element("div", { class: "axis-bar" }, this.zooms(), this.range, ...this.legend);
     this.view = element("div", { class: "axis-view" }, bar, this.whole, this.said, this.plot);
-    this.storing = 0; // the timer that calls `store` after a zoom
     this.listen();
     followFragment((state) => this.restore(state));
   }
 
   /**
-   * Restores the time range and the hidden series from the URL, where times are in seconds.
+   * Restores the time range, the hidden series and the selection from the URL, where times are in seconds.
    * @param {URLSearchParams} state
    */
   restore(state) {
@@ -90,17 +88,17 @@ class TimeAxis {
     for (const [i, name] of SERIES.entries())
       this.legend[i].setAttribute("aria-pressed", String(!this.off.has(name)));
     const [from, to] = ["from", "to"].map((name) => Number(state.get(name) ?? Number.NaN) * 1e6);
-    if (from >= 0 && from < this.end && from < to && Number.isFinite(to)) this.show(from, to);
-    else if (this.to - this.from < this.end) this.show(0, this.end);
-    else this.refresh();
-    clearTimeout(this.storing);
+    if (from >= 0 && from < this.end && from < to && Number.isFinite(to)) this.setRange(from, to);
+    else if (this.to - this.from < this.end) this.setRange(0, this.end);
+    this.select(rowNamed(this.points.all, state.get("op")));
   }
 
   /** Stores the time range and the hidden series in the URL. */
   store() {
     /** @param {number} time */
     const seconds = (time) => (this.to - this.from < this.end ? `${Math.round(time) / 1e6}` : "");
-    remember({ from: seconds(this.from), to: seconds(this.to), hide: [...this.off].join(",") });
+    const hide = [...this.off].join(",");
+    remember({ from: seconds(this.from), to: seconds(this.to), hide }, { continuous: true });
   }
 
   /**
@@ -116,7 +114,7 @@ class TimeAxis {
     this.lost = this.lostWrites(axis.lost);
     this.rows = this.rowsOf();
     this.wholeWidth = 0;
-    this.show(whole ? 0 : this.from, whole ? this.end : this.to);
+    this.setRange(whole ? 0 : this.from, whole ? this.end : this.to);
   }
 
   /**
@@ -203,14 +201,22 @@ class TimeAxis {
    * @param {number} from
    * @param {number} to
    */
-  show(from, to) {
+  setRange(from, to) {
     const span = Math.min(this.end, Math.max(MIN_RANGE_US, to - from));
     this.from = Math.max(0, Math.min(this.end - span, from));
     this.to = this.from + span;
     this.refresh();
-    clearTimeout(this.storing);
-    this.storing = setTimeout(() => this.store(), SETTLE_MS);
     emit("range", { from: this.from, to: this.to });
+  }
+
+  /**
+   * Shows a time range at the reader's request, and stores it in the URL.
+   * @param {number} from
+   * @param {number} to
+   */
+  show(from, to) {
+    this.setRange(from, to);
+    this.store();
   }
 
   /**
@@ -441,11 +447,13 @@ class TimeAxis {
     new ResizeObserver(() => this.refresh()).observe(this.plot);
     matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => this.refresh());
     window.addEventListener("theme", () => this.refresh());
-    window.addEventListener("jump", (event) => {
-      const { index, time } = /** @type {CustomEvent} */ (event).detail;
-      if (!this.emitting)
-        this.reach(index === undefined ? -1 : rowOf(this.points.all, index), time);
-    });
+    for (const name of ["jump", "pick"])
+      window.addEventListener(name, (event) => {
+        if (this.emitting) return;
+        const { index, time, centre = name === "jump" } = /** @type {CustomEvent} */ (event).detail;
+        this.select(index === undefined ? -1 : rowOf(this.points.all, index), time);
+        if (centre && !Number.isNaN(this.at)) this.centre(this.at);
+      });
     this.plot.addEventListener("keydown", (event) => this.press(event));
     this.plot.addEventListener("wheel", (event) => this.turn(event), { passive: false });
     this.plot.addEventListener("pointerdown", (event) => this.drag(event));
@@ -484,17 +492,32 @@ class TimeAxis {
   }
 
   /**
-   * Selects an operation or a time, and centres the view on it.
+   * Marks and describes an operation or a time. With neither, removes the mark.
    * @param {number} row
    * @param {number} [time]
    */
-  reach(row, time) {
-    const { end, call } = this.points.all;
-    const at = row < 0 ? time : Number.isFinite(end[row]) ? end[row] : call[row];
-    if (at === undefined) return;
-    [this.row, this.at] = [row, at];
-    this.said.textContent = row < 0 ? this.stood(at) : describeOperation(this.points.all, row);
-    this.centre(at);
+  select(row, time = Number.NaN) {
+    const { all } = this.points;
+    this.row = row;
+    if (row >= 0) {
+      this.at = Number.isFinite(all.end[row]) ? all.end[row] : all.call[row];
+      this.said.textContent = describeOperation(all, row);
+    } else {
+      this.at = time;
+      this.said.textContent = Number.isNaN(time) ? HELP : this.stood(time);
+    }
+    this.refresh();
+  }
+
+  /**
+   * Selects the previous or the next operation, and centres the view on it.
+   * @param {1 | -1} direction
+   */
+  selectNeighbour(direction) {
+    const row = neighbour(this.points, this.marked(), this.row, direction);
+    if (row < 0) return;
+    this.choose(row, Number.NaN, pick);
+    this.centre(this.at);
   }
 
   /**
@@ -519,14 +542,11 @@ class TimeAxis {
       "-": () => this.zoom(2),
       ArrowLeft: () => this.walk(-1),
       ArrowRight: () => this.walk(1),
-      ArrowUp: () => this.reach(neighbour(this.points, this.marked(), this.row, -1)),
-      ArrowDown: () => this.reach(neighbour(this.points, this.marked(), this.row, 1)),
+      ArrowUp: () => this.selectNeighbour(-1),
+      ArrowDown: () => this.selectNeighbour(1),
       Home: () => this.show(0, this.end),
-      Escape: () => {
-        [this.row, this.at] = [-1, Number.NaN];
-        this.refresh();
-      },
-      Enter: () => this.choose(this.row, this.marked()),
+      Escape: () => this.choose(-1, Number.NaN, pick),
+      Enter: () => this.choose(this.row, this.marked(), jumpToOperation),
     };
     const step = event.ctrlKey || event.metaKey || event.altKey ? undefined : keys[event.key];
     if (!step) return;
@@ -577,7 +597,8 @@ class TimeAxis {
       if (Math.abs(event.offsetX - begin) >= MAX_CLICK_PX) this.show(times[0], times[1]);
       else {
         const { row, time } = this.describeAt(event.offsetX, event.offsetY);
-        this.choose(row, time);
+        // On a touch screen, a tap is the only way to read about a period, so the page stays.
+        this.choose(row, time, row < 0 ? pick : jumpToOperation);
       }
     };
     const finish = /** @type {EventListener} */ (end);
@@ -590,12 +611,12 @@ class TimeAxis {
    * Selects an operation or a time, and notifies the other views.
    * @param {number} row
    * @param {number} time
+   * @param {(selection: {index?: number, time?: number}) => void} notify
    */
-  choose(row, time) {
-    [this.row, this.at] = [row, row < 0 ? time : this.points.all.end[row]];
-    this.refresh();
+  choose(row, time, notify) {
+    this.select(row, time);
     this.emitting = true;
-    emit("jump", row < 0 ? { time } : { index: this.points.all.index[row] });
+    notify(row < 0 ? { time } : { index: this.points.all.index[row] });
     this.emitting = false;
   }
 
@@ -655,4 +676,9 @@ class TimeAxis {
     }
     return found;
   }
+}
+
+/** @param {{index?: number, time?: number}} selection */
+function pick(selection) {
+  emit("pick", selection);
 }

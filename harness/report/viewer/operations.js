@@ -149,6 +149,15 @@ function rowOf(all, index) {
 }
 
 /**
+ * Returns the row of the operation that a parameter of the URL names by its history index, or -1.
+ * @param {Operations} all
+ * @param {string | null} parameter
+ */
+function rowNamed(all, parameter) {
+  return parameter === null ? -1 : rowOf(all, Number(parameter));
+}
+
+/**
  * Binary search: returns the first position whose value is at least `least`.
  * @param {ArrayLike<number>} sorted
  * @param {number} least

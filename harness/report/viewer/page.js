@@ -3,8 +3,11 @@
 // A page is complete HTML without this script. An element's `data-view` names the function in
 // `views` that makes it interactive. Views communicate only through events on the window:
 //
-// `jump`: go to an operation (`detail.index`, of its invocation) or a time (`detail.time`, in the
-// unit of `Operations.call`).
+// `jump`: go to the table's row of an operation (`detail.index`, of its invocation) or of a time
+// (`detail.time`, in the unit of `Operations.call`).
+//
+// `pick`: the reader selected an operation or a time in one view. The other views mark it, but the
+// page does not scroll. With `detail.centre`, the timeline also moves there.
 //
 // `range`: the visible time range changed.
 //
@@ -20,6 +23,7 @@
 
 /** @type {Map<string, View>} */
 const views = new Map();
+const THEME_KEY = "harness-theme"; // where the reader's choice of a theme is stored
 
 /**
  * Creates an element. Strings become text nodes, and are never parsed as HTML.
@@ -38,8 +42,8 @@ function element(tag, attributes = {}, ...inside) {
 }
 
 /**
- * @param {"jump" | "range"} name
- * @param {{index?: number, time?: number, from?: number, to?: number}} detail
+ * @param {"jump" | "pick" | "range"} name
+ * @param {{index?: number, time?: number, centre?: boolean, from?: number, to?: number}} detail
  */
 function emit(name, detail) {
   window.dispatchEvent(new CustomEvent(name, { detail }));
@@ -52,6 +56,18 @@ function toggleTheme() {
   const now = root.dataset.theme ?? (dark ? "dark" : "light");
   root.dataset.theme = now === "dark" ? "light" : "dark";
   window.dispatchEvent(new Event("theme"));
+  // A reader who returns to the system's theme follows the system again on later pages.
+  if ((root.dataset.theme === "dark") === dark) storage()?.removeItem(THEME_KEY);
+  else storage()?.setItem(THEME_KEY, root.dataset.theme);
+}
+
+/** Returns the browser's storage, or null where it is forbidden, as in a sandboxed CI artifact. */
+function storage() {
+  try {
+    return window.localStorage;
+  } catch {
+    return null;
+  }
 }
 
 /**
@@ -87,6 +103,8 @@ function startViews(within, shown) {
 
 /** The entry point: parses the embedded document, adds the theme button and starts the views. */
 async function start() {
+  const chosenTheme = storage()?.getItem(THEME_KEY);
+  if (chosenTheme) document.documentElement.dataset.theme = chosenTheme;
   const place = document.querySelector("template")?.content;
   const parts = /** @type {Text[]} */ ([...(place?.childNodes ?? [])]);
   // For a large page, loading, parsing and drawing are each long tasks, so yield between them.
@@ -106,5 +124,7 @@ async function start() {
   theme.addEventListener("click", toggleTheme);
   document.querySelector("main")?.prepend(theme);
   watchFragment();
+  watchLinks();
   startViews(document, all);
+  jumpToSubject();
 }

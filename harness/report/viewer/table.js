@@ -17,17 +17,32 @@ views.set("table", async (place, shown) => {
     filters.range = /** @type {CustomEvent} */ (event).detail;
     if (filters.follows.checked) filters.select();
   });
+  const section = place.parentElement ?? place;
   window.addEventListener("jump", async (event) => {
     const { index, time } = /** @type {CustomEvent} */ (event).detail;
-    const row = index === undefined ? lowerBound(all.call, time) : rowOf(all, index);
-    if (table.emitting || row < 0) return;
-    if (index !== undefined && !table.has(row)) await filters.clear();
-    table.mark(table.positionOf(row));
+    const row = index === undefined ? -1 : rowOf(all, index);
+    if (index !== undefined && row < 0) return;
+    await null; // lets the timeline move first, since its range can be a filter
+    await filters.selecting;
+    if (row >= 0 && !table.has(row)) await filters.clear();
+    table.select(row >= 0 ? row : table.rowNear(time));
+    table.store({ asSubject: true });
+    jumpTo(section, table.grid);
+  });
+  window.addEventListener("pick", (event) => {
+    if (table.emitting) return;
+    const { index, time } = /** @type {CustomEvent} */ (event).detail;
+    table.select(index === undefined ? -1 : rowOf(all, index));
+    if (time >= 0) table.scrollTo(table.positionOf(table.rowNear(time)));
+    table.store({ continuous: true });
   });
   window.addEventListener("grown", () => filters.select(true));
-  followFragment((state) => filters.restore(state));
-  await filters.selecting;
-  revealShared(place, Object.keys(filters.fields));
+  await followFragment(async (state) => {
+    table.restore(state);
+    await filters.restore(state);
+    table.select(table.selected);
+  });
+  addSubject([...Object.keys(filters.fields), "op", "open"], () => jumpTo(section, table.grid));
 });
 
 /** The filter controls above the table. */
@@ -79,7 +94,7 @@ class Filters {
   /** @param {URLSearchParams} state */
   restore(state) {
     for (const [name, field] of Object.entries(this.fields)) setField(field, state.get(name));
-    this.selecting = this.select();
+    return this.select();
   }
 
   store() {
@@ -94,10 +109,19 @@ class Filters {
    * Applies the filters, aborting any search that is still running.
    * @param {boolean} [grown] whether there are more operations than before
    */
-  async select(grown = false) {
+  select(grown = false) {
     const wanted = this.wanted();
-    if (JSON.stringify(wanted) === this.asked && !grown) return;
+    this.table.followsRange = wanted.range !== null;
+    if (JSON.stringify(wanted) !== this.asked || grown) this.selecting = this.apply(wanted, grown);
     this.asked = JSON.stringify(wanted);
+    return this.selecting;
+  }
+
+  /**
+   * @param {Filter} wanted
+   * @param {boolean} grown
+   */
+  async apply(wanted, grown) {
     this.ended.abort();
     this.ended = new AbortController();
     const { signal } = this.ended;
@@ -198,8 +222,12 @@ class OperationsTable {
     this.rows = null;
     this.sorted = true; // whether the rows are in time order
     this.count = 0;
-    this.active = 0; // the selected position among the filtered rows
-    this.open = -1; // the position whose details are expanded, or -1
+    this.followsRange = false; // whether the timeline's range is a filter
+    // The selection belongs to operations, so it outlasts a filter that hides them.
+    this.selected = -1; // the row of the selected operation, or -1
+    this.opened = -1; // the row whose details are expanded, or -1
+    this.active = 0; // the position of the keyboard's cursor among the filtered rows
+    this.open = -1; // the position of `opened` among the filtered rows, or -1
     this.offset = 0; // the scroll position if the table had its full height
     this.scrolled = 0; // the browser's actual scroll position
     this.due = 0;
@@ -234,7 +262,7 @@ class OperationsTable {
   }
 
   /**
-   * Replaces the displayed rows. If they are in time order, the selection stays near its operation.
+   * Replaces the displayed rows. The cursor stays at the selection, or near its old time.
    * @param {Uint32Array | null} rows
    * @param {boolean} sorted whether the rows are in time order
    */
@@ -243,9 +271,26 @@ class OperationsTable {
     this.rows = rows;
     this.sorted = sorted;
     this.count = rows ? rows.length : this.all.count;
-    this.close();
     this.grid.setAttribute("aria-rowcount", String(this.count + 1));
-    this.mark(sorted ? this.positionOf(before) : 0);
+    this.expand(this.opened);
+    if (!sorted) this.scrollTo(0);
+    else this.scrollTo(this.positionOf(this.has(this.selected) ? this.selected : before));
+  }
+
+  /** @param {URLSearchParams} state */
+  restore(state) {
+    this.selected = rowNamed(this.all, state.get("op") ?? state.get("open"));
+    this.expand(rowNamed(this.all, state.get("open")));
+  }
+
+  /**
+   * Stores the selected and the expanded operation in the URL.
+   * @param {Parameters<typeof remember>[1]} [options]
+   */
+  store(options) {
+    /** @param {number} row */
+    const index = (row) => (row < 0 ? "" : String(this.all.index[row]));
+    remember({ op: index(this.selected), open: index(this.opened) }, options);
   }
 
   /**
@@ -256,7 +301,7 @@ class OperationsTable {
     this.rows = rows;
     this.count = rows ? rows.length : this.all.count;
     this.grid.setAttribute("aria-rowcount", String(this.count + 1));
-    this.refresh();
+    this.expand(this.opened);
   }
 
   /** @param {number} position */
@@ -276,7 +321,28 @@ class OperationsTable {
 
   /** @param {number} row */
   has(row) {
-    return this.rowAt(this.positionOf(row)) === row;
+    return row >= 0 && this.count > 0 && this.rowAt(this.positionOf(row)) === row;
+  }
+
+  /**
+   * Returns the first listed row that starts at `time` or later, else the last one, or -1.
+   * @param {number} time
+   */
+  rowNear(time) {
+    const rows = this.sorted ? this.rows : this.rows?.toSorted();
+    const row = lowerBound(this.all.call, time);
+    const position = Math.min(this.count - 1, rows ? lowerBound(rows, row) : row);
+    return rows?.[position] ?? position;
+  }
+
+  /**
+   * Selects an operation, or none for -1, and scrolls to its row if that is listed.
+   * @param {number} row
+   */
+  select(row) {
+    this.selected = row;
+    if (this.has(row)) this.scrollTo(this.positionOf(row));
+    else this.refresh();
   }
 
   // --- layout: open details push the following rows down
@@ -295,10 +361,10 @@ class OperationsTable {
   }
 
   /**
-   * Selects a row and scrolls it into view.
+   * Moves the cursor to a row and scrolls that row into view.
    * @param {number} position
    */
-  mark(position) {
+  scrollTo(position) {
     this.active = Math.max(0, Math.min(this.count - 1, position));
     const { row, extra, high, faster } = this.measured();
     const top = this.active * row + (this.open >= 0 && this.active > this.open ? extra : 0);
@@ -351,7 +417,7 @@ class OperationsTable {
     line.id = `table-row-${position}`;
     line.dataset.at = String(position);
     line.setAttribute("aria-rowindex", String(position + 2));
-    line.setAttribute("aria-selected", String(position === this.active));
+    line.setAttribute("aria-selected", String(row === this.selected));
     line.setAttribute("aria-expanded", String(position === this.open));
     const texts = cellsOf(this.all, row);
     for (let i = 0; i < texts.length; i++) {
@@ -375,17 +441,51 @@ class OperationsTable {
       Home: 0,
       End: this.count - 1,
     }[event.key];
-    if (to !== undefined) this.mark(to);
+    // An arrow key first selects the row at the cursor, so that it skips no row.
+    const stays = event.key.startsWith("Arrow") && this.rowAt(this.active) !== this.selected;
+    if (to !== undefined) this.moveTo(stays ? this.active : to);
     else if (event.key === "Enter" || event.key === " ") this.choose(this.active);
-    else if (event.key === "Escape") this.close();
-    else return;
+    else if (event.key === "Escape") {
+      this.expand(-1);
+      this.store();
+    } else return;
     event.preventDefault();
   }
 
-  close() {
-    this.open = -1;
-    this.details.hidden = true;
-    this.detailsCell.replaceChildren();
+  /**
+   * Selects the row at a position, for a key that may be held down.
+   * @param {number} position
+   */
+  moveTo(position) {
+    if (!this.count) return;
+    this.scrollTo(position);
+    this.selected = this.rowAt(this.active);
+    this.announce(false);
+    this.store({ continuous: true, asSubject: true });
+  }
+
+  /**
+   * Marks the selected operation in the other views.
+   * @param {boolean} centre whether the timeline moves to the operation
+   */
+  announce(centre) {
+    this.emitting = true;
+    emit("pick", { index: this.all.index[this.selected], centre });
+    this.emitting = false;
+  }
+
+  /**
+   * Shows the details of an operation below its row, if that is listed; -1 collapses them.
+   * @param {number} row
+   */
+  expand(row) {
+    if (row !== this.opened)
+      this.detailsCell.replaceChildren(
+        ...(row < 0 ? [] : [detailsOf(this.all, row), ...this.logged(row)]),
+      );
+    this.opened = row;
+    this.open = this.has(row) ? this.positionOf(row) : -1;
+    this.details.hidden = this.open < 0;
     this.refresh();
   }
 
@@ -399,29 +499,24 @@ class OperationsTable {
     const details = element("details", {}, summary);
     const open = async () => {
       details.append(...(await logsAround(this.logs, this.all.call[row])));
-      this.mark(this.open);
+      this.scrollTo(this.open);
     };
     details.addEventListener("toggle", open, { once: true });
     return [details];
   }
 
   /**
-   * Expands or collapses the details of an operation. Expanding also selects its time on the axis.
+   * Selects an operation, and expands or collapses its details.
    * @param {number} position
    */
   choose(position) {
-    if (position === this.open || position >= this.count) {
-      this.close();
-      return;
-    }
+    if (position >= this.count) return;
     const row = this.rowAt(position);
-    this.open = position;
-    this.details.hidden = false;
-    this.detailsCell.replaceChildren(detailsOf(this.all, row), ...this.logged(row));
-    this.mark(position);
-    this.emitting = true;
-    emit("jump", { time: this.all.call[row] });
-    this.emitting = false;
+    this.expand(row === this.opened ? -1 : row);
+    this.select(row);
+    // If the timeline's range is a filter, moving it would replace the rows under the pointer.
+    this.announce(row === this.opened && !this.followsRange);
+    this.store({ asSubject: true });
   }
 }
 

@@ -57,12 +57,7 @@ function jump(event) {
   const link = event.target instanceof Element && event.target.closest("a[data-op]");
   if (!link) return;
   event.preventDefault();
-  const table = document.getElementById("operations");
-  if (table) history.pushState(null, "", location.href); // Back returns to the view before the jump
-  emit("jump", { index: Number(link.getAttribute("data-op")) });
-  if (!table) return;
-  writeFragment(table.id);
-  table.scrollIntoView();
+  jumpToOperation({ index: Number(link.getAttribute("data-op")) });
 }
 
 /** Steps through one violation. `at` is the current step, or -1 for none. */

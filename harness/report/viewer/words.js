@@ -43,9 +43,11 @@ function describeOperation(all, row) {
   const error = names.error[all.error[row]];
   const who = `${key && `key ${key}, `}client ${names.process[all.process[row]]}`;
   const outcome = `${OUTCOME_NAMES[all.outcome[row]]}${node && ` at ${node}`}`;
-  const took = `${outcome} after ${formatDuration(end[row] - call[row])}${error && `: ${error}`}`;
+  const completed = Number.isFinite(end[row]);
+  const after = completed ? `after ${formatDuration(end[row] - call[row])}` : "with no reply";
+  const took = `${outcome} ${after}${error && `: ${error}`}`;
   const words = describeValue(all, row).words.slice(0, MAX_LABEL_CHARS);
-  return asShown(`${moment(end[row], 1000)}: ${words}, ${who}, ${took}`);
+  return asShown(`${moment(completed ? end[row] : call[row], 1000)}: ${words}, ${who}, ${took}`);
 }
 
 /**
