@@ -29,13 +29,6 @@ def overrides_verdict(run: Entry) -> bool:
     return run.label not in ("", run.verdict)
 
 
-def label_with_verdict(run: Entry) -> str:
-    """Return a text such as `valid` or `failed (verdict: valid)`."""
-    if run.has_failed_gate or not overrides_verdict(run):
-        return label_of(run)
-    return f"{run.label} (verdict: {run.verdict})"
-
-
 def needs_reason(run: Entry) -> bool:
     """Return whether anything in the run failed or is unknown, even if the run passes."""
     return not run.passed or overrides_verdict(run)

@@ -21,87 +21,59 @@ from starlette.middleware.trustedhost import TrustedHostMiddleware
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, RedirectResponse, Response, StreamingResponse
 from starlette.routing import Mount, Route
-from starlette.staticfiles import StaticFiles
 
 from harness.errors import HarnessError
 from harness.pipeline import WORKLOAD_MISMATCH_ERRORS
 from harness.report.pooled.layout import lay_out
 from harness.report.pooled.table import Scenario, Table, pool_row
 from harness.report.regressions import differences
-from harness.report.template import policy, rendered
+from harness.report.template import rendered
+from harness.results.campaigns import PAGE
 from harness.results.listing import Entry
+from harness.serve.campaigns import campaigns_in
+from harness.serve.confinement import stays_within
+from harness.serve.files import REPORT, RunFiles, headers
 from harness.serve.index import Index
-from harness.serve.live import update_since
-from harness.serve.reports import Reports
-from harness.serve.runs import FILTERS, Query, list_page
+from harness.serve.live import update_since, with_state
+from harness.serve.matching import checks_of
+from harness.serve.runs import Query, filter_choices, list_page
 
 CHUNK_BYTES = 1 << 18  # the size of the chunks in which an archive is streamed
-REPORT = "report.html"
-
-
-def headers(connect: str = "'none'") -> dict[str, str]:
-    """Return the security headers for a response.
-
-    They allow only this release's own JavaScript, whatever a history contains, and connections only
-    to `connect`.
-    """
-    return {"Content-Security-Policy": policy(connect), "X-Content-Type-Options": "nosniff"}
-
-
-class RunFiles(StaticFiles):
-    """Serves the files of runs. Histories and logs are sent as text, so browsers display them."""
-
-    def __init__(self, folder: Path) -> None:
-        super().__init__(directory=folder)
-        self._reports = Reports()
-
-    async def get_response(self, path: str, scope: Any) -> Response:
-        if Path(path).name == REPORT and scope["method"] in ("GET", "HEAD"):
-            page = await run_in_threadpool(self._generated_page, str(Path(path).parent))
-            if page is not None:
-                return HTMLResponse(page, headers=headers("'self'"))
-        return await super().get_response(path, scope)
-
-    def _generated_page(self, path: str) -> str | None:
-        """Return a generated page for the run at `path`; None to serve its report.html."""
-        try:
-            folder, found = self.lookup_path(path)
-        except OSError, ValueError:  # not a valid file name
-            return None
-        return self._reports.page(Path(folder)) if found else None
-
-    def file_response(self, *args: Any, **named: Any) -> Response:
-        response = super().file_response(*args, **named)
-        response.headers.update(headers())
-        if Path(str(args[0])).suffix in (".jsonl", ".log", ".txt", ""):
-            response.headers["Content-Type"] = "text/plain; charset=utf-8"
-        return response
 
 
 class Pages:
     """The request handlers for a results folder."""
 
     def __init__(self, folder: Path) -> None:
-        self._folder = folder
-        self._index = Index(folder)
+        self._folder = folder.resolve()
+        self._index = Index(self._folder)
 
-    def runs(self, request: Request) -> HTMLResponse:
+    def _entries(self) -> list[Entry]:
+        return [with_state(run, self._folder) for run in self._index.entries()]
+
+    def runs(self, request: Request, notice: str = "") -> HTMLResponse:
         """List the runs; see `Query` for the parameters."""
         query = Query(request.query_params)
-        all_runs = self._index.entries()
+        all_runs = self._entries()
         shown = list_page(self._folder, all_runs, query)
 
         def address(run: Entry) -> str:
-            """Return the URL of a run's report, with the search text if histories matched it."""
-            found = shown.searched is not None and f"#{urlencode({'search': query.get('q')})}"
-            return f"/runs/{quote(run.path)}/{REPORT}{found or ''}"
+            """Return the URL of a run's report, filtered to the operations that a search found."""
+            if shown.searched is None:
+                return _report_url(run)
+            return f"{_report_url(run)}#{urlencode(shown.searched.filters[run.path])}"
 
         return _render_response(
             "runs.html.j2",
             listed=shown,
             query=query,
+            notice=notice,
+            selected=request.query_params.getlist("run"),
             address=address,
-            choices={name: sorted({getattr(run, name) for run in all_runs}) for name in FILTERS},
+            checks_of=checks_of,
+            choices=filter_choices(all_runs),
+            campaigns=campaigns_in(self._folder, all_runs),
+            campaign_url=lambda campaign: f"/runs/{quote(campaign.path)}/{PAGE}",
             follows=shown.searched is None and any(each.live for each in shown.live.values()),
         )
 
@@ -130,24 +102,25 @@ class Pages:
         """
         with contextlib.suppress(OSError, ValueError):  # not a valid file name
             folder = (self._folder / path).resolve()
-            if folder.is_relative_to(self._folder) and (folder / "test.json").is_file():
+            if stays_within(folder, self._folder) and (folder / "test.json").is_file():
                 return folder
         raise HTTPException(404)
 
     def compare(self, request: Request) -> HTMLResponse:
         """Compare the oldest of the selected runs with each of the others."""
-        selected = request.query_params.getlist("run")
-        by_path = {run.path: run for run in self._index.entries()}
-        if len(selected) < 2 or any(path not in by_path for path in selected):
-            raise HTTPException(400, "select at least two runs from the list to compare them")
-        runs = [by_path[path] for path in reversed(selected)]  # the list begins with the newest
+        selected = set(request.query_params.getlist("run"))
+        runs = [run for run in reversed(self._entries()) if run.path in selected]
+        if len(runs) < len(selected):
+            return self.runs(request, "A selected run is no longer in the results folder.")
+        if len(runs) < 2:
+            return self.runs(request, "Select at least two runs to compare them.")
         rows = [pool_row(f"run {n}", [run], self._folder) for n, run in enumerate(runs, 1)]
         return _render_response(
             "compare.html.j2",
             runs=runs,
             changes=[differences(runs[:1], [other]) for other in runs[1:]],
             layout=lay_out(Table([Scenario("", rows)])),
-            address=lambda run: f"/runs/{quote(run.path)}/{REPORT}",
+            address=_report_url,
         )
 
     async def archive(self, request: Request) -> StreamingResponse:
@@ -165,6 +138,10 @@ class Pages:
             headers=headers,
             background=close,
         )
+
+
+def _report_url(run: Entry) -> str:
+    return f"/runs/{quote(run.path)}/{REPORT}"
 
 
 def _zip_folder(folder: Path) -> Any:

@@ -12,6 +12,7 @@ from harness.errors import HistoryError
 from harness.history import record as runs
 from harness.results import write_whole
 from harness.results.listing import Entry, entry, runs_below
+from harness.serve.confinement import stays_within
 
 CACHE_FILE_NAME = ".runs.json"
 FORMAT = 9  # version 1 had no format field
@@ -63,7 +64,7 @@ class Index:
                 written = _results_mtime(path)
                 known = self._cached.get(name)
                 if known is None or known.written != written:
-                    found = entry(path, self._folder)
+                    found = entry(path, self._folder) if stays_within(path, self._folder) else None
                     if found is None:
                         continue
                     known, changed = _CachedEntry(written, found), True

@@ -25,9 +25,11 @@ from harness.history.results import Results, Verdict
 from harness.report.data import Document, document
 from harness.report.operation_columns import Operations
 from harness.report.page import TEMPLATE, render
+from harness.report.run_labels import IN_PROGRESS, UNFINISHED
 from harness.report.template import render_fragment
 from harness.report.timeline_lanes import Axis
 from harness.results import Run
+from harness.results.listing import Entry
 from harness.running.resolution.resolving import complete_record, workload_of
 from harness.verdicts import UNKNOWN
 
@@ -114,13 +116,31 @@ def progress(path: Path) -> Progress | None:
         return None
 
 
+def is_in_progress(path: Path) -> bool:
+    """Return whether a run without a verdict has written one of its files recently."""
+    run = Run(path)
+    for file in (run.history, run.test):  # a run that is still starting has no history
+        with contextlib.suppress(OSError):
+            if datetime.now(UTC).timestamp() - file.stat().st_mtime < ABANDONED_AFTER_S:
+                return True
+    return False
+
+
+def with_state(run: Entry, root: Path) -> Entry:
+    """Label a run as in progress if it is. That changes over time, so the index cannot store it."""
+    if run.verdict == "running" and is_in_progress(root / run.path):
+        return msgspec.structs.replace(run, label=IN_PROGRESS)
+    return run
+
+
 def page(path: Path) -> str:
     """Return the page of a run in progress, which polls for updates. Raises `HarnessError`."""
     run = Run(path)
     record = run.read_record()
     recorded = Recorded(_read_history_since(run.history, 0), record)
     template = Path(__file__).with_name("live.html.j2")
-    return render(_live_document(record, recorded, path), path, template, "'self'")
+    state = IN_PROGRESS if is_in_progress(path) else UNFINISHED
+    return render(_live_document(record, recorded, path), path, template, "'self'", state=state)
 
 
 def update_since(path: Path, since: int) -> LiveUpdate:
@@ -132,10 +152,9 @@ def update_since(path: Path, since: int) -> LiveUpdate:
     run = Run(path)
     record = run.read_record()
     report = _live_document(record, Recorded(_read_history_since(run.history, since), record), path)
-    current = progress(path)
     return LiveUpdate(
         judged=run.results.exists(),
-        live=current is None or current.live,
+        live=is_in_progress(path),
         sentence=report.headline,
         table=report.table,
         axis=report.axis,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlencode
@@ -11,11 +11,18 @@ from harness.report.overview import Grid, failure_signature, grid
 from harness.report.run_labels import label_of, needs_reason
 from harness.results.listing import Entry
 from harness.serve.live import Progress, progress
+from harness.serve.matching import RunWords, is_tag, outcomes_of, terms_of
 from harness.serve.search import SearchResult, search_histories
 
 LINES_PER_PAGE: Final = 200
 MAX_EXPANDED_RUNS: Final = 50  # runs shown when a line is expanded; the rest have their own page
-FILTERS: Final = ("verdict", "target", "workload", "nemesis")
+# For each drop-down list, the choices that select a run.
+FILTERS: Final[Mapping[str, Callable[[Entry], Collection[str]]]] = {
+    "verdict": outcomes_of,
+    "target": lambda run: [run.target],
+    "workload": lambda run: [run.workload],
+    "nemesis": lambda run: [run.nemesis],
+}
 SORTS: Final[Mapping[str, Callable[[Entry], Any]]] = {
     "started": lambda run: run.started,
     "test": lambda run: (run.test, run.seed),
@@ -47,7 +54,8 @@ class ListPage(NamedTuple):
     Attributes:
         chosen: The number of runs that match the query, out of `total`.
         live: The progress of the runs on this page that have no verdict.
-        searched: The result of searching the histories, if no summary matched the text.
+        history_terms: The terms of the search that were looked up in the histories.
+        searched: The result of searching the histories, if there are such terms.
         grid: All matching runs as a grid, instead of `lines`.
     """
 
@@ -55,6 +63,7 @@ class ListPage(NamedTuple):
     chosen: int
     total: int
     live: Mapping[str, Progress]
+    history_terms: Sequence[str]
     searched: SearchResult | None
     page: int
     more: bool
@@ -65,7 +74,9 @@ class Query:
     """The query parameters of the list of runs.
 
     Besides the `FILTERS`:
-        q: Text to find in a run's summary or, failing that, in its history.
+        q: Terms to find in a run's summary. Those that no summary has are found in its history.
+        in: `histories` to find the last term in the history even if a summary has it.
+        folder: Selects the runs below a folder, such as that of a matrix.
         since: The earliest start date.
         like: Selects the runs that failed in one way; see `failure_signature`.
         sort: A column, with a leading minus to reverse its order.
@@ -74,7 +85,9 @@ class Query:
     """
 
     def __init__(self, given: Mapping[str, str]) -> None:
-        self.params = given
+        # `run` is a selection for the comparison, which links to other pages of the list drop.
+        self.params = {name: value for name, value in given.items() if name != "run"}
+        self.terms = terms_of(self.get("q"))
         sort = given.get("sort", "")
         self.reverse = sort.startswith("-")
         self.sort = sort.removeprefix("-") if sort.removeprefix("-") in SORTS else "started"
@@ -104,16 +117,17 @@ class Query:
 def list_page(folder: Path, all_runs: Sequence[Entry], query: Query) -> ListPage:
     """Return the requested page of the list. `all_runs` is sorted newest first."""
     filtered = [run for run in all_runs if _matches_filters(run, query)]
-    wanted, searched = query.get("q"), None
-    matching = [run for run in filtered if _summary_contains(run, wanted)]
-    if wanted and (not matching or query.get("in") == "histories"):
-        searched = search_histories(folder, filtered, wanted)
-        matching = searched.entries
+    matching, history_terms = _search_summaries(filtered, all_runs, query)
+    searched = None
+    if history_terms:
+        searched = search_histories(folder, matching, history_terms)
+        matching = [run for run in matching if run.path in searched.filters]
     descending = query.order(query.sort) == "descending"
     if (query.sort, descending) != ("started", True):
         matching.sort(key=SORTS[query.sort], reverse=descending)
+    page = ListPage([], len(matching), len(all_runs), {}, history_terms, searched, 0, False, None)
     if query.get("view") == "grid":
-        return ListPage([], len(matching), len(all_runs), {}, searched, 0, False, grid(matching))
+        return page._replace(grid=grid(matching))
     lines = _group_into_lines(matching, grouped=not query.get("like"))
     shown = lines[query.page * LINES_PER_PAGE : (query.page + 1) * LINES_PER_PAGE]
     running = [run.path for line in shown for run in line.runs if run.verdict == "running"]
@@ -121,21 +135,44 @@ def list_page(folder: Path, all_runs: Sequence[Entry], query: Query) -> ListPage
         path: done for path in running if (done := progress(folder / path)) is not None
     }
     more = len(lines) > (query.page + 1) * LINES_PER_PAGE
-    return ListPage(
-        shown, len(matching), len(all_runs), progress_by_path, searched, query.page, more, None
-    )
+    return page._replace(lines=shown, live=progress_by_path, page=query.page, more=more)
+
+
+def filter_choices(runs: Sequence[Entry]) -> dict[str, list[str]]:
+    """Return the choices of each drop-down list."""
+    return {
+        name: sorted({choice for run in runs for choice in choices_of(run) if choice})
+        for name, choices_of in FILTERS.items()
+    }
 
 
 def _matches_filters(run: Entry, query: Query) -> bool:
     return (
-        all(query.get(name) in ("", getattr(run, name)) for name in FILTERS)
+        all(query.get(name) in ("", *choices_of(run)) for name, choices_of in FILTERS.items())
+        and Path(run.path).is_relative_to(query.get("folder"))
         and query.get("like") in ("", failure_signature(run))
         and run.started >= query.get("since")
     )
 
 
-def _summary_contains(run: Entry, text: str) -> bool:
-    return text.lower() in f"{run.test} {run.version} {run.seed} {run.why}".lower()
+def _search_summaries(
+    runs: Sequence[Entry], all_runs: Sequence[Entry], query: Query
+) -> tuple[list[Entry], list[str]]:
+    """Return the runs whose summaries match the search, and the terms left for their histories."""
+    if not query.terms:
+        return [*runs], []
+    words = {run.path: RunWords(run) for run in all_runs}
+    terms, history_terms = [*query.terms], []
+    if query.get("in") == "histories":
+        history_terms.append(terms.pop())
+    listed = [e for e in terms if is_tag(e) or any(each.has(e) for each in words.values())]
+    history_terms += [term for term in terms if term not in listed]
+
+    def matches(own: RunWords) -> bool:
+        # A pasted reason may contain the word of a tag that the run lacks, such as `unknown`.
+        return all(map(own.has, listed)) or own.has_phrase(query.get("q"))
+
+    return [run for run in runs if matches(words[run.path])], history_terms
 
 
 def _group_into_lines(matching: Sequence[Entry], *, grouped: bool) -> list[Line]:

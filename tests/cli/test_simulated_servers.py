@@ -96,7 +96,7 @@ class TestOutputs:
         assert re.search(note, page.read_text())
         assert not list(tmp_path.rglob("replay.json"))
         (run,) = entries(page.parent)
-        assert re.fullmatch(SERVER, run.simulation)
+        assert re.fullmatch(SERVER, run.servers)
         code, out, _ = command(f"compare {page.parent} {page.parent}")
         assert code == 0
         assert re.search(note, " ".join(out.split()))

@@ -1,0 +1,94 @@
+"""Matches the terms of a search against the words that the list shows for a run."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Final
+
+from harness.report.run_labels import (
+    IN_PROGRESS,
+    UNFINISHED,
+    label_of,
+    needs_reason,
+    overrides_verdict,
+    tone_of,
+)
+from harness.results.listing import VERDICTS, Entry
+from harness.violations.titles import title
+
+_OUTCOME_OF_TONE: Final = {"valid": "passed", "invalid": "failed"}
+# These terms match only tags. Otherwise `fail` would find every run with a failover, and `unknown`
+# every run whose reason mentions an operation with an unknown outcome.
+_TAG_OF_TERM: Final = {
+    **{tag: tag for tag in (*VERDICTS, *_OUTCOME_OF_TONE.values(), IN_PROGRESS, UNFINISHED)},
+    "fail": "failed",
+    "pass": "passed",
+}
+_TERM: Final = re.compile(rf"(?:seed|key) [^ ,]+|{UNFINISHED}|[^ ,]+", re.IGNORECASE)
+
+
+def terms_of(text: str) -> list[str]:
+    """Split a search at spaces and commas. `seed 7`, `key 7` and `no verdict` are single terms."""
+    return _TERM.findall(" ".join(text.split()))
+
+
+def is_tag(term: str) -> bool:
+    return term.lower() in _TAG_OF_TERM
+
+
+def outcomes_of(run: Entry) -> set[str]:
+    """Return a run's leading tag, and `passed` or `failed` if that tag is green or red."""
+    return {label_of(run), _OUTCOME_OF_TONE.get(tone_of(run), label_of(run))}
+
+
+def checks_of(run: Entry) -> list[str]:
+    """Return the ids of the checks that failed or are undecided, as the list shows them."""
+    return [
+        *dict.fromkeys([*run.failed, *run.undecided, *run.gate_checks, *run.application_checks])
+    ]
+
+
+class RunWords:
+    """The searchable words of one run."""
+
+    def __init__(self, run: Entry) -> None:
+        self._tags = outcomes_of(run)
+        if overrides_verdict(run) and not run.has_failed_gate:
+            self._tags.add(run.verdict)
+        self._tags.update("passed" if e == "stopped" else e for e in (run.application, run.gate))
+        self._text = " ".join(" ".join(_shown_texts(run)).lower().split())
+
+    def has(self, term: str) -> bool:
+        """Return whether a word begins with `term`. A number must match in full."""
+        term = term.lower()
+        if term in _TAG_OF_TERM:
+            return _TAG_OF_TERM[term] in self._tags
+        end = r"(?!\d)" * term[-1].isdecimal()
+        return term in self._text and bool(re.search(rf"(?<!\w){re.escape(term)}{end}", self._text))
+
+    def has_phrase(self, text: str) -> bool:
+        """Return whether `text` is several words in their order, such as a part of the reason."""
+        words = text.split()
+        return len(words) > 1 and self.has(" ".join(words))
+
+
+def _shown_texts(run: Entry) -> Iterator[str]:
+    yield f"{run.target} {run.workload}, {run.faults or run.nemesis}"
+    if run.variant:
+        yield f"variant {run.variant}"
+    if run.bug:
+        yield f"with the deliberate bug {run.bug}"
+    yield f"seed {run.seed}, {run.servers} {run.started[:19].replace('T', ' ')}"
+    if run.is_simulated:
+        yield "simulated"
+    if overrides_verdict(run) and not run.has_failed_gate:
+        yield "database" if run.application else "verdict:"
+    if run.application:
+        yield run.subject
+    if run.gate:
+        yield "gate"
+    if needs_reason(run):
+        yield run.why
+    for check in checks_of(run):
+        yield f"{check} {title(check, check not in run.undecided)}"
