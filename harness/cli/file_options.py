@@ -45,6 +45,7 @@ from harness.violations.checks import LIMIT_FIELDS
 
 COMMANDS: Final = ("run", "hunt", "matrix")  # each can have a table with keys for it alone
 DEFAULT_FILE: Final = "test.toml"
+TYPED_ARGUMENTS: Final = "harness.typed"  # the key in `Context.meta` of the user's own arguments
 MATRIX_AXES: Final = ("target", "workload", "nemesis")
 # The parameters of `harness run` that cannot differ between the runs of a matrix.
 WHOLE_MATRIX_OPTIONS: Final = frozenset(
@@ -179,6 +180,7 @@ class CommandWithTestFile(Command):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         if ctx.resilient_parsing:
             return super().parse_args(ctx, args)
+        ctx.meta[TYPED_ARGUMENTS] = list(args)
         file = self.read_test_file(ctx, args)
         if file is None:
             remaining = super().parse_args(ctx, list(args))

@@ -6,8 +6,8 @@ import pytest
 
 from harness.campaigns.hunt import page
 from harness.campaigns.outcome import RunFailure, RunSummary, Signature
+from harness.cli.output.check_results import print_checks
 from harness.cli.output.hunts import print_hunt
-from harness.cli.output.verdict import print_checks
 from harness.cli.selftest import _progress_text
 from harness.history import events
 from harness.history.event_types.differential import Mismatch, MismatchFound, RoundsCompared

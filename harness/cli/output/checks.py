@@ -1,6 +1,6 @@
 """The output of `harness check`: a table, JSON or CSV.
 
-The `verdict` module imports the checkers of runs, so it is imported only where it is needed.
+The `check_results` module imports the checkers of runs, so it is imported only where it is needed.
 """
 
 from __future__ import annotations
@@ -176,11 +176,11 @@ def _print_details(row: Row, *, whole: bool = False) -> None:
     if screen.is_terminal():
         is_long = len(screen.wrap_text(row.why, screen.INDENT)) > screen.MAX_REASON_ROWS
         if whole or (not row.failed and (screen.is_verbose() or is_long)):
-            from harness.cli.output.verdict import check_lines
+            from harness.cli.output.check_results import check_lines
 
             screen.show(check_lines(row.results.gated_claims))
     elif screen.is_verbose() and not row.failed:
-        from harness.cli.output.verdict import print_checks
+        from harness.cli.output.check_results import print_checks
 
         print_checks(row.results.gated_claims)
     for line in (*row.explanation, *row.rule):
@@ -202,7 +202,7 @@ def _closing_block(rows: Sequence[Row]) -> list[screen.Line]:
     size = "" if operations is None else f", {format_count(operations, 'operation')}"
     counts = ""
     if _has_multiple_checks(worst):
-        from harness.cli.output.verdict import check_counts
+        from harness.cli.output.check_results import check_counts
 
         counts = check_counts(worst.results.gated_claims)
     return conclusion_block(conclusion, worst.file + size, conclusion.headline, counts)

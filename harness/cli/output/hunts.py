@@ -7,12 +7,10 @@ import shlex
 from collections.abc import Sequence
 from pathlib import Path
 
-from harness.campaigns.hunt.baseline_file import BASELINE
-from harness.campaigns.hunt.campaign import LOG, HuntState, RunEntry, latest_unknown
-from harness.campaigns.hunt.generator import could_simulate_binaries
-from harness.campaigns.hunt.groups import CRASHED, PROGRESS, Group, repeat_report
+from harness.campaigns.hunt.campaign import CitedRun, HuntState
+from harness.campaigns.hunt.groups import CRASHED, FOUND, PROGRESS, SHRUNK, Group, repeat_report
+from harness.campaigns.hunt.next_step import next_step
 from harness.campaigns.hunt.page import PAGE
-from harness.campaigns.journal import read_entries
 from harness.campaigns.selftest import NO_BUG, SearchResult
 from harness.cli.output import screen
 from harness.cli.output.conclusion import print_closing_line
@@ -28,16 +26,13 @@ from harness.cli.output.text import LiveLine
 from harness.cli.output.verdict import check_lines, print_checks
 from harness.errors import HarnessError
 from harness.judging.application_result import format_result_counts
+from harness.judging.baseline import bug_name
 from harness.printing import Styled, command_line, display_path, echo
 from harness.results import Run
 from harness.violations.harm import format_harm_counts, harm_label
 from harness.wording.sentences import format_count, join_with_and
 
-MAX_LISTED = 4  # names or reasons of each kind; the page lists all
-SIMULATION_HINT = (
-    "to search failovers under varied network delays, with failures that replay exactly, also hunt "
-    "with --env simulated"
-)
+MAX_LISTED = 4  # names or runs of each kind; the page lists all
 
 
 class HuntProgress:
@@ -68,25 +63,12 @@ class HuntProgress:
         return f" ({', '.join(trials)})" if any(trials) else ""
 
     def on_group(self, group: Group, report: Path) -> None:
-        if group.accepted:  # only the summary lists it
+        """Announce a failure as progress, so that standard output begins with the answer."""
+        if group.accepted or group.shrunk:
             return
         self._line("")
         label = Styled("found", "red", bold=True)
-        text = group.what if group.difference else f"{group.what}: {group.headline}"
-        if screen.is_terminal():
-            screen.show(
-                copyable_line("minimal", display_path(report))
-                if group.shrunk
-                else paragraph(label, text)
-            )
-        elif group.shrunk:
-            echo(f"minimal  {display_path(report)}")
-        else:
-            screen.show(screen.piped_rows(f"found    {text}"))
-        if screen.is_verbose() and not group.shrunk:
-            with contextlib.suppress(HarnessError):
-                checks = Run(report.parent).read_results().claims
-                screen.show(check_lines(checks)) if screen.is_terminal() else print_checks(checks)
+        echo(label, f"     {group.what}; see {display_path(report)}", err=True)
 
 
 def _format_hunt_totals(state: HuntState) -> str:
@@ -102,55 +84,45 @@ def _format_verdicts(state: HuntState) -> str:
 
 
 def print_hunt(state: HuntState, folder: Path, *, interrupted: bool = False) -> None:
-    """Print the answer, the new failures and the known bugs, then totals and the report's path."""
-    crashes = f"a process exited unexpectedly in {format_count(state.crashed, 'run')}"
-    echo()
-    _print_rows("summary", state.answer)
+    """Print the answer, the failures, the limits of the hunt, the next step and the page's path.
+
+    The page and --verbose also have the bookkeeping, which does not affect the exit code.
+    """
+    label, is_terminal = state.label(interrupted=interrupted), screen.is_terminal()
+    totals = f"{state.asked.spec.system}, {_format_hunt_totals(state)}"
+    _print_rows(label, ["; ".join(state.answer), *([] if is_terminal else [totals])])
     for position, group in enumerate(state.groups):
-        _print_group(group, state, position, folder)
-    for run in state.unjudged_runs:
-        echo()
-        _print_rows("not judged", [run.headline])
-        if run.report:
-            _print_rows("report", [display_path(folder / run.report)], copyable=True)
-        _print_command(run.command)
+        if screen.is_verbose() or not group.accepted:
+            _print_group(group, state, position, folder)
+    _print_cited_runs(state, folder)
     echo()
-    if len(state.failing_groups) > 1:
-        _print_rows("failures", [format_harm_counts(g.harm for g in state.failing_groups)])
-    if any(g.bug or g.signature for g in state.failing_groups) and (folder / BASELINE).exists():
-        _print_rows("baseline", [display_path(folder / BASELINE)], copyable=True)
-    if screen.is_terminal():
-        _print_for_terminal(state, folder, crashes, interrupted=interrupted)
-        return
-    echo(_format_hunt_totals(state))
-    if state.crashed:
-        _print_rows("crashed", [crashes, display_path(folder / CRASHED)], copyable=True)
-    _print_cost_and_gaps(state)
-    _print_unknown_and_error(state, folder)
-    if state.lack_of_evidence and not state.failing_groups:
-        _print_rows("verdict", [f"unknown: {_why_unknown(state)}"])
-    echo(f"report      {display_path(folder / PAGE)}")
-    if not interrupted:
-        label = "" if state.label() == "passed" else f"{state.label()}. "  # the line begins with it
-        print_closing_line(state.exit_code, label + _reason(state))
+    if screen.is_verbose():
+        _print_bookkeeping(state)
+    else:
+        _print_brief_bookkeeping(state)
+    _print_limits(state, folder)
+    step = next_step(state, folder)
+    _print_rows("next", [step.text])
+    _print_command(step.command, label="")
+    _print_rows("report", [display_path(folder / PAGE)], copyable=True)
+    if is_terminal:
+        reason = f"Interrupted. {_reason(state)}" if interrupted else _reason(state)
+        colour = "green" if label == "passed" else None
+        screen.show(closing_block(label, totals, reason, colour=colour))
+    elif not interrupted:
+        lead = "" if label == "passed" else f"{label}. "  # the closing line begins with `passed`
+        print_closing_line(state.exit_code, lead + _reason(state))
 
 
 def _reason(state: HuntState) -> str:
-    findings = _describe_findings(state)
-    return f"{findings.rstrip('.')}. {state.judgement}" if state.judgement else findings
-
-
-def _describe_findings(state: HuntState) -> str:
     answer = "; ".join(state.answer)
     if state.failing_groups:
         first = state.failing_groups[0]
         lead = "The worst new failure" if first.is_new else "Not accepted"
-        return f"{answer}. {lead}: {first.what if first.difference else first.headline}"
-    return _why_unknown(state) if state.lack_of_evidence else f"{answer}."
-
-
-def _why_unknown(state: HuntState) -> str:
-    return f"{state.lack_of_evidence}. {state.commonest_cause}".rstrip()
+        return f"{answer}. {lead}: {first.what}"
+    if state.lack_of_evidence:
+        return f"{state.lack_of_evidence}. {state.commonest_cause}".rstrip()
+    return f"{answer}."
 
 
 def _print_rows(label: str, rows: Sequence[str], *, copyable: bool = False) -> None:
@@ -158,8 +130,10 @@ def _print_rows(label: str, rows: Sequence[str], *, copyable: bool = False) -> N
     screen.show(labelled_rows(label, rows, copyable=copyable))
 
 
-def _print_command(command: str) -> None:
+def _print_command(command: str, label: str = "again") -> None:
     """Print a command for pasting. In a pipe, it continues on further lines after a backslash."""
+    if not command:
+        return
     options: list[list[str]] = [[]]
     for argument in shlex.split(command):
         if argument.startswith("--"):
@@ -170,7 +144,7 @@ def _print_command(command: str) -> None:
         width = screen.PIPED_INDENT + len(f"{rows[-1]} {option} \\")
         fits = screen.is_terminal() or width <= screen.PIPED_WIDTH
         rows[-1:] = [f"{rows[-1]} {option}"] if fits else [f"{rows[-1]} \\", option]
-    _print_rows("again", rows, copyable=True)
+    _print_rows(label, rows, copyable=True)
 
 
 def _print_group(group: Group, state: HuntState, position: int, folder: Path) -> None:
@@ -190,7 +164,8 @@ def _print_group(group: Group, state: HuntState, position: int, folder: Path) ->
     screen.show(value_lines(group.difference) or labelled_rows("", [group.headline]))
     _print_rows("matches", [state.describe_bug(group.bug)] if group.bug else [])
     _print_experiment(group, folder)
-    _print_rows(group.status, [group.baseline_note])
+    if state.asked.baseline or screen.is_verbose():
+        _print_rows(group.status, [group.baseline_note])
     _print_rows("warning", [group.replay_note] if group.replays is False else [])
     if not is_detailed(position):
         return
@@ -199,8 +174,16 @@ def _print_group(group: Group, state: HuntState, position: int, folder: Path) ->
     others = [what for what in dict.fromkeys(group.merged.values()) if what != group.what]
     notes = [*(group.difference.notes if group.difference else ())]
     notes += [str(group.rate)] if group.rate else []
-    notes += [group.replay_note] if group.replays else []
+    notes += [group.replay_note] if group.replays and screen.is_verbose() else []
     _print_rows("note", [*notes, *(f"also seen as {what}" for what in others)])
+    run = Run(folder / group.folder / (SHRUNK if group.shrunk else FOUND))
+    if screen.is_verbose():
+        with contextlib.suppress(HarnessError):
+            checks = run.read_results().claims
+            screen.show(check_lines(checks)) if screen.is_terminal() else print_checks(checks)
+    if run.report.exists():
+        label = "minimal" if group.shrunk else "run"
+        _print_rows(label, [display_path(run.report)], copyable=True)
     if position and group.command == state.groups[position - 1].command:
         _print_rows("note", ["from the same run as the previous failure"])
     else:
@@ -214,80 +197,81 @@ def _print_experiment(group: Group, folder: Path) -> None:
         _print_rows("repeat", [display_path(report)], copyable=True)
 
 
-def _print_known_bugs(state: HuntState) -> None:
-    """Name the known bugs by their fixing release. The page and --verbose describe each bug."""
-    for status, labels in state.known_labels_by_status().items():
-        by_fix: dict[str, list[str]] = {}
-        for label in labels:
-            by_fix.setdefault(state.describe_fix(label), []).append(label.partition(" ")[0])
-        rows = [f"{fix}: {join_with_and(ids, MAX_LISTED)}" for fix, ids in sorted(by_fix.items())]
-        if screen.is_verbose() or len(state.known_bugs) <= MAX_LISTED:
-            rows = [*map(state.describe_bug, labels)]
-        count = format_count(len(labels), "bug")
-        _print_rows("known", [f"{count} {status}:", *(f"- {row}" for row in rows)])
+def _print_cited_runs(state: HuntState, folder: Path) -> None:
+    """Print the runs that were not judged, and the first run with each reason to be unknown."""
+    unjudged = [("", run) for run in state.unjudged_runs]
+    unknown = [(f"{format_count(n, 'run')}, first with ", run) for n, run in state.unknown_samples]
+    # Unknown runs affect the exit code only if the hunt lacks evidence.
+    max_unknown = MAX_LISTED if state.lack_of_evidence and not state.failing_groups else 1
+    for label, runs, limit, noun in (
+        ("not judged", unjudged, MAX_LISTED, "more run"),
+        ("unknown", unknown, max_unknown, "more reason"),
+    ):
+        listed = runs if screen.is_verbose() else runs[:limit]
+        for lead, run in listed:
+            _print_cited_run(label, lead, run, folder)
+        if more := len(runs) - len(listed):
+            _print_rows("", [f"The report lists {format_count(more, noun)}."])
 
 
-def _print_cost_and_gaps(state: HuntState) -> None:
-    if state.by_design:
-        runs = format_count(state.by_design, "invalid run")
-        _print_rows("ignored", [f"{runs} with only failures that the target has by design"])
-    if state.unjudged:
-        runs = format_count(state.unjudged, "invalid run")
-        _print_rows("not judged", [f"{runs} in which several events may have caused a loss"])
+def _print_cited_run(label: str, lead: str, run: CitedRun, folder: Path) -> None:
+    echo()
+    _print_rows(label, [f"{lead}seed {run.seed}: {run.headline}"])
+    _print_rows("run", [display_path(folder / run.report)] if run.report else [], copyable=True)
+    _print_command(run.command)
+
+
+def _print_limits(state: HuntState, folder: Path) -> None:
+    """Print the problems and gaps that qualify the answer."""
+    if state.crashed:
+        runs = format_count(state.crashed, "run")
+        _print_rows("crashed", [f"a process exited unexpectedly in {runs}"])
+        _print_rows("", [display_path(folder / CRASHED)], copyable=True)
+    _print_rows("error", [f"most recent: {state.further_error}"] if state.further_error else [])
+    _print_rows("sweep", [state.sweep_summary] if state.sweep else [])
+    _print_rows("untested", [*state.untested, *state.refused.values()])
+
+
+def _print_brief_bookkeeping(state: HuntState) -> None:
+    """Print the accepted failures in one row each, and only count the rest."""
+    accepted = [
+        f"{bug_name(group.bug) or group.what} "
+        f"({', '.join(filter(None, [group.naming, format_count(group.times, 'run')]))})"
+        for group in state.groups
+        if group.accepted
+    ]
+    _print_rows("accepted", accepted)
+    # A misspelt entry may be the reason why a failure was not accepted.
+    if state.failing_groups and (unused := sum(map(len, state.unused_entries.values()))):
+        entries = format_count(unused, "baseline entry", "baseline entries")
+        _print_rows("unused", [f"{entries} accepted nothing (-v lists them)"])
+    by_status = state.known_labels_by_status().items()
+    known = [f"{format_count(len(labels), 'bug')} {status}" for status, labels in by_status]
+    _print_rows("known", ["; ".join(known)] if known else [])
+    untried = [format_count(len(v), kind) for kind, v in state.unexercised.by_kind().items()]
+    _print_rows("untried", [f"{join_with_and(untried)} (-v names some)"] if untried else [])
+
+
+def _print_bookkeeping(state: HuntState) -> None:
+    if len(state.failing_groups) > 1:
+        _print_rows("failures", [format_harm_counts(g.harm for g in state.failing_groups)])
+    _print_rows("judged", [state.judgement] if state.judgement else [])
     _print_rows("rules", state.rule_counts)
     entries = [f"{why}: {', '.join(names)}" for why, names in state.unused_entries.items()]
     _print_rows("unused", [f"baseline entries {each}" for each in entries])
     if state.jobs and state.cpu_s and not state.asked.simulated:
         jobs = format_count(state.jobs, "parallel job")
         _print_rows("cpu", [f"{state.cpu_s:,.0f} s including local servers, with up to {jobs}"])
-    unused = [
+    untried = [
         f"{format_count(len(names), kind)}: {join_with_and(names, MAX_LISTED)}"
         for kind, names in state.unexercised.by_kind().items()
     ]
-    _print_rows("sweep", [state.sweep_summary] if state.sweep else [])
-    _print_rows("untried", unused)
-    _print_rows("untested", state.untested)
-    _print_rows("hint", [SIMULATION_HINT] if could_simulate_binaries(state.asked.spec) else [])
-    _print_rows("refused", list(state.refused.values()))
-    _print_known_bugs(state)
+    _print_rows("untried", untried)
+    for status, bugs in state.known_bugs_by_status().items():
+        count = format_count(len(bugs), "bug")
+        _print_rows("known", [f"{count} {status}:", *(f"- {bug}" for bug in bugs)])
     avoided = [f"{trigger} in {format_count(n, 'run')}" for trigger, n in state.avoided.items()]
     _print_rows("avoided", [f"triggers of failures: {', '.join(avoided)}"] if avoided else [])
-    reasons = [
-        f"{format_count(n, 'run')}: {state.describe_reason(why)}"
-        for why, n in state.unknown_reasons.items()
-    ]
-    if more := reasons[MAX_LISTED:]:
-        reasons[MAX_LISTED:] = [f"and {format_count(len(more), 'more reason')}"]
-    if sum(state.unknown_reasons.values()) > 1:  # the latest unknown run is printed in full
-        _print_rows("unknown", reasons)
-
-
-def _print_unknown_and_error(state: HuntState, folder: Path) -> None:
-    """Print the latest error, and the reason and command of the latest unknown run."""
-    unknown = latest_unknown(read_entries(folder / LOG, RunEntry))
-    if state.error and screen.is_terminal():
-        screen.show(paragraph("error", f"most recent: {state.error}"))
-    elif state.error:
-        _print_rows("last error", [state.error])
-    if unknown is None:
-        return
-    reason = "ended with the error above" if unknown.reason == state.error else unknown.reason
-    _print_rows("unknown", [f"most recent: {reason}"])
-    _print_command(unknown.spec.command())
-
-
-def _print_for_terminal(state: HuntState, folder: Path, crashes: str, *, interrupted: bool) -> None:
-    if state.crashed:
-        screen.show(paragraph("crashed", crashes, display_path(folder / CRASHED)))
-    _print_cost_and_gaps(state)
-    _print_unknown_and_error(state, folder)
-    verdict = state.label(interrupted=interrupted)
-    reason = f"Interrupted. {_reason(state)}" if interrupted else _reason(state)
-    subject = f"{state.asked.spec.system}, {_format_hunt_totals(state)}"
-    screen.show(
-        copyable_line("report", display_path(folder / PAGE)),
-        closing_block(verdict, subject, reason, colour="green" if verdict == "passed" else None),
-    )
 
 
 def print_bug(result: SearchResult) -> None:

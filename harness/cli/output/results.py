@@ -164,6 +164,7 @@ class _CheckedRun(NamedTuple):
     folder: Run
     record: RunRecord
     summary: Summary
+    again: str = ""
 
     @property
     def name(self) -> str:
@@ -222,15 +223,19 @@ class Outputs:
             if run.suite is None:
                 self.mark_failed(index, why)
 
-    def add(self, index: int, results: Results, folder: Run) -> BaselineOutcome:
-        """Print and write a run that has a verdict; return its outcome."""
+    def add(self, index: int, results: Results, folder: Run, *, again: str = "") -> BaselineOutcome:
+        """Print and write a run that has a verdict; return its outcome.
+
+        `again` repeats the run in the user's own words. Files and JSON keep the expanded command,
+        which does not depend on a test file that may change.
+        """
         record, report, run = folder.read_record(), display_path(folder.report), self._runs[index]
         spec = record.spec
         outcome = self.gate.outcome(spec, results)
         record = self._with_applied_rule(record, results, folder)
         summary = summarize(record, results, folder.path)
         self.finished.append(outcome)
-        self._checked_runs.append(_CheckedRun(results, folder, record, summary))
+        self._checked_runs.append(_CheckedRun(results, folder, record, summary, again))
         public = record.for_publication()
         public_summary = summary if public is record else summarize(public, results, folder.path)
         properties = {
@@ -277,7 +282,7 @@ class Outputs:
         if self.form == "json":
             echo_json(_json_summary(record, results, outcome, summary, folder))
         else:
-            self._print_run(results, folder, record, outcome)
+            self._print_run(results, folder, record, outcome, again)
         return outcome
 
     def _with_applied_rule(self, record: RunRecord, results: Results, folder: Run) -> RunRecord:
@@ -293,13 +298,13 @@ class Outputs:
         return msgspec.structs.replace(record, applied=rule)
 
     def _print_run(
-        self, results: Results, folder: Run, record: RunRecord, outcome: BaselineOutcome
+        self, results: Results, folder: Run, record: RunRecord, outcome: BaselineOutcome, again: str
     ) -> None:
         gate = describe_gate(results, outcome.code)
         if self.form == "text":
             if len(self._checked_runs) > 1 and screen.is_terminal():
                 echo()
-            print_verdict(results, folder, record, known=outcome.notes, gate=gate)
+            print_verdict(results, folder, record, known=outcome.notes, gate=gate, again=again)
         elif self.lists_runs or self.form == "line" or outcome.notes:
             wrap = self.form == "brief" and screen.is_terminal()
             print_brief_verdict(results, record, wrap=wrap, gate=gate)
@@ -307,7 +312,7 @@ class Outputs:
                 echo(f"  known     {note}")
         _print_repair(results)
 
-    def interrupted(self, folder: Run) -> Interrupted:
+    def interrupted(self, folder: Run, *, again: str = "") -> Interrupted:
         """Print the verdict of an interrupted run, if it has one, and return the error to raise.
 
         The verdict covers the recorded part of the run. JSON, JUnit and the summary still report
@@ -326,9 +331,10 @@ class Outputs:
             )
             with contextlib.suppress(HarnessError):
                 results, record = folder.read_results(), folder.read_record()
-                print_verdict(results, folder, record, remarks=earlier, interrupted=True)
+                print_verdict(
+                    results, folder, record, remarks=earlier, interrupted=True, again=again
+                )
                 _print_repair(results)
-                self.explained_interruption = screen.is_terminal()
         return Interrupted(
             f"interrupted; the report of the partial run is {display_path(folder.report)}"
         )
@@ -367,11 +373,15 @@ class Outputs:
             append_fold(self.summary, None)
 
     def print_closing_line(self, code: int) -> None:
-        """End piped output with the command's outcome, which a reader of a CI log sees first."""
-        if self.form not in ("text", "brief") or screen.is_terminal():
-            return
+        """End the output with the command's outcome, which a reader of a CI log sees first."""
+        is_single = len(self._runs) == len(self._checked_runs) == 1
         servers = self._simulation_suffix()
-        if len(self._runs) == len(self._checked_runs) == 1:
+        if is_single and self.form == "text":
+            print_closing_line(code, _describe_printed_outcome(self._checked_runs[0]) + servers)
+            return
+        if self.form not in ("text", "brief") or screen.is_terminal():
+            return  # on a terminal, several runs end with the block that `close` prints
+        if is_single:
             print_closing_line(code, _describe_outcome(self._checked_runs[0]) + servers)
             return
         passed = sum(run.summary.code == PASSED for run in self._checked_runs)
@@ -426,6 +436,7 @@ class Outputs:
         if cited is not None and cites_worst:
             if with_links:
                 paths = links(cited.folder, cited.record)
+                paths["again"] = cited.again or paths["again"]
                 screen.show(*(copyable_line(name, paths[name]) for name in ("report", "again")))
             reasons.append(f"Worst run ({cited.name}): {cited.summary.reason}")
         elif cited is not None:
@@ -469,6 +480,14 @@ class Outputs:
         invalid = (run for run in self._checked_runs if run.results.valid is False)
         seeds = [str(run.record.spec.seed) for run in invalid]
         return f"Invalid seeds: {join_with_and(seeds, MAX_LISTED_SEEDS)}." if seeds else ""
+
+
+def _describe_printed_outcome(run: _CheckedRun) -> str:
+    """Return the outcome of a run whose headline stands a few lines above, and what limits it."""
+    summary, results = run.summary, run.results
+    losses = accepted_losses(results) if results.valid is True else ""
+    unreached = (each.summary for each in results.unreached_limits)
+    return "; ".join(filter(None, [summary.short_outcome, summary.failovers, losses, *unreached]))
 
 
 def _describe_outcome(run: _CheckedRun) -> str:

@@ -187,15 +187,6 @@ def closing_block(
     return [(rule,), *paragraph(Styled(verdict, colour, bold=True), *rows)]
 
 
-def height(lines: Iterable[Line]) -> int:
-    """Return the number of terminal rows that lines occupy."""
-    from rich.cells import cell_len
-
-    columns = terminal_size().columns
-    texts = ("".join(p if isinstance(p, str) else p.text for p in line) for line in lines)
-    return sum(max(1, -(-cell_len(escape_unprintable(text)) // columns)) for text in texts)
-
-
 def show(*blocks: Iterable[Line]) -> None:
     """Print blocks of lines."""
     for block in blocks:

@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from harness.cli.output.verdict import print_checks
+from harness.cli.output.check_results import print_checks
 from harness.history import events
 from harness.history.event_types.differential import (
     Mismatch,

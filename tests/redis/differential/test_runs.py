@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from harness import pipeline
-from harness.cli.output.verdict import print_checks
+from harness.cli.output.check_results import print_checks
 from harness.errors import UsageError
 from harness.history.record import PlannedFault
 from harness.redis.differential import scratch_rounds, triage, trials

@@ -1,0 +1,270 @@
+"""Selects the results, checks and warnings that a run's output shows below its story.
+
+Without `--verbose`, each fact appears once. Whatever decides the exit code is always shown: every
+failed or unknown required check, the gate, the baseline, untested limits, and what a pass excused.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from harness.cli.output import screen
+from harness.cli.output.check_results import MAX_UNTESTED, check_rows, check_status, reason_of
+from harness.cli.output.differences import differences_of
+from harness.cli.output.rows import Row, labelled
+from harness.history.record import SET_BY_HARNESS, RunRecord
+from harness.history.results import NOT_TESTED, PrincipalResult, Results, Verdict
+from harness.history.schema.exemptions import Excuse, exemption_clauses
+from harness.judging.application_result import (
+    TIME_TO_RECOVER,
+    further_possible_of,
+    possible_of,
+    warning_text,
+)
+from harness.judging.impact import lost_of_acknowledged
+from harness.manual import with_installed_pages
+from harness.report import scope
+from harness.report.pass_rule import describe_requirements
+from harness.report.run_summary import Summary
+from harness.spec import APPLICATION
+from harness.verdicts import FAILED, UNKNOWN
+from harness.violations import type_of
+from harness.wording.sentences import format_count, join_with_and
+
+# Lost writes are listed for each term (a period with one primary), for at most this many terms.
+MAX_TERMS: Final = 5
+OUTAGE: Final = "availability"  # the type of violation that exceeds --max-unavailable
+
+
+def finding_rows(
+    results: Results, record: RunRecord, summary: Summary, *, gate: str, known: Sequence[str]
+) -> list[Row]:
+    """Return the rows between a run's story and its next step.
+
+    Args:
+        gate: The result of --gate.
+        known: Notes about the known failures that the baseline file lists.
+    """
+    checks = _checks_to_list(results, record)
+    if screen.is_verbose():
+        listed, unrelated = checks, None
+        rows = labelled("result", map(str, summary.principal))
+        rows += check_rows(checks, first=summary.check)
+        context = _full_context(results)
+    else:
+        listed = {n: c for n, c in checks.items() if _needs_row(n, c, results, summary)}
+        principal = [r for r in summary.principal if not _is_restated(r, listed, results, summary)]
+        told = _check_told_by_story(results, summary)
+        rows = labelled("result", map(str, principal))
+        if told:
+            rows += labelled("invalid", [_reference_to_story(told, results)], "red")
+        rows += check_rows({n: c for n, c in listed.items() if n != told}, first=summary.check)
+        context = _brief_context(results, summary, listed, principal)
+        # The warning that restarts lose data concerns durability, and explains no outage.
+        unrelated = record.volatile if _is_about_outage(results) else None
+    return [
+        *rows,
+        *labelled("program", _application_lines(results, record)),
+        *labelled("lost", _lost_write_lines(results), "red"),
+        *labelled("gate", [gate]),
+        *labelled("known", known),
+        *context,
+        *labelled("replaced", _replacement_lines(record)),
+        *labelled("random", _random_choices(record)),
+        *labelled("note", _exit_code_notes(results)),
+        *labelled("warning", _other_warnings(results, listed, unrelated), "yellow"),
+    ]
+
+
+def _is_failure(results: Results, summary: Summary) -> bool:
+    """Return whether a violation has failed the run, so that passed checks are of no interest."""
+    return results.valid is False and summary.code == FAILED
+
+
+def _needs_row(name: str, check: Verdict, results: Results, summary: Summary) -> bool:
+    """Return whether a check has a finding that neither the counts nor a principal result state."""
+    status = check_status(name, check)
+    if status in ("failed", "unknown", "possible"):
+        return True
+    if check.valid is not True and (name in results.deciding_checks or differences_of(check)):
+        return True
+    if name == TIME_TO_RECOVER:
+        return bool(check.evidence.get("longest_s"))
+    is_principal = any(name in each.checks for each in summary.principal)
+    return check.valid is False and not is_principal and not _is_failure(results, summary)
+
+
+def _check_told_by_story(results: Results, summary: Summary) -> str:
+    """Return the failed check whose reason the headline and the story give in full, if any.
+
+    Only a check's own reason compares a figure with a limit or a deadline. The exception is an
+    outage, whose headline does so too.
+    """
+    name, check = summary.check, results.claims.get(summary.check)
+    if check is None or not check.transcript or summary.headline != results.headline:
+        return ""
+    own = [each for each in results.violations if each.claim == name]
+    if len({each.id for each in own}) != 1 or own[0] is not results.violations[0]:
+        return ""
+    is_plain = check.basis == "proof" and name not in _requested(results)
+    return name if own[0].id == OUTAGE or (is_plain and not differences_of(check)) else ""
+
+
+def _reference_to_story(name: str, results: Results) -> str:
+    option = _requested(results).get(name)
+    notes = "; ".join(filter(None, [option, f"basis: {results.claims[name].basis}"]))
+    return f"{name}: shown above ({notes})"
+
+
+def _requested(results: Results) -> Mapping[str, str]:
+    return results.requirements.requested if results.requirements else {}
+
+
+def _is_about_outage(results: Results) -> bool:
+    return {each.id for each in results.violations} == {OUTAGE} and results.cause is None
+
+
+def _is_restated(
+    result: PrincipalResult, listed: Mapping[str, Verdict], results: Results, summary: Summary
+) -> bool:
+    """Return whether a principal result only repeats the headline or the row of a check."""
+    checks = results.gated_claims
+    if not result.checks or not checks.keys() >= {*result.checks}:
+        return False
+    if all(name in listed and checks[name].valid is not True for name in result.checks):
+        return True
+    if not _is_failure(results, summary):
+        return False
+    if result.valid is True:
+        return all(checks[name].judged for name in result.checks)
+    if summary.headline != results.headline or not results.violations:
+        return False
+    if result.checks == ["loss"]:  # the headline of a lost write ends with the size of the loss
+        worst = results.violations[0]
+        return type_of(worst.kind, worst.id).rank == "lost" and bool(lost_of_acknowledged(results))
+    # A history with a lost or missed write is never linearizable.
+    return result.checks == ["linearizable"] and results.cause is not None
+
+
+def _full_context(results: Results) -> list[Row]:
+    return [
+        *labelled("required", [describe_requirements(results)]),
+        *labelled("model", [results.simulation or ""]),
+        *labelled("tested", scope.lines(results.tested, results) if results.tested else []),
+        *labelled("guarantee", results.guarantees),
+    ]
+
+
+def _brief_context(
+    results: Results,
+    summary: Summary,
+    listed: Mapping[str, Verdict],
+    principal: Sequence[PrincipalResult],
+) -> list[Row]:
+    """Return what the run tested and, unless it has failed, what it required and excused."""
+    checks, tested = results.gated_claims, results.tested
+    is_failure = _is_failure(results, summary)
+    extent = [] if tested is None else [scope.brief_line(tested, results)]
+    rows = labelled("tested", ["; ".join(filter(None, [*_count_passed(checks), *extent]))])
+    if tested is not None and not is_failure:
+        rows += labelled("tested", scope.further_lines(tested, results))
+    shown = {*listed, *(name for each in principal for name in each.checks)}
+    others = {name: check for name, check in checks.items() if name not in shown}
+    limits = (f"{n}: {c.untested_clause}" for n, c in others.items() if c.unreached_limit)
+    rows += labelled("untested", limits)
+    if is_failure:
+        return rows
+    rows += labelled("excused", (_describe_excuses(*each) for each in others.items()))
+    required = results.requirements
+    if required is not None and (required.requested or required.tolerated or required.application):
+        rows += labelled("required", [describe_requirements(results)])
+    return rows + labelled("guarantee", results.guarantees if results.valid == UNKNOWN else [])
+
+
+def _count_passed(checks: Mapping[str, Verdict]) -> list[str]:
+    """Return the number of passed checks, and the required checks that were not tested."""
+    passed = sum(check_status(name, check) == "passed" for name, check in checks.items())
+    untested = [n for n, c in checks.items() if c.is_untested and (c.judged or c.of_application)]
+    return [
+        f"{format_count(passed, 'check')} passed (-v shows all)" if passed else "",
+        f"{NOT_TESTED}: {join_with_and(untested, MAX_UNTESTED)}" if untested else "",
+    ]
+
+
+def _describe_excuses(name: str, check: Verdict) -> str:
+    """Describe the violations that a check tolerated, and the evidence that it could not check."""
+    clauses = exemption_clauses(
+        each
+        for each in check.exemptions
+        if each.reason != Excuse.OTHER_CHECK  # the other check reports these
+        and (each.is_violation or (check.judged and each.outcome == "unchecked"))
+    )
+    return f"{name}: {'; '.join(clauses)}" if clauses else ""
+
+
+def _other_warnings(
+    results: Results, printed: Mapping[str, Verdict], unrelated: str | None
+) -> list[str]:
+    """Return the warnings, without the possible findings that a printed check already states."""
+    stated = {
+        warning_text(name, text, check)
+        for name, check in printed.items()
+        for text in possible_of(check)
+        if text not in further_possible_of(check)
+    }
+    others = (each for each in results.warnings if each not in stated and each != unrelated)
+    return [with_installed_pages(each) for each in dict.fromkeys(others)]
+
+
+def _exit_code_notes(results: Results) -> list[str]:
+    """Return a note if the application failed without an effect on the exit code."""
+    application = results.application
+    failed = any(each.of_application and each.valid is False for each in results.claims.values())
+    if application is None or not failed or results.gate or results.application_exit_code == FAILED:
+        return []
+    return [
+        f"the {application.subject}'s failure rests on a deadline or an inference, so it affects "
+        "the exit code only with --application-must-pass"
+    ]
+
+
+def _checks_to_list(results: Results, record: RunRecord) -> dict[str, Verdict]:
+    """Return the checks without the application's exit code, which has its own line."""
+    own_line = APPLICATION if record.spec.application is not None else None
+    return {name: check for name, check in results.gated_claims.items() if name != own_line}
+
+
+def _application_lines(results: Results, record: RunRecord) -> list[str]:
+    if record.spec.application is None or APPLICATION not in results.claims:
+        return []
+    return [f"{record.spec.application}: {reason_of(results.claims[APPLICATION])}"]
+
+
+def _replacement_lines(record: RunRecord) -> list[str]:
+    """Name the directives of the user's configuration files that did not apply."""
+    in_files = (each.name for each in record.target.replaced if each.origin != SET_BY_HARNESS)
+    names = ", ".join(dict.fromkeys(in_files))
+    return [f"{names} (the report has the lines and reasons)"] if names else []
+
+
+def _random_choices(record: RunRecord) -> list[str]:
+    """Describe the node count and faults that were chosen for a simulated run."""
+    spec = record.spec
+    if spec.world is None:
+        return []
+    return [f"{format_count(spec.node_count, 'node')}, faults {','.join(record.faults)}"]
+
+
+def _lost_write_lines(results: Results) -> list[str]:
+    """Return a line for each term (a period with one primary) in which writes were lost.
+
+    At most `MAX_TERMS` terms are listed.
+    """
+    from harness.report.data import lost_writes
+
+    terms = [str(term) for term in lost_writes(results)]
+    if len(terms) <= MAX_TERMS:
+        return terms
+    others = format_count(len(terms) - MAX_TERMS, "other primary term")
+    return [*terms[:MAX_TERMS], f"more writes in {others}; the report lists them all"]
