@@ -13,6 +13,7 @@ from harness.campaigns.hunt.next_step import next_step
 from harness.campaigns.hunt.page import PAGE
 from harness.campaigns.selftest import NO_BUG, SearchResult
 from harness.cli.output import screen
+from harness.cli.output.check_results import check_lines, print_checks
 from harness.cli.output.conclusion import print_closing_line
 from harness.cli.output.differences import (
     MAX_DETAILED,
@@ -23,7 +24,6 @@ from harness.cli.output.differences import (
 )
 from harness.cli.output.screen import closing_block, copyable_line, labelled_rows, paragraph
 from harness.cli.output.text import LiveLine
-from harness.cli.output.verdict import check_lines, print_checks
 from harness.errors import HarnessError
 from harness.judging.application_result import format_result_counts
 from harness.judging.baseline import bug_name
