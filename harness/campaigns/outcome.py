@@ -32,6 +32,7 @@ from harness.checkers.health.global_invariants import OBSERVER_CHECK
 from harness.errors import HarnessError, UsageError
 from harness.history.event_types.differential import RoundsCompared, SweepCoverage
 from harness.history.events import ProcessEnded
+from harness.history.record import LeadingViolation
 from harness.history.results import Results
 from harness.history.schema.reasons import Reason
 from harness.inputs.credentials import PASSWORD_VARIABLE
@@ -127,6 +128,7 @@ class RunFailure(msgspec.Struct, frozen=True, omit_defaults=True):
         reproduction: The counterexample as client commands, if the workload has minimized it.
         fingerprint: Identifies that counterexample; see `independent.fingerprint`.
         needs_gate: Whether a plain run only measures the failed check.
+        start_ns: The start of the violation, which tells it from others with its signature.
     """
 
     signature: Signature
@@ -137,6 +139,16 @@ class RunFailure(msgspec.Struct, frozen=True, omit_defaults=True):
     difference: FailedComparison | None = None
     needs_gate: bool = False
     experiment: Experiment | None = None
+    start_ns: int | None = None
+
+    def as_leading(self) -> LeadingViolation:
+        signature = self.signature
+        return LeadingViolation(
+            check=signature.claim,
+            id=signature.type.id,
+            cause=signature.cause,
+            start_ns=self.start_ns,
+        )
 
     @property
     def signature_text(self) -> str:
@@ -357,6 +369,9 @@ def _summarize(
             return _summarize(detailed, fixed, baseline, is_detailed=True)
         why = "the run has too many violations to compare each with the accepted bugs"
         unknown_cause = UnknownCause(str(Reason.INSUFFICIENT_EVIDENCE), why)
+    unjudged = unjudged_violations(judged) if is_invalid and not fails_hunt else []
+    if unjudged:
+        worst = violation_headline(unjudged[0], judged.recorded)
     return RunSummary(
         spec=record.spec,
         verdict=False if found else results.valid,
@@ -375,7 +390,7 @@ def _summarize(
         unknown_cause=unknown_cause,
         server=record.target.version,
         primary_changes=count_judged_changes(judged),
-        is_unjudged=is_invalid and not fails_hunt and bool(unjudged_violations(judged)),
+        is_unjudged=bool(unjudged),
         rules={} if rules is None else rules.evidence.get("evaluations", {}),
         named_options=named_options(judged.results, record.spec, fixed),
         unreached_limits=[each.option for each in results.unreached_limits],
@@ -467,4 +482,5 @@ def _without_headline(violation: Violation, judged: CheckedRun) -> RunFailure:
         clues_of(violation, judged),
         violation.difference,
         needs_gate=not judged.results.gated_claims[violation.claim].judged,
+        start_ns=violation.start_ns,
     )

@@ -22,6 +22,7 @@ from harness.campaigns.engine import Executor, Job, execute
 from harness.campaigns.hunt.generator import SpecGenerator
 from harness.campaigns.hunt.space import SIMULATED
 from harness.campaigns.journal import append_entry, read_entries
+from harness.campaigns.leading import lead_with
 from harness.campaigns.load import cpu_time
 from harness.campaigns.outcome import RunSummary, run_one
 from harness.campaigns.workers import collect_files, isolated, unpack
@@ -151,9 +152,12 @@ def find_bug(search: BugSearch, folder: Path) -> SearchResult:
             found = bug is None or _is_caused_by_bug(outcome, suspected)
         if found is not None:
             result.claims = list(dict.fromkeys(claim for claim, _ in outcome.violations))
-            result.command = spec.command()
             result.found, result.accused = found, not found
-            pipeline.report(pipeline.load_checked_run(run))
+            checked = pipeline.load_checked_run(run)
+            for failure in [f for f in outcome.failures if f.signature.claim in result.claims][:1]:
+                checked = lead_with(checked, failure.as_leading())
+            result.command = msgspec.structs.replace(spec, gate=checked.results.gate).command()
+            pipeline.report(checked)
         else:
             if outcome.violations:
                 result.error = f"a failure could not be attributed to the bug: {spec.command()}"

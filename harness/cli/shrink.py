@@ -10,6 +10,8 @@ import click
 from harness.campaigns.shrinking.shrink import REAL_BUDGET_S, RunSize, ShrinkResult, shrink
 from harness.campaigns.stored_inputs import refusing_imports_from
 from harness.cli.output import screen
+from harness.cli.output.conclusion import print_closing_line
+from harness.cli.output.rows import Row, print_rows
 from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.output.verdict import print_story, print_verdict
 from harness.cli.parameters import SYSTEM_OPTIONS, Command, Time
@@ -19,6 +21,7 @@ from harness.history.results import Design
 from harness.printing import display_path, echo
 from harness.results import Run, find_run, plan_run
 from harness.spec import Spec
+from harness.verdicts import FAILED, PASSED
 from harness.violations import type_of
 from harness.violations.checks import CHECKS
 from harness.wording.sentences import format_count
@@ -86,8 +89,21 @@ def command(run: Path, for_s: float | None, results_dir: Path, binary: str | Non
     if done.is_interrupted:
         raise Interrupted(f"interrupted; the smallest run so far is {display_path(folder.path)}")
     verify_minimized(folder, binary)
-    reproduces = done.rate is None or done.rate.failures > 0
-    return 0 if done.is_reproduced and reproduces else 1
+    reproduces = done.is_reproduced and (done.rate is None or done.rate.failures > 0)
+    if not screen.is_verbose() and done.is_reproduced:  # `print_verdict` has its own next step
+        print_rows([Row((f"{'next':8}",), _next_step(done.design, reproduces=reproduces))])
+    code = PASSED if reproduces else FAILED
+    result = "reproduces" if reproduces else "did not reproduce"
+    print_closing_line(code, f"the saved run {result} the failure of {done.claim}")
+    return code
+
+
+def _next_step(design: Design, *, reproduces: bool) -> str:
+    if not reproduces:
+        return "The failure is rare. Minimize the original run again with a longer --for."
+    if design is Design.ALLOWED:
+        return "Open the report, whose next steps show how to avoid or accept this failure."
+    return "Send reproduction.md to the server's maintainers, and add the test to your test suite."
 
 
 def _print_result(done: ShrinkResult, folder: Run) -> None:

@@ -323,6 +323,18 @@ class DiscoveredServers(msgspec.Struct, frozen=True, kw_only=True):
     settings: dict[str, dict[str, str]] = {}
 
 
+class LeadingViolation(msgspec.Struct, frozen=True, kw_only=True):
+    """Identifies the violation for which a hunt, `shrink` or a self-test stored a run.
+
+    See `ViolationRecord` for the fields.
+    """
+
+    check: str
+    id: str
+    cause: str = ""
+    start_ns: int | None = None
+
+
 class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The content of test.json: everything needed to check or replay a run.
 
@@ -355,6 +367,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
         password_variables: The environment variables that must supply the run's login to repeat it.
         written_victims: See `Plan`.
         applied: The options besides `spec` that decided the exit code.
+        leading: The violation that the outputs lead with; None for the most severe one.
     """
 
     format: int = FORMAT
@@ -387,6 +400,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     written_victims: list[str] | None = None
     minimized: bool = False
     applied: AppliedRule = AppliedRule()
+    leading: LeadingViolation | None = None
 
     def without_secrets(self) -> RunRecord:
         """Return the record to store or show, in which placeholders replace the secrets."""

@@ -173,7 +173,10 @@ def _untested_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
             text = "The staleness of replicas was not measured. Compare replica and primary reads."
             yield from _follow_up(record, Purpose.STALENESS, text)
     yield from _follow_up(record, Purpose.CRASH, "No kill fault was injected. Test crash recovery.")
-    yield from _follow_up(record, Purpose.PARTITION, "No partition was injected. Add partitions.")
+    # Partitions separate the nodes of a database, so a single node gives them nothing to test.
+    if len(record.nodes or range(record.spec.node_count)) > 1:
+        text = "No partition was injected. Add partitions."
+        yield from _follow_up(record, Purpose.PARTITION, text)
 
 
 def _requirement_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
@@ -217,11 +220,24 @@ def _missing_evidence_advice(record: RunRecord, results: Results) -> Iterator[Ad
         yield Advice(text="The run ended early. Repeat it to its end.", command=record.command)
     elif Reason.REQUEST_FAILED in reasons:
         yield Advice(text="The request was not retried. Resolve its error before the next run.")
+    elif (coverage := results.claims.get("coverage")) and Reason.NOT_RECOVERED in coverage.reasons:
+        yield from _setup_advice(record, reasons)
+        yield _recovery_advice(results)
     else:
         yield from _setup_advice(record, reasons)
         if reasons == {Reason.NOT_TESTED}:
             return  # see `_requirement_advice`
         yield from _coverage_advice(record, results, reasons)
+
+
+def _recovery_advice(results: Results) -> Advice:
+    """Return the step for a database that stayed down, which a longer run would not change."""
+    has_postmortem = any(each.postmortem for each in results.claims.values())
+    evidence = "the damaged files and logged errors" if has_postmortem else "the servers' logs"
+    return Advice(
+        text=f"The database did not recover, so a longer run will not help. Find the cause in "
+        f"{evidence} in the report. To make this a failure, set a limit with --max-recovery."
+    )
 
 
 def _setup_advice(record: RunRecord, reasons: Container[str]) -> Iterator[Advice]:

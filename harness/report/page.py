@@ -17,7 +17,7 @@ from harness.history.results import Results
 from harness.report.data import Document, document
 from harness.report.drawings import charts
 from harness.report.template import TEMPLATES, rendered
-from harness.results import write_whole
+from harness.results import Run, write_whole
 from harness.results.campaigns import campaign_of
 from harness.wording.details import label_faults
 from harness.wording.simulation import describe_simulation
@@ -69,6 +69,7 @@ def render(
         where=_setup_rows(record),
         logs=_log_files(folder),
         campaign=_campaign_link(folder),
+        companions=_companion_files(folder) if record.minimized else {},
         folder="." if record.minimized else shlex.quote(str(folder)),  # it is meant to be moved
         **data,
     )
@@ -77,6 +78,22 @@ def render(
 def _log_files(folder: Path) -> list[Path]:
     """Return the relative paths of a run's logs. A link to a folder works only without a server."""
     return sorted(path.relative_to(folder) for path in folder.glob("logs/**/*") if path.is_file())
+
+
+def _companion_files(folder: Path) -> dict[str, str]:
+    """Return the relative paths of a minimized run's other files, by their descriptions."""
+    campaign = campaign_of(folder)
+    # A hunt keeps the test in the folder of the run's group.
+    home = folder.parent if campaign and campaign.kind == "hunt" else folder
+    files = {
+        "the steps for a reader without the harness": Run(folder).reproduction,
+        "the regression test": min(home.glob("test_*.py"), default=None),
+    }
+    return {
+        text: os.path.relpath(path, folder)
+        for text, path in files.items()
+        if path is not None and path.exists()
+    }
 
 
 def _campaign_link(folder: Path) -> tuple[str, str] | None:

@@ -29,7 +29,6 @@ from harness.campaigns.hunt.experiments import BORROWED_SHARE, Allowance, Experi
 from harness.campaigns.hunt.gaps import Unexercised, unknown_reason
 from harness.campaigns.hunt.generator import MAX_ATTEMPTS, SpecGenerator
 from harness.campaigns.hunt.groups import PROGRESS, FailureGroups, Group
-from harness.campaigns.hunt.space import SIMULATED
 from harness.campaigns.hunt.sweep import SweepSchedule
 from harness.campaigns.journal import StateFile, append_entry, read_entries
 from harness.campaigns.load import cpu_time
@@ -100,16 +99,23 @@ class HuntOptions(msgspec.Struct, frozen=True, kw_only=True):
         return {name: getattr(self.spec, name) for name in self.fixed}
 
 
-class UnjudgedRun(msgspec.Struct, frozen=True):
-    """An invalid run whose violations the design may or may not allow.
+class CitedRun(msgspec.Struct, frozen=True):
+    """A run outside the groups of failures that the hunt's outputs mention.
 
     Attributes:
-        report: The path in the hunt's folder; empty if an earlier release did not store the run.
+        report: The path in the hunt's folder; empty if the run ended without a verdict, or if an
+            earlier release did not store it.
+        seed: None only in the files of earlier releases.
     """
 
     headline: str
     command: str
     report: str
+    seed: int | None = None
+
+    @classmethod
+    def of(cls, outcome: RunSummary, headline: str, report: str) -> CitedRun:
+        return cls(headline, outcome.spec.command(), report, outcome.spec.seed)
 
 
 class HuntState(msgspec.Struct, kw_only=True):
@@ -131,6 +137,7 @@ class HuntState(msgspec.Struct, kw_only=True):
         jobs: The highest number of parallel jobs.
         unknown_reasons: The number of inconclusive runs by reason, the most frequent first.
         unknown_examples: The explanation of the first run with each reason code.
+        unknown_runs: The first run with each of `unknown_reasons`.
         known_bugs: The server's known bugs that any run excused or avoided.
         occurred_bugs: The known bugs that occurred in a run, and were excused.
         avoided_bugs: The known bugs that were only avoided.
@@ -184,7 +191,8 @@ class HuntState(msgspec.Struct, kw_only=True):
     rules: dict[str, int] = {}
     unused_entries: dict[str, list[str]] = {}
     experiments_cpu_s: float = 0.0
-    unjudged_runs: list[UnjudgedRun] = []
+    unjudged_runs: list[CitedRun] = []
+    unknown_runs: dict[str, CitedRun] = {}
 
     @property
     def failing_groups(self) -> list[Group]:
@@ -244,6 +252,18 @@ class HuntState(msgspec.Struct, kw_only=True):
             return str(self.sweep)
         how = "without --time-limit" if "time_limit_s" in self.asked.fixed else "longer (--resume)"
         return f"{self.sweep}; to complete it, hunt {how}"
+
+    @property
+    def unknown_samples(self) -> list[tuple[int, CitedRun]]:
+        """The number of runs and the first run for each reason to be unknown, by frequency."""
+        counts = self.unknown_reasons.items()
+        return [(n, self.unknown_runs[why]) for why, n in counts if why in self.unknown_runs]
+
+    @property
+    def further_error(self) -> str:
+        """The most recent error, unless it is the reason of one of `unknown_runs`."""
+        is_cited = any(run.headline == self.error for run in self.unknown_runs.values())
+        return "" if is_cited else self.error
 
     def describe_reason(self, reason: str) -> str:
         example = self.unknown_examples.get(reason)
@@ -343,11 +363,6 @@ class RunEntry(msgspec.Struct, frozen=True):
     number: int
     spent_s: float
     outcome: RunSummary
-
-
-def latest_unknown(runs: Sequence[RunEntry]) -> RunSummary | None:
-    """Return the outcome of the last run whose verdict is unknown, if there is one."""
-    return next((run.outcome for run in reversed(runs) if run.outcome.verdict == UNKNOWN), None)
 
 
 class Minimized(NamedTuple):
@@ -684,27 +699,31 @@ class Hunt:
         )
         for option, is_tested in outcome.named_options.items():
             state.named_options[option] = state.named_options.get(option, 0) + is_tested
+        if outcome.crashed and not outcome.violations:
+            state.crashed += 1
+            if files and state.crashed <= MAX_STORED_CRASHES:
+                self._groups.store_crashed(outcome.spec.seed, files)
         if outcome.is_inconclusive:
-            reason = unknown_reason(outcome)
-            if outcome.unknown_cause:
-                state.unknown_examples.setdefault(reason, outcome.unknown_cause.why)
-            is_first = reason not in state.unknown_reasons
-            if is_first and files and not outcome.violations and not outcome.crashed:
-                self._groups.store_unknown(outcome.spec.seed, files)
-            reasons = Counter(state.unknown_reasons) + Counter([reason])
-            state.unknown_reasons = dict(reasons.most_common())
+            self._record_unknown(outcome, files)
         if outcome.is_unjudged:
             state.unjudged += 1
             report = self._groups.store_unjudged(entry.number, files)
-            run = UnjudgedRun(outcome.headline, outcome.spec.command(), report)
-            state.unjudged_runs.append(run)
+            state.unjudged_runs.append(CitedRun.of(outcome, outcome.headline, report))
         if not outcome.violations:
             state.by_design += outcome.verdict is False and not outcome.is_unjudged
-            state.crashed += outcome.crashed
-            if outcome.crashed and files and state.crashed <= MAX_STORED_CRASHES:
-                self._groups.store_crashed(outcome.spec.seed, files)
             return []
         return self._groups.add(entry.number, outcome, entry.spent_s, files)
+
+    def _record_unknown(self, outcome: RunSummary, files: bytes) -> None:
+        state, reason = self._state, unknown_reason(outcome)
+        if outcome.unknown_cause:
+            state.unknown_examples.setdefault(reason, outcome.unknown_cause.why)
+        if reason not in state.unknown_runs:
+            report = self._groups.store_unknown(outcome.spec.seed, files)
+            why = outcome.unknown_cause.why if outcome.unknown_cause else outcome.reason
+            state.unknown_runs[reason] = CitedRun.of(outcome, why, report)
+        reasons = Counter(state.unknown_reasons) + Counter([reason])
+        state.unknown_reasons = dict(reasons.most_common())
 
     def _record_known_bugs(self, outcome: RunSummary) -> None:
         state, self._server = self._state, self._server or outcome.server
@@ -731,10 +750,8 @@ def run_job(
         outcome = run_one(spec, Path(folder) / "run", fixed, baseline)
         if allowance is not None and (outcome.failures or outcome.is_unjudged):
             outcome = Experiments(outcome, fixed, baseline, allowance).run()
-        # A simulated run can be repeated, but a real run's files are its only evidence.
-        is_unexplained = outcome.is_inconclusive and spec.environment != SIMULATED
         is_notable = outcome.violations or outcome.crashed or outcome.is_unjudged
-        is_notable = is_notable or (is_unexplained and not outcome.error)
+        is_notable = is_notable or (outcome.is_inconclusive and not outcome.error)
         return outcome, pack(Path(outcome.folder)) if is_notable else b""
 
 

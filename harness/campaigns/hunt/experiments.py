@@ -273,6 +273,7 @@ class Experiments:
             found,
             signature=Signature.of(violation),
             headline=violation_headline(violation, self._original.recorded),
+            start_ns=violation.start_ns,
             experiment=Experiment("remained", change="the excusing events removed"),
         )
         return replace(

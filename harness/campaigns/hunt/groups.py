@@ -1,8 +1,9 @@
 """Groups a hunt's failures by the check, type and cause of their independent violations.
 
 Each group has a folder. `found` is the group's first run and `shrunk` is its minimized version;
-both are ordinary runs with reports. A regression test repeats both, and `again.txt` has the command
-of every run in the group. Real runs do not repeat, so `found-2` to `found-10` hold further runs.
+both are ordinary runs, whose reports lead with the group's violation. A regression test repeats
+both, and `again.txt` has the command of every run in the group. Real runs do not repeat, so
+`found-2` to `found-10` hold further runs.
 """
 
 from __future__ import annotations
@@ -18,11 +19,13 @@ from harness import pipeline
 from harness.campaigns.clues import Clues, crash_error
 from harness.campaigns.hunt.experiments import REPEAT
 from harness.campaigns.independent import fingerprint
+from harness.campaigns.leading import lead_with
 from harness.campaigns.outcome import Experiment, RunFailure, RunSummary, Signature, outcome_of
 from harness.campaigns.regression_test import write_regression_test
 from harness.campaigns.shrinking.real_trials import ReproductionRate
+from harness.campaigns.unexpected import unjudged_violations
 from harness.campaigns.workers import unpack
-from harness.history.record import RunRecord
+from harness.history.record import LeadingViolation, RunRecord
 from harness.judging.baseline import KnownFailure, bug_name, toml_string
 from harness.judging.checked_run import CheckedRun
 from harness.judging.failures import failures
@@ -35,7 +38,7 @@ from harness.violations.table import slug
 FOUND, SHRUNK, COMMANDS = "found", "shrunk", "again.txt"
 PROGRESS = "minimizing.txt"  # holds the latest progress message while a failure is minimized
 CRASHED = "crashed"  # the folder for runs with a crash but no violation
-UNKNOWN_RUNS = "unknown"  # the folder for the first real run with each reason to be unknown
+UNKNOWN_RUNS = "unknown"  # the folder for the first run with each reason to be unknown
 UNJUDGED = "unjudged"  # the folder for the runs whose violations the design may or may not allow
 MAX_STORED_RUNS = 10  # per group of real runs
 NO_CAUSE = "it has no specific cause, so an entry would also accept other bugs"
@@ -270,7 +273,7 @@ class FailureGroups:
         Args:
             files: The archive of the run; empty if it was stored before the hunt was resumed.
         """
-        new, stored = [], None
+        new = []
         for failure in outcome.failures_to_group(self._baseline):
             entries = failure.accepted_by(self._baseline, outcome.spec)
             self.used_entries.update(entries)
@@ -290,12 +293,10 @@ class FailureGroups:
             path.parent.mkdir(parents=True, exist_ok=True)
             with path.open("w" if group.times == 1 else "a") as file:
                 file.write(f"{outcome.spec.command()}{_gate_option(failure)}\n")
+            stored = None
             if files and group.times <= self._max_stored:
                 run = self._stored_run(group, stored_run_name(group.times))
-                if stored is None:
-                    stored = self._unpack_and_report(files, run)
-                else:  # writing the report again would cost more than the copy
-                    shutil.copytree(stored.run.path, run.path, dirs_exist_ok=True)
+                stored = _store(files, run, failure.as_leading())
             if group.times == 1:
                 new.append(group)
                 shrunk = self._stored_run(group, SHRUNK)
@@ -354,17 +355,28 @@ class FailureGroups:
 
     def store_crashed(self, seed: int, files: bytes) -> None:
         """Store a run without a violation in which a process exited unexpectedly."""
-        self._unpack_and_report(files, Run(self._folder / CRASHED / str(seed)))
+        _report(_unpack(files, Run(self._folder / CRASHED / str(seed))))
 
-    def store_unknown(self, seed: int, files: bytes) -> None:
-        """Store an inconclusive run."""
-        self._unpack_and_report(files, Run(self._folder / UNKNOWN_RUNS / str(seed)))
+    def store_unknown(self, seed: int, files: bytes) -> str:
+        """Store an inconclusive run. Return its report's path in the hunt's folder, if any."""
+        run = Run(self._folder / CRASHED / str(seed))
+        if not run.report.exists():
+            run = Run(self._folder / UNKNOWN_RUNS / str(seed))
+            if files:
+                _report(_unpack(files, run))
+        return self._report_path(run)
 
     def store_unjudged(self, number: int, files: bytes) -> str:
         """Store a run that is not judged. Return its report's path in the hunt's folder, if any."""
         run = Run(self._folder / UNJUDGED / str(number + 1))
         if files:
-            self._unpack_and_report(files, run)
+            checked = _unpack(files, run)
+            for violation in unjudged_violations(checked)[:1]:
+                checked = lead_with(checked, violation.as_leading())
+            _report(checked)
+        return self._report_path(run)
+
+    def _report_path(self, run: Run) -> str:
         return run.report.relative_to(self._folder).as_posix() if run.report.exists() else ""
 
     def signature(self, group: Group) -> Signature:
@@ -379,7 +391,9 @@ class FailureGroups:
         """Store a group's minimized run. `files` is None if minimization failed."""
         group.shrunk = files is not None
         if files is not None:
-            self._store_run(group, files, SHRUNK)
+            checked = _unpack(files, self._stored_run(group, SHRUNK))
+            self._update_from_run(group, SHRUNK, checked)
+            _report(checked)  # last, because it links to the group's regression test
 
     def report(self, group: Group) -> Path:
         """Return the report of the minimized run if there is one, otherwise of the first run."""
@@ -402,24 +416,11 @@ class FailureGroups:
         taken = {group.folder for group in self}
         return next(n for n in (name, *(f"{name}-{i}" for i in range(2, 1000))) if n not in taken)
 
-    def _store_run(self, group: Group, files: bytes, which: str) -> None:
-        """Write a run into the folder of its group, with its report and the regression test."""
-        self._update_from_run(
-            group, which, self._unpack_and_report(files, self._stored_run(group, which))
-        )
-
-    def _unpack_and_report(self, files: bytes, run: Run) -> CheckedRun:
-        shutil.rmtree(run.path, ignore_errors=True)  # a killed hunt may have left partial files
-        unpack(files, run.path)
-        if (run.path / REPEAT).is_dir():
-            _report(Run(run.path / REPEAT))
-        return _report(run)
-
     def _update_from_run(self, group: Group, which: str, checked: CheckedRun) -> None:
         """Set a group's one-line verdict and command from a run, and write its regression test."""
         record = checked.record
         group.command = checked.run.command_to_repeat(record)
-        if not record.spec.gate:  # a minimized run has the gate that it needs
+        if not record.spec.gate:  # earlier releases did not store the gate with the run
             group.command += self._examples[group.folder].gate_option
         group.shrunk = True if which == SHRUNK else group.shrunk
         signature = self.signature(group)
@@ -437,11 +438,25 @@ class FailureGroups:
         write_regression_test(self._folder / group.folder, name, checked, violation)
 
 
-def _report(run: Run) -> CheckedRun:
-    checked = pipeline.load_checked_run(run)
-    pipeline.report(checked)
-    redact_long_values(run)
+def _unpack(files: bytes, run: Run) -> CheckedRun:
+    shutil.rmtree(run.path, ignore_errors=True)  # a killed hunt may have left partial files
+    unpack(files, run.path)
+    return pipeline.load_checked_run(run)
+
+
+def _store(files: bytes, run: Run, leading: LeadingViolation) -> CheckedRun:
+    """Write a failing run and its repeat, if it has one, with reports that lead with a failure."""
+    checked = lead_with(_unpack(files, run), leading)
+    _report(checked, leading)
     return checked
+
+
+def _report(checked: CheckedRun, leading: LeadingViolation | None = None) -> None:
+    pipeline.report(checked)
+    redact_long_values(checked.run)
+    if (path := checked.run.path / REPEAT).is_dir():
+        repeat = pipeline.load_checked_run(Run(path))
+        _report(repeat if leading is None else lead_with(repeat, leading))
 
 
 def repeat_report(group: Group, folder: Path) -> Path | None:

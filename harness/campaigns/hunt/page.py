@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from urllib.parse import quote
 
 from harness.campaigns.hunt.baseline_file import BASELINE
-from harness.campaigns.hunt.campaign import LOG, HuntOptions, HuntState, RunEntry, latest_unknown
+from harness.campaigns.hunt.campaign import LOG, HuntOptions, HuntState, RunEntry
 from harness.campaigns.hunt.groups import (
     COMMANDS,
     CRASHED,
@@ -24,7 +24,7 @@ from harness.campaigns.hunt.groups import (
 from harness.campaigns.journal import read_entries
 from harness.campaigns.shrinking.real_trials import can_repeat
 from harness.judging.application_result import format_result_counts
-from harness.printing import command_line
+from harness.printing import command_line, display_path
 from harness.report.template import rendered
 from harness.results import write_whole
 from harness.spec import FLAGS
@@ -83,13 +83,11 @@ def write_page(state: HuntState, folder: Path, *, interrupted: bool = False) -> 
         label=state.label(interrupted=interrupted),
         interrupted=interrupted,
         command=command(state.asked),
-        resume=command_line(
-            ["harness", "hunt", "--resume", str(folder), "--for", _resume_budget(state)]
-        ),
-        failures=[_failure_with_links(group, folder) for group in state.groups],
+        resume=resume_command(state, folder),
+        directory=Path.cwd(),
+        failures=[failure_with_links(group, folder) for group in state.groups],
         baseline_file=BASELINE if (folder / BASELINE).exists() else None,
         judgement=state.judgement,
-        unknown=latest_unknown(runs),
         workloads=_verdicts_by_workload(runs),
         crashes={
             report.parent.name: _relative_url(report, folder)
@@ -131,15 +129,17 @@ def command(asked: HuntOptions) -> str:
     return command_line(args)
 
 
-def _resume_budget(state: HuntState) -> str:
-    """Return a --for value that continues a hunt for about ten more minutes.
+def resume_command(state: HuntState, folder: Path) -> str:
+    """Return the command that continues a hunt for about ten more minutes.
 
     The budget of a resumed hunt includes the time that was already spent.
     """
-    return f"{round(state.spent_s / 60) + 10}min"
+    budget = f"{round(state.spent_s / 60) + 10}min"
+    return command_line(["harness", "hunt", "--resume", display_path(folder), "--for", budget])
 
 
-def _failure_with_links(group: Group, folder: Path) -> Failure:
+def failure_with_links(group: Group, folder: Path) -> Failure:
+    """Return a group with its files. Its commands work in the current directory."""
     group_folder = folder / group.folder
     reports = {which: group_folder / which / "report.html" for which in (SHRUNK, FOUND)}
     further = [
@@ -151,7 +151,7 @@ def _failure_with_links(group: Group, folder: Path) -> Failure:
         group=group,
         further=[_relative_url(path, folder) for path in further if path.exists()],
         merged={quote(f"{name}/{FOUND}/report.html"): what for name, what in group.merged.items()},
-        shrink=command_line(["harness", "shrink", str(group_folder / FOUND)]),
+        shrink=command_line(["harness", "shrink", display_path(group_folder / FOUND)]),
         reports={
             which: _relative_url(path, folder) for which, path in reports.items() if path.exists()
         },
@@ -170,7 +170,7 @@ def _read_regression_test(path: Path, folder: Path) -> RegressionTest:
     files = [path, path.with_suffix(".json")]
     return RegressionTest(
         links={file.name: _relative_url(file, folder) for file in files if file.exists()},
-        command=command_line(["pytest", str(path)]),
+        command=command_line(["pytest", display_path(path)]),
         source=path.read_text(encoding="utf-8", errors="replace"),
     )
 

@@ -8,6 +8,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from harness import pipeline
+from harness.campaigns.leading import lead_with, with_spec
 from harness.campaigns.regression_test import write_regression_test
 from harness.campaigns.shrinking.candidates import Candidate
 from harness.history.record import FORMAT
@@ -40,17 +41,16 @@ def complete_folder(
         write_whole(run.path / OWN_FILES[field], text)
     own = {field: OWN_FILES[field] for field in ("plan", *record.target.config_files)}
     spec = replace(candidate.spec, **own)
-    run.write_record(
-        replace(record, spec=spec, command=spec.command(), minimized=True, applied=AppliedRule())
-    )
+    run.write_record(replace(with_spec(record, spec), minimized=True, applied=AppliedRule()))
     checked = pipeline.judge(run)
-    pipeline.report(checked)
-    run.link_latest()
     violation = violation_in(checked)
     if violation is not None:
+        checked = lead_with(checked, violation.as_leading())
         page = reproduction_page(checked, violation)
         write_whole(run.reproduction, page)
         # pytest cannot collect two files of the same name.
         name = "_".join(filter(str.isalnum, (*violation.id.split("-"), run.path.name[:15])))
         write_regression_test(run.path, f"test_{name}", checked, violation)
+    pipeline.report(checked)  # last, because it links to those files
+    run.link_latest()
     return checked, violation

@@ -25,6 +25,7 @@ from typing import Any
 import msgspec
 
 from harness import pipeline
+from harness.campaigns.leading import failing_spec
 from harness.campaigns.outcome import Signature
 from harness.campaigns.shrinking.candidates import (
     Candidate,
@@ -50,7 +51,6 @@ from harness.campaigns.shrinking.steps import (
 from harness.campaigns.stored_inputs import restore_inputs
 from harness.campaigns.unexpected import design_of, unexpected_violations, unjudged_violations
 from harness.campaigns.workers import pack, unpack
-from harness.checkers.health.global_invariants import OBSERVER_CHECK
 from harness.errors import UsageError
 from harness.history.record import PlannedFault, RunRecord
 from harness.history.results import Design, Results
@@ -145,10 +145,8 @@ def shrink(
         inputs = temporary_folder()
         stack.callback(shutil.rmtree, inputs, ignore_errors=True)
         stored, password = restore_inputs(run, inputs, binary)
-        gate = stored.applied.gate or stored.spec.gate
-        if violation.claim == OBSERVER_CHECK and not checked.results.claims[OBSERVER_CHECK].judged:
-            gate = gate or (violation.claim,)  # otherwise the minimized run would pass
-        spec = msgspec.structs.replace(stored.spec, gate=gate)
+        gated = msgspec.structs.replace(stored.spec, gate=stored.applied.gate or stored.spec.gate)
+        spec = failing_spec(gated, checked.results, violation.claim)
         record = msgspec.structs.replace(checked.record, spec=spec)
         original = Candidate(
             _spec_without_faults(record), (*record.plan, *record.overtime_faults), None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import textwrap
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from itertools import zip_longest
 from pathlib import Path
@@ -14,17 +15,21 @@ from harness.cli.output.results import Outputs
 from harness.cli.output.verdict import links
 from harness.history.results import NOT_TESTED
 from harness.history.schema.reasons import Reason
+from harness.manual import with_installed_pages
 from harness.printing import Styled, display_path, echo
+from harness.report.advice import Advice
 from harness.report.overview import configuration_notes, group_failures, write_overview
 from harness.report.pooled.layout import lay_out
 from harness.report.pooled.sample import Sample
 from harness.report.pooled.stored import write_comparison
 from harness.report.pooled.table import Table, pool_matrix
+from harness.report.run_labels import label_of, tone_of
+from harness.report.run_summary import summarize
 from harness.report.summary import append_pooled_table, append_tables
 from harness.report.variant_grid import Answer, answer_of
 from harness.results import Run
-from harness.results.listing import Entry
-from harness.verdicts import UNKNOWN
+from harness.results.listing import VERDICTS, Entry
+from harness.verdicts import PASSED, UNKNOWN
 from harness.wording.sentences import format_count
 
 # The findings about a configuration state these reasons for an unknown verdict.
@@ -57,19 +62,50 @@ def report_matrix(
         append_tables(outputs.summary, [], findings)
     if outputs.form == "json":
         return
+    is_terminal = uses_terminal_layout(outputs)
     if answer and outputs.form != "line":
         _print_answer(answer)
-    is_terminal = uses_terminal_layout(outputs)
-    (_print_for_terminal if is_terminal else _print_plain)(_unexplained_runs(table), folder)
+    elif outputs.form == "brief":
+        _print_totals(found)
+    unexplained = _unexplained_runs(table)
+    (_print_for_terminal if is_terminal else _print_plain)(unexplained, folder)
     print_pooled_table(table)
     _print_notes(findings)
+    echo()
+    if outputs.form == "brief":  # the other forms have printed the notes with each run
+        for note in dict.fromkeys(note for each in outputs.finished for note in each.notes):
+            screen.echo_table_note(f"known     {note}")
+    if outputs.form != "line":
+        step = _next_step(unexplained, folder)
+        screen.show(
+            screen.paragraph("next", step.text) if is_terminal else [(f"next      {step.text}",)],
+            screen.copyable_line("", step.command) if step.command else [],
+        )
+    screen.show(screen.copyable_line("all runs", display_path(page)))
     if is_terminal:
-        screen.show([()], screen.copyable_line("all runs", display_path(page)))
         errors = sum(each.verdict == "error" for each in found)
-        outputs.close(runs, errors=errors, cites_worst=not answer)
-    else:
-        echo()
-        echo(f"all runs  {display_path(page)}")
+        outputs.close(runs, errors=errors, cites_worst=False)
+
+
+def _print_totals(found: Sequence[Entry]) -> None:
+    """Print the number of runs with each outcome, the worst first."""
+    worst_first = sorted(found, key=lambda each: VERDICTS.index(tone_of(each)))
+    counts = Counter(map(label_of, worst_first))
+    listed = ", ".join(f"{count} {label}" for label, count in counts.items())
+    echo(Styled(f"{format_count(len(found), 'run')}: {listed}", bold=True))
+
+
+def _next_step(unexplained: Sequence[Entry], folder: Path) -> Advice:
+    """Return the next step of the worst run that did not pass, if it has one."""
+    for group in group_failures(unexplained):
+        run = Run(folder / group.runs[0].path)
+        if not group.runs[0].path or not run.report.exists():
+            continue
+        summary = summarize(run.read_record(), run.read_results(), run.path)
+        if summary.code != PASSED and (step := summary.next):
+            text = f"For {group.what}: {with_installed_pages(step.text)}"
+            return Advice(text=text, command=step.command)
+    return Advice(text="Open the page of all runs, which links to the report of each run.")
 
 
 def _unexplained_runs(table: Table) -> list[Entry]:

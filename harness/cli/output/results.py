@@ -45,8 +45,8 @@ from harness.wording.details import label_faults
 from harness.wording.sentences import format_count, join_with_and
 from harness.wording.simulation import name_simulation, simulated_versions
 
-# How each run is printed. `brief`, which `harness matrix` uses, is like `line`, but shows progress
-# and is wrapped on a terminal.
+# How each run is printed. `brief`, which `harness matrix` uses, shows only progress, because a table
+# follows.
 Form = Literal["text", "brief", "line", "json"]
 MAX_LISTED_SEEDS = 8  # invalid seeds named in the summary of several runs
 
@@ -180,8 +180,7 @@ class Outputs:
 
     Attributes:
         form: What to print for each run: full text, one line, or JSON.
-        lists_runs: False omits the brief line of each run, and collapses the runs in the summary,
-            because a table will describe them.
+        lists_runs: False collapses the runs in the summary, because a table will describe them.
     """
 
     form: Form = "text"
@@ -305,9 +304,8 @@ class Outputs:
             if len(self._checked_runs) > 1 and screen.is_terminal():
                 echo()
             print_verdict(results, folder, record, known=outcome.notes, gate=gate, again=again)
-        elif self.lists_runs or self.form == "line" or outcome.notes:
-            wrap = self.form == "brief" and screen.is_terminal()
-            print_brief_verdict(results, record, wrap=wrap, gate=gate)
+        elif self.form == "line":
+            print_brief_verdict(results, record, gate=gate)
             for note in outcome.notes:
                 echo(f"  known     {note}")
         _print_repair(results)
