@@ -275,7 +275,8 @@ def _check_old_regression(run: Mapping[str, Any], test: str) -> str:
 
 def _describe_failure(run: Mapping[str, Any]) -> str:
     """Return the summary of a run, given its line of JSON."""
-    lines = [f"{run['outcome']}: {run['headline']}", f"reason  {run['why']}"]
+    lines = [f"{run['outcome']}: {run['headline']}", *(f"  {step}" for step in run["story"])]
+    lines.append(f"reason  {run['why']}")
     lines += [f"result  {each['label']}: {each['text']}" for each in run["principal"]]
     lines += [f"limit   {each}" for each in run["untested"]]
     if step := run["next"]:

@@ -39,6 +39,7 @@ def test_plugin_reports_verdicts_and_usage_errors_in_a_sample_project(
     assert "harness_target: appendonly must be a string, a number, true or false" in done.stdout
     assert "TestOfUnittest::test_nothing_is_lost - Failed: inval" in done.stdout
     assert re.search(r"FAILED .*test_nothing_is_lost - Failed: invalid: A lost write", done.stdout)
+    assert re.search(r"^ +[\d.]+ s  n\d.* SADD ", done.stdout, re.MULTILINE)
     assert re.search(r"^reason  set: in \d", done.stdout, re.MULTILINE)
     report = re.search(r"^report  (.*)$", done.stdout, re.MULTILINE)
     assert report is not None

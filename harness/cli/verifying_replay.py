@@ -16,8 +16,8 @@ from typing import Final
 
 from harness.campaigns.matrix import IN_MATRIX_VARIABLE
 from harness.campaigns.replay import replay, verify
-from harness.cli.output import screen
 from harness.cli.output.results import Outputs
+from harness.cli.output.rows import Row, print_rows
 from harness.cli.output.text import LiveLine
 from harness.errors import HarnessError
 from harness.history.results import Results
@@ -62,12 +62,9 @@ def verify_minimized(folder: Run, binary: str | None) -> None:
 def _report(folder: Run, identical: bool | None, label: str, text: str, *, is_text: bool) -> None:
     with contextlib.suppress(HarnessError):  # the exit code must not depend on this file
         write_json(folder.verification, {"identical": identical, "why": text})
-    if is_text and screen.is_terminal():
-        # Without a label, the sentence continues the closing block, which has the outcome.
-        sentence = Styled(f"{text[0].upper()}{text[1:]}.", "yellow" if label == "warning" else None)
-        screen.show(screen.paragraph("", sentence))
-    elif is_text:
-        echo(f"{label:8}{text}")
+    if is_text:
+        lead = Styled(f"{label:8}", "yellow" if label == "warning" else None)
+        print_rows([Row((lead,), text)])
     elif not identical:  # --json and --quiet print exactly one line for each run
         echo(f"{label}: {text}", err=True)
 

@@ -140,8 +140,13 @@ def test_all_outputs_agree_with_the_exit_code(
     assert re.search(r'class="tag (\w+)"', page.partition("<header")[2])[1] == COLOURS[code]
     assert re.match(r"\w+", text_of(page, "title"))[0] in labels
     monkeypatch.setattr(screen, "is_terminal", lambda stream=None: True)
-    block = printed("text")[1].out.rpartition("====\n")[2]
-    assert block.split()[0] in labels
+    terminal = printed("text")[1]
+    block = terminal.out
+    assert (block.split(), terminal.err) == (log.out.split(), log.err)
+    for check_id, check in checked.results.deciding_checks.items():
+        if check.valid is not True and check_id in checked.results.claims:
+            label = "program" if check_id == "application" else f"\\w+ +{check_id}:"
+            assert re.search(f"^  {label} ", log.out, re.MULTILINE), log.out
 
     if key := first_key(document["headline"]):
         problems = [each.get("message") for each in suite.iterfind("testcase/*")]
@@ -152,14 +157,19 @@ def test_all_outputs_agree_with_the_exit_code(
         assert first_key(diagram) == key
 
 
-def test_a_passed_check_fits_the_log_unless_details_are_requested(runs, tmp_path, capsys):
-    def widest_passed_check(*options):
-        assert run_command([*RUN.split(), *options, "--results", str(tmp_path)]) == 0
-        lines = capsys.readouterr().out.splitlines()
-        return max(len(line) for line in lines if line.startswith(("  valid ", "  measured ")))
+def test_passed_checks_share_a_line_unless_details_are_requested(tmp_path, capsys):
+    def output(*options):
+        arguments = [*RUN.split(), "--nemesis", "partition", *options, "--results", str(tmp_path)]
+        assert run_command(arguments) == 0
+        return capsys.readouterr().out
 
-    options = ["--nemesis", "partition"]
-    assert widest_passed_check(*options) <= 100 < widest_passed_check(*options, "-v")
+    brief, full = output(), output("-v")
+    checks = find_run(tmp_path / "latest").read_results().claims
+    passed = sum(check.judged and not check.is_untested for check in checks.values())
+    assert f"  tested    {passed} checks passed (-v shows all)" in brief
+    for name, check in checks.items():
+        assert f"  {name}: " not in brief
+        assert f"  {name}: {check.why}" in full
 
 
 def test_the_page_and_the_log_of_a_file_follow_its_baseline(tmp_path, capsys):

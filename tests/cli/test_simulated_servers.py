@@ -69,7 +69,7 @@ def test_the_wording_has_the_values_that_the_simulator_uses():
 class TestOutputs:
     def test_every_output_of_a_run_names_the_simulation(self, command, tmp_path):
         network = "--env-option latency=2ms --env-option jitter=0.5ms"
-        code, out, err = command(f"{VALID} {network} --junit junit.xml --summary summary.md")
+        code, out, err = command(f"{VALID} {network} -v --junit junit.xml --summary summary.md")
         folder = latest(tmp_path)
         results = folder.read_results()
         assert code == 0
@@ -143,9 +143,10 @@ class TestVerifyingReplay:
 
     def test_a_terminal_ends_with_the_outcome(self, command, monkeypatch, other_seed):
         monkeypatch.setattr(screen, "is_terminal", lambda stream=None: stream is None)
-        code, out, _ = command(f"{INVALID} --expect invalid")
+        code, out, err = command(f"{INVALID} --expect invalid")
         assert code == 0
-        assert re.search(r"=\npassed .*\n( .*\n)* +A replay differed.*\n( .*\n)*\Z", out)
+        assert re.search(r"\nwarning a replay differed.*\n( .*\n)*\Z", out)
+        assert err.splitlines()[-1].startswith("passed (exit code 0): invalid, but")
 
     def test_ctrl_c_keeps_the_result(self, command, tmp_path, monkeypatch):
         execute = replay.execute

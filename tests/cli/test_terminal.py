@@ -1,4 +1,4 @@
-"""On a terminal the verdict comes last and fits on the screen; piped, it comes first."""
+"""Output on a terminal is wrapped, and ends with the outcome."""
 
 from __future__ import annotations
 
@@ -118,17 +118,15 @@ def invalid(tmp_path_factory: pytest.TempPathFactory) -> Run:
 def test_failures_are_shown_in_full_and_passed_checks_are_counted(invalid: Run) -> None:
     results, record = invalid.read_results(), invalid.read_record()
     lines = lines_printed_by(lambda: print_verdict(results, invalid, record))
-    assert closing_block(lines).startswith(
-        "invalid redis-model set, faults partition,failover, seed 1"
-    )
-    assert results.headline in closing_block(lines)
-    assert re.search(r"Checks: 2 failed, \d+ passed, \d+ measured \(-v shows all\)$", lines[-1])
-    for name in ("set", "linearizable"):
-        heading = f"failed {title(name)} [{name}] (basis: proof)"
-        assert f"{heading} {results.claims[name].why}" in join_lines(lines)
-    assert "[copies]" not in join_lines(lines)
-    assert f"again     {record.command}" in lines
-    assert f"report    {invalid.report}" in lines
+    assert lines[0].startswith("invalid  redis-model set, faults partition,failover, seed 1")
+    shown = join_lines(lines)
+    assert shown.count(results.headline) == 1
+    assert join_lines(list(results.claims["set"].transcript)) in shown
+    assert "invalid set: shown above (basis: proof)" in shown
+    assert f"invalid linearizable: {results.claims['linearizable'].why} (basis: proof)" in shown
+    assert re.search(r"tested \d+ checks passed \(-v shows all\)", shown)
+    assert "copies" not in shown
+    assert lines[-2:] == [f"report  {invalid.report}", f"again   {record.command}"]
     copyable = ("again", "rep", "harness shrink")
     assert all(len(line) <= 80 for line in lines if not line.lstrip().startswith(copyable))
 
@@ -136,19 +134,20 @@ def test_failures_are_shown_in_full_and_passed_checks_are_counted(invalid: Run) 
 @pytest.mark.system
 def test_a_valid_run_fits_on_the_screen_and_shows_its_scope() -> None:
     code, lines = run_on_terminal(VALID)
-    assert (code, closing_block(lines).split()[0]) == (0, "valid")
-    assert lines[0].startswith("tested    ")
+    assert (code, lines[0].split()[0]) == (0, "valid")
+    assert lines[-1].startswith("passed (exit code 0): valid")
+    assert re.search(r"tested \d+ checks passed .*; successful operations: ", join_lines(lines))
     assert sum(len(line) // 80 + 1 for line in lines) < 24
 
 
 @pytest.mark.system
-def test_the_verdict_stays_last_after_long_failures_and_text_is_not_markup(invalid: Run) -> None:
+def test_long_failures_are_wrapped_whole_and_text_is_not_markup(invalid: Run) -> None:
     why = "[red]key[/red] :smile: \x1b[8m 漢字 " + "word " * 900 + "end"
     claims = {"my-check": Verdict(valid=False, why=why)}
     results = msgspec.structs.replace(invalid.read_results(), claims=claims, why=why, headline=None)
     lines = lines_printed_by(lambda: print_verdict(results, invalid, invalid.read_record()))
-    assert "failed My check [my-check] " + why.replace("\x1b", r"\x1b") in join_lines(lines)
-    assert r"[red]key[/red] :smile: \x1b[8m" in closing_block(lines)
+    assert "invalid my-check: " + why.replace("\x1b", r"\x1b") in join_lines(lines)
+    assert r"[red]key[/red] :smile: \x1b[8m" in lines[1]
     assert all(len(line) + 2 * ("漢" in line) <= 80 for line in lines if "word" in line)
 
 
@@ -182,6 +181,7 @@ def test_piped_output_begins_with_the_verdict(capsys: pytest.CaptureFixture[str]
     lines = capsys.readouterr().out.splitlines()
     assert lines[0].startswith("valid  redis-model set, faults none, seed 1")
     assert [line[:8] for line in lines[-3:]] == ["report  ", "again   ", "replay  "]
+    assert lines[-2] == f"again   {find_run(Path('results/latest')).read_record().command}"
     assert any(re.fullmatch(r"  valid     copies: .* \[Replicas converge\]", x) for x in lines)
 
 
@@ -454,7 +454,7 @@ def test_one_interruption_that_arrives_twice_counts_once(
 
 
 @pytest.mark.system
-def test_ctrl_c_on_a_real_terminal_ends_with_a_verdict() -> None:
+def test_ctrl_c_on_a_real_terminal_prints_a_verdict() -> None:
     controller, device = pty.openpty()
     process = subprocess.Popen(
         [sys.executable, "-m", "harness", *RUN.split(), "--time-limit", "3600"],
@@ -477,6 +477,6 @@ def test_ctrl_c_on_a_real_terminal_ends_with_a_verdict() -> None:
         process.kill()
         process.wait()
         os.close(controller)
-    assert re.match(
-        r"unknown .* Interrupted\. No check failed", closing_block(screen_lines(written.decode()))
-    )
+    lines = screen_lines(written.decode())
+    assert re.search(r"unknown redis-model .* Interrupted\. No check failed", join_lines(lines))
+    assert "harness: interrupted; the report of the partial run" in join_lines(lines[-3:])

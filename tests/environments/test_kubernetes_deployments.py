@@ -127,6 +127,7 @@ def run(scenario: Scenario, kubernetes: Namespace, folder: Path) -> RunResult:
         "50",
         "--time-limit",
         str(4 * len(plan) + 6),
+        "-v",
         "--seed",
         "1",
         "--max-recovery",

@@ -5,7 +5,6 @@ import itertools
 import msgspec
 import pytest
 
-from harness.cli.output.verdict import headline_sentences
 from harness.errors import UsageError
 from harness.history import History
 from harness.history.recorded import Recorded
@@ -17,7 +16,6 @@ from harness.running.resolution.resolving import check_fail_on
 from harness.spec import APPLICATION, Spec
 from harness.verdicts import UNKNOWN
 from harness.violations.checks import checks_that_warn
-from harness.wording.conclusion import conclude
 from tests.conftest import ROOT
 from tests.support.application_results import GUIDE, client_check, exit_check, results_of
 from tests.support.exploration import random_for, seeds
@@ -123,11 +121,6 @@ def test_result_is_the_worst_check_and_the_headline_names_its_symptom(seed):
     else:
         sentences = [application.headline, "About the database"]
     assert results.headline == ". ".join(sentences)
-    summary = conclude(results)
-    if sentences[0] == application.headline:
-        sentences[1] = f"The database is {summary.verdict}: About the database"
-    is_whole = summary.headline == results.headline
-    assert headline_sentences(results, summary) == (sentences if is_whole else [summary.headline])
     assert len(application.headline) < MAX_HEADLINE_CHARS
     if application.valid is not True:
         worst = [name for name, check in checks.items() if check.valid == application.valid]

@@ -64,7 +64,7 @@ def echo(address: str, data: bytes) -> bytes:
 
 
 def check_down(harness: Harness) -> None:
-    down = harness("down")
+    down = harness("down", "-v")
     assert down.returncode == 2, down.stdout + down.stderr
     for text in ("no operations were recorded", "valid     crashes", "valid     recovers"):
         assert text in down.stdout

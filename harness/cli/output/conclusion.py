@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from harness.cli.output import screen
-from harness.printing import COLOUR, echo
+from harness.printing import COLOUR, Styled, echo
 from harness.verdicts import FAILED, PASSED, UNDECIDED
 from harness.wording.conclusion import Conclusion
 
@@ -33,6 +33,8 @@ def conclusion_block(conclusion: Conclusion, *texts: str) -> list[screen.Line]:
 
 
 def print_closing_line(code: int, text: str) -> None:
-    """End a CI log with the outcome. Standard output begins with it, and keeps its form."""
+    """End the output with the outcome. Standard output begins with it, and keeps its form."""
     words = {PASSED: "passed", FAILED: "failed", UNDECIDED: "inconclusive"}
-    echo(f"{words.get(code, 'error')} (exit code {code}): {text}", err=True)
+    colour = {PASSED: "green", UNDECIDED: "yellow"}.get(code, "red")
+    word = Styled(words.get(code, "error"), colour, bold=True)
+    echo(word, f" (exit code {code}): {text}", err=True)

@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 from harness.cli.output import screen
 from harness.cli.output.check_results import MAX_UNTESTED, check_rows, check_status, reason_of
 from harness.cli.output.differences import differences_of
@@ -167,7 +169,9 @@ def _brief_context(
     is_failure = _is_failure(results, summary)
     extent = [] if tested is None else [scope.brief_line(tested, results)]
     rows = labelled("tested", ["; ".join(filter(None, [*_count_passed(checks), *extent]))])
-    if tested is not None and not is_failure:
+    if tested is not None:
+        if is_failure and results.cause is not None:  # the story shows the stale primary
+            tested = replace(tested, two_primaries_s=None)
         rows += labelled("tested", scope.further_lines(tested, results))
     shown = {*listed, *(name for each in principal for name in each.checks)}
     others = {name: check for name, check in checks.items() if name not in shown}

@@ -20,6 +20,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.cli.gate_options import BASELINE_OPTION
 from harness.cli.output import screen
 from harness.cli.output.conclusion import explain_outcome, print_closing_line
+from harness.cli.output.postmortem import story_text
 from harness.cli.output.screen import VERBOSE_OPTION, closing_block, copyable_line
 from harness.cli.output.verdict import (
     links,
@@ -551,6 +552,7 @@ def _json_summary(
         "principal": msgspec.to_builtins(results.principal),
         "outcome": summary.outcome,
         "headline": outcome.headline,
+        "story": story_text(results.told_check(summary.check), folder.path),
         "untested": summary.untested,
         "next": summary.next and msgspec.to_builtins(summary.next),
         "why": outcome.why,

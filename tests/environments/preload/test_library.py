@@ -160,6 +160,7 @@ def test_redis_survives_power_loss_only_with_appendfsync_always(
         f"appendfsync={appendfsync}",
         "--env-option",
         "unsynced=lost",
+        "-v",
     )
     assert result.code == code, result.out + result.err
     assert ("guarantee Under power-all faults: with appendfsync always" in result.out) == bool(code)
