@@ -13,17 +13,15 @@ from msgspec.structs import replace
 
 from harness.cli.output import screen
 from harness.cli.output.check_results import has_differences
-from harness.cli.output.conclusion import explain_outcome, piped_lead
+from harness.cli.output.conclusion import piped_lead
 from harness.cli.output.findings import finding_rows
 from harness.cli.output.rows import Row, labelled, print_rows, story_rows
-from harness.cli.output.screen import paragraph
 from harness.history.record import RunRecord
 from harness.history.results import Results
 from harness.inputs.fault_parameters import format_nemesis
 from harness.judging.headline import accepted_losses
 from harness.manual import with_installed_pages
 from harness.printing import COLOUR, Styled, command_line, display_path
-from harness.report.pass_rule import describe_requirements
 from harness.report.run_summary import summarize
 from harness.results import Run
 from harness.verdicts import PASSED
@@ -113,10 +111,8 @@ def _interruption_notice(results: Results) -> str:
     return f"Interrupted. {outcome} on the operations recorded so far."
 
 
-def print_brief_verdict(
-    results: Results, record: RunRecord, *, wrap: bool = False, gate: str = ""
-) -> None:
-    """Print the verdict of a run and its reason in one line, or with `wrap` in one paragraph."""
+def print_brief_verdict(results: Results, record: RunRecord, *, gate: str = "") -> None:
+    """Print the verdict of a run and its reason in one line."""
     summary, application = summarize(record, results), results.application
     is_clean = (
         results.valid is True
@@ -132,15 +128,9 @@ def print_brief_verdict(
         subject += f"; {summary.untested[0]}"
     if gate:
         subject += f"; {gate}"
-    elif summary.qualifier and summary.tone == summary.verdict and not wrap:
+    elif summary.qualifier and summary.tone == summary.verdict:
         subject += f"; {summary.qualifier}"
-    if wrap:
-        label = Styled(summary.label, COLOUR[summary.tone], bold=True)
-        texts = [*explain_outcome(summary), subject, *map(str, summary.principal)]
-        texts += [f"Required: {each}" for each in [describe_requirements(results)] if each]
-        screen.show(paragraph(label, *texts))
-    else:
-        print_rows([_first_row(summary, subject)._replace(is_copyable=True)])
+    print_rows([_first_row(summary, subject)._replace(is_copyable=True)])
 
 
 def links(folder: Run, record: RunRecord) -> dict[str, str]:
