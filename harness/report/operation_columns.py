@@ -48,6 +48,7 @@ class Operations(msgspec.Struct, kw_only=True):
         names: For each dictionary-encoded column, the strings that its numbers stand for. In `key`,
             several keys are separated by newlines.
         columns: The packed columns, by name.
+        commands: The words of the commands that each form of operation sent; see `command_words`.
 
     Columns:
         call: The invocation time, delta-encoded.
@@ -65,6 +66,7 @@ class Operations(msgspec.Struct, kw_only=True):
     timed: bool
     names: dict[str, list[str]]
     columns: dict[str, str]
+    commands: dict[str, list[str]] = {}
 
 
 class Compressor:

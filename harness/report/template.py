@@ -38,6 +38,7 @@ SCRIPTS: Final = (
     "rows",
     "axis",
     "selection",
+    "search",
     "logs",
     "table",
     "witness",

@@ -154,7 +154,12 @@ def _write_outage(outage: Mapping[str, Any]) -> Period:
     bounds = format_bounds(outage["at_least_s"], outage["at_most_s"])
     where = f" in {outage['shard']}" if "shard" in outage else ""
     sentence = f"a write outage{where} lasted {bounds}"
-    return _period_from_nanos(outage["from"], outage["to"], "outage", sentence, bounds)
+    # On a time axis, a bare range of seconds would read as the times of the outage.
+    at_least = f"≥ {outage['at_least_s']:.3f} s"
+    labels = [f"lasted {at_least}", at_least]
+    if outage["at_most_s"] is not None:
+        labels.insert(0, f"lasted {at_least} and ≤ {outage['at_most_s']:.3f} s")
+    return _period_from_nanos(outage["from"], outage["to"], "outage", sentence, *labels)
 
 
 def _replication_lag(recorded: Recorded, lane: Lane) -> Lag | None:

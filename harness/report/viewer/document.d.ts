@@ -117,6 +117,7 @@ declare namespace data {
    *     password_variables: The environment variables that must supply the run's login to repeat it.
    *     written_victims: See `Plan`.
    *     applied: The options besides `spec` that decided the exit code.
+   *     leading: The violation that the outputs lead with; None for the most severe one.
    */
   interface RunRecord {
     format: number;
@@ -149,6 +150,7 @@ declare namespace data {
     written_victims: Array<string> | null;
     minimized: boolean;
     applied: AppliedRule;
+    leading: LeadingViolation | null;
   }
 
   /**
@@ -772,6 +774,18 @@ declare namespace data {
   }
 
   /**
+   * Identifies the violation for which a hunt, `shrink` or a self-test stored a run.
+   *
+   * See `ViolationRecord` for the fields.
+   */
+  interface LeadingViolation {
+    check: string;
+    id: string;
+    cause: string;
+    start_ns: number | null;
+  }
+
+  /**
    * What a user reads first about a run. `Conclusion` has the outcome and its reason.
    *
    * Attributes:
@@ -929,8 +943,12 @@ declare namespace data {
    * The explanation of one violation, or of a valid order of operations.
    *
    * Attributes:
-   *     before: Earlier steps, which the page collapses because the model's state after them
-   *         summarizes them.
+   *     sentence: The caption.
+   *     summary: A short caption, for a page whose header already has the sentence.
+   *     steps: For a run, the steps of the violation's story; otherwise the checker's argument.
+   *     before: Earlier operations, which the page collapses and the terminal omits.
+   *     argument: The checker's argument, if it does not follow the story's order.
+   *     arrows: All dependencies that the steps cite, if a ring of `edges` cannot show them.
    *     notes: Caveats about the counterexample.
    *     others: Descriptions of other attempted orders of the operations that no operation can
    *         extend.
@@ -940,9 +958,12 @@ declare namespace data {
     sentence: string;
     operations: Array<Operation>;
     steps: Array<Step>;
+    summary: string;
     before: Array<Step>;
+    argument: Array<Step>;
     marks: Array<Mark>;
     edges: Array<Edge>;
+    arrows: Array<Arrow>;
     notes: Array<string>;
     others: Array<string>;
     timed: boolean;
@@ -969,6 +990,7 @@ declare namespace data {
    *     client: The display name of its client, if that is not derived from `process` alone.
    *     meaning: The label in the model's terms, if `lines` are commands and replies.
    *     remark: What the reply shows, such as "41 is missing".
+   *     is_numbered: Whether the label has `index`, because the text cites operations as events.
    */
   interface Operation {
     index: number;
@@ -987,6 +1009,7 @@ declare namespace data {
     client: string;
     meaning: Array<string>;
     remark: string;
+    is_numbered: boolean;
   }
 
   /**
@@ -1034,6 +1057,22 @@ declare namespace data {
     value: any;
     later: any;
     because: Array<Edge>;
+  }
+
+  /**
+   * A dependency between two transactions, which are given by their invocation indices.
+   *
+   * Attributes:
+   *     role: `cycle`, `premise` if an edge of the cycle was inferred from it, or `supposed` if it
+   *         exists only in a case that the explanation refutes.
+   *     steps: The numbers of the steps that cite it; see `Step.edge`.
+   */
+  interface Arrow {
+    before: number;
+    after: number;
+    label: string;
+    role: "cycle" | "premise" | "supposed";
+    steps: Array<number>;
   }
 
   /**
@@ -1184,6 +1223,7 @@ declare namespace data {
    *     names: For each dictionary-encoded column, the strings that its numbers stand for. In `key`,
    *         several keys are separated by newlines.
    *     columns: The packed columns, by name.
+   *     commands: The words of the commands that each form of operation sent; see `command_words`.
    *
    * Columns:
    *     call: The invocation time, delta-encoded.
@@ -1201,6 +1241,7 @@ declare namespace data {
     timed: boolean;
     names: Record<string, Array<string>>;
     columns: Record<string, string>;
+    commands: Record<string, Array<string>>;
   }
 
   /**

@@ -56,5 +56,6 @@ async function logsAround(logs, from) {
       ? element("table", { class: "table-logs" }, ...rows)
       : element("p", { class: "soft" }, "The logs have no lines with a timestamp within this run."),
     element("ul", { class: "soft" }, ...links),
+    element("p", { class: "soft" }, "The links to whole logs need the run's folder."),
   ];
 }

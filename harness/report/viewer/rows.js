@@ -12,6 +12,16 @@ const NARROW_BAR_PX = 5; // narrower bars may be merged
  * @property {number} right
  */
 /** @typedef {{top: number, high: number}} Band */
+/**
+ * The visible part of a period, or of several short ones. `duration` is that of the visible part.
+ * @typedef {object} Bar
+ * @property {number} x
+ * @property {number} width
+ * @property {number} duration
+ * @property {string} kind
+ * @property {string[]} labels
+ * @property {boolean} small
+ */
 
 /**
  * Creates an SVG element.
@@ -165,7 +175,6 @@ function drawnRates(scale, { top, high }, { begin, bin, bins }, shown) {
  * @param {data.Period[]} periods
  */
 function barsOf(scale, periods) {
-  /** @typedef {{x: number, width: number, kind: string, labels: string[], small: boolean}} Bar */
   /** @type {Bar[]} */
   const bars = [];
   /** @type {Record<string, Bar>} */
@@ -180,7 +189,8 @@ function barsOf(scale, periods) {
       before.width = Math.max(before.width, x + width - before.x);
       before.labels = [];
     } else {
-      last[kind] = { x, width, kind, labels, small };
+      const duration = Math.min(end, scale.to) - Math.max(begin, scale.from);
+      last[kind] = { x, width, duration, kind, labels, small };
       bars.push(last[kind]);
     }
   }
@@ -215,7 +225,36 @@ function reserveLabel(taken, x, label) {
 }
 
 /**
- * Draws a lane's periods as bars, each with the longest label that fits inside or next to it.
+ * Chooses the labels of a lane's bars, for the longest period first. A bar gets its longest label
+ * that fits inside it, or else after it. The longest period is labelled even if no label fits.
+ * @param {Scale} scale
+ * @param {Bar[]} bars in time order
+ * @param {[number, number][]} taken see `reserveLabel`
+ */
+function placedLabels({ left, right }, bars, taken) {
+  /** @param {string} label */
+  const widthOf = (label) => label.length * CHAR_PX + 8;
+  const placed = [];
+  const longestFirst = [...bars.entries()].sort(([, a], [, b]) => b.duration - a.duration);
+  for (const [rank, [i, { x, width, labels }]] of longestFirst.entries()) {
+    let next = i + 1;
+    while (bars[next]?.x < x + width) next++;
+    const free = (bars[next]?.x ?? right) - x - width;
+    const inside = labels.find((label) => widthOf(label) < width);
+    const beside = labels.find((label) => widthOf(label) < free);
+    const shortest = rank === 0 ? labels.at(-1) : undefined;
+    const label = inside ?? beside ?? shortest;
+    if (!label) continue;
+    const overlaid = !inside && !beside;
+    const centred = Math.min(right - widthOf(label), x + (width - widthOf(label)) / 2);
+    const begin = inside ? x + 1 : beside ? x + width : Math.max(left, centred);
+    if (reserveLabel(taken, begin, label)) placed.push({ x: begin + 4, label, overlaid });
+  }
+  return placed;
+}
+
+/**
+ * Draws a lane's periods as labelled bars.
  * @param {Scale} scale
  * @param {Band} band
  * @param {data.Lane} lane
@@ -227,22 +266,16 @@ function drawnLane(scale, { top, high }, lane, taken) {
   const found = [
     svgElement("line", { class: "axis-lane", x1: left, x2: right, y1: middle, y2: middle }),
   ];
-  const texts = []; // labels are added after all bars, so that no bar covers a label
   const bars = barsOf(scale, lane.periods);
-  for (const [i, { x, width, kind, labels }] of bars.entries()) {
+  for (const { x, width, kind } of bars)
     found.push(
       svgElement("rect", { class: `axis-${kind}`, x, y: top + 1, width, height: high - 2 }),
     );
-    let next = i + 1;
-    while (bars[next]?.x < x + width) next++;
-    const free = (bars[next]?.x ?? right) - x - width;
-    const inside = labels.find((label) => label.length * CHAR_PX + 8 < width);
-    const beside = labels.find((label) => label.length * CHAR_PX + 8 < free);
-    const place = { x: inside ? x + 5 : x + width + 4, y: middle + 4 };
-    const label = inside ?? beside;
-    if (label && reserveLabel(taken, place.x - 4, label))
-      texts.push(svgElement("text", { class: "axis-label", ...place }, label));
-  }
+  // Labels are added after all bars, so that no bar covers a label.
+  const texts = placedLabels(scale, bars, taken).map(({ x, label, overlaid }) => {
+    const name = overlaid ? "axis-label axis-overlaid" : "axis-label";
+    return svgElement("text", { class: name, x, y: middle + 4 }, label);
+  });
   if (!lane.periods.length && lane.nothing)
     found.push(
       svgElement(

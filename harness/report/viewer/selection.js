@@ -5,9 +5,9 @@ const NOT_OK = "failed or unknown";
 const MAX_UINT32 = 2 ** 32 - 1;
 
 /**
- * The table's filter; "" matches anything. `key` and `client` match substrings if there is no exact
- * match. `outcome` is one of `OUTCOME_NAMES`, or `NOT_OK`. `text` is searched in values and errors.
- * `range` selects the operations that were in flight in that time range.
+ * The table's filter; "" matches anything. `client`, `key` and `text` are typed by the reader; see
+ * search.js. `outcome` is one of `OUTCOME_NAMES`, or `NOT_OK`. `range` selects the operations that
+ * were in flight in that time range.
  * @typedef {object} Filter
  * @property {string} client
  * @property {string} key
@@ -22,22 +22,16 @@ const MAX_UINT32 = 2 ** 32 - 1;
 /**
  * Returns the rows that match the filter, or null for all rows in their original order.
  * @param {Operations} all
+ * @param {data.Operations["commands"]} commands
  * @param {Filter} wanted
  * @param {AbortSignal} ended
  */
-async function selected(all, wanted, ended) {
+async function selected(all, commands, wanted, ended) {
   const slices = new TimeSlicer(ended);
   const { names } = all;
-  /** @type {[Numbers, Uint8Array][]} */
-  const tests = [];
-  if (wanted.client)
-    tests.push([all.process, await matchingNames(names.process, wanted.client, slices)]);
-  if (wanted.key) {
-    const keys = await matchingNames(names.key, wanted.key, slices);
-    // If no displayed key matches, try the keys' names on the server, which the logs use.
-    if (keys.includes(1)) tests.push([all.key, keys]);
-    else tests.push([all.stored, await matchingNames(names.stored, wanted.key, slices)]);
-  }
+  const { tests, words } = await parsedSearch(all, wanted.text, slices);
+  if (wanted.client) tests.push(await clientTest(all, wanted.client, slices));
+  if (wanted.key) tests.push(await keyTest(all, wanted.key, slices));
   /** @type {[Numbers, string[], string][]} */
   const chosen = [
     [all.f, names.f, wanted.kind],
@@ -50,8 +44,7 @@ async function selected(all, wanted, ended) {
       tests.push([column, await marked(texts, slices, (name) => accepted.includes(name))]);
     }
   const { range, slowest } = wanted;
-  const text = wanted.text.trim();
-  if (!tests.length && !range && !text && !slowest) return null;
+  if (!tests.length && !range && !words.length && !slowest) return null;
 
   const rows = new Uint32Array(all.count);
   const last = range ? lowerBound(all.call, range.to) : all.count;
@@ -63,8 +56,8 @@ async function selected(all, wanted, ended) {
     for (const [column, allowed] of tests) fits &&= allowed[column[row]] === 1;
     if (fits) rows[count++] = row;
   }
-  if (text) count = await keepContaining(all, rows.subarray(0, count), text, slices);
-  return slowest ? sortByLatency(all, rows.slice(0, count), slices) : rows.slice(0, count);
+  const found = await rowsWithWords(all, commands, rows.slice(0, count), words, slices);
+  return slowest ? sortByLatency(all, found, slices) : found;
 }
 
 /**
@@ -80,61 +73,6 @@ async function marked(names, slices, test) {
     if (test(names[i])) found[i] = 1;
   }
   return found;
-}
-
-/**
- * Returns a mask of the names that equal `text` or, if there are none, that contain it. A name may
- * hold several keys, one per line.
- * @param {string[]} names
- * @param {string} text
- * @param {TimeSlicer} slices
- */
-async function matchingNames(names, text, slices) {
-  const part = text.toLowerCase();
-  const whole = await marked(names, slices, (name) => `\n${name}\n`.includes(`\n${text}\n`));
-  if (whole.includes(1)) return whole;
-  return marked(names, slices, (name) => name.toLowerCase().includes(part));
-}
-
-/**
- * Moves the rows whose value or error contains `text` to the front, and returns their count. A
- * number must match in full: 7 does not match 17.
- * @param {Operations} all
- * @param {Uint32Array} rows
- * @param {string} text
- * @param {TimeSlicer} slices
- */
-async function keepContaining(all, rows, text, slices) {
-  const part = text.toLowerCase();
-  const json = JSON.stringify(part).slice(1, -1);
-  const number = /^\d+$/.test(text) ? new RegExp(`(?<!\\d)${text}(?!\\d)`) : null;
-  const inError = await marked(all.names.error, slices, (name) =>
-    name.toLowerCase().includes(part),
-  );
-  // A phrase such as `read 7` occurs only in an operation's label, not in its JSON value.
-  const asWords = /[^\w.-]/.test(text);
-  let count = 0;
-  let block = -1;
-  /** @type {string[]} */
-  let lines = [];
-  for (const row of rows) {
-    if (Math.floor(row / BLOCK_ROWS) !== block) {
-      await slices.pause();
-      block = Math.floor(row / BLOCK_ROWS);
-      const to = Math.min(all.count, (block + 1) * BLOCK_ROWS);
-      const values = all.value.slice(all.lines[block * BLOCK_ROWS], all.lines[to]).toLowerCase();
-      lines = values.includes(json) ? values.split("\n") : [];
-    }
-    const line = lines[row % BLOCK_ROWS] ?? "";
-    if (
-      (number ? number.test(line) : line.includes(json)) ||
-      inError[all.error[row]] ||
-      (asWords && describeValue(all, row).words.toLowerCase().includes(part))
-    )
-      rows[count++] = row;
-    if (asWords && row % 256 === 0) await slices.pause();
-  }
-  return count;
 }
 
 /**

@@ -11,7 +11,7 @@ const HEADINGS = { at: "start", took: "latency", kind: "type", what: "operation"
 views.set("table", async (place, shown) => {
   const all = await shown.operations();
   const table = new OperationsTable(all, shown.document.logs);
-  const filters = new Filters(all, table);
+  const filters = new Filters(all, shown.document.table.commands, table);
   place.append(filters.place, filters.count, table.grid);
   window.addEventListener("range", (event) => {
     filters.range = /** @type {CustomEvent} */ (event).detail;
@@ -49,10 +49,12 @@ views.set("table", async (place, shown) => {
 class Filters {
   /**
    * @param {Operations} all
+   * @param {data.Operations["commands"]} commands
    * @param {OperationsTable} table
    */
-  constructor(all, table) {
+  constructor(all, commands, table) {
     this.all = all;
+    this.commands = commands;
     this.table = table;
     this.ended = new AbortController();
     this.asked = "";
@@ -62,7 +64,7 @@ class Filters {
     this.kind = choice(all.names.f.toSorted());
     this.outcome = choice([...OUTCOME_NAMES, NOT_OK]);
     this.node = choice(all.names.node.toSorted());
-    this.text = element("input", { type: "search", placeholder: "a number, or part of a text" });
+    this.text = element("input", { type: "search", placeholder: "values, commands or errors" });
     this.slowest = element("input", { type: "checkbox" });
     this.follows = element("input", { type: "checkbox", disabled: !all.timed });
     this.count = element("p", { role: "status", class: "table-count" });
@@ -74,7 +76,7 @@ class Filters {
       element("label", {}, "type", this.kind),
       element("label", {}, "outcome", this.outcome),
       element("label", {}, "node", this.node),
-      element("label", { class: "table-text" }, "value or error", this.text),
+      element("label", { class: "table-text" }, "search", this.text),
       element("label", { class: "table-check" }, this.slowest, "slowest first"),
       element("label", { class: "table-check" }, this.follows, "only the timeline's range"),
     );
@@ -127,7 +129,7 @@ class Filters {
     const { signal } = this.ended;
     this.table.grid.setAttribute("aria-busy", "true");
     try {
-      const rows = await selected(this.all, wanted, signal);
+      const rows = await selected(this.all, this.commands, wanted, signal);
       if (grown && !wanted.slowest) this.table.grow(rows);
       else this.table.show(rows, !wanted.slowest);
       this.count.textContent = counted(this.table.count, this.all.count);
@@ -573,6 +575,7 @@ function detailsOf(all, row) {
   const ended = Number.isFinite(all.end[row]) ? ` to ${at(all, all.end[row])}` : "";
   const index = all.index[row];
   const line = `history.jsonl#:~:text=%22index%22%3A${index}%2C`;
+  const source = element("a", { href: line }, `line ${index + 1} of history.jsonl`);
   const known = [
     ["value", element("code", {}, asShown(text), cut ? "…" : "")],
     ["", cut ? `truncated; the whole value has ${cut.toLocaleString("en")} bytes` : ""],
@@ -581,7 +584,7 @@ function detailsOf(all, row) {
     ["key on the server", asShown(all.names.stored[all.stored[row]].replaceAll("\n", " "))],
     ["time", `${began}${ended}: ${took}`],
     ["outcome", outcome],
-    ["source", element("a", { href: line }, `line ${index + 1} of history.jsonl`)],
+    ["source", element("span", {}, source, " in the run's folder")],
   ];
   const shown = known.filter(([, what]) => what);
   const list = shown.flatMap(([name, what]) => [element("dt", {}, name), element("dd", {}, what)]);
