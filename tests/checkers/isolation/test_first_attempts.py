@@ -13,9 +13,13 @@ from harness.checkers.history_files import linearizability_check
 from harness.checkers.history_files.check import HistoryFileOptions, check_file
 from harness.checkers.isolation import LEVELS
 from harness.checkers.isolation.checker import BRIEF_SEARCH_WORK, Levels
+from harness.checkers.linearizability import dependencies
 from harness.checkers.linearizability.checker import check_columns
+from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import Budget, default_budget
 from harness.history import History, Op
+from harness.history.columns import OPEN, freeze
+from harness.models.transactions import Transactions
 from tests.support.exploration import seeds
 
 Outcomes = list[tuple[str, list[list[Any]]]]  # the outcome and the steps of each transaction
@@ -105,3 +109,16 @@ def test_a_brief_search_finds_a_violation_that_needs_no_time_in_a_long_history(l
     transactions[5000:5000] = [first, reader, second]  # each writer overlaps the reader
     levels = Levels(History(events(transactions)).pairs(), 0)
     assert levels.holds(level, BRIEF_SEARCH_WORK) is False
+
+
+def test_the_model_transactions_refutes_repeated_values_without_the_general_search() -> None:
+    transactions = serial_flags(random.Random(1), 200)
+    transactions[100:100] = FRACTURED_READ
+    entries = [
+        Entry(
+            "txn", freeze(steps), outcome == "ok", 2 * at, 2 * at + 1 if outcome == "ok" else OPEN
+        )
+        for at, (outcome, steps) in enumerate(transactions)
+        if outcome != "fail"
+    ]
+    assert dependencies.decide(entries, Transactions(0)).valid is False
