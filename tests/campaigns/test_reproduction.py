@@ -69,6 +69,9 @@ def minimize_and_move(folder):
     page = Path("small/latest/report.html").read_text()
     assert 'class="principal ' not in page.partition('<details id="statistics">')[0]
     moved = Path(shutil.copytree("small/latest", "sent/folder"))
+    notice = page.partition("This run is minimized")[2].partition("</p>")[0]
+    companions = [moved / "reproduction.md", *moved.glob("test_*.py")]
+    assert [moved / link for link in re.findall(r'href="(.*?)"', notice)] == companions
     for each in "small", "results":
         shutil.rmtree(each)
     Path("plan.json").unlink()

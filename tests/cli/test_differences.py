@@ -86,8 +86,9 @@ def test_a_hunt_begins_with_data_loss_and_fits_a_log(tmp_path, capsys, monkeypat
     print_hunt(state, tmp_path)
     printed = capsys.readouterr().out
     for text in printed, read_page_text(tmp_path / page.PAGE):
-        parts = ["<lost-write>", "<assertion-failed>", "[a]", "[b]", "fixed by Redis 8.8"]
+        parts = ["<lost-write>", "<assertion-failed>", "[a]", "[b]"]
         assert sorted(parts, key=text.index) == parts
+    assert "fixed by Redis 8.8" in text
     assert max(map(len, printed.splitlines())) <= 100
     assert printed.partition("\nknown")[2].count("\n") < 8
     command = printed.replace("\\\n", "").partition("\nagain")[2].splitlines()[0]

@@ -233,7 +233,8 @@ def test_a_hunt_and_a_selftest_end_with_their_verdict(invalid: Run, folder: Path
     )
     lines = lines_printed_by(lambda: print_hunt(found, folder))
     assert closing_block(lines).startswith("invalid redis-model, 3 runs in 0 s: 1 valid, 2 invalid")
-    assert "A lost write" in closing_block(lines)
+    assert lines[0] == "invalid   1 new failure"
+    assert "The worst new failure: set" in closing_block(lines)
     assert f"again     {command}" in lines
 
     searches = [

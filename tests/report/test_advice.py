@@ -268,6 +268,20 @@ def test_a_longer_run_is_not_suggested_if_every_attempt_fails_alike(errors, expe
     assert expected in next_step(record, results).text
 
 
+def test_a_longer_run_is_not_suggested_if_the_database_did_not_recover() -> None:
+    reasons = Reason.NOT_RECOVERED, Reason.TOO_FEW_OPERATIONS
+    results = results_of("unknown", reasons=reasons, check="coverage")
+    record = record_of("--nemesis kill")
+    assert "did not recover" in next_step(record, results).text
+    assert not any("--time-limit 60" in each.command for each in advice(record, results))
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_partitions_are_suggested_only_for_several_nodes(nodes: int) -> None:
+    steps = advice(record_of(f"--nodes {nodes} --nemesis kill"), results_of(True))
+    assert any("kill,partition" in each.command for each in steps) is (nodes > 1)
+
+
 @pytest.mark.parametrize(("seconds", "expected"), [(16, "clocks"), (2, "Try a longer run")])
 def test_a_longer_run_is_not_suggested_if_a_failover_was_blocked(seconds, expected: str) -> None:
     record = record_of("--target sentinel --time-limit 30")

@@ -21,7 +21,14 @@ from harness.history.schema.reasons import Reason
 from harness.judging.baseline import Gate, KnownFailure, read_baseline
 from harness.judging.violations import Violation
 from harness.spec import Spec
-from tests.support.runs.hunts import failure, hunt_of, invalid, read_page_text, violation
+from tests.support.runs.hunts import (
+    failure,
+    hunt_of,
+    invalid,
+    print_verbosely,
+    read_page_text,
+    violation,
+)
 
 LABEL = "empty-stream-node (redis 15808)"
 ACCEPT = [KnownFailure(bug=LABEL, why="reported <upstream>")]
@@ -201,7 +208,7 @@ def test_the_summary_answers_first(tmp_path: Path, capsys, monkeypatch, terminal
     runs = invalid(NAMED), invalid(known), invalid(outage), by_design, by_design
     state = hunt_of(tmp_path, *runs, baseline=baseline)
     assert [group.status for group in state.groups] == ["new", "known", "accepted"]
-    print_hunt(state, tmp_path)
+    print_verbosely(state, tmp_path)
     page.write_page(state, tmp_path)
     for text in " ".join(capsys.readouterr().out.split()), read_page_text(tmp_path / page.PAGE):
         answer = ["1 new failure", "2 known bugs (1 accepted)", "2 runs with only losses"]
@@ -216,6 +223,19 @@ def test_the_summary_answers_first(tmp_path: Path, capsys, monkeypatch, terminal
             "which a hunt ignores: set",
         ):
             assert part in text
+
+
+def test_a_passing_hunt_omits_its_bookkeeping(tmp_path: Path, capsys) -> None:
+    unused = [KnownFailure(bug=f"unused-{n}") for n in range(40)]
+    rules = {"verdict": True, "rules": {"one-vote": 2}}
+    state = hunt_of(tmp_path, invalid(NAMED), rules, baseline=[*ACCEPT, *unused])
+    print_hunt(state, tmp_path)
+    out, err = capsys.readouterr()
+    assert out.startswith("passed      No new failures; 1 known bug (accepted)\n")
+    labels = [line.split()[0] for line in out.splitlines() if line[:1].strip()]
+    assert labels == ["passed", "accepted", "untried", "next", "report"]
+    assert "empty-stream-node (matched, 1 run)" in out
+    assert err.startswith("passed (exit code 0)")
 
 
 def test_an_entry_is_written_without_its_defaults() -> None:

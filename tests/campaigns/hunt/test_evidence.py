@@ -22,7 +22,12 @@ from harness.history.record import Plan
 from harness.redis.probes.command_usage import CommandUsage
 from harness.results import Run
 from harness.spec import Spec
-from tests.support.runs.hunts import RecordingListener, SeedOnlyGenerator, read_page_text
+from tests.support.runs.hunts import (
+    RecordingListener,
+    SeedOnlyGenerator,
+    print_verbosely,
+    read_page_text,
+)
 from tests.support.scripted_runs import operation
 
 
@@ -86,7 +91,7 @@ def test_equal_reproductions_are_merged_and_shown(hunt, tmp_path, capsys, monkey
     assert not state.shrinking_s
     monkeypatch.setattr(screen, "is_terminal", lambda *_, **__: terminal)
     page.write_page(state, tmp_path)
-    print_hunt(state, tmp_path)
+    print_verbosely(state, tmp_path)
     for text in (capsys.readouterr().out, read_page_text(tmp_path / page.PAGE)):
         for part in ("FLUSHALL", "seen as c: b", "including local servers", "a=2"):
             assert part in text
@@ -142,16 +147,21 @@ def test_gaps_and_unknown_reasons_accumulate(hunt) -> None:
 @pytest.mark.system
 def test_first_unknown_run_with_each_reason_is_stored(hunt, tmp_path: Path) -> None:
     reasons = ["n1 stalled", "n2 stalled", "1 reply does not match the model"]
-    hunt(lambda n: {"verdict": "unknown", "headline": reasons[n]}, runs=3)
+    for runs in (2, 3):  # a resumed hunt must find the reports again
+        state = hunt(lambda n: {"verdict": "unknown", "headline": reasons[n]}, runs=runs)
+    page.write_page(state, tmp_path)
+    for seed in (1000, 3000):
+        link = f'<a href="unknown/{seed}/report.html">report of seed {seed}</a>'
+        assert link in (tmp_path / page.PAGE).read_text()
     stored = tmp_path.glob("unknown/*/report.html")
     assert sorted(int(report.parent.name) // 1000 - 1 for report in stored) == [0, 2]
 
 
 @pytest.mark.parametrize(
     ("environment", "error", "is_returned"),
-    [("local", "", True), ("local", "no port is free", False), ("simulated", "", False)],
+    [("local", "", True), ("local", "no port is free", False), ("simulated", "", True)],
 )
-def test_worker_returns_the_files_of_a_checked_real_unknown_run(
+def test_worker_returns_the_files_of_a_checked_unknown_run(
     monkeypatch, environment: str, error: str, is_returned: bool
 ) -> None:
     spec = Spec(environment=environment)
@@ -166,7 +176,7 @@ def test_output_labels_known_bugs_and_the_elapsed_time(hunt, tmp_path, capsys) -
     state, lines = hunt(lambda _: {"known_bugs": ["a (redis 1)"]}, runs=1), []
     HuntProgress(lines.append, tmp_path).on_progress(state, 0)
     assert lines[-1] == "1 run: 1 valid; waiting for the next result"
-    print_hunt(state, tmp_path)
+    print_verbosely(state, tmp_path)
     assert "excused or avoided:\n            - a (redis 1)" in capsys.readouterr().out
 
 
@@ -190,7 +200,7 @@ def test_the_summary_explains_invalid_runs_without_a_group(hunt, tmp_path, capsy
     runs = [{"verdict": False}, {}, failing(a=""), {"verdict": False}]
     hunt(runs.__getitem__, runs=2)
     print_hunt(hunt(runs.__getitem__, runs=4), tmp_path)
-    assert "ignored     2 invalid runs" in capsys.readouterr().out
+    assert "2 runs with only losses or anomalies that the design allows" in capsys.readouterr().out
 
 
 def test_runs_on_a_fixed_port_do_not_overlap(tmp_path, monkeypatch, capsys) -> None:

@@ -16,7 +16,6 @@ from harness.account.restarts import Restart
 from harness.campaigns.hunt import experiments, page
 from harness.campaigns.hunt.experiments import Allowance, Experiments, plan_without
 from harness.campaigns.outcome import Experiment, RunFailure, RunSummary
-from harness.cli.output.hunts import print_hunt
 from harness.history.fault_timeline import FaultSpan
 from harness.history.record import PlannedFault
 from harness.history.results import Verdict
@@ -24,7 +23,14 @@ from harness.judging.baseline import KnownFailure
 from harness.redis.preconditions import PRECONDITIONS
 from harness.redis.track_record import SYMPTOMS
 from harness.spec import Spec
-from tests.support.runs.hunts import failure, hunt_of, invalid, read_page_text, violation
+from tests.support.runs.hunts import (
+    failure,
+    hunt_of,
+    invalid,
+    print_verbosely,
+    read_page_text,
+    violation,
+)
 
 THREADS, HOLE, OTHER = "io-threads-reply-before-fsync", "aof-hole", "torn-transaction"
 BASELINE = [KnownFailure(bug=each) for each in (THREADS, HOLE, OTHER)]
@@ -158,7 +164,7 @@ def test_the_outputs_qualify_each_name_and_list_unjudged_runs(tmp_path: Path, ca
     state = hunt_of(tmp_path, *runs, unjudged, baseline=BASELINE)
     assert [group.naming for group in state.groups] == ["", "confirmed", "matched"]
     assert state.exit_code == 1
-    print_hunt(state, tmp_path)
+    print_verbosely(state, tmp_path)
     page.write_page(state, tmp_path)
     for text in " ".join(capsys.readouterr().out.split()), read_page_text(tmp_path / page.PAGE):
         for part in (

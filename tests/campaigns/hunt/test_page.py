@@ -9,14 +9,11 @@ from pathlib import Path
 import pytest
 
 from harness.campaigns.hunt import page
-from harness.campaigns.hunt.campaign import LOG, Hunt, HuntOptions, HuntState, RunEntry
-from harness.campaigns.journal import append_entry
-from harness.campaigns.outcome import RunSummary
+from harness.campaigns.hunt.campaign import Hunt, HuntOptions, HuntState
 from harness.cli import hunt, run_command
 from harness.cli.output import screen
 from harness.cli.output.hunts import print_hunt
-from harness.spec import Spec
-from tests.support.runs.hunts import read_page_text, write_hunt
+from tests.support.runs.hunts import hunt_of, read_page_text, write_hunt
 
 
 def test_the_page_counts_runs_and_describes_each_group(tmp_path: Path) -> None:
@@ -41,23 +38,28 @@ def test_the_page_counts_runs_and_describes_each_group(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("terminal", [False, True])
 @pytest.mark.parametrize("field", ["headline", "error"])
-def test_the_latest_unknown_run_and_unsupported_choices_are_explained(
+def test_each_reason_to_be_unknown_has_a_seed_and_a_command(
     tmp_path, capsys, monkeypatch, field: str, terminal: bool
 ) -> None:
-    for seed, verdict in enumerate(["unknown", "unknown", True]):
-        outcome = RunSummary(spec=Spec(seed=seed), verdict=verdict, **{field: f"reason {seed}"})
-        append_entry(tmp_path / LOG, RunEntry(seed, 1, outcome))
-    unsupported = {"workload=set": "set needs SADD"}
-    options = HuntOptions(spec=Spec(seed=9), fixed=[], simulated=False, unsupported=unsupported)
-    state = HuntState(asked=options, error="reason 1" if field == "error" else "")
+    runs = [{"verdict": "unknown", field: f"reason {name}"} for name in "abb"]
+    state = hunt_of(tmp_path, *runs, unsupported={"workload=set": "set needs SADD"})
     monkeypatch.setattr(screen, "is_terminal", lambda *_, **__: terminal)
     page.write_page(state, tmp_path)
     print_hunt(state, tmp_path)
     page_text = read_page_text(tmp_path / page.PAGE)
     assert "Not tested set needs SADD" in page_text
     for text in (page_text, capsys.readouterr().out):
-        assert re.findall(r"reason \d", text) == ["reason 1"]
-        assert re.search(r"(?s)harness run .*--seed 1", text)
+        assert re.findall(r"(?<!-)seed (\d000)", text) == ["2000", "1000"]
+        assert re.findall(r"harness run .*?--seed (\d+)", text) == ["2000", "1000"]
+
+
+def test_commands_name_files_relative_to_the_stated_directory(tmp_path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    text = read_page_text(write_hunt(tmp_path / "hunt"))
+    assert text.count(str(tmp_path)) == 1
+    assert f"work in {tmp_path}." in text
+    assert "--resume hunt " in text
+    assert "pytest hunt/copies-differ/test_it.py" in text
 
 
 @pytest.mark.parametrize(

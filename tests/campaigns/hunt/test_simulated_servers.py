@@ -35,6 +35,7 @@ from tests.support.runs.hunts import (
     RecordingListener,
     SeedOnlyGenerator,
     default_outcome,
+    print_verbosely,
     read_page_text,
 )
 
@@ -192,7 +193,7 @@ def test_a_group_is_replayed_once_and_counts_in_any_case(is_identical, tmp_path,
     assert len(replays) == 1
     assert [(group.times, group.replays) for group in state.groups] == [(3, is_identical)]
     assert state.exit_code == 1
-    print_hunt(state, tmp_path)
+    print_verbosely(state, tmp_path)
     page.write_page(state, tmp_path)
     for text in " ".join(capsys.readouterr().out.split()), read_page_text(tmp_path / page.PAGE):
         assert f"failing run was {'' if is_identical else 'not '}identical" in text

@@ -21,7 +21,6 @@ from harness.campaigns.journal import read_entries
 from harness.campaigns.outcome import RunFailure, RunSummary, Signature
 from harness.checkers.health.crashes import UnexplainedDamage
 from harness.checkers.replication.divergence import ReplicasMatchPrimary
-from harness.cli.output.hunts import print_hunt
 from harness.errors import ChoiceRefused, UsageError
 from harness.history import events
 from harness.history.event_types.differential import Mismatch, MismatchFound
@@ -32,7 +31,13 @@ from harness.redis.differential.checker import CHECKS, NoMismatches
 from harness.spec import Spec
 from targets.replicated.expected_failures import COMPARISONS
 from tests.support.runs.clues import checked_clues, redis_8_run
-from tests.support.runs.hunts import RecordingListener, SeedOnlyGenerator, read_page_text, run_hunt
+from tests.support.runs.hunts import (
+    RecordingListener,
+    SeedOnlyGenerator,
+    print_verbosely,
+    read_page_text,
+    run_hunt,
+)
 
 
 def failure(cause: str, id: str = "replica-mismatch", **clues) -> RunFailure:
@@ -168,7 +173,7 @@ def test_occurred_and_avoided_bugs_are_separate(tmp_path: Path, capsys) -> None:
     assert (state.occurred_bugs, state.avoided_bugs, state.exit_code) == ([ttl], [noack], 1)
     assert state.known_bugs == [noack, ttl]
     page.write_page(state, tmp_path)
-    print_hunt(state, tmp_path)
+    print_verbosely(state, tmp_path)
     for text in " ".join(capsys.readouterr().out.split()), read_page_text(tmp_path / page.PAGE):
         for part in "8433): TTLs are", "7140): a consumer", "3983): with the default", "NOPERM":
             assert part in text

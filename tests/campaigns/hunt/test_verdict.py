@@ -56,7 +56,10 @@ def test_outputs_name_the_commonest_reason_code(tmp_path, capsys, monkeypatch, t
     state = hunt_of(tmp_path, ["no start", "budget", "request", "valid"])
     print_hunt(state, tmp_path)
     page.write_page(state, tmp_path)
-    for text in " ".join(capsys.readouterr().out.split()), read_page_text(tmp_path / page.PAGE):
+    for text in (
+        " ".join("".join(capsys.readouterr()).split()),
+        read_page_text(tmp_path / page.PAGE),
+    ):
         assert "3 of 4 runs were inconclusive" in text
         assert "Most common cause (2 runs): budget" in text
         assert "key 1 is hard" in text

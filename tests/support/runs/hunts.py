@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from unittest import mock
 
 from harness.campaigns.clues import Clues
 from harness.campaigns.engine import Executor
@@ -17,6 +18,8 @@ from harness.campaigns.hunt.campaign import LOG, STATE, Hunt, HuntOptions, HuntS
 from harness.campaigns.hunt.groups import Group
 from harness.campaigns.journal import append_entry
 from harness.campaigns.outcome import RunFailure, RunSummary, Signature
+from harness.cli.output import screen
+from harness.cli.output.hunts import print_hunt
 from harness.judging.violations import Violation
 from harness.spec import Spec
 
@@ -176,6 +179,12 @@ def write_hunt(folder: Path, headline: str = "A lost write on key 1") -> Path:
     state = HuntState(asked=options, verdicts=verdicts, spent_s=4, groups=[group], by_design=1)
     page.write_page(state, folder)
     return folder / page.PAGE
+
+
+def print_verbosely(state: HuntState, folder: Path) -> None:
+    """Print the summary of a hunt as with --verbose, which includes its bookkeeping."""
+    with mock.patch.object(screen, "is_verbose", return_value=True):
+        print_hunt(state, folder)
 
 
 def read_page_text(path: Path) -> str:
