@@ -3,7 +3,8 @@
 A witness is a set of operations that no order explains, with a sentence that describes it. Each
 family of checkers adds its own details:
 
-- Isolation adds `edges`: why each transaction in a cycle precedes the next.
+- Isolation adds `edges`: why each transaction in a cycle precedes the next. Without a cycle, it
+  adds the reads that are `unexplained`, with their possible writers if values repeat.
 - Linearizability adds `orders`: partial linearizations, and why no operation can extend them. It
   has no edges, because a model need not declare dependencies between operations.
 - The other consistency models have only the sentence.
@@ -17,7 +18,7 @@ violates a guarantee regardless of order, and the active faults explain it.
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -48,11 +49,65 @@ class Edge(msgspec.Struct, frozen=True, kw_only=True):
     later: Any = None
     because: Sequence[Edge] = ()
 
+    def premises(self) -> Iterator[Edge]:
+        """Yield the edges from which this edge was inferred, directly or indirectly."""
+        for each in self.because:
+            yield each
+            yield from each.premises()
+
+    @property
+    def reader(self) -> int | None:
+        """For a ww edge, the transaction that proves it: it read `later` after the first write."""
+        if self.kind != "ww" or not self.because:
+            return None
+        writer, reader = self.because[-1].operations
+        return reader if writer == self.operations[1] else None
+
     def as_json(self) -> dict[str, Any]:
         """Return the edge in the format of results.json."""
         found = {name: getattr(self, name) for name in self.__struct_fields__}
         because = [edge.as_json() for edge in self.because]
         return found | {"operations": list(self.operations), "because": because}
+
+
+def keys_in(edges: Sequence[Edge]) -> list[Any]:
+    """Return the keys of some edges and of all their premises."""
+    every = (each for edge in edges for each in (edge, *edge.premises()))
+    return [*dict.fromkeys(each.key for each in every if each.key is not None)]
+
+
+class PossibleWriter(msgspec.Struct, frozen=True, kw_only=True):
+    """A write of a repeated value, and the proof that a read did not see it.
+
+    Attributes:
+        operation: The writer's invocation index; None for the initial state.
+        anomaly: The name of the anomaly that would follow, if it has one.
+        why: The description of that anomaly.
+        keys: The keys that `why` cites.
+        unexplained: Instead of an anomaly, a further read that no writer would then fit.
+    """
+
+    operation: int | None
+    anomaly: str = ""
+    why: str = ""
+    keys: Sequence[Any] = ()
+    unexplained: UnexplainedRead | None = None
+
+
+class UnexplainedRead(msgspec.Struct, frozen=True, kw_only=True):
+    """A read that no order explains. `operation` is the index of its transaction's invocation."""
+
+    operation: int
+    key: Any
+    value: Any
+    writers: Sequence[PossibleWriter] = ()
+
+    def cases(self) -> Iterator[tuple[UnexplainedRead, PossibleWriter]]:
+        """Yield each possible writer of this read and of further reads, in the proof's order."""
+        for writer in self.writers:
+            yield self, writer
+            if writer.unexplained is not None:
+                yield from writer.unexplained.cases()
 
 
 class Order(msgspec.Struct, frozen=True, kw_only=True):
@@ -111,6 +166,7 @@ class Witness(msgspec.Struct, frozen=True, kw_only=True):
         minimal: Whether no operation can be removed.
         later: Whether earlier operations are omitted, because the initial state does not matter.
         diagnosis: The type of violation, if the checker identifies it.
+        unexplained: The reads that no order explains, if there is no cycle.
     """
 
     operations: Sequence[int]
@@ -123,6 +179,16 @@ class Witness(msgspec.Struct, frozen=True, kw_only=True):
     minimal: bool = True
     later: bool = False
     diagnosis: Diagnosis | None = None
+    unexplained: Sequence[UnexplainedRead] = ()
+
+    @property
+    def cited_keys(self) -> frozenset[str]:
+        """The keys that the diagnosis, the edges and the unexplained reads cite."""
+        keys = [*keys_in(self.edges), *(self.diagnosis.keys if self.diagnosis else ())]
+        for first in self.unexplained:
+            keys.append(first.key)
+            keys += [key for read, case in first.cases() for key in (read.key, *case.keys)]
+        return frozenset(map(str, keys))
 
     def as_json(self) -> dict[str, Any]:
         """Return the counterexample in the format of results.json. `shown` must not be empty."""
@@ -169,9 +235,13 @@ def witnesses(evidence: Mapping[str, Any]) -> list[Witness]:
     ]
     if "contradicted_by" in evidence:
         edges = [msgspec.convert(step, Edge) for step in evidence.get("cycle", ())]
-        operations = evidence["contradicted_by"]
         found.append(
-            Witness(operations=operations, edges=edges, diagnosis=_parse_diagnosis(evidence))
+            Witness(
+                operations=evidence["contradicted_by"],
+                edges=edges,
+                diagnosis=_parse_diagnosis(evidence),
+                unexplained=msgspec.convert(evidence.get("unexplained", ()), list[UnexplainedRead]),
+            )
         )
     return found
 

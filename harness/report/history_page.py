@@ -19,11 +19,13 @@ from harness.report.drawings import charts
 from harness.report.evidence import evidence_rows, evidence_tables
 from harness.report.explanations import explanations
 from harness.report.template import TEMPLATES, rendered
+from harness.report.transaction_table import transaction_table
 from harness.results import write_whole
 from harness.verdicts import VERDICT_NAMES
 from harness.wording.conclusion import Conclusion
 
 WORST_FIRST: Final = ("error", "invalid", "unknown", "valid")
+OWN_SECTIONS: Final = ("models", "contradicted_by", "unexplained")  # fields of the evidence
 
 
 class CheckedHistory(NamedTuple):
@@ -95,7 +97,7 @@ def _history_section(checked: CheckedHistory, folder: str) -> Mapping[str, Any]:
     """Return the template variables for the page's section on one history."""
     verdict, recorded = checked.verdict, checked.recorded
     evidence = verdict.evidence
-    details = {name: value for name, value in evidence.items() if name != "models"}
+    details = {name: value for name, value in evidence.items() if name not in OWN_SECTIONS}
     pairs = recorded.pairs
     timed = has_real_timestamps(recorded.history)
     fits_columns = all(abs(op.time) < OPEN for op in recorded.history)
@@ -117,7 +119,10 @@ def _history_section(checked: CheckedHistory, folder: str) -> Mapping[str, Any]:
             (n, VERDICT_NAMES[result["valid"]], result["why"])
             for n, result in evidence.get("models", {}).items()
         ],
-        "explained": explanations(verdict, recorded, checked.orders),
+        "explained": [
+            (each, transaction_table(each, recorded))
+            for each in explanations(verdict, recorded, checked.orders)
+        ],
         "findings": _first_of_each_type(evidence.get("findings", ())),
         "anomalies": [a for a in evidence.get("anomalies", ()) if a["why"] not in verdict.why],
         "evidence": evidence_rows(details),

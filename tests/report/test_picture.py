@@ -34,7 +34,7 @@ def check_with_report(
 
 @pytest.mark.parametrize(
     ("step_ns", "expected_labels", "other"),
-    [(5_000_000, [">0.000 s<", ">0.005 s<"], "event"), (1, [">event<", ">0<", ">1<"], "0.000")],
+    [(5_000_000, [">0.000 s<", ">0.005 s<"], ">event<"), (1, [">event<", ">0<"], "0.000")],
     ids=["clock", "positions"],
 )
 def test_the_first_operation_is_drawn_at_its_time(
@@ -67,7 +67,8 @@ def test_arrows_say_why_transactions_precede_each_other(tmp_path: Path) -> None:
     drawings = re.findall(r'<svg class="(\w+) cycle".*?</svg>', text)
     assert drawings == ["across", "down"]
     assert text.count(">rw x</text>") == text.count(">rw y</text>") == 2
-    assert "client 0 precedes client 1: it read nothing from x" in re.sub("<[^>]*>", "", text)
+    step = "client 0 (event 0) precedes client 1 (event 1): it read nothing from x"
+    assert step in re.sub("<[^>]*>", "", text)
 
 
 def test_operations_that_violate_an_isolation_level_are_drawn(tmp_path: Path) -> None:

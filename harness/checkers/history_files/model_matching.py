@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from harness.checkers import convergence
 from harness.checkers.budget import BudgetExceeded, enforce_limits
@@ -32,6 +32,7 @@ from harness.checkers.isolation.checker import Levels, limited_by_time
 from harness.checkers.isolation.outcome import RepeatedValue
 from harness.checkers.model_names import LOG_MODEL
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
+from harness.checkers.witness import Witness, as_evidence
 from harness.errors import UsageError
 from harness.history.schema.reasons import Reason
 from harness.models.transactions import Transactions
@@ -42,7 +43,14 @@ DEFAULT_BUDGET_S: Final = 30.0  # the default time budget per file
 STRICT: Final = "strict-serializable"
 MAX_SAMPLED_OPERATIONS: Final = 1_000  # operations tried to find out whether a model applies
 # The fields that the overall verdict copies from the strongest model's evidence.
-COUNTEREXAMPLE_FIELDS: Final = ("witnesses", "contradicted_by", "violation", "findings")
+COUNTEREXAMPLE_FIELDS: Final = (
+    "witnesses",
+    "contradicted_by",
+    "cycle",
+    "unexplained",
+    "violation",
+    "findings",
+)
 VERDICTS_BEST_FIRST: Final[Sequence[Valid]] = (True, UNKNOWN, False)
 Verdicts = dict[str, Verdict]
 
@@ -182,8 +190,9 @@ class _ModelMatcher:
 
         def check(model: str) -> Verdict:
             each = sessions.judge(model)
-            diagnosis = each.diagnosis.as_json() if each.diagnosis else {}
-            return Verdict(valid=each.valid, why=each.why, evidence=diagnosis, reasons=each.reasons)
+            found = Witness(operations=each.operations, diagnosis=each.diagnosis)
+            shown = as_evidence(found) if each.valid is False else {}
+            return Verdict(valid=each.valid, why=each.why, evidence=shown, reasons=each.reasons)
 
         return self._check_strongest_first(MODELS, implied_models, check, explained=explained)
 
@@ -210,8 +219,7 @@ class _ModelMatcher:
             if each.valid == UNKNOWN and level == STRICT and strict is not None:
                 return strict
             why = f"{each.display_name}: {each.why}" if each.name else each.why
-            shown: dict[str, Any] = {"contradicted_by": list(each.operations)}
-            shown |= each.diagnosis.as_json() if each.valid is False else {}
+            shown = each.counterexample()
             return Verdict(valid=each.valid, why=why, evidence=shown, reasons=each.reasons)
 
         return self._check_strongest_first(

@@ -70,6 +70,23 @@ class LevelResult(NamedTuple):
         return f"{self.name}, {common}" if common else self.name
 
     @property
+    def cited_keys(self) -> list[Any]:
+        """The keys of the anomaly, including those from which its edges were inferred."""
+        keys = [*witness.keys_in(self.cycle), self.anomaly.get("key")]
+        keys += [read["key"] for read in self.reads]
+        return [key for key in dict.fromkeys(keys) if key is not None]
+
+    def counterexample(self) -> dict[str, Any]:
+        """Return the part of a verdict's evidence that describes the violation, if there is one."""
+        evidence: dict[str, Any] = {}
+        if self.operations:
+            found = witness.Witness(
+                operations=sorted(self.operations), edges=self.cycle, diagnosis=self.diagnosis
+            )
+            evidence |= witness.as_evidence(found)
+        return evidence | ({"unexplained": self.reads} if self.reads else {})
+
+    @property
     def diagnosis(self) -> witness.Diagnosis:
         keys = [edge.key for edge in self.cycle] or [self.anomaly.get("key")]
         keys = [key for key in dict.fromkeys(keys) if key is not None]

@@ -227,7 +227,7 @@ def _as_evidence(proof: Refutation) -> dict[str, Any]:
             | (
                 {"unexplained": _as_evidence(outcome)}
                 if isinstance(outcome, Refutation)
-                else {"anomaly": outcome.name, "why": outcome.why}
+                else {"anomaly": outcome.name, "why": outcome.why, "keys": outcome.cited_keys}
             )
             for writer, outcome in proof.cases
         ],

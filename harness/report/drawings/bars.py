@@ -24,6 +24,7 @@ from harness.wording.names import client_name
 from harness.wording.sentences import format_count, format_value
 
 MAX_STEPS: Final = 4  # limits the reads and writes of a transaction that a label shows
+MAX_CITED_STEPS: Final = 24  # replaces MAX_STEPS for the keys that a counterexample cites
 # limits the value in a tooltip; the table of operations shows more of it
 MAX_VALUE_CHARS: Final = 200
 MAX_LIST_ITEMS: Final = 4  # a longer list is summarized
@@ -53,6 +54,7 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
         client: The display name of its client, if that is not derived from `process` alone.
         meaning: The label in the model's terms, if `lines` are commands and replies.
         remark: What the reply shows, such as "41 is missing".
+        is_numbered: Whether the label has `index`, because the text cites operations as events.
     """
 
     index: int
@@ -71,6 +73,7 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
     client: str = ""
     meaning: Sequence[str] = ()
     remark: str = ""
+    is_numbered: bool = False
 
     @property
     def label_lines(self) -> list[str]:
@@ -87,9 +90,18 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
         return f"{self.lane} {self.at}".rstrip()
 
     @property
+    def name(self) -> str:
+        """The client and the event of the invocation, as a checker's sentence cites them."""
+        return f"{self.lane} (event {self.index})"
+
+    @property
+    def event(self) -> str:
+        return f"event {self.index}" if self.is_numbered else ""
+
+    @property
     def notes(self) -> list[str]:
-        """The note below the label: the node and the outcome."""
-        notes = ", ".join(filter(None, [self.at, self.ending]))
+        """The note below the label: the event, the node and the outcome."""
+        notes = ", ".join(filter(None, [self.event, self.at, self.ending]))
         return [notes] if notes else []
 
 
@@ -253,14 +265,15 @@ def _watch_label_lines(value: Sequence[Any], *, known: bool) -> list[str]:
 def _transaction_label_lines(
     steps: Sequence[Any], keys: Collection[str], *, known: bool
 ) -> list[str]:
-    relevant = [step for step in steps if str(step[1]) in keys] or steps
+    cited = [step for step in steps if str(step[1]) in keys]
+    relevant, limit = (cited, MAX_CITED_STEPS) if cited else (steps, MAX_STEPS)
     lines = [
         f"{STEP_NAMES.get(what, what)} {key}: {_summarize_value(each)}"
         for what, key, each in relevant
         if known or what not in ("r", "read")
     ] or ["read-only"]
-    more = len(lines) - MAX_STEPS
-    return lines if more <= 1 else [*lines[:MAX_STEPS], f"and {more} more steps"]
+    more = len(lines) - limit
+    return lines if more <= 1 else [*lines[:limit], f"and {more} more steps"]
 
 
 def _summarize_value(value: Any) -> str:
@@ -291,8 +304,11 @@ def _nested_scalars(value: Any) -> Iterator[str]:
 
 _TOKEN_CHAR: Final = r"[^\s,;:()\[\]]"
 # Matches a token of a label that may be a value. A token before a colon or after the word `key` is
-# a key, so it does not match.
-_TOKEN: Final = re.compile(rf"(?<!{_TOKEN_CHAR})(?<!key )({_TOKEN_CHAR}+)(?!{_TOKEN_CHAR}|:)")
+# a key, so it does not match. Nor do the numbers of clients, events and omitted commands.
+_TOKEN: Final = re.compile(
+    rf"(?<!{_TOKEN_CHAR})(?<!key )(?<!client )(?<!event )"
+    rf"({_TOKEN_CHAR}+)(?!{_TOKEN_CHAR}|:| commands? not)"
+)
 
 
 class ValueHighlighter:

@@ -17,7 +17,10 @@ from harness.report.drawings.picture import (
     WIDE_PAGE_PX,
     Drawing,
     DrawingStyle,
+    TextLine,
+    draw_text,
     responsive,
+    text_lines,
     wrap_operation,
 )
 from harness.report.drawings.text_metrics import escape, shortened, width
@@ -30,7 +33,7 @@ ARROWHEAD_HALF_WIDTH_PX: Final = 5
 NAMES: Final = {"realtime": "real time"}
 
 
-class _Box(NamedTuple):
+class Box(NamedTuple):
     """The rectangle of a transaction."""
 
     x: float
@@ -51,8 +54,11 @@ class _Box(NamedTuple):
 
 def edge_label(edge: Edge) -> str:
     """Return the name of an edge: `rw x`, `real time`."""
-    kind = NAMES.get(edge.kind, edge.kind)
-    return kind if edge.key is None else f"{kind} {escape_unprintable(str(edge.key))}"
+    return label_on_key(NAMES.get(edge.kind, edge.kind), edge.key)
+
+
+def label_on_key(kind: str, key: object) -> str:
+    return kind if key is None else f"{kind} {escape_unprintable(str(key))}"
 
 
 def draw(edges: Sequence[Edge], operations: Sequence[Operation], style: DrawingStyle) -> Markup:
@@ -90,8 +96,8 @@ def ring(
     if not 2 <= len(nodes) == len(edges) <= MAX_NODES:
         return None
     max_px = MAX_COMMAND_PX if len(nodes) <= 4 and nodes[0].meaning else MAX_LABEL_PX
-    wide = max(width(text) for o in nodes for text in _label_lines(o, max_px)) + 2 * BAR_PADDING_PX
-    tall = max(len(_label_lines(o, max_px)) for o in nodes) * LINE_HEIGHT_PX + 8
+    wide = max(line.width for o in nodes for line in box_lines(o, max_px)) + 2 * BAR_PADDING_PX
+    tall = max(len(box_lines(o, max_px)) for o in nodes) * LINE_HEIGHT_PX + 8
     gap = max(map(width, names)) + 40
     top_row_count = len(nodes) if len(nodes) == 2 else -(-len(nodes) // 2)
     boxes = []
@@ -99,7 +105,7 @@ def ring(
         column, row = (i, 0) if i < top_row_count else (2 * top_row_count - 1 - i, 1)
         if len(nodes) == 3 and row:
             column = 0.5  # type: ignore[assignment]
-        boxes.append(_Box(column * (wide + gap) + 1, row * (tall + ROW_GAP_PX) + 1, wide, tall))
+        boxes.append(Box(column * (wide + gap) + 1, row * (tall + ROW_GAP_PX) + 1, wide, tall))
     parts = []
     for i, name in enumerate(names):
         one, other = boxes[i], boxes[(i + 1) % len(boxes)]
@@ -107,7 +113,7 @@ def ring(
         if len(nodes) == 2:  # offset the two opposite arrows
             y = to_y = y + (-tall / 5 if i == 0 else tall / 5)
         parts.append(_draw_arrow(i, [(x, y), (to_x, to_y)], name))
-    parts += [_draw_transaction(o, box, max_px, style) for o, box in zip(nodes, boxes, strict=True)]
+    parts += [draw_transaction(o, box, max_px, style) for o, box in zip(nodes, boxes, strict=True)]
     high = max(box.y + box.tall for box in boxes) + 2
     needed = int(max(box.x + box.wide for box in boxes)) + 2
     return Drawing(needed, int(high), _wrap_in_svg("across", parts, needed, high))
@@ -116,8 +122,8 @@ def ring(
 def _draw_column(nodes: Sequence[Operation], names: Sequence[str], style: DrawingStyle) -> Markup:
     wide, y, boxes = NARROW_PAGE_PX - 30, 1.0, []
     for o in nodes:
-        tall = len(_label_lines(o, wide - 2 * BAR_PADDING_PX)) * LINE_HEIGHT_PX + 8
-        boxes.append(_Box(1, y, wide, tall))
+        tall = len(box_lines(o, wide - 2 * BAR_PADDING_PX)) * LINE_HEIGHT_PX + 8
+        boxes.append(Box(1, y, wide, tall))
         y += tall + ROW_GAP_PX
     parts = []
     for i, name in enumerate(names[:-1]):
@@ -133,7 +139,7 @@ def _draw_column(nodes: Sequence[Operation], names: Sequence[str], style: Drawin
         )
     )
     parts += [
-        _draw_transaction(o, box, wide - 2 * BAR_PADDING_PX, style)
+        draw_transaction(o, box, wide - 2 * BAR_PADDING_PX, style)
         for o, box in zip(nodes, boxes, strict=True)
     ]
     return _wrap_in_svg("down", parts, NARROW_PAGE_PX, y - ROW_GAP_PX + 2)
@@ -146,22 +152,21 @@ def _wrap_in_svg(name: str, parts: Sequence[str], wide: float, high: float) -> M
     )
 
 
-def _label_lines(o: Operation, max_px: float) -> list[str]:
-    who = escape_unprintable(", ".join(filter(None, [o.who, o.ending])))
-    return [shortened(text, max_px) for text in (who, *map(escape_unprintable, o.lines))]
+def box_lines(o: Operation, max_px: float) -> list[TextLine]:
+    """Return the lines in a transaction's box: its name, and then its reads and writes."""
+    who = f"{o.name if o.is_numbered else o.lane} {o.at}".rstrip()
+    heading = text_lines(", ".join(filter(None, [who, o.ending])), max_px, "note")
+    return [*heading, *(line for text in o.lines for line in text_lines(text, max_px, "did"))]
 
 
-def _draw_transaction(o: Operation, box: _Box, max_px: float, style: DrawingStyle) -> str:
-    lines = [
-        f'<text x="{box.x + BAR_PADDING_PX:.1f}" y="{box.y + LINE_HEIGHT_PX * (i + 1) + 1:.1f}" '
-        f'class="{"did" if i else "note"}">{style.values.marked(text, "tspan")}</text>'
-        for i, text in enumerate(_label_lines(o, max_px))
-    ]
+def draw_transaction(o: Operation, box: Box, max_px: float, style: DrawingStyle) -> str:
+    x, y = round(box.x + BAR_PADDING_PX, 1), round(box.y + LINE_HEIGHT_PX + 1, 1)
+    text = draw_text(box_lines(o, max_px), x, y, style.values)
     rect = (
         f'<rect x="{box.x:.1f}" y="{box.y:.1f}" width="{box.wide:.1f}" height="{box.tall:.1f}" '
         'rx="4"/>'
     )
-    return wrap_operation(o, rect + "".join(lines), style)
+    return wrap_operation(o, rect + text, style)
 
 
 def _draw_arrow(

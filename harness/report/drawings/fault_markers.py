@@ -12,7 +12,7 @@ import msgspec
 
 from harness.history.fault_timeline import FaultSpan
 from harness.history.recorded import Recorded
-from harness.judging.story import Kind, Story, has_preparation, story_of_operations
+from harness.judging.story import Kind, Story, StoryEvent, has_preparation, story_of_operations
 from harness.judging.story_wording import label_of
 from harness.judging.violation_time import LossWindow
 from harness.report.drawings.bars import Operation
@@ -59,21 +59,24 @@ class FaultMarks:
 
 def marks_of(story: Story) -> list[Mark]:
     """Return the faults and promotions of a story. A mark also shows when its fault ended."""
-    marks = []
-    for event in story.events:
-        if event.fault is not None and event.kind in (Kind.FAULT, Kind.PROMOTION):
-            mark = msgspec.structs.replace(mark_of(event.fault), label=label_of(event))
-            if has_preparation(event.fault):  # its preparation has its own mark
-                mark = msgspec.structs.replace(mark, time=event.time, end=None)
-            marks.append(mark)
-        elif event.fault is not None and (event.is_kill or event.kind is Kind.PREPARATION):
-            marks.append(Mark(label=label_of(event), time=event.time, fault=event.fault.number))
-        elif event.kind is Kind.PROMOTION and event.change is not None:
-            mark = Mark(label=label_of(event), time=event.time, is_election=True)
-            if event.time < event.change.latest:  # the new primary replied before it was seen
-                mark = msgspec.structs.replace(mark, time=event.earliest, end=event.time)
-            marks.append(mark)
-    return sorted(marks, key=lambda each: each.time)
+    return sorted(filter(None, map(mark_of_event, story.events)), key=lambda each: each.time)
+
+
+def mark_of_event(event: StoryEvent) -> Mark | None:
+    """Return the mark of a story's event, or None if drawings do not mark its kind."""
+    if event.fault is not None and event.kind in (Kind.FAULT, Kind.PROMOTION):
+        mark = msgspec.structs.replace(mark_of(event.fault), label=label_of(event))
+        if has_preparation(event.fault):  # its preparation has its own mark
+            return msgspec.structs.replace(mark, time=event.time, end=None)
+        return mark
+    if event.fault is not None and (event.is_kill or event.kind is Kind.PREPARATION):
+        return Mark(label=label_of(event), time=event.time, fault=event.fault.number)
+    if event.kind is Kind.PROMOTION and event.change is not None:
+        mark = Mark(label=label_of(event), time=event.time, is_election=True)
+        if event.time < event.change.latest:  # the new primary replied before it was seen
+            return msgspec.structs.replace(mark, time=event.earliest, end=event.time)
+        return mark
+    return None
 
 
 def mark_of(fault: FaultSpan) -> Mark:

@@ -1,7 +1,7 @@
 """Draws a counterexample: a lane per process, and a bar from each call to its return.
 
 The distance between two events is set by the labels that must fit between them, so time is not to
-scale; the axis shows the timestamps. Overlong labels are elided in the middle. Positions are
+scale; the axis shows the timestamps. Long labels are wrapped. Positions are
 percentages of the width, so a drawing fills its container without scaling any text. If the
 container is too narrow for the labels, the page shows a second drawing in which time runs
 downwards.
@@ -21,7 +21,7 @@ from markupsafe import Markup
 from harness.printing import escape_unprintable
 from harness.report.drawings.bars import Operation, ValueHighlighter
 from harness.report.drawings.fault_markers import Mark
-from harness.report.drawings.text_metrics import escape, shortened, width
+from harness.report.drawings.text_metrics import escape, shortened, width, wrapped
 from harness.wording.details import timestamp_decimals
 
 # The padding is inside a bar, and the gap is between bars.
@@ -226,18 +226,13 @@ def _min_distances(
     spans = []
     for lane in lanes:
         for o, until, gap in _bar_extents(lane):
-            wide = max(min(max_label_px, width(line)) for line, _ in _label_lines(o))
+            wide = max(line.width for line in _label_lines(o, max_label_px))
             spans.append((_call_moment(o), until, wide + 2 * BAR_PADDING_PX + gap))
     ends = [*sorted(mark_moments.items(), key=lambda item: item[1]), (None, END)]
     for (i, begin), (_, until) in pairwise(ends):
         if i is not None:
-            spans.append(
-                (
-                    begin,
-                    until,
-                    min(2 * max_label_px, width(escape_unprintable(marks[i].label))) + BAR_GAP_PX,
-                )
-            )
+            wide = max(line.width for line in text_lines(marks[i].label, max_label_px))
+            spans.append((begin, until, wide + BAR_GAP_PX))
     return spans
 
 
@@ -284,15 +279,17 @@ class _HorizontalLayout:
             max_label_px,
         )
         self._x, self._left, self._needed = x, left, needed
+        self._mark_labels = [text_lines(mark.label, max_label_px) for mark in marks]
+        self._mark_labels_px = LINE_HEIGHT_PX * max(map(len, self._mark_labels), default=0)
 
     def _as_percent(self, px: float) -> str:
         return f"{100 * px / self._needed:.2f}%"
 
     def drawn(self, mark_moments: Mapping[int, _Moment]) -> Drawing:
-        top = y = LINE_HEIGHT_PX + 4 + RULE_GAP_PX * len(self._marks) if self._marks else 2
+        top = y = self._mark_labels_px + 4 + RULE_GAP_PX * len(self._marks) if self._marks else 2
         parts = []
         for lane in self._lanes.values():
-            tall = max(_bar_height(o) for o in lane)
+            tall = max(_bar_height(o, self._max_label_px) for o in lane)
             parts.append(
                 f'<text class="client" x="{-self._left:.0f}" y="{y + LINE_HEIGHT_PX + 1}">'
                 f"{escape(_client_label(lane[0]))}</text>"
@@ -318,21 +315,25 @@ class _HorizontalLayout:
                 after = min(each for each in self._x if each > last)
                 end = self._x[END] if after == END else (self._x[last] + self._x[after]) / 2
             x, middle, right = map(self._as_percent, (begin, injected, end))
-            y, label = LINE_HEIGHT_PX + 2 + RULE_GAP_PX * i, escape_unprintable(mark.label)
+            y = self._mark_labels_px + 2 + RULE_GAP_PX * i
             parts.append(
                 f'<g class="mark" data-op="{moment.time}-ns">'
                 f'<rect x="{x}" y="{y}" width="{self._as_percent(end - begin)}" '
                 f'height="{bottom - y}"/>'
                 f'<line class="onset" x1="{x}" x2="{middle}" y1="{y}" y2="{y}"/>'
                 f'<line class="active" x1="{middle}" x2="{right}" y1="{y}" y2="{y}"/>'
-                f'<line x1="{x}" x2="{x}" y1="2" y2="{bottom}"/><text x="{x}" dx="4" y="12">'
-                f"{escape(shortened(label, 2 * self._max_label_px))}</text></g>"
+                f'<line x1="{x}" x2="{x}" y1="2" y2="{bottom}"/>'
+                f"{draw_text(self._mark_labels[i], x, 12, padding=4)}</g>"
             )
         return parts
 
     def _draw_axis(self, top: int, bottom: int) -> list[str]:
-        """Draw a grid line for each event, and as many time labels as fit."""
+        """Draw a grid line for each event, and as many time labels as fit.
+
+        Without timestamps, only invocations are labelled, because they identify the operations.
+        """
         parts, free, last = [], -float(BAR_GAP_PX), ""
+        invocations = {o.index for lane in self._lanes.values() for o in lane}
         if not self._style.timed:
             left = f'x="{-self._left:.0f}" y="{bottom + 12}"'
             parts.append(f'<text class="moment" {left}>event</text>')
@@ -343,7 +344,7 @@ class _HorizontalLayout:
             if self._style.timed:
                 label = self._style.moment(moment.time, moment.position)
             parts.append(f'<line class="grid" x1="{x}" x2="{x}" y1="{top}" y2="{bottom}"/>')
-            if label == last:
+            if label == last or not (self._style.timed or moment.position in invocations):
                 continue
             begin, anchor = px, "start"
             if px + width(label) > self._needed - self._left:
@@ -356,32 +357,64 @@ class _HorizontalLayout:
 
     def _draw_bar(self, o: Operation, begin: float, end: float, y: int) -> str:
         x = self._as_percent(begin)
-        lines = [
-            f'<text x="{x}" dx="{BAR_PADDING_PX}" y="{y + LINE_HEIGHT_PX * (i + 1) + 1}"{note}>'
-            f"{self._style.values.marked(shortened(text, self._max_label_px), 'tspan')}</text>"
-            for i, (text, note) in enumerate(_label_lines(o))
-        ]
+        lines = _label_lines(o, self._max_label_px)
+        text = draw_text(lines, x, y + LINE_HEIGHT_PX + 1, self._style.values, BAR_PADDING_PX)
         rect = (
             f'<rect x="{x}" y="{y}" width="{self._as_percent(end - begin)}" '
-            f'height="{_bar_height(o)}" rx="4"/>'
+            f'height="{_bar_height(o, self._max_label_px)}" rx="4"/>'
         )
-        return wrap_operation(o, rect + "".join(lines), self._style)
+        return wrap_operation(o, rect + text, self._style)
 
 
 def _client_label(o: Operation) -> str:
     return shortened(escape_unprintable(o.lane), 110)
 
 
-def _label_lines(o: Operation) -> list[tuple[str, str]]:
-    """Return each text line of an operation's bar, and the SVG attribute that styles it."""
-    lines = [(line, "") for line in o.label_lines]
-    lines += [(o.remark, ' class="remark"')] if o.remark else []
-    lines += [(note, ' class="note"') for note in o.notes]
-    return [(escape_unprintable(line), attributes) for line, attributes in lines]
+class TextLine(NamedTuple):
+    """A line of a label, with its indent in px and its CSS class."""
+
+    text: str
+    indent: int
+    kind: str
+
+    @property
+    def width(self) -> float:
+        return self.indent + width(self.text)
 
 
-def _bar_height(o: Operation) -> int:
-    return LINE_HEIGHT_PX * len(_label_lines(o)) + 8
+def text_lines(text: str, max_px: float, kind: str = "") -> list[TextLine]:
+    return [TextLine(*each, kind) for each in wrapped(escape_unprintable(text), max_px)]
+
+
+def draw_text(
+    lines: Sequence[TextLine],
+    x: float | str,
+    y: float,
+    values: ValueHighlighter | None = None,
+    padding: int = 0,
+) -> str:
+    """Draw lines below each other. `y` is the baseline of the first."""
+    parts = []
+    for i, line in enumerate(lines):
+        kind = f' class="{line.kind}"' if line.kind else ""
+        text = escape(line.text) if values is None else values.marked(line.text, "tspan")
+        parts.append(
+            f'<text x="{x}" dx="{padding + line.indent}" y="{y + LINE_HEIGHT_PX * i:g}"{kind}>'
+            f"{text}</text>"
+        )
+    return "".join(parts)
+
+
+def _label_lines(o: Operation, max_px: float, notes: Sequence[str] = ()) -> list[TextLine]:
+    """Return the lines of an operation's bar. `notes` replace the operation's own."""
+    texts = [(text, "") for text in o.label_lines]
+    texts += [(o.remark, "remark")] if o.remark else []
+    texts += [(note, "note") for note in notes or o.notes]
+    return [line for text, kind in texts for line in text_lines(text, max_px, kind)]
+
+
+def _bar_height(o: Operation, max_px: float) -> int:
+    return LINE_HEIGHT_PX * len(_label_lines(o, max_px)) + 8
 
 
 def wrap_operation(o: Operation, inside: str, style: DrawingStyle) -> str:
@@ -403,21 +436,28 @@ def draw_vertical(
     Bars that do not overlap in time share a column, which keeps the drawing narrow.
     """
     moments, mark_moments = _ordered_moments(operations, marks)
-    by_call = {o.index: o for o in operations}
     mark_at = {moment: marks[i] for i, moment in mark_moments.items()}
     column, columns = _assign_columns(operations)
     indent = RULE_GAP_PX * len(marks)
     left = indent + columns * COLUMN_WIDTH_PX + 8
     max_label_px = NARROW_PAGE_PX - left
+    labels = {o.index: _label_lines(o, max_label_px, [_note(o, style)]) for o in operations}
+    mark_labels = {
+        moment: [
+            line
+            for text in filter(None, [mark.label, style.period(mark, brief=True)])
+            for line in text_lines(text, max_label_px)
+        ]
+        for moment, mark in mark_at.items()
+    }
     y, top, ends, extents = 4, {}, {}, {}
     for moment in moments:
         begin = y
         if moment in mark_at:
-            y += LINE_HEIGHT_PX * (1 + style.timed) + 6
-        elif moment.position in by_call:
-            o = by_call[moment.position]
-            top[o.index] = y
-            y += LINE_HEIGHT_PX * (len(o.lines) + bool(o.remark) + 1) + 6
+            y += LINE_HEIGHT_PX * len(mark_labels[moment]) + 6
+        elif moment.position in labels:
+            top[moment.position] = y
+            y += LINE_HEIGHT_PX * len(labels[moment.position]) + 6
         if moment not in mark_at:
             ends[moment.position] = y - 6
         extents[moment] = begin, y - 4
@@ -425,36 +465,32 @@ def draw_vertical(
     for i, (moment, mark) in enumerate(mark_at.items()):
         begin, x = extents[moment][0], 1 + RULE_GAP_PX * i
         injected, end = (extents[each][1] for each in _band_ends(mark, moment, moments))
-        label = shortened(escape_unprintable(mark.label), max_label_px)
-        when = style.period(mark, brief=True)
         texts.append(
             f'<g class="mark" data-op="{moment.time}-ns">'
             f'<rect x="0" y="{begin - 1}" width="100%" height="{end - begin}"/>'
             f'<line class="onset" x1="{x}" x2="{x}" y1="{begin - 1}" y2="{injected - 1}"/>'
             f'<line class="active" x1="{x}" x2="{x}" y1="{injected - 1}" y2="{end - 1}"/>'
-            f'<text x="{left}" y="{begin + 12}">{escape(label)}</text>'
-            f'<text x="{left}" y="{begin + 12 + LINE_HEIGHT_PX}">{when}</text></g>'
+            f"{draw_text(mark_labels[moment], left, begin + 12)}</g>"
         )
     for o in operations:
         begin, end = top[o.index], y - 6 if o.end is None else ends[o.end]
         x = indent + column[o.index] * COLUMN_WIDTH_PX
-        when = style.moment(o.call, o.index)
-        note = ", ".join(filter(None, [f"{_client_label(o)} {o.at}".rstrip(), o.ending, when]))
-        label_lines = [*_label_lines(o)[: -1 if o.notes else None], (note, ' class="note"')]
-        lines = [
-            f'<text x="{left}" y="{begin + 12 + LINE_HEIGHT_PX * i}"{attributes}>'
-            f"{style.values.marked(shortened(text, max_label_px), 'tspan')}</text>"
-            for i, (text, attributes) in enumerate(label_lines)
-        ]
+        text = draw_text(labels[o.index], left, begin + 12, style.values)
         bar = (
             f'<rect x="{x}" y="{begin}" width="{COLUMN_WIDTH_PX - 4}" '
             f'height="{end - begin}" rx="4"/>'
         )
-        texts.append(wrap_operation(o, bar + "".join(lines), style))
+        texts.append(wrap_operation(o, bar + text, style))
     return Markup(
         f'<svg class="down" width="100%" height="{y}" role="group" '
         f'aria-label="Operations; time runs from top to bottom">{"".join(texts)}</svg>'
     )
+
+
+def _note(o: Operation, style: DrawingStyle) -> str:
+    """Return the note of a vertical drawing, which has no lanes and no axis to give these facts."""
+    who, event = f"{_client_label(o)} {o.at}".rstrip(), o.event if style.timed else ""
+    return ", ".join(filter(None, [who, o.ending, event, style.moment(o.call, o.index)]))
 
 
 def _assign_columns(operations: Sequence[Operation]) -> tuple[dict[int, int], int]:

@@ -1,4 +1,4 @@
-"""Measures, shortens and escapes text for SVG drawings, which bypass template escaping.
+"""Measures, wraps, shortens and escapes text for SVG drawings, which bypass template escaping.
 
 The reader's font is unknown. Widths are those of DejaVu Sans, one of the widest common system
 fonts, so text that fits in it also fits in the others.
@@ -16,6 +16,8 @@ import markupsafe
 from harness.printing import escape_unprintable
 
 FONT_SIZE_PX: Final = 12
+MAX_LINES: Final = 6  # of one wrapped text
+INDENT_PX: Final = 10  # of the lines that continue a wrapped text
 # Also the id of a stream entry, and `7 at 12`: a record must not get another record's position.
 _NUMBER: Final = re.compile(r"-?\d+(?:(?:[.,-]|e[+-]?| at )\d+)*")
 # Characters by width, in hundredths of an em.
@@ -48,6 +50,24 @@ def _char_width_em(character: str) -> float:
 def width(text: str) -> float:
     """Return an upper bound on the width of a text, in px."""
     return FONT_SIZE_PX * sum(map(_char_width_em, text))
+
+
+def wrapped(text: str, max_px: float) -> list[tuple[str, int]]:
+    """Break a text between its words, and return each line with its indent in px.
+
+    Only a word that is wider than a line, or the middle of a very long text, is elided.
+    """
+    if width(text) <= max_px:
+        return [(text, 0)]
+    lines: list[str] = []
+    for word in text.split():
+        if lines and width(f"{lines[-1]} {word}") <= max_px - INDENT_PX:
+            lines[-1] += f" {word}"
+        else:
+            lines.append(shortened(word, max_px - INDENT_PX))
+    if len(lines) > MAX_LINES:
+        lines[MAX_LINES - 2 : -1] = ["…"]
+    return [(line, INDENT_PX if i else 0) for i, line in enumerate(lines or [""])]
 
 
 def shortened(text: str, max_px: float) -> str:

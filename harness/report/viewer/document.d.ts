@@ -944,7 +944,7 @@ declare namespace data {
    *
    * Attributes:
    *     sentence: The caption.
-   *     summary: A short caption, for a page whose header already has the sentence.
+   *     summary: A short caption of a violation, for a page whose header already has the sentence.
    *     steps: For a run, the steps of the violation's story; otherwise the checker's argument.
    *     before: Earlier operations, which the page collapses and the terminal omits.
    *     argument: The checker's argument, if it does not follow the story's order.

@@ -2,6 +2,7 @@
 //
 // The drawings and steps are static HTML. Both identify an operation by the history index of its
 // invocation: `data-op` in drawings, `data-ops` on steps. Values are numbered per explanation.
+// An arrow lists in `data-edge` the `data-step` of each step that cites it.
 
 const OTHERS_PER_PAGE = 500; // violations that are listed at once
 
@@ -55,7 +56,8 @@ views.set("others", (place, shown) => {
  */
 function jump(event) {
   const link = event.target instanceof Element && event.target.closest("a[data-op]");
-  if (!link) return;
+  // The report of a checked file has a static table instead, whose rows are ordinary targets.
+  if (!link || parsedFragment(link.getAttribute("href") ?? "").anchor?.closest("tr")) return;
   event.preventDefault();
   jumpToOperation({ index: Number(link.getAttribute("data-op")) });
 }
@@ -116,8 +118,10 @@ class Stepper {
       each.classList.toggle("now", now.has(op));
       each.classList.toggle("later", this.at >= 0 && !now.has(op) && !done.has(op));
     }
-    for (const each of this.place.querySelectorAll("[data-edge]"))
-      each.classList.toggle("now", Number(each.getAttribute("data-edge")) === this.at);
+    for (const each of this.place.querySelectorAll("[data-edge]")) {
+      const citedBy = (each.getAttribute("data-edge") ?? "").split(" ");
+      each.classList.toggle("now", citedBy.includes(step?.dataset.step ?? ""));
+    }
   }
 }
 
