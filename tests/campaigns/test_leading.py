@@ -39,13 +39,11 @@ def stored(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def first_screen(run: Run) -> tuple[str, str]:
     """Return the colour and the heading of a report."""
     page = run.report.read_text()
-    found = re.search(
-        r'(?s)<header class="head" style="--mark: var\(--(\w+).*?<h1>(.*?)</h1>', page
-    )
+    found = re.search(r'(?s)class="head" style="--mark: var\(--(\w+).*?<h1>(.*?)</h1>', page)
     return found[1], html.unescape(found[2])
 
 
-@pytest.mark.parametrize("name", ["set-wait-get", "sentinel-stale-primary", "unconfirmed-write"])
+@pytest.mark.parametrize("name", ["memorydb-bug", "partitioned-pair"])
 def test_each_group_of_one_run_opens_its_own_failure(name: str, stored: Path, tmp_path: Path):
     """The groups include later violations, and those of checks that the run only measures."""
     checked = pipeline.judge(Run(stored / name))
