@@ -141,6 +141,8 @@ class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
             of the options `config` and `sentinel_config`.
         findings: What the harness noticed, supplied or repaired in the configuration.
         warnings: The sentences of `findings`, and warnings about the servers' replies.
+        auxiliary_processes: What each process does that is not a node, by name. Reports show this,
+            because faults name these processes.
     """
 
     target: str
@@ -160,6 +162,7 @@ class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
     config_files: dict[str, str] = {}
     findings: list[ConfigFinding] = []
     warnings: list[str] = []
+    auxiliary_processes: dict[str, str] = {}
 
     @property
     def common_settings(self) -> dict[str, str]:

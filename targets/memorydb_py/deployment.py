@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path, PurePath
@@ -297,6 +297,14 @@ def declare_auxiliary_processes(env: CanStart, azs: Sequence[str], *, snapshots:
         env.declare(SNAPSHOTTER, SNAPSHOTTER if placement_of(env) else "n1")
         if env.simulated or (isinstance(env, Remote) and not env.shared_files):
             env.declare(OBJECTS, OBJECTS if env.simulated else "n1")
+
+
+def describe_auxiliary_processes(processes: Iterable[str], azs: Sequence[str]) -> dict[str, str]:
+    """Return what each of the processes does that is not a node, for readers of a report."""
+    purposes = dict.fromkeys(azs, "a replica of the transaction log, one per availability zone")
+    purposes[SNAPSHOTTER] = "takes snapshots, so that the log can be trimmed"
+    purposes[OBJECTS] = "the object store, which holds the snapshots"
+    return {name: purposes[name] for name in processes if name in purposes}
 
 
 async def query_log_position(control: ControlPath, node: str) -> int | None:

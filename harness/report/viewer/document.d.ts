@@ -459,6 +459,8 @@ declare namespace data {
    *         of the options `config` and `sentinel_config`.
    *     findings: What the harness noticed, supplied or repaired in the configuration.
    *     warnings: The sentences of `findings`, and warnings about the servers' replies.
+   *     auxiliary_processes: What each process does that is not a node, by name. Reports show this,
+   *         because faults name these processes.
    */
   interface TargetInfo {
     target: string;
@@ -478,6 +480,7 @@ declare namespace data {
     config_files: Record<string, string>;
     findings: Array<ConfigFinding>;
     warnings: Array<string>;
+    auxiliary_processes: Record<string, string>;
   }
 
   /**
