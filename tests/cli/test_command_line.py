@@ -77,7 +77,7 @@ def test_a_valid_run_exits_0_and_leaves_a_folder_that_can_be_checked_again(
     code, out, err = run_in_subprocess(nothing_left, *SHORT_RUN, "--junit", "j.xml")
     assert (code, err) == (0, "passed (exit code 0): valid; no failover occurred\n")
     assert out.startswith("valid  redis register, faults none, seed 3")
-    assert "again   harness run --target redis --workload register --nemesis none --seed 3" in out
+    assert "again   harness run --time-limit 1.5 --seed 3\n" in out
     run_folder = latest_run_folder(nothing_left)
     assert run_folder.parent == nothing_left / "results" / "redis-register-none"
     assert sorted(p.name for p in run_folder.iterdir()) == [

@@ -62,7 +62,7 @@ def in_own_folder(tmp_path, monkeypatch):
 def test_a_request_changes_the_verdict_and_a_gate_only_the_exit_code(
     options, code, verdict, anomaly, tmp_path, capsys
 ):
-    assert run_command([*RUN, *anomaly[1], *options.split()]) == code
+    assert run_command([*RUN, *anomaly[1], *options.split(), "-v"]) == code
     lines = capsys.readouterr().out.splitlines()
     assert lines[0].split()[0].removesuffix(",") == verdict
     marks = [line.split()[0] for line in lines[2:]]

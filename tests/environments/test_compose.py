@@ -99,7 +99,7 @@ def test_the_sentinels_replace_a_killed_primary_and_demote_it(
     result = harness(tmp_path, *options, prefix=engine.prefix, env=engine.env)
     assert result.code in (0, 1), result.out + result.err  # unreplicated writes may be lost
     assert "ignoring container watched-cache-1, which no Sentinel monitors" in result.err
-    assert "--target sentinel" in result.out
+    assert result.out.split()[1] == "sentinel"
     assert "1 failover" in result.out
     for claim in ("recovers", "copies", "coverage"):
         assert result.results["claims"][claim]["valid"] is True, result.out

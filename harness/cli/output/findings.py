@@ -100,8 +100,8 @@ def _needs_row(name: str, check: Verdict, results: Results, summary: Summary) ->
 def _check_told_by_story(results: Results, summary: Summary) -> str:
     """Return the failed check whose reason the headline and the story give in full, if any.
 
-    Only a check's own reason compares a figure with a limit or a deadline. The exception is an
-    outage, whose headline does so too.
+    That holds for an outage, and for a built-in workload's operations that prove a violation. The
+    reason of any other check says more: it has a limit, a log line or an application's commands.
     """
     name, check = summary.check, results.claims.get(summary.check)
     if check is None or not check.transcript or summary.headline != results.headline:
@@ -109,8 +109,12 @@ def _check_told_by_story(results: Results, summary: Summary) -> str:
     own = [each for each in results.violations if each.claim == name]
     if len({each.id for each in own}) != 1 or own[0] is not results.violations[0]:
         return ""
-    is_plain = check.basis == "proof" and name not in _requested(results)
-    return name if own[0].id == OUTAGE or (is_plain and not differences_of(check)) else ""
+    worst = own[0]
+    if worst.id == OUTAGE:
+        return name
+    is_built_in = results.application is None and type_of(worst.kind, worst.id).one
+    is_proven = check.basis == "proof" and worst.operations and not differences_of(check)
+    return name if is_built_in and is_proven and name not in _requested(results) else ""
 
 
 def _reference_to_story(name: str, results: Results) -> str:
