@@ -6,6 +6,7 @@ import os
 import shlex
 from collections.abc import Callable, Sequence
 from pathlib import Path
+from urllib.parse import quote
 
 from harness.checkers.consistency.checker import implied_models
 from harness.checkers.replication.sessions import ALL_MODELS, SourceResult
@@ -31,25 +32,37 @@ def write_report(
     results: Results,
     recorded: Recorded,
     keys_of: Callable[[Op], Sequence[str]] = lambda op: (),
+    folder: Path | None = None,
 ) -> None:
     """Write report.html. Raises `HistoryError` on failure.
 
     Args:
         keys_of: Returns the keys that an operation uses.
+        folder: The run's folder, if the report is written elsewhere.
     """
+    folder = folder or path.parent
     with gc_disabled():
-        report = document(record, results, recorded, keys_of, path.parent)
-    write_whole(path, render(report, path.parent))
+        report = document(record, results, recorded, keys_of, folder)
+    relative = os.path.relpath(folder.resolve(), path.parent.resolve())
+    write_whole(
+        path, render(report, folder, files="" if relative == "." else f"{quote(relative)}/")
+    )
 
 
 def render(
-    shown: Document, folder: Path, template: Path = TEMPLATE, connect: str = "'none'", **data: str
+    shown: Document,
+    folder: Path,
+    template: Path = TEMPLATE,
+    connect: str = "'none'",
+    files: str = "",
+    **data: str,
 ) -> str:
     """Return the HTML report of the run in `folder`.
 
     Args:
         template: The report template, or one that extends it.
         connect: The `connect-src` of the page's Content Security Policy.
+        files: The URL of `folder` relative to the page, if the page is in another folder.
         data: Further variables of `template`.
     """
     record = shown.record
@@ -67,10 +80,12 @@ def render(
         still=charts.static_chart(shown.series, shown.axis.lanes),
         ladder=ladder(shown.ladder),
         where=_setup_rows(record),
+        files=files,
         logs=_log_files(folder),
         campaign=_campaign_link(folder),
         companions=_companion_files(folder) if record.minimized else {},
-        folder="." if record.minimized else shlex.quote(str(folder)),  # it is meant to be moved
+        # The folder of a minimized run is meant to be moved, together with its report.
+        folder="." if record.minimized and not files else shlex.quote(str(folder)),
         **data,
     )
 

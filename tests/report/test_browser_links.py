@@ -34,6 +34,7 @@ PAGES = {
     "report": "hunt/*/*/found/report.html",
     "minimized": "minimized/report.html",
     "checked": "checked.html",
+    "checked run": "elsewhere.html",
     "application": "application/report.html",
     "matrix": "matrix/*/index.html",
     "matrix run": "matrix/*/redis-model-*/*/report.html",
@@ -143,7 +144,8 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 """
     )
     check = ["check", "--model", "all", "--report", str(folder / "checked.html"), str(skew)]
-    run_command(check)
+    assert run_command(check) == 1
+    run_command(["check", "--report", str(folder / "elsewhere.html"), str(folder / "minimized")])
     return folder
 
 

@@ -17,6 +17,7 @@ from starlette.testclient import TestClient
 from harness import pipeline
 from harness.results import Run
 from harness.serve.app import application
+from harness.serve.files import LINK_TO_LIST
 from harness.spec import Spec
 from harness.verdicts import VERDICT_NAMES
 from tests.stored.make_runs import ARCHIVE
@@ -90,7 +91,7 @@ def test_a_run_without_a_verdict_has_a_page(client: TestClient, run: Run, whole:
     assert "no operations have been recorded yet" in page.text
     run.history.write_bytes(whole.history.read_bytes())
     page = client.get("/runs/test/run/report.html")
-    assert "no verdict yet" in page.text
+    assert "<title>running: " in page.text
     assert "connect-src 'self'" in page.headers["content-security-policy"]
     assert client.get("/live/test/other").status_code == 404
     assert client.get("/runs/test/other/report.html").status_code == 404
@@ -119,12 +120,13 @@ def test_a_report_of_another_release_is_regenerated(
 
 
 @pytest.mark.system
-def test_a_report_of_this_release_is_served_unchanged(
+def test_a_report_of_this_release_is_served_with_only_a_link_added(
     client: TestClient, run: Run, whole: Run
 ) -> None:
     run.report.write_bytes(whole.report.read_bytes())
     run.history.unlink()
-    assert client.get("/runs/test/run/report.html").content == whole.report.read_bytes()
+    served = client.get("/runs/test/run/report.html").content
+    assert served.replace(LINK_TO_LIST, b"") == whole.report.read_bytes() != served
 
 
 @pytest.mark.system
@@ -135,7 +137,7 @@ def test_a_regenerated_report_has_the_same_content(whole: Run) -> None:
     root = whole.path.parents[1]
     whole.report.write_text("old")
     client = TestClient(application(root, ["127.0.0.1"]), base_url="http://127.0.0.1")
-    regenerated = client.get("/runs/test/run/report.html").text
+    regenerated = client.get("/runs/test/run/report.html").text.replace(LINK_TO_LIST.decode(), "")
     whole.report.write_text(original)
     assert regenerated.partition(data)[0] == original.partition(data)[0]
 

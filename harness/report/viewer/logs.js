@@ -34,7 +34,8 @@ async function logsAround(logs, from) {
   const rows = shown.map((line) => {
     const late = (line.time - from) / 1000;
     const name = line.file.name.replace(/^.*\//, "").replace(/\.log$/, "");
-    const where = `logs/${line.file.name}#:~:text=${encodeURIComponent(line.text.slice(0, 80))}`;
+    const start = encodeURIComponent(line.text.slice(0, 80));
+    const where = `${runFileUrl(`logs/${line.file.name}`)}#:~:text=${start}`;
     return element(
       "tr",
       { class: line.time < from ? "before" : "after" },
@@ -45,7 +46,7 @@ async function logsAround(logs, from) {
   });
   const others = logs.files.filter((file) => file.told < file.lines);
   const links = others.map((file) => {
-    const link = element("a", { href: `logs/${file.name}` }, asShown(file.name));
+    const link = element("a", { href: runFileUrl(`logs/${file.name}`) }, asShown(file.name));
     const note = file.told
       ? `has ${file.lines - file.told} more lines`
       : "has no timestamps within this run";

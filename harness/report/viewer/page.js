@@ -42,6 +42,15 @@ function element(tag, attributes = {}, ...inside) {
 }
 
 /**
+ * Returns the URL of a file of the run, whose folder need not be that of the page.
+ * @param {string} path relative to the run's folder
+ */
+function runFileUrl(path) {
+  const folder = document.getElementById("run")?.dataset.files ?? "";
+  return folder + path.split("/").map(encodeURIComponent).join("/");
+}
+
+/**
  * @param {"jump" | "pick" | "range"} name
  * @param {{index?: number, time?: number, centre?: boolean, from?: number, to?: number}} detail
  */

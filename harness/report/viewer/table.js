@@ -574,7 +574,7 @@ function detailsOf(all, row) {
   const [began, took, client, kind, keys, , outcome, node] = cellsOf(all, row);
   const ended = Number.isFinite(all.end[row]) ? ` to ${at(all, all.end[row])}` : "";
   const index = all.index[row];
-  const line = `history.jsonl#:~:text=%22index%22%3A${index}%2C`;
+  const line = `${runFileUrl("history.jsonl")}#:~:text=%22index%22%3A${index}%2C`;
   const source = element("a", { href: line }, `line ${index + 1} of history.jsonl`);
   const known = [
     ["value", element("code", {}, asShown(text), cut ? "…" : "")],
