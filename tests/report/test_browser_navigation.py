@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.browsing import Keys, Page
+from tests.support.browsing import WIDE, Keys, Page
 
 pytestmark = pytest.mark.real
 
@@ -59,6 +59,12 @@ def test_the_theme_is_toggled_by_keyboard_and_persists(report: Page) -> None:
     assert dark != light
     report.emulate_display(dark=True)
     assert report.run(colour) == dark, "the reader's choice overrides the system theme"
+    report.emulate_display()
+    report.browser.refresh()
+    after_reload = report.run(colour)
+    report.click(".theme")  # other tests share the browser's storage
+    assert (after_reload, report.run(colour)) == (dark, light)
+    assert report.value("localStorage.length") == 0
 
 
 @pytest.mark.parametrize("clipboard_api", [True, False])
@@ -103,10 +109,95 @@ def test_the_reader_can_navigate_from_a_violation_to_its_operations_and_back(rep
     report.wait_for_change(COUNT, full_count)
     report.press(Keys.TAB * 3, Keys.HOME, Keys.ENTER)
     assert "19" in report.wait_for_change(SELECTED_ROW, "")
-    report.wait_for_change(RANGE, full_range)
 
-    report.click("nav a")
+    report.click("nav a[href^='#']")
     assert report.value("location.hash")
     report.browser.back()
     assert report.value(COUNT) != full_count, "going back keeps the filter"
     assert report.console_messages() == []
+
+
+# Everything that the reader has set, as the page shows it.
+VIEW = f"""[{RANGE}, {COUNT}, {SELECTED_ROW} ?? "",
+  document.querySelector(".table-details:not([hidden]) dl")?.textContent ?? "",
+  document.querySelectorAll("circle.axis-mark").length,
+  ...[...document.querySelectorAll(".table-filters :is(input, select)")]
+    .map(each => each.type === "checkbox" ? each.checked : each.value)].join("|")"""
+# Whether an element has the focus or lies within it, and begins on the screen below the menu.
+IS_REACHED_JS = """
+const target = document.querySelector(arguments[0]);
+if (!target || !document.activeElement.contains(target)) return false;
+const {top} = target.getBoundingClientRect();
+const menu = document.querySelector("nav:has([href='#operations'])").getBoundingClientRect();
+const isCovered = top < menu.bottom && top >= menu.top - 1;
+return document.activeElement !== document.body && !isCovered && top >= 0 && top < innerHeight - 20;
+"""
+SELECTED = ".table-grid [aria-selected=true]"
+
+
+def settled_view(page: Page) -> str:
+    """Return the view, once the table is filtered and the address is written."""
+    page.until("return !pendingWrite && document.querySelector('.table-grid[aria-busy=false]')")
+    page.settle()
+    return page.value(VIEW)
+
+
+def expect_view(page: Page, view: str) -> None:
+    page.until(f"return {VIEW} === arguments[0]", view)
+
+
+def test_reloading_and_the_history_show_the_same_view(report: Page) -> None:
+    report.click("[aria-label='zoom in']")
+    report.click(".table-check:last-of-type input")
+    report.click(".table-text input")
+    report.press("read")
+    unselected = settled_view(report)
+    report.click(".table-body [data-at='3']")
+    report.press(Keys.ARROW_UP)
+    opened = settled_view(report)
+    assert opened.split("|")[:2] == unselected.split("|")[:2], (
+        "a click keeps the range and the rows"
+    )
+    assert "history.jsonl" in opened
+
+    report.click(".walked a[data-op]")
+    report.until(IS_REACHED_JS, SELECTED)
+    jumped = settled_view(report)
+    assert jumped != opened
+    report.browser.back()
+    expect_view(report, opened)
+    assert report.value("document.activeElement.matches('.walked a')")
+    report.browser.forward()
+    expect_view(report, jumped)
+
+    for view in (jumped, opened):
+        report.browser.refresh()
+        expect_view(report, view)
+        report.until(IS_REACHED_JS, SELECTED)
+        report.browser.back()
+    assert report.console_messages() == []
+
+
+@pytest.mark.parametrize("width", [WIDE, 360])
+def test_every_jump_brings_its_target_into_view_and_focus(report: Page, width: int) -> None:
+    report.emulate_display(width=width)
+    links = "[...document.querySelectorAll('a[href^=\"#\"]')].map(a => a.getAttribute('href'))"
+    targets = set(report.value(links))
+    assert {"#violations", "#operations", "#run"} < targets
+    for target in sorted(targets):
+        report.run(
+            "document.querySelector(`a[href='${arguments[0]}']`)"
+            ".dispatchEvent(new MouseEvent('click', {bubbles: true, cancelable: true}))",
+            target,
+        )
+        assert report.run(IS_REACHED_JS, target), target
+
+    report.run("document.querySelector('.walked a[data-op]').focus()")
+    report.press(Keys.ENTER)
+    report.until(IS_REACHED_JS, SELECTED)
+    report.run("document.querySelector('.axis-plot').focus()")
+    report.press(Keys.ARROW_DOWN, Keys.ENTER)
+    report.until(IS_REACHED_JS, SELECTED)
+    for fragment, target in [("faults", "#faults"), ("from=0.5&to=1", ".axis-plot")]:
+        report.run("location.hash = arguments[0]", fragment)
+        report.until(IS_REACHED_JS, target)

@@ -7,6 +7,7 @@ import json
 import zlib
 from array import array
 from pathlib import Path
+from urllib.parse import urlencode
 
 import pytest
 from msgspec.structs import replace
@@ -20,8 +21,10 @@ from harness.history import History, Op
 from harness.history.record import EnvironmentInfo, RunRecord, TargetInfo
 from harness.history.recorded import Recorded
 from harness.history.results import Results
+from harness.report.command_words import command_words
 from harness.report.data import document
 from harness.report.drawings.bars import operation_label_lines
+from harness.report.drawings.commands import CommandLabels
 from harness.report.logs import Logs, logs
 from harness.report.operation_columns import MAX_VALUE_BYTES, Operations, operations
 from harness.report.page import render
@@ -256,10 +259,10 @@ def test_filters_and_search_select_the_matching_operations(table) -> None:
     ]
     browser = table(sequential_history(*calls, ("read", [2, "order-7"], "ok", None)))
     for name, typed, expected in [
-        ("value or error", "7", ["write 7", "read order-7"]),  # "7" must not match 17
-        ("value or error", "ORDER", ["read order-7"]),
-        ("value or error", "refused", ["write 17"]),
-        ("value or error", "write 39", ["write 39"]),
+        ("search", "7", ["write 7", "read order-7"]),  # "7" must not match 17
+        ("search", "ORDER", ["read order-7"]),
+        ("search", "refused", ["write 17"]),
+        ("search", "write 39", ["write 39"]),
         ("key", "2", ["read order-7"]),
         ("key", "k2", ["read order-7"]),  # the key's name on the server
         ("outcome", "failed or unknown", ["write 17"]),
@@ -271,6 +274,57 @@ def test_filters_and_search_select_the_matching_operations(table) -> None:
         set_filter(browser, name, "")
     set_filter(browser, "slowest first", Keys.SPACE)
     assert column(browser, "what")[:2] == ["read order-7", "write 39"]
+
+
+def test_filters_accept_the_words_of_the_page_and_several_words(table) -> None:
+    calls = [
+        ("read", [0, None], "ok", None),  # client 0 at n1
+        ("read", [0, 5], "ok", None),  # client 1 at n2
+        ("read", [10, None], "info", "connection reset"),  # client 2 at n1
+        ("write", [10, 5], "ok", None),
+        ("cas", [1000000007, [1, 2, 1]], "ok", None),
+        ("cas", [1000000007, [2, 1, 2]], "ok", None),
+    ]
+    browser = table(sequential_history(*calls))
+    expected_rows = {
+        ("key", "k0"): [0, 1],
+        ("key", "key 0"): [0, 1],
+        ("key", "k0, q7"): [0, 1, 4, 5],
+        ("key", "key 1"): [],  # not key 10
+        ("client", "client 1"): [1, 4],
+        ("client", "0 2"): [0, 2, 3, 5],
+        ("client", "connection 2"): [2, 5],
+        ("search", "GET"): [0, 1, 2],
+        ("search", "set"): [3],  # not the error "connection reset"
+        ("search", "nil"): [0],  # not the read without a result
+        ("search", "nothing"): [0],
+        ("search", "5 read"): [1],
+        ("search", "key 10 unknown"): [2],
+        ("search", "connection reset"): [2],
+        ("search", "q7 n2"): [5],
+        ("search", "cas 1 to 2"): [4],
+        ("search", "client 0 at n1: GET k0 → nil"): [0],
+        ("search", "SET k10 5 → OK"): [3],
+        ("search", "GET write"): [],
+    }
+    starts = column(browser, "at")
+    for (name, typed), rows in expected_rows.items():
+        browser.execute_script("location.hash = arguments[0]", urlencode({name: typed}))
+        wait_for_table(browser)
+        assert column(browser, "at") == [starts[row] for row in rows], (name, typed)
+
+
+def test_a_command_finds_only_the_transactions_that_send_it() -> None:
+    record = replace(RECORD, spec=Spec(workload="list-append"))
+    read, append = ["r", 1, [2]], ["append", 1, 2]
+    transactions = [("txn", [0, steps], "ok", None) for steps in ([read], [append], [append, read])]
+    table = Recorded(sequential_history(*transactions)).table
+    words = command_words(table, CommandLabels(record))
+    assert {form: {"LRANGE", "RPUSH"} & set(its) for form, its in words.items()} == {
+        "0 txn r": {"LRANGE"},
+        "0 txn append": {"RPUSH"},
+        "0 txn append r": {"LRANGE", "RPUSH"},
+    }
 
 
 def test_the_keyboard_reaches_the_end_of_a_long_table(table) -> None:
@@ -301,7 +355,7 @@ def test_the_type_filter_matches_the_whole_name(table) -> None:
 
 def test_a_jump_marks_the_operation(table) -> None:
     browser = table(sequential_history(*[write(n) for n in range(3000)]))
-    set_filter(browser, "value or error", "5")
+    set_filter(browser, "search", "5")
     browser.execute_script("emit('jump', {index: 4000})")
     wait_for_table(browser)
     marked = browser.find_element(By.CSS_SELECTOR, "[aria-selected=true] .what")

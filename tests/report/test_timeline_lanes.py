@@ -22,7 +22,7 @@ from harness.report.data import document
 from harness.report.page import render
 from harness.report.timeline_lanes import Axis, Lag, Lane, Period, axis
 from harness.spec import Spec
-from tests.support.browsing import NARROW, Keys, Page
+from tests.support.browsing import NARROW, WIDE, Keys, Page
 
 MS, SECOND = 1_000_000, 1_000_000_000
 PARTITION_RESULT = {
@@ -113,6 +113,13 @@ def test_lanes_show_losses_outages_faults_and_roles() -> None:
     }
     assert time_axis.lost == [402, 2]
     assert time_axis.end == 6_000_000
+
+
+def test_the_labels_of_an_outage_do_not_read_as_clock_times() -> None:
+    history = make_write_history(600)
+    lanes = axis(Recorded(history), [], make_results(history, [])).lanes
+    (outage,) = (lane.periods[0] for lane in lanes if lane.name == "write outages")
+    assert outage.labels == ["lasted ≥ 0.989 s and ≤ 1.011 s", "lasted ≥ 0.989 s", "≥ 0.989 s"]
 
 
 def lane_for_roles(*reports: tuple[str | None, str]) -> list[tuple[str, float, float]]:
@@ -445,6 +452,19 @@ def random_lane(rng: random.Random, name: str) -> Lane:
     peak = rng.randrange(5_000_000)
     lag = Lag(unit="bytes", times=[peak, peak + 50_000], behind=[1000, 0])
     return Lane(name=name, periods=periods, lag=lag)
+
+
+def test_the_longest_period_of_a_lane_has_a_label(page: Page, tmp_path: Path) -> None:
+    """The longest period is too narrow for a label, and another period follows it closely."""
+    periods = [
+        Period(begin=begin, end=end, kind="outage", sentence="", labels=[label])
+        for begin, end, label in [(10**6, 1_200_000, "the longest"), (1_210_000, 1_300_000, "next")]
+    ]
+    lanes = [Lane(name="outages", periods=periods)]
+    path = write_report(make_write_history(600), tmp_path, [], lanes)
+    labels = "[...document.querySelectorAll('.axis-label')].map(each => each.textContent)"
+    for width in (WIDE, NARROW):
+        assert "the longest" in open_report(page, path, width).value(labels)
 
 
 def test_labels_of_a_lane_never_overlap(page: Page, tmp_path: Path) -> None:
