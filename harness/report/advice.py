@@ -222,7 +222,7 @@ def _missing_evidence_advice(record: RunRecord, results: Results) -> Iterator[Ad
         yield Advice(text="The request was not retried. Resolve its error before the next run.")
     elif (coverage := results.claims.get("coverage")) and Reason.NOT_RECOVERED in coverage.reasons:
         yield from _setup_advice(record, reasons)
-        yield _recovery_advice(results)
+        yield _recovery_advice(record, results)
     else:
         yield from _setup_advice(record, reasons)
         if reasons == {Reason.NOT_TESTED}:
@@ -230,14 +230,14 @@ def _missing_evidence_advice(record: RunRecord, results: Results) -> Iterator[Ad
         yield from _coverage_advice(record, results, reasons)
 
 
-def _recovery_advice(results: Results) -> Advice:
+def _recovery_advice(record: RunRecord, results: Results) -> Advice:
     """Return the step for a database that stayed down, which a longer run would not change."""
     has_postmortem = any(each.postmortem for each in results.claims.values())
     evidence = "the damaged files and logged errors" if has_postmortem else "the servers' logs"
-    return Advice(
-        text=f"The database did not recover, so a longer run will not help. Find the cause in "
-        f"{evidence} in the report. To make this a failure, set a limit with --max-recovery."
-    )
+    text = f"The database did not recover. To find the cause, read {evidence} in the report."
+    if record.spec.max_recovery_s is None:
+        text += " To make this a failure, set a limit with --max-recovery."
+    return Advice(text=text)
 
 
 def _setup_advice(record: RunRecord, reasons: Container[str]) -> Iterator[Advice]:

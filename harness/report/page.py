@@ -101,8 +101,8 @@ def _companion_files(folder: Path) -> dict[str, str]:
     # A hunt keeps the test in the folder of the run's group.
     home = folder.parent if campaign and campaign.kind == "hunt" else folder
     files = {
-        "the steps for a reader without the harness": Run(folder).reproduction,
-        "the regression test": min(home.glob("test_*.py"), default=None),
+        "its steps in reproduction.md": Run(folder).reproduction,
+        "its regression test": min(home.glob("test_*.py"), default=None),
     }
     return {
         text: os.path.relpath(path, folder)

@@ -64,12 +64,13 @@ def test_violation_is_shrunk_into_a_regression_test_and_hunt_continues(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run_command([*HUNT, "--runs", "1", "--at-once", "1"]) == 1
-    output = capsys.readouterr().out
+    output, progress = capsys.readouterr()
     (hunt,) = (folder / "results" / "hunt").iterdir()
     stored = json.loads((hunt / "hunt.json").read_text())
     (group,) = stored["groups"]
     headline = "linearizable: writes are lost"
-    assert f"found    {headline}:" in output
+    assert f"found     {headline}; see " in progress
+    assert output.startswith("invalid     1 new failure\n")
     assert f"failed      {headline} [" in output
     assert "again       harness run --target memorydb" in output
     assert (group["times"], group["shrunk"]) == (1, True)
@@ -79,6 +80,7 @@ def test_violation_is_shrunk_into_a_regression_test_and_hunt_continues(
     assert first.read_record().spec.bug == small.read_record().spec.bug == BUG
     assert small.read_record().spec.concurrency < first.read_record().spec.concurrency
     (test,) = (hunt / group["folder"]).glob("test_*.py")
+    assert f'href="../{test.name}"' in small.report.read_text()
     copied = folder / "tests" / test.name
     copied.parent.mkdir()
     copied.with_suffix(".json").write_bytes(test.with_suffix(".json").read_bytes())
