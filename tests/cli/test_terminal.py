@@ -199,7 +199,7 @@ def test_several_runs_end_with_the_first_failure() -> None:
     assert closing_block(lines).startswith("passed 2 runs: 2 invalid Worst run (")
     assert "The run passes because the baseline accepts" in closing_block(lines)
     assert "Invalid seeds: 1 and 2." in closing_block(lines)
-    assert "--seed 1 " in [line for line in lines if line.startswith("again")][-1]
+    assert [line for line in lines if line.startswith("again")][-1].endswith("--seed 1")
 
 
 @pytest.mark.system
