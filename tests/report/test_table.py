@@ -312,6 +312,8 @@ def test_filters_accept_the_words_of_the_page_and_several_words(table) -> None:
         browser.execute_script("location.hash = arguments[0]", urlencode({name: typed}))
         wait_for_table(browser)
         assert column(browser, "at") == [starts[row] for row in rows], (name, typed)
+    count = browser.find_element(By.CLASS_NAME, "table-count").text
+    assert count == "0 of 6 rows, of the kinds of operation that can send GET"
 
 
 def test_a_command_finds_only_the_transactions_that_send_it() -> None:

@@ -14,18 +14,7 @@ views.set("list", (place, shown) => {
   const list = new List(place, [...place.tHead.rows[0].cells]);
   if (!place.id) return;
   followFragment((state) => list.read(state));
-  window.addEventListener("hashchange", unfoldLinked);
-  unfoldLinked();
 });
-
-/** Expands and scrolls to the table entry that the URL fragment names. */
-function unfoldLinked() {
-  const { anchor } = parsedFragment();
-  const fold = anchor?.querySelector("details");
-  if (!fold) return;
-  fold.open = true;
-  anchor?.scrollIntoView();
-}
 
 /**
  * Builds an entry's details from their `noscript` text, when the entry is first expanded.

@@ -168,6 +168,18 @@ function formOf(all, row, json) {
 }
 
 /**
+ * Returns the remark that follows the count of rows if a search names a command, or "". Commands are
+ * known for each form of operation, and some operations of a form may have used another command.
+ * @param {data.Operations["commands"]} commands
+ * @param {string} text
+ */
+function commandCaveat(commands, text) {
+  const known = Object.values(commands).flat();
+  const named = wordsOf(text.toUpperCase()).filter((word) => known.includes(word));
+  return named.length ? `, of the kinds of operation that can send ${named.join(" and ")}` : "";
+}
+
+/**
  * Returns a test of whether an operation has a word in any column, or sent it as a command.
  * @param {Operations} all
  * @param {data.Operations["commands"]} commands

@@ -132,7 +132,8 @@ class Filters {
       const rows = await selected(this.all, this.commands, wanted, signal);
       if (grown && !wanted.slowest) this.table.grow(rows);
       else this.table.show(rows, !wanted.slowest);
-      this.count.textContent = counted(this.table.count, this.all.count);
+      this.count.textContent =
+        counted(this.table.count, this.all.count) + commandCaveat(this.commands, wanted.text);
       this.table.grid.setAttribute("aria-busy", "false");
     } catch (error) {
       if (!signal.aborted) throw error;
