@@ -48,7 +48,8 @@ def story_steps(
             o = replace(o, remark=remarks.get(o.index, o.remark))
             steps.append(_operation_step(o, pair, event))
     for each in observations:
-        text = " ".join(filter(None, [each.who, each.what, each.then]))
+        action = ": ".join(filter(None, [each.who, each.what]))
+        text = "; ".join(filter(None, [action, each.then]))
         steps.append(Step(kind="did", what=text, time=each.time))
     # The headline already states an outage in full.
     if steps and not violation.operations and not observations and violation.id != "availability":

@@ -59,8 +59,9 @@ def first_counterexample(page: str) -> tuple[str, str, list[str]]:
 
 def assert_pictures_have_what_the_text_cites(pictures: str, text: str) -> None:
     drawn = text_of(pictures)
-    for key in re.findall(r"\bkey ([\w/]+)", text):
-        assert re.search(rf"(read|write|append) {key}:|k{key}\b", drawn), key
+    for key in re.findall(r"\bkey (\w?\d[\d/]*)", text):
+        in_command = f"k{key}" if key[0].isdigit() else key
+        assert re.search(rf"(read|write|append) {key}:|\b({in_command}|key {key})\b", drawn), key
     for cited in re.findall(r"\b(?:ww|wr|rw) [\w/]+|\bevent \d+", text):
         assert re.search(rf"\b{cited}\b", drawn), cited
     assert not re.search(r"\w…|…\w", drawn), "a word was cut"
@@ -79,8 +80,9 @@ def test_the_steps_of_a_run_are_those_of_the_terminal(runs: Path, name: str) -> 
     report = document(checked.record, checked.results, checked.recorded)
     pictures, caption, steps = first_counterexample(render(report, runs / name))
     assert_pictures_have_what_the_text_cites(pictures, " ".join([caption, *steps]))
+    story = steps[: len(report.explained[0].explained[0].steps)]  # a cycle's edges follow it
     # The page also names the client of an operation, and may add the model's state.
-    shown = [re.sub(r"client \d+ (?:\(event \d+\) )?at (.*?):", r"\1", each) for each in steps]
+    shown = [re.sub(r"client \d+ (?:\(event \d+\) )?at (.*?):", r"\1", each) for each in story]
     printed = terminal_steps(checked.results, report.summary.check)
     assert len(shown) == len(printed) > 0
     for on_page, line in zip(shown, printed, strict=True):

@@ -34,7 +34,7 @@ def check_with_report(
 
 @pytest.mark.parametrize(
     ("step_ns", "expected_labels", "other"),
-    [(5_000_000, [">0.000 s<", ">0.005 s<"], ">event<"), (1, [">event<", ">0<"], "0.000")],
+    [(5_000_000, [">0.000 s<", ">0.005 s<"], ">event<"), (1, [">event<", ">0<", ">1<"], "0.000")],
     ids=["clock", "positions"],
 )
 def test_the_first_operation_is_drawn_at_its_time(

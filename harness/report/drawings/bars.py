@@ -55,6 +55,7 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
         meaning: The label in the model's terms, if `lines` are commands and replies.
         remark: What the reply shows, such as "41 is missing".
         is_numbered: Whether the label has `index`, because the text cites operations as events.
+        key: The name of its key, if the label does not have it.
     """
 
     index: int
@@ -74,6 +75,7 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
     meaning: Sequence[str] = ()
     remark: str = ""
     is_numbered: bool = False
+    key: str = ""
 
     @property
     def label_lines(self) -> list[str]:
@@ -100,8 +102,8 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def notes(self) -> list[str]:
-        """The note below the label: the event, the node and the outcome."""
-        notes = ", ".join(filter(None, [self.event, self.at, self.ending]))
+        """The note below the label: the key, the event, the node and the outcome."""
+        notes = ", ".join(filter(None, [self.key, self.event, self.at, self.ending]))
         return [notes] if notes else []
 
 

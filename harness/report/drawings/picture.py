@@ -330,29 +330,30 @@ class _HorizontalLayout:
     def _draw_axis(self, top: int, bottom: int) -> list[str]:
         """Draw a grid line for each event, and as many time labels as fit.
 
-        Without timestamps, only invocations are labelled, because they identify the operations.
+        Without timestamps, invocations are labelled first, because they identify the operations.
         """
-        parts, free, last = [], -float(BAR_GAP_PX), ""
-        invocations = {o.index for lane in self._lanes.values() for o in lane}
+        parts: list[str] = []
+        events = [each for each in self._x if each != END and not each.after]
         if not self._style.timed:
             left = f'x="{-self._left:.0f}" y="{bottom + 12}"'
             parts.append(f'<text class="moment" {left}>event</text>')
-        for moment, px in self._x.items():
-            if moment == END or moment.after:
-                continue
+            invocations = {o.index for lane in self._lanes.values() for o in lane}
+            events.sort(key=lambda each: each.position not in invocations)
+        placed: dict[str, tuple[float, float]] = {}  # the extent of each label
+        for moment in events:
+            px = self._x[moment]
             x, label = self._as_percent(px), str(moment.position)
             if self._style.timed:
                 label = self._style.moment(moment.time, moment.position)
             parts.append(f'<line class="grid" x1="{x}" x2="{x}" y1="{top}" y2="{bottom}"/>')
-            if label == last or not (self._style.timed or moment.position in invocations):
-                continue
             begin, anchor = px, "start"
             if px + width(label) > self._needed - self._left:
                 begin, anchor = px - width(label), "end"
-            if begin >= free:
+            end = begin + width(label) + BAR_GAP_PX
+            if label not in placed and all(end <= a or b <= begin for a, b in placed.values()):
                 attributes = f'x="{x}" y="{bottom + 12}" text-anchor="{anchor}"'
                 parts.append(f'<text class="moment" {attributes}>{label}</text>')
-                free, last = begin + width(label) + BAR_GAP_PX, label
+                placed[label] = begin, end
         return parts
 
     def _draw_bar(self, o: Operation, begin: float, end: float, y: int) -> str:
@@ -490,7 +491,7 @@ def draw_vertical(
 def _note(o: Operation, style: DrawingStyle) -> str:
     """Return the note of a vertical drawing, which has no lanes and no axis to give these facts."""
     who, event = f"{_client_label(o)} {o.at}".rstrip(), o.event if style.timed else ""
-    return ", ".join(filter(None, [who, o.ending, event, style.moment(o.call, o.index)]))
+    return ", ".join(filter(None, [o.key, who, o.ending, event, style.moment(o.call, o.index)]))
 
 
 def _assign_columns(operations: Sequence[Operation]) -> tuple[dict[int, int], int]:
