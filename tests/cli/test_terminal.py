@@ -122,8 +122,8 @@ def test_failures_are_shown_in_full_and_passed_checks_are_counted(invalid: Run) 
     shown = join_lines(lines)
     assert shown.count(results.headline) == 1
     assert join_lines(list(results.claims["set"].transcript)) in shown
-    assert "invalid set: shown above (basis: proof)" in shown
-    assert f"invalid linearizable: {results.claims['linearizable'].why} (basis: proof)" in shown
+    for name in ("set", "linearizable"):  # both have found the same lost write
+        assert f"invalid {name}: shown above (basis: proof)" in shown
     assert re.search(r"tested \d+ checks passed \(-v shows all\)", shown)
     assert "copies" not in shown
     assert lines[-2:] == [f"report  {invalid.report}", f"again   {record.command}"]

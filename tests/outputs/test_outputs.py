@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 from syrupy.extensions.single_file import SingleFileSnapshotExtension, WriteMode
 
 from harness import pipeline
@@ -12,9 +13,10 @@ from harness.campaigns.unexpected import design_of
 from harness.cli.output import screen
 from harness.cli.output.results import Outputs
 from harness.cli.output.rows import print_rows, story_rows
-from harness.cli.output.verdict import print_story
+from harness.cli.output.verdict import print_story, print_verdict
 from harness.cli.shrink import design_sentence
-from harness.history.results import Results
+from harness.history.results import Results, UnreachedLimit, Verdict
+from harness.history.schema.exemptions import LOST_WRITE, Excuse, exempt
 from harness.judging.checked_run import CheckedRun
 from harness.judging.failures import failures
 from harness.judging.headline import violation_headline
@@ -63,7 +65,7 @@ def assert_explains_exit_code(results: Results, text: str) -> None:
     assert f"(exit code {results.exit_code}): " in text
     for name, check in results.deciding_checks.items():
         if check.valid is not True:
-            is_told = f"{name}: shown above" in text and check.transcript
+            is_told = f"{name}: shown above" in text and results.headline in text
             assert is_told or f"{name}: {check.why}" in text
     for option in results.requirements.requested.values():
         assert option.split()[0] in text
@@ -92,3 +94,44 @@ def test_output(name, folder, snapshot, capsys, monkeypatch):
         sections["reproduction.md"] = reproduction_page(checked, violation)
     text = "\n".join(f">>>>> {title}\n{output}" for title, output in sections.items())
     assert text == snapshot(extension_class=TextFile)
+
+
+@pytest.fixture(scope="module")
+def finished(folder: Path) -> dict[str, CheckedRun]:
+    names = ("valid", "partitioned-pair")
+    return {name: pipeline.judge(Run(folder / "results" / name)) for name in names}
+
+
+def output_with(checked: CheckedRun, check: Verdict, capsys: pytest.CaptureFixture[str]) -> str:
+    results = replace(checked.results, claims=checked.results.claims | {"extra": check})
+    print_verdict(results, checked.run, checked.record)
+    return capsys.readouterr().out
+
+
+@pytest.mark.parametrize("name", ["valid", "partitioned-pair"])
+@pytest.mark.parametrize(
+    ("fields", "expected"),
+    [
+        ({"valid": False}, "  invalid   extra: its reason\n"),
+        ({"valid": "unknown"}, "  unknown   extra: its reason\n"),
+        ({"valid": False, "judged": False, "of_application": True}, "  failed    extra: its reas"),
+        ({"occasion": "failover", "occasions": 0}, "; not tested: extra"),
+        (
+            {"unreached_limit": UnreachedLimit(option="--max-p99", why="short", remedy="wait")},
+            "  untested  extra: not tested: short; to test --max-p99, wait\n",
+        ),
+    ],
+)
+def test_a_check_that_has_not_passed_is_never_only_counted(
+    name, fields, expected, finished, capsys
+):
+    check = Verdict(**{"valid": True, "why": "its reason", **fields})
+    assert expected in output_with(finished[name], check, capsys)
+
+
+def test_a_pass_states_what_it_excused(finished, capsys):
+    exemptions = exempt(Excuse.PROCESS_EXIT, "violated", 3, LOST_WRITE)
+    output = output_with(
+        finished["valid"], Verdict(valid=True, why="", exemptions=exemptions), capsys
+    )
+    assert "  excused   extra: not guaranteed after process exits: 3 lost writes\n" in output

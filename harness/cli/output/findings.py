@@ -16,7 +16,7 @@ from harness.cli.output.check_results import MAX_UNTESTED, check_rows, check_sta
 from harness.cli.output.differences import differences_of
 from harness.cli.output.rows import Row, labelled
 from harness.history.record import SET_BY_HARNESS, RunRecord
-from harness.history.results import NOT_TESTED, PrincipalResult, Results, Verdict
+from harness.history.results import NOT_TESTED, PrincipalResult, Results, Verdict, ViolationRecord
 from harness.history.schema.exemptions import Excuse, exemption_clauses
 from harness.judging.application_result import (
     TIME_TO_RECOVER,
@@ -57,11 +57,10 @@ def finding_rows(
     else:
         listed = {n: c for n, c in checks.items() if _needs_row(n, c, results, summary)}
         principal = [r for r in summary.principal if not _is_restated(r, listed, results, summary)]
-        told = _check_told_by_story(results, summary)
+        told = _checks_told_by_story(results, summary)
         rows = labelled("result", map(str, principal))
-        if told:
-            rows += labelled("invalid", [_reference_to_story(told, results)], "red")
-        rows += check_rows({n: c for n, c in listed.items() if n != told}, first=summary.check)
+        rows += labelled("invalid", (_reference_to_story(name, results) for name in told), "red")
+        rows += check_rows({n: c for n, c in listed.items() if n not in told}, first=summary.check)
         context = _brief_context(results, summary, listed, principal)
         # The warning that restarts lose data concerns durability, and explains no outage.
         unrelated = record.volatile if _is_about_outage(results) else None
@@ -97,24 +96,37 @@ def _needs_row(name: str, check: Verdict, results: Results, summary: Summary) ->
     return check.valid is False and not is_principal and not _is_failure(results, summary)
 
 
-def _check_told_by_story(results: Results, summary: Summary) -> str:
-    """Return the failed check whose reason the headline and the story give in full, if any.
+def _checks_told_by_story(results: Results, summary: Summary) -> list[str]:
+    """Return the failed checks whose reason the headline and the story give in full.
 
-    That holds for an outage, and for a built-in workload's operations that prove a violation. The
-    reason of any other check says more: it has a limit, a log line or an application's commands.
+    These are the leading check, and the checks that have found the same violation.
     """
-    name, check = summary.check, results.claims.get(summary.check)
-    if check is None or not check.transcript or summary.headline != results.headline:
-        return ""
-    own = [each for each in results.violations if each.claim == name]
-    if len({each.id for each in own}) != 1 or own[0] is not results.violations[0]:
-        return ""
-    worst = own[0]
+    if not results.violations or summary.headline != results.headline:
+        return []
+    worst = results.violations[0]
+    if worst.claim != summary.check or not results.claims[worst.claim].transcript:
+        return []
     if worst.id == OUTAGE:
-        return name
-    is_built_in = results.application is None and type_of(worst.kind, worst.id).one
-    is_proven = check.basis == "proof" and worst.operations and not differences_of(check)
-    return name if is_built_in and is_proven and name not in _requested(results) else ""
+        return [worst.claim]
+    if not _is_told_by(worst, worst.claim, results):
+        return []
+    failed = dict.fromkeys(each.claim for each in results.violations)
+    return [name for name in failed if _is_told_by(worst, name, results)]
+
+
+def _is_told_by(worst: ViolationRecord, name: str, results: Results) -> bool:
+    """Return whether the operations of a violation prove everything that a check's reason says.
+
+    A reason says more if it has several types of violation, a limit, a log line, an application's
+    commands or a user's own words.
+    """
+    check = results.claims[name]
+    own = [each for each in results.violations if each.claim == name]
+    found, shown = type_of(own[0].kind, own[0].id), type_of(worst.kind, worst.id)
+    is_same = found.rank == shown.rank and not {*own[0].operations}.isdisjoint(worst.operations)
+    is_plain = results.application is None and name not in _requested(results) and bool(found.one)
+    is_proven = check.basis == "proof" and not differences_of(check)
+    return is_same and is_plain and is_proven and len({each.id for each in own}) == 1
 
 
 def _reference_to_story(name: str, results: Results) -> str:
