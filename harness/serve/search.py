@@ -58,12 +58,10 @@ class _Reading:
     def matches(self, op: Op) -> bool:
         if op.process == NEMESIS:
             return False
-        value, names = op.value, key_names(op)
-        if self._key:
-            if not any(self._key in (name, name.partition("/")[0]) for name in names):
-                return False
-            value = value[1]
-        text = msgspec.json.encode(value)
+        names = key_names(op)
+        if self._key and not any(self._key in (name, name.partition("/")[0]) for name in names):
+            return False
+        text = msgspec.json.encode(op.value[1] if names else op.value)
         return all(pattern.search(text) for pattern in self._patterns)
 
 
@@ -89,9 +87,18 @@ def search_histories(
 
 
 def _readings(terms: Sequence[str]) -> Iterator[_Reading]:
-    """Yield the readings with each term as the key, and then the reading without a key."""
-    for position, term in enumerate(terms):
-        values = [*terms[:position], *terms[position + 1 :]]
+    """Yield the readings of a search, the most likely first.
+
+    A bare number is more likely a value, since reports write a key as `k7` or `key 7`.
+    """
+    yield from _readings_with_key(terms, [term for term in terms if not term.isdecimal()])
+    yield _Reading(terms)
+    yield from _readings_with_key(terms, [term for term in terms if term.isdecimal()])
+
+
+def _readings_with_key(terms: Sequence[str], candidates: Sequence[str]) -> Iterator[_Reading]:
+    for term in candidates:
+        values = [each for each in terms if each != term]
         prefix = _KEY_PREFIX.match(term)
         name = term[prefix.end() :] if prefix else term
         group, slash, inner = name.partition("/")  # `4/1` is the key 1 of the transactions on 4
@@ -99,7 +106,6 @@ def _readings(terms: Sequence[str]) -> Iterator[_Reading]:
             yield _Reading(values, key_name(number) + slash + inner, b"[%d," % number)
         verbatim = name if " " in term else term  # an application's own key may be `k0`
         yield _Reading(values, verbatim, b"[%b," % _as_json(verbatim))
-    yield _Reading(terms)
 
 
 def _as_json(text: str) -> bytes:

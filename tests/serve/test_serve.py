@@ -112,6 +112,8 @@ def test_keys_and_values_are_found_in_histories(results: Path, client: TestClien
         ("4/1", "key=4%2F1"),
         ("user:1", "key=user%3A1"),
         ("42", "search=42"),
+        ("4", "search=4"),
+        ("k4", "key=4"),
         ("42 q7", "key=q7&search=42"),
         (" redis  q7", "key=q7"),
         ("4/2", None),
@@ -123,7 +125,7 @@ def test_keys_and_values_are_found_in_histories(results: Path, client: TestClien
 def test_a_found_key_or_value_opens_the_report_with_its_filter(
     results: Path, client: TestClient, text: str, filters: str | None
 ) -> None:
-    values = [[10**9 + 7, 42], [0, 5], [4, [["r", 1, [2]]]], ["user:1", "x"]]
+    values = [[10**9 + 7, 42], [0, 4], [4, [["r", 1, [2]]]], ["user:1", "x"]]
     ops = [
         {"index": 0, "time": 0, "type": "ok", "process": 0, "f": "x", "value": v} for v in values
     ]
