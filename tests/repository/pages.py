@@ -145,11 +145,9 @@ def harness_arguments(command: str) -> list[str]:
 def missing_line(sample: str, output: str, varies: str = "") -> str | None:
     """Return the first line of documented output that is missing or out of order.
 
-    Padding is ignored: the documentation may show a terminal, whose columns are wider than a
-    pipe's.
+    Padding is ignored, because the widths of columns depend on their content.
     """
-    # A terminal shows the principal results without their label.
-    printed = (line.removeprefix("  result ") for line in output.splitlines())
+    printed = iter(output.splitlines())
     for line in sample.splitlines():
         if line.strip() in ("", "…"):
             continue
