@@ -96,6 +96,10 @@ class ProcessTree:
         self.marker = marker
         found = status(leader)
         self._started = None if found is None else found.started
+        # A process can only inherit its session or create one. A session leader therefore has no
+        # descendant among the kernel's threads, whose session is 0, or in this process's session.
+        leads_session = found is not None and found.session == leader
+        self._foreign_sessions = {0, os.getsid(0)} - {leader} if leads_session else set[int]()
 
     def members(self) -> dict[int, Status]:
         """Return the tree's live processes by pid, parents before their children."""
@@ -114,7 +118,7 @@ class ProcessTree:
         return {pid: living[pid] for pid in order}
 
     def _scan(self) -> tuple[dict[int, Status], set[int]]:
-        """Return all live processes of the machine, and the pids that have the tree's marker.
+        """Return the live processes that may belong to the tree, and the pids that have its marker.
 
         A listed process may fork and exit before it is inspected, as a daemon does when it starts.
         The scan therefore continues until /proc lists no new process.
@@ -126,9 +130,17 @@ class ProcessTree:
             if not new:
                 break
             seen.update(new)
-            living.update({pid: found for pid in map(int, new) if (found := status(pid))})
-            marked.update(filter(self.is_marked, map(int, new)))
+            pids = list(filter(self._may_be_member, map(int, new)))
+            living.update({pid: found for pid in pids if (found := status(pid))})
+            marked.update(filter(self.is_marked, pids))
         return living, marked
+
+    def _may_be_member(self, pid: int) -> bool:
+        """Exclude a process by its session, which is much cheaper to query than its status."""
+        try:
+            return os.getsid(pid) not in self._foreign_sessions
+        except OSError:  # the status decides whether the process has exited
+            return True
 
     def is_marked(self, pid: int) -> bool:
         if sys.platform != "linux" or self.marker is None:
