@@ -103,7 +103,7 @@ def edge_steps(edges: Sequence[Edge], by_index: Mapping[int, Operation]) -> Iter
         one, other = (by_index[index].name for index in edge.operations)
         cited = (index for each in (edge, *edge.premises()) for index in each.operations)
         then = ""
-        if edge.reader in by_index:
+        if edge.reader is not None and edge.reader in by_index:
             then = (
                 f"in the other order, {by_index[edge.reader].name} would have missed a write that "
                 f"precedes it, which is a cycle with the edge {cycle.label_on_key('rw', edge.key)}"

@@ -201,8 +201,8 @@ def _draw_arrow(
         text_x, anchor = x + 8, "start"
     if at is not None:
         (text_x, text_y), anchor = at, "end"
-    elif dy == 0:
-        text_y -= 10
+    elif dy == 0:  # on the outside of the ring, where no opposite arrow can cross it
+        text_y += -10 if dx > 0 else 8
     return (
         f'<g class="edge" data-edge="{number}"><path class="way" d="M{line}"/>'
         f'<path class="tip" d="{tip}"/><text x="{text_x:.1f}" y="{text_y:.1f}" '

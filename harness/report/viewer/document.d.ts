@@ -994,6 +994,7 @@ declare namespace data {
    *     meaning: The label in the model's terms, if `lines` are commands and replies.
    *     remark: What the reply shows, such as "41 is missing".
    *     is_numbered: Whether the label has `index`, because the text cites operations as events.
+   *     key: The name of its key, if the label does not have it.
    */
   interface Operation {
     index: number;
@@ -1013,6 +1014,7 @@ declare namespace data {
     meaning: Array<string>;
     remark: string;
     is_numbered: boolean;
+    key: string;
   }
 
   /**
