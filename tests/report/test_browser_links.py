@@ -25,6 +25,7 @@ from tests.conftest import ROOT
 from tests.outputs.store import ARCHIVE as OUTPUTS
 from tests.report.conftest import serving
 from tests.support.browsing import Page
+from tests.support.exploration import soak_except
 from tests.support.runs.archives import unpack_archive
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(180)]
@@ -100,13 +101,15 @@ class Site:
 
     def content(self, url: str) -> Content:
         if url not in self._contents:
-            self._page.open(url)
-            if self._page.value("Boolean(document.querySelector('#operations [data-view]'))"):
-                # The details of an operation link to the history and to the logs.
+            self._page.browser.get(url)
+            if url in (self.pages["minimized"], self.pages["checked run"]):
+                # The details of an operation link to the history, and to the logs of this run.
                 self._page.until("return document.querySelector(arguments[0])", FIRST_OPERATION)
                 self._page.click(FIRST_OPERATION)
-                self._page.until("return document.querySelector('#operations dl a')")
-            self._page.expand_details()
+                self._page.until("return document.querySelector('#operations details')")
+                self._page.expand_details()
+                self._page.until("return document.querySelector('#operations a[href*=\"logs/\"]')")
+            self._page.expand_details()  # some details are built when they are opened
             self._contents[url] = Content(*self._page.run(READ_PAGE_JS))
         return self._contents[url]
 
@@ -149,7 +152,7 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
-@pytest.fixture(scope="module", params=["folder", "serve"])
+@pytest.fixture(scope="module", params=soak_except(["folder", "serve"], "serve"))
 def site(request: pytest.FixtureRequest, page: Page, folder: Path) -> Iterator[Site]:
     paths = {
         kind: quote(min(folder.glob(pattern)).relative_to(folder).as_posix())
@@ -210,3 +213,13 @@ def test_every_cell_stands_under_its_heading(site: Site) -> None:
     contents = {kind: site.content(url) for kind, url in site.pages.items()}
     assert {kind: each.misfits for kind, each in contents.items() if each.misfits} == {}
     assert [kind for kind, each in contents.items() if not each.tables] == []
+
+
+def test_pages_of_python_models_say_that_they_were_simulated(folder: Path) -> None:
+    (run,) = [each for each in entries(folder) if each.test.startswith("memorydb-set")]
+    assert run.servers == f"{run.version} in the simulator"
+    for path in (folder / run.path / "report.html", min(folder.glob(PAGES["matrix"]))):
+        header = path.read_text().partition("<header")[2].partition("</header>")[0]
+        assert "in the simulator" in header
+        assert "modelled, not measured" in header
+    assert run.version in header, "the matrix names the models too"
