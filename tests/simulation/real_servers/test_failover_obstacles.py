@@ -98,6 +98,9 @@ SCENARIOS = {
     "cluster no-failover": Scenario("no-failover", {"cluster-replica-no-failover": "yes"}),
     "cluster validity": Scenario("validity", [kill("n4", until_s=2.5)], is_stale=True),
 }
+# CI has the conditions of these scenarios as parts of others.
+NIGHTLY = {"sentinel quorum", "sentinel no-replica", "sentinel priority"}
+IN_CI = [name for name in SCENARIOS if name not in NIGHTLY]
 
 
 def run(binary, folder, name, *parts):
@@ -127,14 +130,33 @@ def lost_writes(checked):
     return claims["linearizable"].valid is False
 
 
+@pytest.fixture(scope="module")
+def twin_of(tmp_path_factory):
+    """A function that runs a scenario without its cause. Scenarios with equal twins share a run."""
+    twins = {}
+
+    def run_twin(binary, name):
+        scenario = SCENARIOS[name]
+        key = binary, name.split()[0], repr(scenario.background), scenario.at_s, scenario.hold_s
+        if key not in twins:
+            folder = tmp_path_factory.mktemp("scenario") / "twin"
+            twins[key] = run(binary, folder, name, scenario.background)
+        return twins[key]
+
+    return run_twin
+
+
 def test_every_condition_has_a_scenario():
     stated = {f"{kind.lower()} {each.id}" for kind, own in CONDITIONS.items() for each in own}
     assert stated <= SCENARIOS.keys()
+    assert stated <= {
+        f"{name.split()[0]} {each}" for name in IN_CI for each in SCENARIOS[name].conditions.split()
+    }
 
 
 @pytest.mark.parametrize("server", soak_except(BINARIES, REDIS_7))
-@pytest.mark.parametrize("name", SCENARIOS)
-def test_a_condition_is_named_and_its_remedy_works(name, server, tmp_path):
+@pytest.mark.parametrize("name", soak_except(SCENARIOS, *IN_CI))
+def test_a_condition_is_named_and_its_remedy_works(name, server, twin_of, tmp_path):
     scenario, binary = SCENARIOS[name], binary_named(server)
     checked = run(binary, tmp_path / "blocked", name, scenario.background, scenario.cause)
     blocked = blocked_failover_of(checked.results.claims)
@@ -148,7 +170,7 @@ def test_a_condition_is_named_and_its_remedy_works(name, server, tmp_path):
     assert blocked.may_lose_writes == scenario.is_stale
     assert not any("shorten the faults" in each for each in checked.results.warnings)
 
-    twin = run(binary, tmp_path / "twin", name, scenario.background)
+    twin = twin_of(binary, name)
     assert replaced_at(twin) < (scenario.at_s + scenario.hold_s) * 1e9
     usual = blocked_failover_of(twin.results.claims)
     assert usual is None or not (usual.blocks or usual.options == blocked.options)

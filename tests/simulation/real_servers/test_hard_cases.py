@@ -8,7 +8,8 @@ import pytest
 
 from tests.simulation.real_servers import hard_cases
 from tests.simulation.real_servers.bench import Bench
-from tests.simulation.real_servers.binaries import REDIS_8, binary_named
+from tests.simulation.real_servers.binaries import BINARIES, REDIS_8, binary_named
+from tests.support.exploration import soak
 
 pytestmark = pytest.mark.simulated_servers
 
@@ -20,7 +21,16 @@ def assert_repeats(case, binary: Path, folder: Path) -> None:
     assert first.env.trace_digest() == second.env.trace_digest()
 
 
-@pytest.mark.parametrize("case", hard_cases.ON_EVERY_BINARY)
+# In CI, the binaries take turns. The nightly run has every case on every binary.
+@pytest.mark.parametrize(
+    ("binary", "case"),
+    [
+        (binary, case) if binary == BINARIES[number % len(BINARIES)] else soak(binary, case)
+        for binary in BINARIES
+        for number, case in enumerate(hard_cases.ON_EVERY_BINARY)
+    ],
+    indirect=["binary"],
+)
 def test_a_hard_case_works_and_repeats(case, binary: Path, nothing_left: Path) -> None:
     assert_repeats(case, binary, nothing_left)
 

@@ -13,10 +13,16 @@ from harness.errors import UsageError
 from harness.history.events import LagSeen
 from harness.simulation.world import World
 from tests.simulation.real_servers.bench import Bench
+from tests.simulation.real_servers.binaries import BINARIES, REDIS_7, REDIS_8, VALKEY
 from tests.simulation.real_servers.runs import failed_checks, fault, run_on
-from tests.support.exploration import seeds
+from tests.support.exploration import seeds, soak_except
 
 NAMES = ("n1", "n2", "n3", "n4")
+
+
+def each_binary(*, in_ci):
+    """Parametrize a test of the harness's own timing, for which one server suffices in CI."""
+    return pytest.mark.parametrize("binary", soak_except(BINARIES, in_ci), indirect=True)
 
 
 def random_grudge(rng):
@@ -87,6 +93,7 @@ def test_short_reads_split_commands_repeatably_and_lose_no_byte(binary, tmp_path
 
 
 @pytest.mark.simulated_servers
+@each_binary(in_ci=REDIS_8)
 def test_replicas_lag_only_with_a_replication_delay(binary, tmp_path):
     def largest_lag(name, **options):
         checked = run_on(binary, tmp_path / name, nemesis="none", rate=100, env_options=options)
@@ -100,6 +107,7 @@ def test_replicas_lag_only_with_a_replication_delay(binary, tmp_path):
 
 @pytest.mark.simulated_servers
 @pytest.mark.parametrize("background", [True, False])
+@each_binary(in_ci=VALKEY)
 def test_a_fault_heals_during_a_planned_failover_only_in_the_background(
     binary, tmp_path, background
 ):
@@ -121,6 +129,7 @@ def test_a_fault_heals_during_a_planned_failover_only_in_the_background(
 
 
 @pytest.mark.simulated_servers
+@each_binary(in_ci=REDIS_7)
 def test_a_restart_waits_for_a_failover_that_the_harness_directs(binary, tmp_path):
     checked = run_on(
         binary,
@@ -137,6 +146,7 @@ def test_a_restart_waits_for_a_failover_that_the_harness_directs(binary, tmp_pat
 
 
 @pytest.mark.simulated_servers
+@each_binary(in_ci=REDIS_7)
 def test_polls_reuse_their_connections_across_restarts(binary, tmp_path):
     faults = fault("kill", 1, 2, victim="n2"), fault("power", 3, 4, victim="n3")
     checked = run_on(binary, tmp_path, *faults, target="sentinel", time_limit_s=6, trace=True)
