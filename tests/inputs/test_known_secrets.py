@@ -43,7 +43,7 @@ def new_secret(rng):
     return secret
 
 
-@pytest.mark.parametrize("seed", range(amount(20)))
+@pytest.mark.parametrize("seed", range(amount(5, nightly=100)))
 def test_no_encoding_of_a_secret_is_left(seed):
     rng = random_for(seed)
     secret = new_secret(rng)
@@ -58,7 +58,7 @@ def test_no_encoding_of_a_secret_is_left(seed):
         assert len(redacted.replace("(redacted)", "")) <= 2 * (len(before) + len(after)) + 4
 
 
-@pytest.mark.parametrize("seed", range(amount(20)))
+@pytest.mark.parametrize("seed", range(amount(5, nightly=100)))
 def test_json_stays_valid_and_equal_values_stay_equal(seed):
     rng = random_for(seed)
     first, second = new_secret(rng), new_secret(rng)

@@ -188,6 +188,7 @@ def test_each_recommended_server_setting_has_steps(tmp_path: Path) -> None:
     assert without_steps == {"", "quorum", "sentinels", "failover-timeout"}  # those of Sentinels
 
 
+@pytest.mark.slow
 def test_no_message_advises_persistence_without_steps() -> None:
     advises = re.compile(
         r"\b(set|pass|use|enable|disable|switch|turn)( on| off| the| an| --option)* `?"

@@ -66,7 +66,7 @@ def outcome_under(checks, chosen):
     return Outcome(results.exit_code, msgspec.structs.replace(results, expect="invalid").exit_code)
 
 
-@pytest.mark.parametrize("seed", range(amount(25)))
+@pytest.mark.parametrize("seed", range(amount(10, nightly=125)))
 def test_requirements_only_add_failures_and_need_their_occasions(seed):
     rng = random_for(seed)
     checks = {name: random_check(rng, name) for name in (*OF_DATABASE, *OF_APPLICATION)}

@@ -16,6 +16,7 @@ from harness.spec import Spec
 ADVICE = "; the fault is available with --env "
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["memorydb", "redis-model", "cluster", "sentinel", "etcd"])
 def test_every_recommended_environment_supports_the_fault_for_that_target(name):
     found, missing = find_deployments(name)

@@ -133,6 +133,7 @@ DOUBTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("suffix", "doubtful", "twin", "options"), DOUBTS.values(), ids=DOUBTS)
 def test_a_doubt_matters_only_if_its_readings_disagree(run, suffix, doubtful, twin, options):
     code, message = run(suffix, doubtful, "--initial", "null")
@@ -193,6 +194,7 @@ def test_a_pipe_gets_the_verdict_of_a_file(tmp_path, capsys, name):
         assert "harness-pipe" not in "".join(capsys.readouterr())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("exported", ["edn", "json", "csv"])
 @pytest.mark.parametrize("name", DOUBTS)
 def test_an_export_keeps_a_doubt(tmp_path, capsys, name, exported):
@@ -278,6 +280,7 @@ def layouts(rng, operations):
             yield suffix, by_client
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("violation", [None, "stale", "lost"])
 @pytest.mark.parametrize("seed", seeds(1, nightly=40))
 def test_no_layout_or_spelling_reverses_a_verdict(run, seed, violation):

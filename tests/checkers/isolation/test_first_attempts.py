@@ -102,6 +102,7 @@ def test_a_small_violation_does_not_wait_for_the_linearizability_search(
     assert bool(budgets) is not is_brief_search_enough
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("level", [name for name, level in LEVELS.items() if level.timed])
 def test_a_brief_search_finds_a_violation_that_needs_no_time_in_a_long_history(level: str) -> None:
     transactions = serial_flags(random.Random(5), 10_000)

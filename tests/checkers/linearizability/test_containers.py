@@ -57,6 +57,7 @@ def random_pairs(rng: random.Random, model: Any, value_of: Callable[[int], Any],
     return sorted(pairs, key=lambda pair: pair.invoke.index)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("values", VALUES)
 @pytest.mark.parametrize("name", MODELS)
 def test_container_algorithms_agree_with_the_search(name: str, values: str) -> None:

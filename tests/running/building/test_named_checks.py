@@ -56,6 +56,7 @@ def test_a_later_gate_passes_only_a_check_that_could_have_failed(check, limit):
     assert HealthRun(**{limit: 60}).finish().judge().with_gate([check]).exit_code == 0
 
 
+@pytest.mark.slow
 def test_a_hunt_refuses_only_the_faults_that_the_user_chose():
     assert SpecGenerator("memorydb", 1, LOSS).next().max_loss_s == 1
     with pytest.raises(UsageError, match="no faults"):

@@ -59,6 +59,8 @@ def test_variables_select_the_env_files(tmp_path, monkeypatch, variables, expect
     files = {"compose.yaml": COMPOSE, ".env": "A=1\nB=1", "a.env": "A=2", "b.env": "B=$A\nA=3"}
     for name, text in files.items():
         (tmp_path / name).write_text(text)
+    for name in "A", "B":  # the shell's variables override those of the files
+        monkeypatch.delenv(name, raising=False)
     for name, value in variables.items():
         monkeypatch.setenv(name, value)
     assert Project("compose.yaml").services["cache"]["command"].endswith(expected)
