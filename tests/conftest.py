@@ -93,7 +93,8 @@ def list_source_tree_files(root: Path) -> set[str]:
         folders[:] = [
             f for f in folders if not f.startswith(TOOL_FOLDER_PREFIXES) and "egg-info" not in f
         ]
-        found |= {str((Path(folder) / file).relative_to(root)) for file in files}
+        relative = Path(folder).relative_to(root)  # too slow to repeat for each file
+        found |= {str(relative / file) for file in files}
     return found
 
 
