@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import io
 import json
 import os
 import subprocess
@@ -16,7 +17,9 @@ import pytest
 from harness.cli import run_command
 from harness.environments import shell
 from harness.errors import UsageError
+from harness.running.execution import driving
 from tests.conftest import skip_unless_available
+from tests.environments import whole_plan
 from tests.support import dockerd, hosts
 from tests.support.conditions import PROGRESS
 from tests.support.environments.deployments import KUBERNETES, Deployment
@@ -92,8 +95,29 @@ def harness(
         check=False,
         timeout=timeout,
     )
-    result = RunResult(done.returncode, done.stdout, done.stderr)
-    report = next((word for word in done.stdout.split() if word.endswith("report.html")), None)
+    return _with_results(folder, RunResult(done.returncode, done.stdout, done.stderr))
+
+
+def run_in_process(folder: Path, *options: str) -> RunResult:
+    """Like `harness`, but in this process, because a new one costs as much as a short run.
+
+    It does not suit the target etcd, whose gRPC settings would stay in effect for later tests.
+    """
+    with (
+        pytest.MonkeyPatch.context() as patch,
+        contextlib.redirect_stdout(io.StringIO()) as out,
+        contextlib.redirect_stderr(io.StringIO()) as err,
+    ):
+        patch.chdir(folder)
+        patch.setattr(sys, "path", [*sys.path])  # commands add the working directory to the path
+        if "--plan" in options:
+            patch.setattr(driving, "_drive_until_recovered", whole_plan.drive_whole_plan)
+        code = run_command(["run", *options, "--results", str(folder)])
+    return _with_results(folder, RunResult(code, out.getvalue(), err.getvalue()))
+
+
+def _with_results(folder: Path, result: RunResult) -> RunResult:
+    report = next((word for word in result.out.split() if word.endswith("report.html")), None)
     if report is not None:
         result.folder = (folder / report).parent
         result.results = json.loads((result.folder / "results.json").read_text())
@@ -101,7 +125,9 @@ def harness(
 
 
 def run_in(deployment: Deployment, folder: Path, *options: str, **arguments) -> RunResult:
-    """Call `harness` in an environment."""
+    """Call `harness` in an environment, or `run_in_process` if the servers are on this machine."""
+    if deployment.name in ("local", "external", "simulated", "netns") and "etcd" not in options:
+        return run_in_process(folder, *options, *deployment.options)
     where = {"prefix": deployment.prefix, "env": deployment.env}
     return harness(folder, *options, *deployment.options, **where, **arguments)
 

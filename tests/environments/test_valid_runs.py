@@ -43,7 +43,8 @@ IN_CI = [
     Row("local", "postgres", "pause", "list-append", ("--nodes", "1")),
     Row("local", "custom-redis", "pause"),
     Row("external", "redis", "partition-client"),
-    Row("local", "custom", "membership"),
+    # Each client is a Node.js process, which is costly to start.
+    Row("local", "custom", "membership", options=("--concurrency", "3")),
     Row("netns", "redis", "partition-one-way,kill", options=DURABLE),
     # On an SSH host, these partitions must distinguish a node from a replica of the log.
     Row("ssh", "memorydb", LOG_FAULTS, "register"),

@@ -21,7 +21,7 @@ from harness.nemesis.user_command import parse_command
 from harness.running.building.plan import complete_plan, generate_plan
 from harness.spec import Spec
 from harness.topology import Shard, Topology
-from tests.environments.conftest import harness
+from tests.environments.conftest import run_in_process
 from tests.support.environments.replicated_redis import Servers
 from tests.support.environments.replicated_redis import servers as servers
 
@@ -176,7 +176,7 @@ def test_cleanup_after_an_interruption_does_not_wait() -> None:
 
 @pytest.mark.real
 def test_nothing_retries_a_refusal(servers: Servers, tmp_path: Path) -> None:
-    result = harness(
+    result = run_in_process(
         tmp_path,
         "--nodes",
         servers.nodes,
@@ -205,7 +205,7 @@ def test_nothing_retries_a_refusal(servers: Servers, tmp_path: Path) -> None:
 @pytest.mark.real
 def test_clients_outlast_the_time_limit(servers: Servers, tmp_path: Path) -> None:
     request = f"{REQUEST}; (sleep 2; redis-cli -u redis://$HARNESS_PRIMARY failover) &"
-    result = harness(
+    result = run_in_process(
         tmp_path,
         "--nodes",
         servers.nodes,

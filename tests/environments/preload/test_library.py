@@ -19,7 +19,7 @@ import pytest
 
 from harness.redis.binaries import find_server
 from tests.conftest import require_server_binary, skip_unless_available
-from tests.environments.conftest import harness
+from tests.environments.conftest import run_in_process
 from tests.environments.plans import OVERTIME, sequential_plan
 from tests.environments.preload.conftest import PreloadedDisk
 from tests.support.exploration import soak
@@ -131,7 +131,7 @@ print(back)
 def test_a_server_that_does_not_load_the_library_is_rejected_before_the_run(tmp_path: Path) -> None:
     command = f"env -u LD_PRELOAD {find_server('redis')} --port {{port}} --bind {{host}}"
     options = "--nodes", "1", "--nemesis", "power", "--env-option", "intercept=preload"
-    result = harness(tmp_path, "--command", command, *options)
+    result = run_in_process(tmp_path, "--command", command, *options)
     assert result.code == 254
     assert "n1 does not use the library" in result.error_lines()[0]
     assert not list(tmp_path.glob("*/*/history.jsonl"))
@@ -148,7 +148,7 @@ def test_redis_survives_power_loss_only_with_appendfsync_always(
 ) -> None:
     folder = tmp_path / "a folder: with more"
     folder.mkdir()
-    result = harness(
+    result = run_in_process(
         folder,
         "--workload",
         "set",
@@ -194,7 +194,7 @@ def test_a_server_that_syncs_directly_is_never_invalid(tmp_path: Path, how: str,
         f'#!/bin/sh\nLD_PRELOAD="{shim} $LD_PRELOAD" exec {find_server("redis")} "$@"\n'
     )
     binary.chmod(0o700)
-    result = harness(
+    result = run_in_process(
         tmp_path,
         "--nodes",
         "1",
@@ -223,7 +223,7 @@ def test_a_monotonic_clock_that_faults_cannot_affect_causes_a_warning(
     """Some builds read the CPU's counter instead of the POSIX clock, which bypasses libc."""
     with redis_server(tmp_path, version=name) as port, contextlib.closing(Redis(port)) as redis:
         reads_counter = b"monotonic_clock:POSIX" not in redis.call("INFO", "server")
-    result = harness(
+    result = run_in_process(
         tmp_path,
         "--nodes",
         "1",
@@ -255,7 +255,7 @@ def test_a_freeze_that_changes_no_clock_of_the_server_is_unknown(
     arguments = {"ms": 200, "corrected": corrected}
     plan = [{"fault": "clock-freeze", "at_s": 0.5, "until_s": 1, "arguments": arguments}]
     (tmp_path / "plan.json").write_text(json.dumps(plan))
-    result = harness(
+    result = run_in_process(
         tmp_path,
         *("--nodes", "1", "--binary", str(require_server_binary(name)), "--workload", "set"),
         *("--plan", str(tmp_path / "plan.json"), "--time-limit", "1.5", "--overtime", "2"),

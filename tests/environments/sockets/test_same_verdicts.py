@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.environments.conftest import harness
+from tests.environments.conftest import run_in_process
 from tests.environments.plans import OVERTIME
 
 VALID, INVALID = 0, 1
@@ -138,7 +138,7 @@ def assert_verdict(environment, name, folder):
     expected, steps, options = PLANS[name]
     (folder / "plan.json").write_text(json.dumps(steps))
     limit_s = max(each["until_s"] for each in steps) + 1
-    result = harness(
+    result = run_in_process(
         folder,
         *("--env", environment, "--target", name.split("-")[0], "--workload", "set", *options),
         *("--plan", "plan.json", "--time-limit", str(limit_s), "--rate", "50", "--seed", "1"),
