@@ -112,6 +112,7 @@ def test_the_bug_of_io_threads_is_found_and_replays(tmp_path: Path) -> None:
     assert replay(checked.run).identical
 
 
+@pytest.mark.soak
 @pytest.mark.timeout(900)
 @pytest.mark.simulated_servers
 def test_the_bug_of_io_threads_shrinks(tmp_path: Path) -> None:
