@@ -14,7 +14,8 @@ from harness.printing import command_line
 from harness.spec import Spec
 
 # These options concern the command rather than the run, and a repetition needs new consent.
-NOT_REPEATED: Final = WHOLE_MATRIX_OPTIONS | {
+# A baseline and --allow-unknown decide the exit code, so they are repeated.
+NOT_REPEATED: Final = WHOLE_MATRIX_OPTIONS - {"baseline", "allow_unknown"} | {
     "trace",
     "disposable",
     "password",

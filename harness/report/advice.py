@@ -6,6 +6,7 @@ Changes of the faults or the workload were also validated by `running.building.f
 
 from __future__ import annotations
 
+import math
 from collections.abc import Container, Iterator
 from typing import Any
 
@@ -28,6 +29,7 @@ from harness.wording.conclusion import conclude
 from harness.wording.remedies import Purpose
 
 MIN_LONGER_RUN_S = 30.0
+REQUIRED_MARGIN = 1.2  # a suggested run aims this far above --require-ok
 QUOTA = "Each request counts against the provider's quota."
 OUTAGE_LOGS = "To read the server logs from the outage, select it on the report's timeline."
 
@@ -315,7 +317,9 @@ def _longer_run_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
         spec = record.spec
         # An application that runs once ends by itself, so its time limit is not worth doubling.
         runs_once = spec.application is not None and spec.repeat_s is None
-        longer = spec.lasting(max(MIN_LONGER_RUN_S, 0 if runs_once else 2 * spec.time_limit_s))
+        succeeded = sum(results.tested.operations.values()) if results.tested else 0
+        factor = max(2, math.ceil(REQUIRED_MARGIN * spec.require_ok / max(1, succeeded)))
+        longer = spec.lasting(max(MIN_LONGER_RUN_S, 0 if runs_once else factor * spec.time_limit_s))
         yield from _suggest(record, f"{shortage}. Try a longer run.", **longer)
 
 

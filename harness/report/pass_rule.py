@@ -46,7 +46,9 @@ def describe_gate(results: Results, code: int) -> str:
         result += f", which {option} accepts"
     elif own == FAILED != code:  # a baseline accepts the failures, and unknown checks remain
         result = "is unknown"
-    parts = [f"--gate {','.join(results.gate)} {result} (exit code {code})"]
+    is_overruled = own == PASSED != code  # another requirement, such as a limit, has failed
+    outcome = "but another requirement was not met" if is_overruled else f"(exit code {code})"
+    parts = [f"--gate {','.join(results.gate)} {result}{', ' if is_overruled else ' '}{outcome}"]
     for name in results.gate:
         check, definition = results.claims.get(name), CHECKS.get(name)
         if check is not None and Reason.NOT_TESTED in check.as_required().reasons:

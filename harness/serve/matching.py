@@ -25,16 +25,19 @@ _TAG_OF_TERM: Final = {
     "fail": "failed",
     "pass": "passed",
 }
-_TERM: Final = re.compile(rf"(?:seed|key) [^ ,]+|{UNFINISHED}|[^ ,]+", re.IGNORECASE)
+_PART_RESULT: Final = re.compile(r"(gate|application) (passed|failed|unknown)\b", re.IGNORECASE)
+_TERM: Final = re.compile(
+    rf"(?:seed|key) [^ ,]+|{_PART_RESULT.pattern}|{UNFINISHED}|[^ ,]+", re.IGNORECASE
+)
 
 
 def terms_of(text: str) -> list[str]:
-    """Split a search at spaces and commas. `seed 7`, `key 7` and `no verdict` are single terms."""
-    return _TERM.findall(" ".join(text.split()))
+    """Split a search at spaces and commas, except in pairs such as `seed 7` and `gate failed`."""
+    return [found[0] for found in _TERM.finditer(" ".join(text.split()))]
 
 
 def is_tag(term: str) -> bool:
-    return term.lower() in _TAG_OF_TERM
+    return term.lower() in _TAG_OF_TERM or bool(_PART_RESULT.fullmatch(term))
 
 
 def outcomes_of(run: Entry) -> set[str]:
@@ -56,14 +59,16 @@ class RunWords:
         self._tags = outcomes_of(run)
         if overrides_verdict(run) and not run.has_failed_gate:
             self._tags.add(run.verdict)
-        self._tags.update("passed" if e == "stopped" else e for e in (run.application, run.gate))
+        for part, result in (("application", run.application), ("gate", run.gate)):
+            tag = "passed" if result == "stopped" else result
+            self._tags.update((tag, f"{part} {tag}"))
         self._text = " ".join(" ".join(_shown_texts(run)).lower().split())
 
     def has(self, term: str) -> bool:
         """Return whether a word begins with `term`. A number must match in full."""
         term = term.lower()
-        if term in _TAG_OF_TERM:
-            return _TAG_OF_TERM[term] in self._tags
+        if is_tag(term):
+            return _TAG_OF_TERM.get(term, term) in self._tags
         end = r"(?!\d)" * term[-1].isdecimal()
         return term in self._text and bool(re.search(rf"(?<!\w){re.escape(term)}{end}", self._text))
 

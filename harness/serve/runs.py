@@ -165,7 +165,9 @@ def _search_summaries(
     terms, history_terms = [*query.terms], []
     if query.get("in") == "histories":
         history_terms.append(terms.pop())
-    listed = [e for e in terms if is_tag(e) or any(each.has(e) for each in words.values())]
+    # A reason mentions only one of a run's keys, so a key is always sought in the histories.
+    others = [term for term in terms if not term.lower().startswith("key ")]
+    listed = [e for e in others if is_tag(e) or any(each.has(e) for each in words.values())]
     history_terms += [term for term in terms if term not in listed]
 
     def matches(own: RunWords) -> bool:

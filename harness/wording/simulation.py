@@ -26,7 +26,9 @@ def name_simulation(versions: Iterable[str]) -> str:
 
 
 def describe_servers(record: RunRecord) -> str:
-    """Return the version of a run's servers, and that they were simulated if they were real."""
+    """Return the version of a run's servers, and whether they were simulated."""
+    if record.environment.runs_models:
+        return name_simulation([record.target.version or "Python models"])
     return name_simulation(simulated_versions(record.environment)) or record.target.version
 
 

@@ -43,6 +43,7 @@ def resolve(tmp_path, monkeypatch):
         ("kv.toml --nemesis=partition --junit j.xml --quiet -v", "kv.toml --nemesis partition"),
         ("--nemesis none kv.toml --results other", "kv.toml --nemesis none"),
         ("kv.toml --nemesis all", None),
+        ("kv.toml --allow-unknown", None),
         ("kv.toml --storm --option appendonly=yes --option appendfsync=always", None),
         ("--target redis-model --env simulated --variant 'a b'", None),
         ("--target redis-model --env simulated --runs 3", "--target redis-model --env simulated"),

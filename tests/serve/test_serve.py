@@ -168,6 +168,7 @@ LISTED_RUNS = [
         ("q", "fail", "invalid gate"),
         ("q", "failed", "invalid gate"),
         ("q", "gate failed", "gate"),
+        ("q", "gate passed", ""),
         ("q", "no verdict", "dead"),
         ("q", "running", ""),
         ("q", "register memorydb", "invalid"),
