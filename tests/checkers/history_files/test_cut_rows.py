@@ -126,6 +126,7 @@ def assert_no_cut_is_invalid(folder, files, model, **options):
 @pytest.mark.parametrize("seed", seeds(1, 8))
 @pytest.mark.parametrize("suffix", soak_except(WRITERS, "csv"))
 @pytest.mark.parametrize("kind", soak_except(MODELS, "write", "delete", "cas", "counter", "txn"))
+@pytest.mark.slow
 def test_no_cut_of_a_valid_history_is_invalid(tmp_path, kind, suffix, seed):
     rng = random.Random(f"{kind} {suffix} {seed}")
     records = operations(kind, rng)
@@ -224,6 +225,7 @@ OTHER_FORMATS = {
 @pytest.mark.parametrize(
     "name", soak_except(OTHER_FORMATS, *OTHER_FORMATS.keys() - {"porcupine.json"})
 )
+@pytest.mark.slow
 def test_no_cut_in_another_format_is_invalid(tmp_path, name):
     model, texts = OTHER_FORMATS[name]
     files = {"2" * n + name: text for n, text in enumerate(texts)}

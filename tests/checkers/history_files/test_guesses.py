@@ -219,6 +219,7 @@ def test_ties_hide_nothing_from_one_client_from_events_or_from_a_level_without_o
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("name", ["value-last.csv", "time-last.csv", "h.jsonl", "events.jsonl"])
 @pytest.mark.parametrize("is_stale", [False, True])
+@pytest.mark.slow
 def test_half_a_line_changes_no_verdict(tmp_path, name, is_stale, seed):
     records = operations(random.Random(seed), 9, is_stale=is_stale)
     records += [record(0, "write", 0, 12345, 900), record(1, "read", 0, 12345, 910)]

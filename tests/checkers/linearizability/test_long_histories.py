@@ -91,6 +91,7 @@ CASES: dict[str, tuple[list[Step], str]] = {
 
 @pytest.mark.parametrize("keyed", [False, True])
 @pytest.mark.parametrize("case", CASES)
+@pytest.mark.slow
 def test_a_violation_decodes_few_operations(
     case: str, keyed: bool, tmp_path: Path, decoded: Counter[str]
 ) -> None:

@@ -43,6 +43,7 @@ def subject(planned):
         ("redis", 1, "kill", []),
     ],
 )
+@pytest.mark.slow
 def test_only_a_fault_that_the_topology_should_survive_outlasts_the_limit(
     tmp_path, target, nodes, nemesis, held
 ):
