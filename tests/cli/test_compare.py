@@ -58,7 +58,12 @@ def with_application(*, required: bool = True, **checks: Valid) -> Results:
 
 
 def store(
-    folder: str, found: Results | None = None, version: str = NEW, name: str = "", **options: Any
+    folder: str,
+    found: Results | None = None,
+    version: str = NEW,
+    name: str = "",
+    started: str = "",
+    **options: Any,
 ) -> Path:
     found = found or results()
     spec = Spec(**{"workload": "set", "gate": found.gate, "expect": found.expect, **options})
@@ -71,6 +76,7 @@ def store(
         target=TargetInfo(target=spec.target, version=""),
         environment=EnvironmentInfo(environment="local"),
         versions={"consistency-harness": version},
+        started=started,
     )
     write_json(run.test, record)
     run.write_results(found)
@@ -131,7 +137,8 @@ def test_a_new_test_must_be_valid_and_pass(found: Results, code: int) -> None:
 def test_the_command_and_the_page_follow_the_pass_rule(
     old: Results, new: Results, worse: bool, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    before, after = store("before", old), store("after", new)
+    before = store("before", old, started="2027-01-01T00:00:00Z")
+    after = store("after", new, started="2027-01-02T00:00:00Z")
     assert compare() == worse
     assert not (worse and "redis-set-none: same verdicts" in capsys.readouterr().out)
     client = TestClient(application(Path.cwd(), ["127.0.0.1"]), base_url="http://127.0.0.1")
