@@ -46,8 +46,8 @@ from harness.wording.details import label_faults
 from harness.wording.sentences import format_count, join_with_and
 from harness.wording.simulation import name_simulation, simulated_versions
 
-# How each run is printed. `brief`, which `harness matrix` uses, shows only progress, because a table
-# follows.
+# How each run is printed. `brief`, which `harness matrix` uses, shows only progress, because a
+# table follows.
 Form = Literal["text", "brief", "line", "json"]
 MAX_LISTED_SEEDS = 8  # invalid seeds named in the summary of several runs
 
