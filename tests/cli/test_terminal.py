@@ -147,7 +147,7 @@ def test_long_failures_are_wrapped_whole_and_text_is_not_markup(invalid: Run) ->
     results = msgspec.structs.replace(invalid.read_results(), claims=claims, why=why, headline=None)
     lines = lines_printed_by(lambda: print_verdict(results, invalid, invalid.read_record()))
     assert "invalid my-check: " + why.replace("\x1b", r"\x1b") in join_lines(lines)
-    assert r"[red]key[/red] :smile: \x1b[8m" in lines[1]
+    assert r"[red]key[/red] :smile: \x1b[8m" in next(line for line in lines if "key" in line)
     assert all(len(line) + 2 * ("漢" in line) <= 80 for line in lines if "word" in line)
 
 

@@ -17,6 +17,7 @@ from harness.history.recorded import Recorded
 from harness.history.schema.reasons import Reason
 from harness.nemesis.reconfiguration import DepartingMember
 from harness.running.building.assembly import assemble
+from harness.running.building.follow_ups import follow_ups
 from harness.running.execution.worker import routing_of
 from harness.spec import Spec
 from harness.wording.sentences import describe_fault_action
@@ -65,6 +66,12 @@ def test_default_clients_find_stale_reads_on_an_isolated_follower(
     partition = PlannedFault(at_s=1, fault="partition", arguments=arguments, until_s=3)
     results, _ = simulate(tmp_path, partition, clients=clients, options={"stale": "yes"})
     assert results.valid is valid, results.why
+
+
+def test_validating_suggested_runs_constructs_no_further_target(tmp_path: Path) -> None:
+    parts = assemble(make_spec(nemesis="partition"), tmp_path)
+    assert follow_ups(parts, tmp_path)
+    assert Group.latest is parts.target
 
 
 @pytest.mark.system

@@ -252,7 +252,12 @@ def validate_variant(parts: RunParts, spec: Spec, folder: Path) -> None:
     if spec.plan is None and spec.nemesis != ALL:
         enough_s = VALIDATED_INTERVALS * max(spec.fault_interval_s, spec.rest_s or 0, 0.3)
         spec = spec.changed(**spec.lasting(min(spec.time_limit_s, enough_s))) or spec
-        if generate_plan(spec, parts.system, named_faults(spec), workload.depends_on).no_room:
+        faults = named_faults(spec)
+        # `generate_plan` would construct the target in other environments to explain a refusal.
+        for fault in faults:
+            if reason := fault.available(parts.target, parts.env):
+                raise UsageError(reason)
+        if generate_plan(spec, parts.system, faults, workload.depends_on).no_room:
             raise UsageError(f"the run is too short for --nemesis {spec.nemesis}")
 
 

@@ -31,7 +31,7 @@ pytestmark = pytest.mark.simulated_servers
     ],
 )
 def test_an_option_is_refused(server: str, fields: dict, reason: str, tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match=f"{reason}.*use --env local"):
+    with pytest.raises(UsageError, match=f"{reason}.*(use|available with) --env local"):
         assemble(spec_for(binary_named(server), **fields), tmp_path)
     assert not list(tmp_path.iterdir())
 
