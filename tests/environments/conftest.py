@@ -125,8 +125,8 @@ def _with_results(folder: Path, result: RunResult) -> RunResult:
 
 
 def run_in(deployment: Deployment, folder: Path, *options: str, **arguments) -> RunResult:
-    """Call `harness` in an environment, or `run_in_process` if the servers are on this machine."""
-    if deployment.name in ("local", "external", "simulated", "netns") and "etcd" not in options:
+    """Call `harness` in an environment, or `run_in_process` if the run needs no privileges."""
+    if deployment.name in ("local", "external", "simulated") and "etcd" not in options:
         return run_in_process(folder, *options, *deployment.options)
     where = {"prefix": deployment.prefix, "env": deployment.env}
     return harness(folder, *options, *deployment.options, **where, **arguments)
