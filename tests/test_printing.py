@@ -209,5 +209,5 @@ def test_the_progress_line_is_erased_with_colours_and_without(tmp_path: Path, en
     assert written.startswith("\r\x1b[2Kstarting 3 nodes")
     assert bool(CODES.search(written)) == (not env)
     shown = render_terminal_rows(CODES.sub("", written))
-    assert shown[0].startswith("tested    ")
-    assert shown[shown.index("=" * 80) + 1].startswith("valid     redis-model register")
+    assert shown[0].startswith("valid  redis-model register")
+    assert [row for row in shown if row][-1].startswith("passed (exit code 0): valid")

@@ -88,11 +88,12 @@ def report_matrix(
 
 
 def _print_totals(found: Sequence[Entry]) -> None:
-    """Print the number of runs with each outcome, the worst first."""
+    """Print the worst outcome as the first word, and then the number of runs with each one."""
     worst_first = sorted(found, key=lambda each: VERDICTS.index(tone_of(each)))
     counts = Counter(map(label_of, worst_first))
     listed = ", ".join(f"{count} {label}" for label, count in counts.items())
-    echo(Styled(f"{format_count(len(found), 'run')}: {listed}", bold=True))
+    worst = next(iter(counts), UNKNOWN)
+    echo(Styled(str(worst), bold=True), f"  {format_count(len(found), 'run')}: {listed}")
 
 
 def _next_step(unexplained: Sequence[Entry], folder: Path) -> Advice:
