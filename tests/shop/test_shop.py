@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import time
 from collections import defaultdict
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
@@ -26,8 +27,9 @@ RECOVERY_TIMEOUT_S = 20.0
 
 
 @pytest.fixture(scope="module")
-def shop() -> Shop:
-    return Shop(connect())
+def shop() -> Iterator[Shop]:
+    with connect() as client:  # a socket that the garbage collector closes fails the session
+        yield Shop(client)
 
 
 def with_retries(query):
