@@ -95,6 +95,47 @@ def test_error_while_healing_stops_the_program(monkeypatch):
         run_service(monkeypatch, spec, heal_error=OSError("cannot heal"))
 
 
+def run_program(spec, *, first_write_s, exits):
+    """Run a program that reads at once, and writes later. Return the duration of the phase."""
+    began = time.monotonic()
+
+    async def program():
+        await asyncio.sleep(0.01 if exits else 3600)
+        return 0
+
+    async def heard():
+        return TrafficCounts(commands=1, writes=int(time.monotonic() - began >= first_write_s))
+
+    run = SimpleNamespace(
+        spec=spec, faults=(), now=time.monotonic_ns, parts=SimpleNamespace(plan=Plan())
+    )
+    env, service = SimpleNamespace(heard=heard), SimpleNamespace(run=program, output_tail=list)
+    asyncio.run(phase._ApplicationRun(run, env, service).run())
+    return time.monotonic() - began
+
+
+@pytest.mark.parametrize(
+    ("length", "first_write_s", "exits", "startup_s", "least_s"),
+    [
+        pytest.param("repeat_s", 0.2, False, 3600, 0.3, id="for-counts-from-the-first-write"),
+        pytest.param(
+            "repeat_s", 3600, False, 0.2, 0.2, id="a-service-that-never-writes-is-stopped"
+        ),
+        pytest.param("repeat_s", 3600, True, 3600, 0.1, id="a-reader-is-not-repeated-beyond-for"),
+        pytest.param("time_limit_s", 3600, False, 3600, 0.1, id="a-time-limit-is-a-deadline"),
+    ],
+)
+def test_the_wait_for_the_first_write(
+    monkeypatch, length, first_write_s, exits, startup_s, least_s
+):
+    """A phase that waits for too long fails with the test's timeout."""
+    monkeypatch.setattr(phase, "STARTUP_S", startup_s)
+    monkeypatch.setattr(phase, "inject", lambda *_: asyncio.sleep(0))
+    monkeypatch.setattr(phase, "report_progress", lambda *_: asyncio.sleep(0))
+    spec = Spec(application="app", **{length: 0.1})
+    assert run_program(spec, first_write_s=first_write_s, exits=exits) >= least_s
+
+
 @pytest.mark.real
 def test_worker_that_dies_in_the_last_fault_fails(redis_server, tmp_path):
     spec = Spec(

@@ -41,6 +41,7 @@ from harness.spec import Spec
 from harness.violations.checks import CHECKS
 
 POLL_S: Final = 0.05  # The polling interval while waiting for the application's first write.
+STARTUP_S: Final = 60  # the time that a program may take to its first write, despite a short --for
 OBSERVATION_S: Final = CATCH_UP_NS / SECOND_NS
 LONG_OBSERVATION_S: Final = 60  # a longer observation period is announced at the start
 IDLE_COMMAND: Final = "sleep infinity"  # the program, if services are the whole application
@@ -164,9 +165,11 @@ class _ApplicationRun:
     async def run(self) -> None:
         """Run the application until it exits or the time limit expires, then stop injecting."""
         limit_s = self._run.spec.time_limit_s
+        # --for is the length of the test, and says nothing about how quickly the program starts.
+        startup_s = limit_s if self._run.spec.repeat_s is None else max(limit_s, STARTUP_S)
         background_tasks: list[asyncio.Task[None]] = []
         try:
-            async with asyncio.timeout(limit_s) as timeout:
+            async with asyncio.timeout(startup_s) as timeout:
                 background_tasks = [
                     asyncio.create_task(self._inject_faults(timeout, limit_s)),
                     asyncio.create_task(report_progress(self._run, self._env, self._finished)),
@@ -199,8 +202,10 @@ class _ApplicationRun:
     async def _run_program(self) -> None:
         """Run the program once, or again and again if repetition was requested.
 
-        A program that sent no commands is not repeated.
+        A program that sent no commands is not repeated. One that only reads is repeated until --for
+        has passed.
         """
+        repeat_s, first_began_ns = self._run.spec.repeat_s, self._run.now()
         while True:
             self._run_began_ns = began_ns = self._run.now()
             code = await self._program.run()
@@ -210,10 +215,11 @@ class _ApplicationRun:
                 self._output_tail = self._program.output_tail()
             self._exit_codes.append(code)
             heard = await self._env.heard()
-            if self._run.spec.repeat_s is None and heard.writes and self._exited_before_failover():
+            is_late = self._run.now() - first_began_ns >= (repeat_s or 0) * SECOND_NS
+            if repeat_s is None and heard.writes and self._exited_before_failover():
                 if len(self._exit_codes) == 1:
                     self._run.tell("the application exited; repeating it until the failover ends")
-            elif self._run.spec.repeat_s is None or not heard.commands:
+            elif repeat_s is None or not heard.commands or (is_late and not heard.writes):
                 return
 
     def _exited_before_failover(self) -> bool:
