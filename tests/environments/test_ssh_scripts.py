@@ -14,7 +14,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from harness.environments.ports import PortReservations
-from harness.environments.ssh import hosts, scripts, supervisors
+from harness.environments.ssh import hosts, packages, scripts, supervisors
 from harness.environments.ssh.connection import RemoteShell
 from harness.errors import EnvironmentFailed
 from tests.conftest import processes_using_folder, require_server_binary
@@ -166,6 +166,24 @@ fe8000000000000000fc00fffe000001 04 40 20 80     eth0
 """
     assert hosts.parse_host_addresses(listed) == ["10.1.0.2", "fd09::2"]
     assert hosts.parse_host_addresses(sh(scripts.print_addresses()).stdout)
+
+
+def test_unpacking_has_a_long_timeout_and_leaves_the_heartbeats_shell_free(tmp_path: Path) -> None:
+    timeouts = []
+
+    async def run_slowly(script, timeout_s):
+        timeouts.append(timeout_s)
+        return sh(script).stdout
+
+    host = Mock(
+        upload=AsyncMock(side_effect=lambda content, to: Path(to).write_bytes(content)),
+        user=Mock(run=AsyncMock(side_effect=lambda script: sh(script).stdout)),
+        spare_shell=lambda: contextlib.nullcontext(Mock(run=run_slowly)),
+    )
+    archive, launcher = packages.server_archive(Path("/bin/echo")), tmp_path / "server"
+    asyncio.run(packages.install_server(host, archive, str(launcher), "echo"))
+    assert sh(f"{launcher} unpacked").stdout == "unpacked\n"
+    assert timeouts == [packages.UNPACK_TIMEOUT_S]
 
 
 def test_only_a_failed_heartbeat_script_means_that_the_watchdog_has_cleaned_up(

@@ -225,8 +225,8 @@ class RemoteShell:
         self._channel: Any = None
         self._lock = threading.Lock()
 
-    async def run(self, script: str) -> str:
-        out, code, error = await self.capture(script, SCRIPT_TIMEOUT_S)
+    async def run(self, script: str, timeout_s: float = SCRIPT_TIMEOUT_S) -> str:
+        out, code, error = await self.capture(script, timeout_s)
         if code != 0:
             lines = (error or out).strip().splitlines() or ["no error output"]
             raise ScriptFailed(

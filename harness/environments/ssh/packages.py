@@ -13,6 +13,7 @@ from harness.environments.ssh.connection import HostConnection
 from harness.errors import EnvironmentFailed
 
 PYTHON_VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
+UNPACK_TIMEOUT_S = 300.0  # an archive can have thousands of files, and a host can have a slow disk
 
 
 def server_archive(binary: Path) -> bytes:
@@ -41,15 +42,20 @@ def _create_archive(files: dict[str, Path]) -> bytes:
     return file.getvalue()
 
 
+async def _unpack(host: HostConnection, archive: bytes, folder: str) -> list[str]:
+    """Upload an archive, unpack it into `folder`, and return the names in that folder."""
+    await host.upload(archive, f"{folder}.tar.gz")
+    script = f"set -e\nmkdir -p {folder}\ntar -xzf {folder}.tar.gz -C {folder}\nls {folder}\n"
+    async with host.spare_shell() as shell:
+        return (await shell.run(script, UNPACK_TIMEOUT_S)).splitlines()
+
+
 async def install_server(host: HostConnection, archive: bytes, launcher: str, name: str) -> None:
     """Unpack the program `name` on a host, and create the script `launcher` that runs it."""
     files = f"{launcher}.files"
-    await host.upload(archive, f"{launcher}.tar.gz")
-    listing = await host.user.run(
-        f"set -e\nmkdir {files}\ntar -xzf {launcher}.tar.gz -C {files}\nls {files}\n"
-    )
+    unpacked = await _unpack(host, archive, files)
     argv = [f"{files}/{name}"]
-    loaders = [each for each in listing.splitlines() if each.startswith("ld-") and each != name]
+    loaders = [each for each in unpacked if each.startswith("ld-") and each != name]
     if loaders:  # a static binary has none
         argv = [f"{files}/{loaders[0]}", "--library-path", files, *argv]
     text = shlex.quote(f'#!/bin/sh\nexec {shlex.join(argv)} "$@"\n')
@@ -68,9 +74,5 @@ async def install_package(host: HostConnection, archive: bytes, folder: str) -> 
             "but needs the same Python version as this machine; install it on the host, "
             "or run the harness with the host's version"
         )
-    await host.upload(archive, f"{folder}/package.tar.gz")
-    await host.user.run(
-        f"set -e\n{found} -m venv --without-pip {folder}/venv\n"
-        f"tar -xzf {folder}/package.tar.gz "
-        f"-C {folder}/venv/lib/python{PYTHON_VERSION}/site-packages\n"
-    )
+    await host.user.run(f"{found} -m venv --without-pip {folder}/venv\n")
+    await _unpack(host, archive, f"{folder}/venv/lib/python{PYTHON_VERSION}/site-packages")
