@@ -5,6 +5,7 @@ import shutil
 import subprocess
 import sys
 import tarfile
+from pathlib import Path
 from xml.etree import ElementTree
 
 import pytest
@@ -99,6 +100,16 @@ def test_fails(run, tmp_path):
     with tarfile.open(archive) as tar:
         files = {member.name for member in tar if member.isfile()}
     assert files == {"run0/shared.log", "test_fails0/own.log"}
+
+
+def test_a_nested_session_has_no_folders_of_other_sessions_to_delete(tmp_path, tmp_path_factory):
+    (tmp_path / "test_nested.py").write_text(
+        "def test(tmp_path_factory): open('root', 'w').write(str(tmp_path_factory.getbasetemp()))"
+    )
+    environment = os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    subprocess.run([sys.executable, "-m", "pytest"], env=environment, cwd=tmp_path, check=True)
+    nested_root = Path((tmp_path / "root").read_text()).parent
+    assert not tmp_path_factory.getbasetemp().is_relative_to(nested_root)
 
 
 def make_with_failing_tests(folder, target):

@@ -26,3 +26,16 @@ def pytest_configure(config):
     patch.setattr(tempfile, "tempdir", str(folder))
     config.add_cleanup(lambda: shutil.rmtree(folder, ignore_errors=True))
     config.add_cleanup(patch.undo)
+
+
+@pytest.fixture(scope="session", autouse=True)
+def nested_sessions_keep_to_themselves(tmp_path_factory):
+    """Put the folders of a pytest that a test starts into this session's temporary directory.
+
+    When pytest exits, it deletes the folders of older sessions next to its own. For those of a
+    whole stage, that can take minutes.
+    """
+    tmp_path_factory.getbasetemp()  # reads the variable
+    with pytest.MonkeyPatch.context() as patch:
+        patch.delenv("PYTEST_DEBUG_TEMPROOT")
+        yield
