@@ -182,9 +182,12 @@ def _proven_at(violation: Violation, found: ViolationCause, recorded: Recorded) 
 
 
 def _last_faults(origins: Origins, until: int, recorded: Recorded) -> list[FaultSpan]:
-    """Return the last faults before a violation that no operation shows, such as an outage."""
+    """Return the last faults before a violation that no operation shows, such as an outage.
+
+    If the fault that ended service is known, earlier faults are omitted.
+    """
     faults = [each for each in Faults.of(recorded).effective() if each.began <= until]
-    if not origins.is_final:
+    if not (origins.is_final or origins.of_service):
         return faults[-MAX_OTHER_FAULTS - 1 :]
     since = min((each.began for each in origins.faults), default=0)
     later = [each for each in faults if each.began >= since and each not in origins.faults]

@@ -304,10 +304,15 @@ DEMOTED = roles((0, "n1", "primary"), (4_000, "n1", None), (5_000, "n1", "replic
             {"nodes": ["n1"]},
             ["20000 fault coincident", "25000 healing"],
         ),
-        "one fault of its start, and the last three": (
+        "one fault of its start, and the last two": (
             [pause("n3", at) for at in (20_000, 20_100, 22_000, 23_000, 24_000)],
             {},
-            ["20000 fault coincident", "22000 fault", "23000 fault", "24000 fault"],
+            ["20000 fault coincident", "23000 fault", "24000 fault"],
+        ),
+        "faults that ended before its origin are omitted": (
+            [pause("n3", 5_000, 6_000), pause("n3", 8_000, 9_000), pause("n3", 20_000, 25_000)],
+            {},
+            ["20000 fault coincident", "25000 healing"],
         ),
         "without an end, all faults precede it": (
             [pause("n3", 40_000)],
