@@ -11,6 +11,7 @@ from syrupy.extensions.single_file import SingleFileSnapshotExtension, WriteMode
 from harness import pipeline
 from harness.campaigns.unexpected import design_of
 from harness.cli.output import screen
+from harness.cli.output.check_results import check_rows
 from harness.cli.output.results import Outputs
 from harness.cli.output.rows import print_rows, story_rows
 from harness.cli.output.verdict import print_story, print_verdict
@@ -127,6 +128,22 @@ def test_a_check_that_has_not_passed_is_never_only_counted(
 ):
     check = Verdict(**{"valid": True, "why": "its reason", **fields})
     assert expected in output_with(finished[name], check, capsys)
+
+
+@pytest.mark.parametrize(
+    ("why", "expected"),
+    [
+        ("too few writes", "shown above"),
+        ("too few writes; run longer", "shown above; run longer"),
+        ("too few writes, and no reads", "too few writes, and no reads"),
+        ("no reads; too few writes", "no reads; too few writes"),
+    ],
+)
+def test_a_row_omits_only_the_whole_clauses_that_the_headline_states(why, expected, capsys):
+    check = Verdict(valid="unknown", why=why, headline="Inconclusive: too few writes")
+    print_rows(check_rows({"a": check}, above=check.headline))
+    print_rows(check_rows({"a": check}, above="Inconclusive: something else"))
+    assert capsys.readouterr().out == f"  unknown   a: {expected}\n  unknown   a: {why}\n"
 
 
 def test_a_pass_states_what_it_excused(finished, capsys):

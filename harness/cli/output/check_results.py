@@ -29,6 +29,7 @@ from harness.violations.titles import title
 from harness.wording.sentences import format_count, join_with_and
 
 MAX_UNTESTED: Final = 3  # limits the untested checks that one line names
+SHOWN_ABOVE: Final = "shown above"
 UNTESTED: Final = "untested"  # fits the column of labels
 # The labels of checks on a terminal and their colours, the most important last.
 STATUSES: Final = {
@@ -119,17 +120,18 @@ def has_differences(checks: Mapping[str, Verdict]) -> bool:
     return any(map(differences_of, checks.values()))
 
 
-def check_rows(checks: Mapping[str, Verdict], first: str = "") -> list[Row]:
+def check_rows(checks: Mapping[str, Verdict], first: str = "", above: str = "") -> list[Row]:
     """Return a row for each check, failures first, and below it any failed comparisons.
 
     A passed check gets its brief statement, unless `--verbose` asks for the details and the titles.
+    `above` is a headline that precedes the rows, and that they do not repeat.
     """
     rank, rows = {"failed": 0, "unknown": 1}, []
     for name, check in sorted(
         _by_harm(checks), key=lambda each: (rank.get(check_status(*each), 2), each[0] != first)
     ):
         mark = VERDICT_NAMES[check.valid] if check.judged else _check_result(name, check)
-        reason = (_difference_counts(check) or reason_of(check)) + _basis_note(check)
+        reason = (_difference_counts(check) or _reason_below(above, check)) + _basis_note(check)
         if screen.is_verbose():
             reason += f" [{_check_title(name, check)}]"
         elif check.valid is True and check.brief and not possible_of(check):
@@ -137,6 +139,16 @@ def check_rows(checks: Mapping[str, Verdict], first: str = "") -> list[Row]:
         rows += labelled(mark, [f"{name}: {reason}"], STATUSES[check_status(name, check)])
         rows += unwrapped(difference_lines(check))
     return rows
+
+
+def _reason_below(headline: str, check: Verdict) -> str:
+    """Return a check's reason, without its first clauses if the headline already states them."""
+    reason, own_headline = reason_of(check), check.headline or ""
+    stated = own_headline.partition(": ")[2]
+    if not stated or own_headline not in headline or not reason.startswith(stated):
+        return reason
+    rest = reason.removeprefix(stated)
+    return SHOWN_ABOVE + rest if not rest or rest.startswith(("; ", " (")) else reason
 
 
 def reason_of(check: Verdict) -> str:

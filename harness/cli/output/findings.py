@@ -12,7 +12,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from harness.cli.output import screen
-from harness.cli.output.check_results import MAX_UNTESTED, check_rows, check_status, reason_of
+from harness.cli.output.check_results import (
+    MAX_UNTESTED,
+    SHOWN_ABOVE,
+    check_rows,
+    check_status,
+    reason_of,
+)
 from harness.cli.output.differences import differences_of
 from harness.cli.output.rows import Row, labelled
 from harness.history.record import SET_BY_HARNESS, RunRecord
@@ -60,7 +66,8 @@ def finding_rows(
         told = _checks_told_by_story(results, summary)
         rows = labelled("result", map(str, principal))
         rows += labelled("invalid", (_reference_to_story(name, results) for name in told), "red")
-        rows += check_rows({n: c for n, c in listed.items() if n not in told}, first=summary.check)
+        others = {name: check for name, check in listed.items() if name not in told}
+        rows += check_rows(others, first=summary.check, above=summary.headline)
         context = _brief_context(results, summary, listed, principal)
         # The warning that restarts lose data concerns durability, and explains no outage.
         unrelated = record.volatile if _is_about_outage(results) else None
@@ -132,7 +139,7 @@ def _is_told_by(worst: ViolationRecord, name: str, results: Results) -> bool:
 def _reference_to_story(name: str, results: Results) -> str:
     option = _requested(results).get(name)
     notes = "; ".join(filter(None, [option, f"basis: {results.claims[name].basis}"]))
-    return f"{name}: shown above ({notes})"
+    return f"{name}: {SHOWN_ABOVE} ({notes})"
 
 
 def _requested(results: Results) -> Mapping[str, str]:
