@@ -25,6 +25,7 @@ from harness.judging.violations import Violation
 
 FAILED_RECOVERY: Final = "recovers"
 FAILED_RESTARTS: Final = ("data-refused", "restart-failed")
+OUTAGE_CAUSE_WINDOW_NS: Final = 250_000_000  # a fault this close to an outage's start is named
 MAX_POWER_FAILURES: Final = 3  # besides the faults at which the database or a node stopped
 
 
@@ -66,10 +67,23 @@ def origins_of(violation: Violation, found: ViolationCause, recorded: Recorded) 
         ]
         return _with_damage(Origins(of_nodes=ends or last), violation.nodes, end, recorded)
     if violation.id == "availability":
-        return Origins(faults_at(violation.start_ns, recorded) if violation.start_ns else ())
+        return Origins(_outage_faults(violation.start_ns, recorded) if violation.start_ns else ())
     if found.cause.is_measured and found.cause.events:
         return Origins()
     return Origins(damaging=_damage_before(violation, found, end, recorded))
+
+
+def _outage_faults(start: int, recorded: Recorded) -> list[FaultSpan]:
+    """Return the faults at which an outage began.
+
+    Its first failed write may have been sent just before the fault, which then counts for more than
+    an earlier fault that has ended.
+    """
+    faults = Faults.of(recorded).effective()
+    next_faults = faults.where(lambda each: start < each.began <= start + OUTAGE_CAUSE_WINDOW_NS)
+    if next_faults and not faults.possibly_active(start):
+        return [*next_faults][:1]
+    return faults_at(start, recorded)
 
 
 def _with_damage(origins: Origins, nodes: Sequence[str], end: int, recorded: Recorded) -> Origins:

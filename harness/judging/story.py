@@ -25,13 +25,12 @@ from harness.history.recorded import Recorded
 from harness.history.values.keyed_values import key_of
 from harness.judging import causes
 from harness.judging.missing_writes import ViolationCause, cause_of
-from harness.judging.origins import Origins, origins_of
+from harness.judging.origins import OUTAGE_CAUSE_WINDOW_NS, Origins, origins_of
 from harness.judging.serving_roles import PRIMARY, role_of
 from harness.judging.violation_time import endpoints, loss_window_of
 from harness.judging.violations import Violation
 from harness.violations.wording import node_of
 
-OUTAGE_CAUSE_WINDOW_NS: Final = 250_000_000  # a fault this close to an outage's start is named
 MAX_OTHER_FAULTS: Final = 2  # besides those that led to a promotion or a restart
 MAX_OPERATIONS: Final = 40  # of a larger minimized run, only the counterexample is told
 MAX_FINAL_READS: Final = 3

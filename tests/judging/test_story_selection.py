@@ -314,6 +314,11 @@ DEMOTED = roles((0, "n1", "primary"), (4_000, "n1", None), (5_000, "n1", "replic
             {},
             ["20000 fault coincident", "25000 healing"],
         ),
+        "its first write was sent just before the fault": (
+            [pause("n3", 8_000, 9_000), pause("n3", 20_001, 25_000)],
+            {},
+            ["20001 fault coincident", "25000 healing"],
+        ),
         "without an end, all faults precede it": (
             [pause("n3", 40_000)],
             {"end": None},
