@@ -5,10 +5,13 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
+from harness.environments.protocol import TrafficCounts
+from harness.history.event_types.application import ApplicationEnded
 from harness.history.events import Alarm, Doubt, ReplicasCompared, SlotsSeen
 from harness.history.operations import DRIVER_FAILED, DRIVER_TIMED_OUT
 from harness.history.record import DiscoveredServers
 from harness.history.schema.reasons import Reason
+from harness.redis.application.running.phase import no_writes_reason
 from harness.topology import Shard
 from tests.support.health_runs import FINAL_MS, HealthRun, primaries, roles, stalled, table
 from tests.support.judged_runs import UNKNOWN, VALID
@@ -289,3 +292,13 @@ LAYOUTS = table(
 def test_a_shard_is_empty_only_if_the_data_is_known_to_be_elsewhere(shards, did, is_tested):
     run = HealthRun(faults=[("partition", 1000, 2000, did)])
     assert_coverage(sharded(run, shards), *[UNTESTED] * (not is_tested))
+
+
+@pytest.mark.parametrize("has_written", [False, True])
+def test_a_longer_run_is_suggested_only_if_the_application_wrote(has_written):
+    doubts = [] if has_written else [Doubt(what=no_writes_reason(TrafficCounts(commands=9)))]
+    run = HealthRun(events=[ApplicationEnded(), *doubts])
+    run.record = replace(run.record, faults=["pause"])
+    why = run.finish().assert_result("coverage", UNKNOWN).why
+    assert ("keep it running longer" in why) is has_written
+    assert ("faults begin after the application's first write" in why) is not has_written

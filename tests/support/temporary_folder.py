@@ -29,7 +29,7 @@ def pytest_configure(config):
 
 
 @pytest.fixture(scope="session", autouse=True)
-def nested_sessions_keep_to_themselves(tmp_path_factory):
+def isolate_nested_sessions(tmp_path_factory):
     """Put the folders of a pytest that a test starts into this session's temporary directory.
 
     When pytest exits, it deletes the folders of older sessions next to its own. For those of a

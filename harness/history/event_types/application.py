@@ -150,6 +150,10 @@ class UnrecordedTrafficSeen(msgspec.Struct, frozen=True, kw_only=True):
     untold: str | None = None
 
 
+# Begins the `Doubt` of a run whose application made no write.
+NO_WRITES_PREFIX: Final = "the application sent "
+
+
 class ApplicationEnded(msgspec.Struct, frozen=True, kw_only=True):
     """The application that generated the workload has finished.
 

@@ -23,7 +23,7 @@ from harness.environments.docker.services import ApplicationServices
 from harness.environments.protocol import ServesApplications, TrafficCounts
 from harness.environments.real import RealTimeEnvironment
 from harness.generators import TimeLimit
-from harness.history.event_types.application import ApplicationEnded
+from harness.history.event_types.application import NO_WRITES_PREFIX, ApplicationEnded
 from harness.history.events import Doubt
 from harness.redis.application.checking.symptoms.recovery import CATCH_UP_NS, SECOND_NS
 from harness.redis.application.running.background import inject, report_progress, wait
@@ -41,7 +41,7 @@ from harness.spec import Spec
 from harness.violations.checks import CHECKS
 
 POLL_S: Final = 0.05  # The polling interval while waiting for the application's first write.
-STARTUP_S: Final = 60  # the time that a program may take to its first write, despite a short --for
+STARTUP_S: Final = 60  # how long a running program has for its first write, if --for is shorter
 OBSERVATION_S: Final = CATCH_UP_NS / SECOND_NS
 LONG_OBSERVATION_S: Final = 60  # a longer observation period is announced at the start
 IDLE_COMMAND: Final = "sleep infinity"  # the program, if services are the whole application
@@ -117,8 +117,8 @@ async def record_user_programs(run: RunContext) -> AsyncIterator[None]:
 def no_writes_reason(heard: TrafficCounts, advice: str = CONNECT_ADVICE) -> str:
     """Return the reason for an unknown verdict when no write was recorded."""
     if heard.commands:
-        return f"the application sent {heard.commands} commands, but none of them was a write"
-    return f"the application sent no commands to the database; make sure that {advice}"
+        return f"{NO_WRITES_PREFIX}{heard.commands} commands, but none of them was a write"
+    return f"{NO_WRITES_PREFIX}no commands to the database; make sure that {advice}"
 
 
 def _client_checks_decide(spec: Spec) -> bool:
@@ -233,10 +233,19 @@ class _ApplicationRun:
         needed_s = traffic_after_s(self._run.spec) if len(self._exit_codes) > 1 else 1
         return self._run.now() < requests.ended_at + needed_s * SECOND_NS
 
+    async def _await_first_write(self, limit_s: float) -> None:
+        """Return at the first write or the program's end. Explain a wait that outlasts --for."""
+        must_explain = self._run.spec.repeat_s is not None and limit_s < STARTUP_S
+        expected_ns = self._run.now() + limit_s * SECOND_NS
+        while not (self._finished.is_set() or (await self._env.heard()).writes):
+            if must_explain and not self._exit_codes and self._run.now() > expected_ns:
+                must_explain = False
+                self._run.tell(f"waiting up to {STARTUP_S:g} s for the application's first write")
+            await wait(POLL_S, self._finished)
+
     async def _inject_faults(self, until: asyncio.Timeout, limit_s: float) -> None:
         """Wait for the first write, restart the time limit, and inject the faults."""
-        while not (self._finished.is_set() or (await self._env.heard()).writes):
-            await wait(POLL_S, self._finished)
+        await self._await_first_write(limit_s)
         if self._finished.is_set() or until.expired():
             return
         loop, spec = asyncio.get_running_loop(), self._run.spec
