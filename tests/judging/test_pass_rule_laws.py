@@ -135,7 +135,9 @@ def cases(workload):
     ("workload", "with_pairs"),
     [case for name in names("harness.workloads") for case in cases(name)],
 )
-def test_every_pair_of_options_obeys_the_laws(workload, with_pairs, tmp_path, capsys):
+def test_every_pair_of_options_obeys_the_laws(workload, with_pairs, tmp_path, capsys, monkeypatch):
+    # The laws do not concern the report, which would be rendered again for each combination.
+    monkeypatch.setattr(pipeline, "store_applied_rule", lambda *_: None)
     run, rng = record_history(workload, tmp_path), random_for(f"laws {workload}")
     checked = pipeline.judge(run)
     sizes = range(3 if with_pairs else 2)
