@@ -103,8 +103,10 @@ def finished(folder: Path) -> dict[str, CheckedRun]:
     return {name: pipeline.judge(Run(folder / "results" / name)) for name in names}
 
 
-def output_with(checked: CheckedRun, check: Verdict, capsys: pytest.CaptureFixture[str]) -> str:
-    results = replace(checked.results, claims=checked.results.claims | {"extra": check})
+def output_with(
+    checked: CheckedRun, check: Verdict, capsys: pytest.CaptureFixture[str], name: str = "extra"
+) -> str:
+    results = replace(checked.results, claims=checked.results.claims | {name: check})
     print_verdict(results, checked.run, checked.record)
     return capsys.readouterr().out
 
@@ -144,6 +146,20 @@ def test_a_row_omits_only_the_whole_clauses_that_the_headline_states(why, expect
     print_rows(check_rows({"a": check}, above=check.headline))
     print_rows(check_rows({"a": check}, above="Inconclusive: something else"))
     assert capsys.readouterr().out == f"  unknown   a: {expected}\n  unknown   a: {why}\n"
+
+
+@pytest.mark.parametrize(
+    ("evidence", "is_stated"),
+    [
+        ({"not_checked": [], "unchecked_writes": 0}, False),
+        ({"not_checked": ["pub/sub"], "unchecked_writes": 0}, True),
+        ({"not_checked": [], "unchecked_writes": 3}, True),
+    ],
+)
+def test_a_pass_states_the_traffic_that_it_does_not_cover(evidence, is_stated, finished, capsys):
+    check = Verdict(valid=True, why="its reason", evidence=evidence)
+    output = output_with(finished["valid"], check, capsys, name="judged-keys")
+    assert ("  tested    its reason\n" in output) is is_stated
 
 
 def test_a_pass_states_what_it_excused(finished, capsys):

@@ -43,6 +43,7 @@ from harness.wording.sentences import format_count, join_with_and
 # Lost writes are listed for each term (a period with one primary), for at most this many terms.
 MAX_TERMS: Final = 5
 OUTAGE: Final = "availability"  # the type of violation that exceeds --max-unavailable
+WRITE_COVERAGE: Final = "judged-keys"
 
 
 def finding_rows(
@@ -202,6 +203,7 @@ def _brief_context(
     rows += labelled("untested", limits)
     if is_failure:
         return rows
+    rows += labelled("tested", _unchecked_traffic(others))
     rows += labelled("excused", (_describe_excuses(*each) for each in others.items()))
     required = results.requirements
     if required is not None and (required.requested or required.tolerated or required.application):
@@ -217,6 +219,15 @@ def _count_passed(checks: Mapping[str, Verdict]) -> list[str]:
         f"{format_count(passed, 'check')} passed (-v shows all)" if passed else "",
         f"{NOT_TESTED}: {join_with_and(untested, MAX_UNTESTED)}" if untested else "",
     ]
+
+
+def _unchecked_traffic(checks: Mapping[str, Verdict]) -> list[str]:
+    """Describe the writes and features of an application that a pass does not cover, if any."""
+    check = checks.get(WRITE_COVERAGE)
+    if check is None:
+        return []
+    has_gaps = check.evidence.get("not_checked") or check.evidence.get("unchecked_writes")
+    return [check.why] if has_gaps else []
 
 
 def _describe_excuses(name: str, check: Verdict) -> str:
