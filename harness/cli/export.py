@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -15,6 +16,7 @@ from harness.checkers.history_files.pipes import rereadable
 from harness.checkers.history_files.whole_files import read_whole_file
 from harness.cli.field_mapping import field_options, mapping_options
 from harness.cli.output.text import LiveLine
+from harness.cli.output_files import Kind, refuse_damage
 from harness.cli.parameters import Command
 from harness.errors import HistoryError, UsageError
 from harness.formats import detect_format, export_marks, kafka, with_implied_options
@@ -104,7 +106,7 @@ def command(file: Path, name: str, keys: Path | None, **params: Any) -> int:
                 "pairs; remove --keys"
             )
         else:
-            _write_file_per_key(keys, group_by_key(events), name, marks)
+            _write_file_per_key(keys, group_by_key(events), name, marks, path)
     except HistoryError as e:
         raise UsageError(str(e)) from e
     return 0
@@ -183,13 +185,29 @@ def _format_lines(
 
 
 def _write_file_per_key(
-    folder: Path, events: dict[str, list[ExportedEvent]], name: str, marks: Sequence[str]
+    folder: Path,
+    events: dict[str, list[ExportedEvent]],
+    name: str,
+    marks: Sequence[str],
+    source: Path,
 ) -> None:
+    """Write all files, or none if one of them would replace a file that is not an export."""
+
+    def text_of(key: str, marks: Sequence[str]) -> str:
+        lines = _format_lines(iter(events[key]), name, keyed=False, marks=marks)
+        return conceal("".join(f"{line}\n" for line in lines))
+
+    def is_export(key: str, _path: Path, head: str) -> bool:
+        # Up to release 0.10, an export could lack marks, and then resembles a history of Jepsen.
+        return bool(export_marks.read_marks(head)) or head == text_of(key, marks)
+
+    paths = {key: folder / f"{quote(conceal(key), safe='')[:200]}.{name}" for key in events}
+    for key, path in paths.items():
+        kind = Kind("an export of harness", partial(is_export, key))
+        refuse_damage("--keys", path, kind, {source: "an input"})
     try:
         folder.mkdir(parents=True, exist_ok=True)
-        for key, key_events in events.items():
-            lines = _format_lines(iter(key_events), name, keyed=False, marks=marks)
-            path = folder / f"{quote(conceal(key), safe='')[:200]}.{name}"
-            path.write_text(conceal("".join(f"{line}\n" for line in lines)), encoding="utf-8")
+        for key, path in paths.items():
+            path.write_text(text_of(key, sorted({*marks, export_marks.ONE_KEY})), encoding="utf-8")
     except OSError as e:
         raise UsageError(f"--keys: cannot write to {folder}: {e.strerror}") from e

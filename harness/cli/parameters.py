@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from harness.cli.help import GroupedHelp
+from harness.cli.output_files import prepare_outputs
 from harness.errors import UsageError
 from harness.inputs.quantities import (
     parse_byte_size,
@@ -78,6 +79,7 @@ class Size(_QuantityType):
         return parse_byte_size(str(value), what)
 
 
+_RAW_VALUES = "harness.raw"  # the key in `Context.meta` of the parameters' unconverted values
 # The options of `harness run` that name the system under test.
 SYSTEM_OPTIONS = ("--target", "--binary", "--command", "--nodes", "--application", "--driver")
 
@@ -123,7 +125,8 @@ class RenamedOption(click.Option):
 class Command(GroupedHelp):
     """A click command that suggests flags for typos and warns about repeated options.
 
-    Without the warning, click would silently use the last value of a repeated option.
+    Without the warning, click would silently use the last value of a repeated option. The command
+    runs only if its output files damage no other file.
 
     Attributes:
         refused: Maps flags of other commands, which users may try here, to advice on what to do
@@ -138,6 +141,7 @@ class Command(GroupedHelp):
         if ctx.resilient_parsing:  # shell completion must print no warnings
             return super().parse_args(ctx, args)
         values, passed_params = self._parse_without_conversion(ctx, args)
+        ctx.meta[_RAW_VALUES] = values
         for option in dict.fromkeys(passed_params):
             if (option.metavar or "").startswith(("NAME=", "NAME ")):
                 _warn_repeated_names(option, values[option.name])
@@ -147,6 +151,10 @@ class Command(GroupedHelp):
             if once:
                 warn_if_repeated(option.opts[0], passed_params.count(option))
         return super().parse_args(ctx, args)
+
+    def invoke(self, ctx: click.Context) -> Any:
+        prepare_outputs(ctx, ctx.meta[_RAW_VALUES])
+        return super().invoke(ctx)
 
     def typed_options(
         self, ctx: click.Context, args: list[str]

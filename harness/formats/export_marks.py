@@ -17,6 +17,7 @@ REPEATED_READS: Final = "repeated-reads"  # a run repeats its final reads of a l
 DOUBTS_VALID: Final = "doubts-valid"
 DOUBTS_INVALID: Final = "doubts-invalid"
 STARTS_EMPTY: Final = "starts-empty"  # as in a run, no key has an initial value
+ONE_KEY: Final = "one-key"  # identifies a file of --keys, which a later export may replace
 # Whether the original file could record the rebalances of Kafka's consumers.
 WITH_REBALANCES: Final = "with-rebalances"
 WITHOUT_REBALANCES: Final = "without-rebalances"

@@ -53,7 +53,7 @@ def find_history_files(folder: Path, format_name: str | None = None) -> list[Pat
         named = [here / name for name in sorted(files) if not name.startswith(".")]
         state_files.update(_state_files(here, files))
         named = [path for path in named if path not in state_files]
-        known = [path for path in named if format_name is not None or _looks_like_history(path)]
+        known = [path for path in named if format_name is not None or looks_like_history(path)]
         named_history = [path for path in known if path.name.startswith("history.")]
         if named_history and not _JEPSEN_RUN_FILES.isdisjoint(files):
             known = [_choose_copy(named_history, format_name)]
@@ -83,7 +83,7 @@ def _state_files(folder: Path, names: Sequence[str]) -> Iterator[Path]:
                 yield from folder.glob(pattern)
 
 
-def _looks_like_history(path: Path) -> bool:
+def looks_like_history(path: Path) -> bool:
     """Return whether a file looks like a history.
 
     A table that lacks a required column counts too, so that it is reported as an error instead of

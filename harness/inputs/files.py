@@ -133,11 +133,3 @@ def read_toml(path: Path, option: str) -> dict[str, Any]:
         raise UsageError(f"{option}: cannot read {path}: {e.strerror}") from e
     except ValueError as e:
         raise UsageError(f"{option} {path}: {e}") from e
-
-
-def create_folder_of(option: str, path: Path) -> None:
-    """Create the folder of an output file if it is missing. Raises `UsageError`."""
-    try:
-        path.parent.mkdir(parents=True, exist_ok=True)
-    except OSError as e:
-        raise UsageError(f"{option}: cannot create the folder {path.parent}: {e.strerror}") from e

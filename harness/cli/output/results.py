@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import time
 from collections import Counter
 from collections.abc import Callable
@@ -27,11 +26,11 @@ from harness.cli.output.verdict import (
     print_brief_verdict,
     print_verdict,
 )
-from harness.errors import HarnessError, Interrupted, UsageError
+from harness.cli.output_files import JUNIT, STEP_SUMMARY_VARIABLE, SUMMARY, OutputFile
+from harness.errors import HarnessError, Interrupted
 from harness.history.record import RunRecord
 from harness.history.results import Results
 from harness.inputs import user_errors as users_code
-from harness.inputs.files import create_folder_of
 from harness.judging.application_result import format_result_counts, guide_of, with_guide
 from harness.judging.baseline import BaselineOutcome, Gate, read_baseline
 from harness.judging.headline import accepted_losses
@@ -61,14 +60,14 @@ OPTIONS = [
     BASELINE_OPTION,
     click.option(
         "--junit",
-        type=click.Path(path_type=Path),
+        type=OutputFile(JUNIT),
         default=None,
         help="Write the results as JUnit XML. Each check is a test case.",
     ),
     click.option(
         "--summary",
-        type=click.Path(path_type=Path),
-        envvar="GITHUB_STEP_SUMMARY",
+        type=OutputFile(SUMMARY),
+        envvar=STEP_SUMMARY_VARIABLE,
         show_envvar=True,
         default=None,
         help="Append a Markdown table of the runs to this file.",
@@ -101,9 +100,6 @@ def output_options(command: Callable[..., int]) -> Callable[..., int]:
         form: Form | None,
         **params: Any,
     ) -> int:
-        for option, path in (("--junit", junit), ("--summary", summary)):
-            if path is not None:
-                _refuse_unwritable(option, path)
         outputs = Outputs(form=form or "text", junit=junit, summary=summary)
         try:
             known = [] if baseline is None else read_baseline(baseline)
@@ -128,19 +124,6 @@ def output_options(command: Callable[..., int]) -> Callable[..., int]:
     for option in reversed(OPTIONS):
         with_outputs = option(with_outputs)
     return with_outputs
-
-
-def _refuse_unwritable(option: str, path: Path) -> None:
-    """Create an output file's folder, and raise `UsageError` if the file is not writable.
-
-    Failing early avoids losing the results of a long run.
-    """
-    create_folder_of(option, path)
-    if path.is_dir():
-        raise UsageError(f"{option} {path}: expected a file, but this is a folder")
-    replaced = option == "--junit" and is_replaceable(path)
-    if not os.access(path if path.exists() and not replaced else path.absolute().parent, os.W_OK):
-        raise UsageError(f"{option}: cannot write {path}: Permission denied")
 
 
 @dataclass
