@@ -50,6 +50,7 @@ WORKLOADS = {
     "0c0fb45c": (*SECOND_RELEASE_WORKLOADS, "messages", "dialogues", "log"),
     "9d3ae770": (*SECOND_RELEASE_WORKLOADS, "messages", "dialogues", "log"),
     "e2cb4307d": (*SECOND_RELEASE_WORKLOADS, "messages", "dialogues", "log", "transactions"),
+    "4810e0437": (*SECOND_RELEASE_WORKLOADS, "messages", "dialogues", "log"),
 }
 # These releases have a fault-free sample of every workload. Later ones write the same format.
 FIRST_OF_A_FORMAT = ("d120ed1", "8f14c01")
@@ -88,6 +89,11 @@ REAL_RUNS = {
         ("--target", "redis", "--workload", "register", "--time-limit", "2"),
         ("--target", "redis", "--workload", "blocking", "--time-limit", "3"),
     ),
+    "4810e0437": (
+        ("--target", "etcd", "--nemesis", "compact,kill", "--time-limit", "6"),
+        ("--target", "redis", "--workload", "register", "--time-limit", "2"),
+        ("--target", "redis", "--workload", "blocking", "--time-limit", "3"),
+    ),
 }
 # Simulated runs that record the events which a release introduced.
 SIMULATED_RUNS = {
@@ -114,6 +120,12 @@ SIMULATED_RUNS = {
             *("--workload", "harness.workloads.ttl:Ttl"),
             *("--nemesis", "harness.nemesis.kill:Kill"),
         ),
+    ),
+    "4810e0437": (
+        ("--target", "redis", "--workload", "set", "--nemesis", "partition,failover"),
+        ("--target", "memorydb", "--nemesis", "buggify", "--bug", "one-az-is-enough"),
+        ("--target", "sentinel", "--workload", "set", "--nemesis", "server-failover"),
+        ("--target", "redis", "--workload", "set", "--nemesis", "power"),  # has a postmortem
     ),
 }
 SMALL_RUN_OPTIONS = ("--rate", "60", "--concurrency", "4", "--seed", "1")
@@ -205,9 +217,9 @@ def make_runs(commit: str, harness: str) -> None:
             archive.extractall(root, others)
         for run_arguments in sample_run_arguments(commit):
             execute(root, harness, "run", *SMALL_RUN_OPTIONS, *run_arguments, "--results", commit)
-        write_archive(
-            ARCHIVE, root, (file for name in ARCHIVED_FILES for file in root.glob(f"*/*/*Z/{name}"))
-        )
+        files = [file for name in ARCHIVED_FILES for file in root.glob(f"*/*/*Z/{name}")]
+        files += root.glob("*/*-power/*Z/logs/*/*.log")  # a postmortem quotes them
+        write_archive(ARCHIVE, root, files)
 
 
 def make_hunt(commit: str, harness: str) -> None:

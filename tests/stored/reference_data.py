@@ -43,6 +43,7 @@ RELEASES = (
     "0c0fb45c",
     "9d3ae770",
     "e2cb4307d",
+    "4810e0437",
 )
 AZS = ("az1", "az2", "az3")
 SNAPSHOT_INTERVAL = 40  # entries between snapshots

@@ -15,7 +15,7 @@ from tests.support.exploration import soak
 from tests.support.runs.archives import unpack_archive
 
 
-@pytest.fixture(params=[soak("0c0fb45c"), soak("9d3ae770"), "e2cb4307d"])
+@pytest.fixture(params=[soak("0c0fb45c"), soak("9d3ae770"), soak("e2cb4307d"), "4810e0437"])
 def results(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     archive = Path(__file__).with_name(f"campaigns-{request.param}.tar.xz")
     return unpack_archive(archive, tmp_path) / "results"

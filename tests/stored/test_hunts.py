@@ -22,7 +22,7 @@ pytestmark = pytest.mark.system
 @pytest.fixture(
     params=[
         *("c9740fa9", "f63831ef", "eff13469", "02fa604a"),
-        *(soak("0c0fb45c"), soak("9d3ae770"), "e2cb4307d"),
+        *(soak("0c0fb45c"), soak("9d3ae770"), soak("e2cb4307d"), "4810e0437"),
     ]
 )
 def hunt(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
@@ -45,7 +45,7 @@ def test_a_resumed_hunt_adds_its_failure_to_the_stored_group(hunt: Path) -> None
     assert json.loads((hunt / "runs.jsonl").read_text().removeprefix(runs))["number"] == 2
 
 
-@pytest.mark.parametrize("hunt", ["e2cb4307d"], indirect=True)
+@pytest.mark.parametrize("hunt", [soak("e2cb4307d"), "4810e0437"], indirect=True)
 def test_the_stored_regression_test_still_finds_its_violation(hunt: Path) -> None:
     (test,) = hunt.glob("*/test_*.py")
     done = subprocess.run(

@@ -7,16 +7,18 @@ import re
 import shutil
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from harness.cli import run_command
 from harness.report.pairing import pair_tests
+from harness.report.pooled.stored import FILE_NAME, StoredTable
 from harness.results.listing import entries
 from tests.stored.make_matrix import TABLES
 from tests.support.exploration import soak, soak_except
 from tests.support.runs.archives import unpack_archive
 
-RELEASES = ("eff13469", "02fa604a", "0c0fb45c", "9d3ae770", "e2cb4307d")
+RELEASES = ("eff13469", "02fa604a", "0c0fb45c", "9d3ae770", "e2cb4307d", "4810e0437")
 RELEASES_IN_CI = ("eff13469", "02fa604a", RELEASES[-1])
 
 
@@ -48,7 +50,21 @@ def test_stored_matrices_have_the_same_tests(
     before, after = (unpack_matrix(release, tmp_path / release) for release in (first, second))
     assert_every_test_is_paired(before, after)
     assert run_command(["compare", str(before), str(after)]) == 0
-    assert re.search(r"\n  before .* not measured", capsys.readouterr().out), "the outage is new"
+    outages = capsys.readouterr().out.partition("\nAvailability")[0]
+    lacks_outage = re.search(r"\n  before .* not measured", outages) is not None
+    assert lacks_outage is (first != "4810e0437"), "release 0.10 began to measure the outage"
+
+
+def test_a_stored_comparison_opens_whole(tmp_path: Path) -> None:
+    folder = unpack_matrix("4810e0437", tmp_path)
+    stored = (folder / FILE_NAME).read_bytes()
+    table = msgspec.json.decode(stored, type=StoredTable)
+    assert table.format == 1
+    assert msgspec.json.decode(msgspec.json.encode(table)) == msgspec.json.decode(stored)
+    runs = [run for scenario in table.scenarios for row in scenario.rows for run in row.runs]
+    assert {(run.path, run.seed, run.verdict) for run in runs} == {
+        (run.path, run.seed, run.verdict) for run in entries(folder)
+    }
 
 
 @pytest.mark.system

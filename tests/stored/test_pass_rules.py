@@ -37,7 +37,8 @@ SAMPLES_IN_CI = {
     ),
     "0c0fb45c": (),
     "9d3ae770": (),
-    "e2cb4307d": (
+    "e2cb4307d": ("max-loss-restart", "gate-invariants"),
+    "4810e0437": (
         "baseline",
         "gate-baseline",
         "allow-unknown",
@@ -45,7 +46,8 @@ SAMPLES_IN_CI = {
         *SAMPLES_SINCE_0_8,
     ),
 }
-# The results that a recheck changes on purpose, by sample; CHANGELOG.md lists the reasons.
+# The results of releases up to 0.9 that a recheck changes on purpose, by sample; CHANGELOG.md lists
+# the reasons.
 CHANGED_RESULTS = {
     "gate-invariants": {"verdict": False},  # a proven rule decides the verdict
     # The lost writes explain every anomaly.
@@ -78,7 +80,7 @@ def test_a_run_keeps_its_verdicts_and_exit_code(release: str, name: str, release
     samples, options = releases / release, SAMPLES_BY_RELEASE[release][name]
     run = Run(next(samples.glob(f"{name}/*/*Z")))
     stored, checked = run.read_results(), pipeline.recheck_run(run)
-    changed = CHANGED_RESULTS.get(name, {})
+    changed = {} if release == "4810e0437" else CHANGED_RESULTS.get(name, {})
     assert checked.results.valid == changed.get("verdict", stored.valid)
     for check, verdict in stored.claims.items():
         assert checked.results.claims[check].valid == changed.get(check, verdict.valid), check
@@ -94,7 +96,9 @@ def test_a_run_keeps_its_verdicts_and_exit_code(release: str, name: str, release
     assert gate.outcome(checked.record.spec, checked.results).code == expected
 
 
-@pytest.mark.parametrize("release", [soak("0c0fb45c"), soak("9d3ae770"), "e2cb4307d"])
+@pytest.mark.parametrize(
+    "release", [soak("0c0fb45c"), soak("9d3ae770"), soak("e2cb4307d"), "4810e0437"]
+)
 def test_a_stored_pass_rule_gives_the_summary_its_exit_code(release: str, releases: Path) -> None:
     """From 0.7 on, a run stores the effect of --baseline and --allow-unknown."""
     samples = releases / release

@@ -120,10 +120,10 @@ def is_nightly_only_sample(name: str) -> bool:
         return "differential" not in test
     if release == "9d3ae770":  # 0.9 has each of these runs, but no failover in the background
         return "sentinel" not in test
-    if release == "e2cb4307d":  # these workloads record the same events as in 0.6
-        return test.startswith("redis-model") and not re.search(
-            "model-(register|set|transactions)-", test
-        )
+    if release == "e2cb4307d":  # 0.10 has each of these runs, except those with old names
+        return not re.search("transactions|[kK]ill$", test) or test.startswith(("etcd", "memorydb"))
+    if release == "4810e0437":  # these workloads record the same events as in 0.6
+        return test.startswith("redis-model") and not re.search("model-(register|set)-", test)
     fault_free = test.endswith("-none") and not re.search("commands|set", test)
     return release in FIRST_OF_A_FORMAT and fault_free
 
