@@ -15,7 +15,7 @@ from targets.memorydb_py.node.node import Node
 
 COMMANDS: Commands = Commands()
 
-VERSION = "0.10.0.dev0"  # as in pyproject.toml; simulated code cannot read package metadata
+VERSION = "0.11.0.dev0"  # as in pyproject.toml; simulated code cannot read package metadata
 PERCENTILES = (50, 99, 99.9)
 _NON_DEFAULT_SECTIONS = ("commandstats", "latencystats")
 
