@@ -282,6 +282,8 @@ class Database:
         leaders_error: Why the latest call of `leaders` failed, as a message suffix, or "".
         removed_members: The nodes that the fault `membership` has removed, and that are not ready
             again yet (see `Reconfigurable`), and damaged nodes that stay down. The harness sets it.
+        before_replication: For `start` to await before it turns running nodes into replicas. It
+            raises `DataAtRisk` if they hold existing data. The harness sets it.
     """
 
     name: str = "database"
@@ -304,6 +306,7 @@ class Database:
     application_login: Credentials | None = None
     leaders_error: str = ""
     removed_members: frozenset[str] = frozenset()
+    before_replication: Callable[[], Awaitable[None]] | None = None
 
     _leaders: Sequence[str] = ()
     _polled_at: int | None = None  # None before the first poll and after `close`
@@ -638,13 +641,6 @@ class ProbeContext(Protocol):
         ...
 
 
-class Persistence(NamedTuple):
-    """The directory of a node's saved data if it is known, or why the data was not saved."""
-
-    directory: str | None = None
-    problem: str | None = None
-
-
 class MemoryLimit(NamedTuple):
     """The state of a node whose memory is limited.
 
@@ -701,19 +697,17 @@ class Probes:
         every node is known to hold no data, and None if in doubt. Raises `EnvironmentFailed`."""
         return await self.count_existing_keys(self.run.target.topology().primaries)
 
-    async def persistence(self, node: str) -> Persistence:
-        """Predict the result of `persist` without changing the server, so that a refused run saves
-        nothing. By default, no problem is known. Raises `EnvironmentFailed`."""
-        return Persistence()
+    async def may_have_keys_with(self, prefix: str) -> bool:
+        """Return whether the existing data of started servers may have keys with a prefix."""
+        return True
 
     async def why_unreplicated(self, shard: Shard) -> str | None:
         """Return why a failover could lose the data that an existing shard holds now, or None."""
         return "the harness cannot tell whether the replicas of this database have the data"
 
-    async def persist(self, node: str) -> Persistence:
-        """Make an existing server's data survive a kill. By default that is impossible, so faults
-        that stop a server need the user's consent. Raises `EnvironmentFailed`."""
-        return Persistence(problem="the harness cannot save the data of this database")
+    async def persist(self, node: str) -> None:
+        """Save an existing server's data, as a precaution after the user has allowed faults to stop
+        it. Raises `EnvironmentFailed`."""
 
     async def ask_primary(
         self, shard: Shard, ask: Callable[[Any], Awaitable[None]], timeout_s: float = 5.0

@@ -71,7 +71,7 @@ class ChoiceRefused(UsageError):
 
 
 class DataAtRisk(UsageError):
-    """A run or a fault was refused, because it could destroy the data of running servers."""
+    """A run or a fault was refused, because it could destroy the existing data of servers."""
 
 
 class WrongTarget(UsageError):

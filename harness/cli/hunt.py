@@ -8,6 +8,7 @@ import os
 import secrets
 import shlex
 from collections.abc import Collection
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -32,8 +33,9 @@ from harness.cli.resumed_secrets import export_secrets, exported_logins
 from harness.cli.run import GROUPS as RUN_GROUPS
 from harness.cli.run import command as run_options
 from harness.cli.run import read_application, read_faults, read_login, unresolved_spec
+from harness.db import TARGETS
 from harness.environments.protocol import ENVIRONMENTS
-from harness.errors import HarnessError, UsageError
+from harness.errors import DataAtRisk, HarnessError, UsageError
 from harness.hunting import hunt_config_of
 from harness.inputs.stored_secrets import SecretHider, exporting, require_variables
 from harness.judging.baseline import read_baseline
@@ -44,6 +46,7 @@ from harness.registry import load, names
 from harness.results import plan_run
 from harness.running.building.assembly import attaches
 from harness.running.building.plan import read_whole_plan
+from harness.running.execution.consent import starts_users_command
 from harness.running.execution.survey import confirm_risk_to_data, find_unsupported
 from harness.running.resolution.resolving import named_faults
 from harness.spec import ALL, APPLICATION, Spec, parse_concurrency
@@ -198,13 +201,21 @@ def _run_hunt(
     """Confirm any risk to existing data, start the workers, and hunt."""
     spec = state.asked.spec
     environment = load(ENVIRONMENTS, spec.environment)
+    is_users = not state.asked.simulated and starts_users_command(spec, load(TARGETS, spec.target))
     # Remote workers start their servers at their own destinations.
-    if attaches(environment) or (scheduler is None and hasattr(environment, "destination")):
-        disposable = confirm_risk_to_data(
-            msgspec.structs.replace(spec, disposable=disposable),
-            os.environ.get(PASSWORD_ENV_VAR),
-            _possible_faults(state.asked) if attaches(environment) else (),
-        )
+    is_inspected = scheduler is None and (is_users or hasattr(environment, "destination"))
+    try:
+        if attaches(environment) or is_inspected:
+            disposable = confirm_risk_to_data(
+                msgspec.structs.replace(spec, disposable=disposable),
+                os.environ.get(PASSWORD_ENV_VAR),
+                partial(_possible_faults, state.asked),
+                any_workload="workload" not in state.asked.fixed and not spec.is_recorded,
+            )
+    except HarnessError as e:
+        # The user's servers may start only with the hunt's options. Each run then decides anew.
+        if isinstance(e, DataAtRisk) or attaches(environment) or not is_users:
+            raise
     if at_once is None and (spec.addresses is not None or spec.place.given() or spec.first_port):
         at_once = 1  # all runs use the same servers or ports
     with workers(at_once, scheduler, adaptive=not state.asked.simulated) as executor:
@@ -231,7 +242,7 @@ def _hunt_with_workers(
 ) -> HuntState:
     spec = state.asked.spec
     if not state.runs:  # a resumed hunt must generate the same runs as before
-        unsupported = _survey(state.asked)
+        unsupported = _survey(state.asked, disposable)
         state.asked = msgspec.structs.replace(state.asked, unsupported=unsupported)
     generator = SpecGenerator(
         spec.target, spec.seed, state.asked.fixed_values, state.asked.unsupported
@@ -288,9 +299,9 @@ def _hunt_options(*, seed: int | None, concurrency: str, **params: Any) -> HuntO
     )
 
 
-def _survey(asked: HuntOptions) -> dict[str, str]:
+def _survey(asked: HuntOptions, disposable: bool) -> dict[str, str]:
     """Return `HuntOptions.unsupported`. Raises `HarnessError` for a user's unusable server."""
-    spec = asked.spec
+    spec = msgspec.structs.replace(asked.spec, disposable=disposable)
     if spec.program or spec.database or spec.addresses or spec.without:
         return _unsupported_choices(spec, asked.fixed)
     has_no_choice = {"workload", "nemesis"} <= {*asked.fixed} and spec.nemesis != ALL

@@ -46,7 +46,7 @@ FAULT_COMMAND_OPTION = click.option(
 DISPOSABLE_OPTION = click.option(
     "--disposable",
     is_flag=True,
-    help="Declare that the data of the running servers may be lost. Without this, a run that could "
+    help="Declare that the servers' existing data may be lost. Without this, a run that could "
     "erase or evict existing data asks at a terminal, and otherwise is refused.",
 )
 SERVER_CONFIG_OPTION = click.option(

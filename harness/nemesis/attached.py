@@ -30,10 +30,6 @@ class ProtectsDeployment(Protocol):
         """Return the failover faults that the harness may be unable to inject or to undo."""
         ...
 
-    async def survives_restarts(self) -> bool:
-        """Return whether every node is known to reload its data after a kill."""
-        ...
-
     def promoting(self, node: str) -> AbstractContextManager[None]:
         """Return the context for a command that promotes a replica, which `close` must undo."""
         ...

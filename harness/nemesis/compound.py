@@ -392,6 +392,9 @@ class PartitionTurn(Compound):
     measures, effective_if = Partition.measures, Partition.effective_if
     sentence, detail = "{partition}", "after the other direction was blocked for {deaf_ms:duration}"
 
+    def destroys_data(self, arguments: Arguments) -> str | None:
+        return None
+
 
 class CutAndKill(Compound):
     """Partition a primary from its replicas or transaction log, then kill it during the

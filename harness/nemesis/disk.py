@@ -133,6 +133,9 @@ class SlowDisk(Definition):
         "`--inject=fsync,fdatasync:delay_enter`."
     )
 
+    def destroys_data(self, arguments: Arguments) -> str | None:
+        return None
+
     async def inject(
         self, system: System[CanSlowDisks, Database], arguments: Arguments
     ) -> Injection:
@@ -171,6 +174,9 @@ class StalledDisk(Definition):
     effective_if = "at least one fsync was delayed"
     sentence = "a disk sync on {node} stalled for {sync_ms:duration}"
     detail = "unless healing ended the stall sooner"
+
+    def destroys_data(self, arguments: Arguments) -> str | None:
+        return None
 
     async def inject(
         self, system: System[CanSlowDisks, Database], arguments: Arguments

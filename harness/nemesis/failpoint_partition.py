@@ -92,6 +92,9 @@ class Ambush(Definition):
     effective_if = "a failpoint triggered the partition, and the partition blocked traffic"
     sentence, detail = "{links} were blocked", "just as {point}"
 
+    def destroys_data(self, arguments: Arguments) -> str | None:
+        return "interrupts a server in the middle of a rare step"
+
     @classmethod
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
         """Describe the partition, given its details from the history, `did`.

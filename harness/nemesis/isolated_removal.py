@@ -135,5 +135,8 @@ class CutAndRemove(Compound):
     measures, effective_if = Partition.measures, Partition.effective_if
     sentence, detail = "{partition}", "and {node} was asked to remove the other members"
 
+    def destroys_data(self, arguments: Arguments) -> str | None:
+        return "erases the data of removed members"
+
     def injection_ms(self, arguments: Arguments, target: Database) -> int:
         return round(max(1000 * REQUEST_TIMEOUT_S, target.features.failover_ms) + 1000 * COMMIT_S)

@@ -61,6 +61,9 @@ class Compact(_Maintenance):
     effective_if = "a revision that was readable is refused as compacted"
     sentence = "a compaction was requested at {node}"
 
+    def destroys_data(self, arguments: Arguments) -> str | None:
+        return "discards the earlier revisions of all keys"
+
 
 class Defragment(_Maintenance):
     """Make a node rewrite its data file, as `etcdctl defrag` does."""
@@ -70,3 +73,6 @@ class Defragment(_Maintenance):
     measures = ("bytes_before", "bytes_after", "error")
     effective_if = "the node's database shrank"
     sentence = "a defragmentation was requested at {node}"
+
+    def destroys_data(self, arguments: Arguments) -> str | None:
+        return None

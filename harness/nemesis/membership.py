@@ -67,6 +67,9 @@ class MoveReplica(Definition):
     effective_if = "the replica began to replicate from the destination shard's primary"
     sentence = "replica {node} moved from {left} to {for}"
 
+    def destroys_data(self, arguments: Arguments) -> str | None:
+        return "makes a replica discard its data"
+
     def draw(self, chance: DrawContext, system: System[Environment, MovesReplicas]) -> Arguments:
         """Choose a random shard's first replica, and the primary of another shard to move it to."""
         shards = system.target.topology().shards

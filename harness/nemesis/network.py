@@ -83,6 +83,9 @@ class LinkFault(Definition):
     counter: ClassVar[str] = "delayed"
     default_way: ClassVar[Way | None] = None
 
+    def destroys_data(self, arguments: Arguments) -> str | None:
+        return None
+
     async def apply(self, system: System[Any, Any], links: Links, level: int) -> None:
         """Set the fault's setting on `links` to `level`. Level 0 restores the links."""
         raise NotImplementedError
@@ -348,6 +351,9 @@ class Reset(Definition):
     sentence, detail = "the connections of {node} were reset", "only {only}"
     by_hand = "Reset the node's connections with `ss --kill`."
 
+    def destroys_data(self, arguments: Arguments) -> str | None:
+        return None
+
     async def inject(self, system: System[Any, Any], arguments: Arguments) -> CompletedFault:
         node = victims.resolve(arguments["victim"], system)
         found = {pair: await system.network.reset(*pair) for pair in links_of(system, node)}
@@ -373,6 +379,9 @@ class Disconnect(Definition):
     effective_if = "the container had no network"
     sentence = "{victim} was disconnected from the network"
     by_hand = "Disconnect the node's container or machine from its network."
+
+    def destroys_data(self, arguments: Arguments) -> str | None:
+        return None
 
     async def inject(
         self, system: System[CanDisconnect, Database], arguments: Arguments

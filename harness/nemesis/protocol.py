@@ -233,7 +233,7 @@ class Fault(Protocol):
 
 @runtime_checkable
 class MayDestroyData(Fault, Protocol):
-    """A fault that can destroy saved and replicated data, although its traits do not show that."""
+    """A fault that declares its risk to existing data. Any other fault needs the user's consent."""
 
     def destroys_data(self, arguments: Arguments, /) -> str | None:
         """Return a phrase such as "can evict keys"; None if these arguments are harmless.

@@ -63,6 +63,9 @@ class RequestedFailover(Definition):
         self.name = name
         self._commands = parse_command(name, text)
 
+    def destroys_data(self, arguments: Arguments) -> str | None:
+        return "lets the provider restart a server"
+
     def validate_arguments(self, given: Arguments) -> None:
         request_timeout_s(given)
 

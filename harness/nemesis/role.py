@@ -58,6 +58,10 @@ class PromoteReplica(Definition):
         "affects."
     )
 
+    def destroys_data(self, arguments: Arguments) -> str | None:
+        """A failover still needs consent unless the replicas have the data."""
+        return None
+
     @classmethod
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
         if did.get("new") is None:

@@ -22,6 +22,7 @@ import sys
 import threading
 import traceback
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -44,6 +45,7 @@ from harness.running.execution.consent import (
     possible_faults,
     protect_from_requests,
     spare_full_servers,
+    spare_future_replicas,
 )
 from harness.running.execution.preservation import preserve_deployment
 from harness.running.healing import await_recovery
@@ -320,6 +322,7 @@ async def _start_and_serve(
         await run.env.open()
         await watch_application(run.env, tester=os.getppid())
         await spare_full_servers(run)
+        run.target.before_replication = partial(spare_future_replicas, run)
         await run.target.start()
         run.show_destination()
         await protect_from_requests(run)

@@ -8,8 +8,6 @@ from collections.abc import Mapping, Sequence
 
 import redis.exceptions as rx
 
-from harness.environments.protocol import Environment
-from harness.environments.storage import HasEphemeralStorage
 from harness.errors import EnvironmentFailed
 from harness.redis.client import ConnectFailed
 from targets.control import ControlPath
@@ -57,17 +55,3 @@ async def lacks_replication_login(control: ControlPath, nodes: Sequence[str]) ->
             _, password = await control.ask(node, "CONFIG", "GET", "masterauth")
             has_login.add(bool(password))
     return len(has_login) > 1
-
-
-async def retains_data(
-    env: Environment, control: ControlPath, node: str, settings: Mapping[str, str]
-) -> bool:
-    """Return whether a node with these persistence settings is known to reload its data."""
-    if settings.get("appendonly") != "yes" and not settings.get("save"):
-        return False
-    if not isinstance(env, HasEphemeralStorage):
-        return True
-    with contextlib.suppress(EnvironmentFailed, ValueError):
-        _, directory = await control.ask(node, "CONFIG", "GET", "dir")
-        return env.why_ephemeral(node, str(directory), replaced=False) is None
-    return False

@@ -55,7 +55,7 @@ from targets.replicated.discovery import discover_replicas
 from targets.replicated.observed_settings import ObservedDatabase
 from targets.replicated.plain_servers import PlainReplication, can_describe
 from targets.replicated.replication_state import query_replication_info
-from targets.replicated.suitability import lacks_replication_login, permits, retains_data
+from targets.replicated.suitability import lacks_replication_login, permits
 
 
 class EvictionCounter:
@@ -502,14 +502,6 @@ class Vanilla(ObservedDatabase):
         if missing_among(f"MULTI {names}", self.missing_commands):
             return False
         return await permits(self.control, self.env.nodes, *commands)
-
-    async def survives_restarts(self) -> bool:
-        """Return whether every attached node is known to reload its data after a kill."""
-        checks = (
-            retains_data(self.env, self.control, node, self.found_settings.get(node, {}))
-            for node in self.env.nodes
-        )
-        return all(await asyncio.gather(*checks))
 
     @property
     def saves_at_shutdown(self) -> bool:

@@ -98,7 +98,7 @@ def test_a_scaled_service_that_restarts_loses_writes_unless_the_server_is_durabl
     start_servers(engine, "--appendonly", "yes" if durable else "no", "--save", "")
     containers = [start_service(engine, WRITER, restart=policy) for policy in ("always", "no")]
     kill = {"fault": "kill", "arguments": {"victim": "primary"}}
-    result = run(engine, tmp_path, 5, kill, disposable=not durable)  # the service has written
+    result = run(engine, tmp_path, 5, kill, disposable=True)  # the service has written
     assert result.results["claims"]["kept-writes"]["valid"] is durable
     assert result.code == (0 if durable else 1)
     assert result.results["claims"]["application"]["valid"] is False  # the kill crashed it

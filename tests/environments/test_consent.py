@@ -16,11 +16,14 @@ from harness.cli.commands import run_command
 from harness.cli.matrix_names import named_tests
 from harness.errors import DataAtRisk, UsageError
 from harness.history.results import Results
+from harness.nemesis.network import Reset
 from harness.results import Run
+from harness.running.building.assembly import assemble
 from harness.running.context import RunContext
 from harness.running.execution.memory_watch import reserve_bytes
 from harness.running.execution.starting import prepare, start
 from harness.testing.database import Database
+from harness.workloads.set import Set
 from tests.support import external_servers
 from tests.support.exploration import soak
 from tests.support.external_servers import Servers, addresses, send_command
@@ -74,7 +77,7 @@ def test_a_refused_run_only_reads(servers, tmp_path) -> None:
     send_command(primary, "SET", "a", 1)
     servers.wait(lambda at: send_command(at, "GET", "a"), replica, "not synchronized")
     send_command(primary, "CONFIG", "RESETSTAT")
-    with pytest.raises(DataAtRisk, match=r"1 existing key \(n2: persistence is off.*--disposable"):
+    with pytest.raises(DataAtRisk, match=r"1 existing key \(own can stop a server.*--disposable"):
         begin([primary, replica], tmp_path, workload="lock", **OWN_FAULT)
     sent = {name.removeprefix("cmdstat_") for name in send_command(primary, "INFO", "commandstats")}
     assert sent - READS - {"config|resetstat", "replconf", "client|setinfo"} == set()
@@ -129,10 +132,10 @@ def test_a_failover_needs_replicas_that_have_the_data(servers, tmp_path) -> None
 
 
 @pytest.mark.real
-def test_a_requested_failover_needs_a_replica(servers, tmp_path) -> None:
+def test_a_requested_failover_needs_consent(servers, tmp_path) -> None:
     port = serve(servers, *SAVES)
     send_command(port, "SET", "a", 1)
-    with pytest.raises(DataAtRisk, match="no known replica"):
+    with pytest.raises(DataAtRisk, match="lets the provider restart"):
         begin([port], tmp_path, nemesis="own", fault_commands={"own": "request=true"})
 
 
@@ -141,12 +144,12 @@ def test_data_survives_a_restart_that_forgets_an_enabled_aof(servers, tmp_path) 
     port = serve(servers)
     send_command(port, "SET", "a", 1)
     send_command(port, "CONFIG", "SET", "appendonly", "yes")
-    begin([port], tmp_path, **OWN_FAULT)
+    begin([port], tmp_path, disposable=True, **OWN_FAULT)
     assert send_command(port, "INFO", "persistence")["rdb_saves"] == 1
 
 
 @pytest.mark.real
-def test_saving_does_not_excuse_a_fault_that_evicts(servers, tmp_path) -> None:
+def test_the_arguments_of_a_fault_decide_its_risk(servers, tmp_path) -> None:
     port = serve(servers, *SAVES)
     send_command(port, "SET", "a", 1)
     begin([port], tmp_path, nemesis="config-set")
@@ -162,7 +165,7 @@ def test_saving_does_not_excuse_a_fault_that_evicts(servers, tmp_path) -> None:
 def test_another_database_needs_consent_for_faults_that_stop_it(servers, tmp_path) -> None:
     ports, target = [serve(servers)], f"{__name__}:Opaque"
     begin(ports, tmp_path, target=target, nemesis="slow")
-    with pytest.raises(DataAtRisk, match="cannot save the data of this database"):
+    with pytest.raises(DataAtRisk, match="erase existing data"):
         begin(ports, tmp_path, target=target, **OWN_FAULT)
     begin(ports, tmp_path, target=target, disposable=True, **OWN_FAULT)
 
@@ -175,6 +178,37 @@ class Opaque(db.Database):
     """A database without probes."""
 
     clients = {"register": Unused}
+
+
+@pytest.mark.real
+@pytest.mark.parametrize(
+    ("fields", "risk"),
+    [
+        ({"nemesis": f"{__name__}:OwnReset"}, "OwnReset does not declare"),
+        ({"workload": f"{__name__}:OwnSet"}, "OwnSet does not declare"),
+    ],
+)
+def test_a_class_of_the_user_needs_consent(servers, tmp_path, fields, risk) -> None:
+    port = serve(servers)
+    begin([port], tmp_path, **fields)
+    send_command(port, "SET", "a", 1)
+    with pytest.raises(DataAtRisk, match=f"{risk}.*destroys_data"):
+        begin([port], tmp_path, **fields)
+    begin([port], tmp_path, disposable=True, **fields)
+
+
+class OwnReset(Reset):
+    """A user's fault, which might do anything."""
+
+
+class OwnSet(Set):
+    """A user's workload, which might send any command."""
+
+
+@pytest.mark.parametrize("workload", ["differential", "blocking"])
+def test_consent_does_not_admit_flushall_on_running_servers(tmp_path, workload) -> None:
+    with pytest.raises(UsageError, match=r"FLUSHALL.*only on servers that the harness starts"):
+        assemble(Spec(addresses="127.0.0.1:1", workload=workload, disposable=True), tmp_path)
 
 
 # --- commands
@@ -195,7 +229,7 @@ def test_a_command_injects_no_fault_without_consent(
     Path("plan.json").write_text('[{"at_s": 0, "until_s": 0.1, "fault": "own"}]')
     arguments = [*command.split(), "test.toml"]
     assert run_command(arguments) == 254
-    assert "persistence is off" in capsys.readouterr().err
+    assert "own can stop a server" in capsys.readouterr().err
     assert not Path("began").exists()
     assert run_command([*arguments, "--disposable"]) != 254
     assert Path("began").exists()

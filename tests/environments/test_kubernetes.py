@@ -116,18 +116,6 @@ def test_a_service_that_selects_by_role_is_no_address_of_a_pod():
     assert [own_services(each, pods, services) for each in pods] == [services[:1], []]
 
 
-def test_the_innermost_mount_decides_whether_data_survives():
-    mounts = [{"name": "a", "mountPath": "/data"}, {"name": "b", "mountPath": "/data/tmp"}]
-    volumes = [{"name": "a", "persistentVolumeClaim": {}}, {"name": "b", "emptyDir": {}}]
-    server = pod(
-        "a", spec={"containers": [{"name": "c", "volumeMounts": mounts}], "volumes": volumes}
-    )
-    assert server.why_ephemeral(1, "/data/redis") is server.why_ephemeral(1, None) is None
-    assert "emptyDir" in server.why_ephemeral(1, "/data/tmp")
-    assert "not on a volume" in server.why_ephemeral(1, "/database")
-    assert pod("b").why_ephemeral(1, None)
-
-
 @pytest.mark.parametrize(
     ("since", "until", "valid"),
     [(1, 9, False), (20, 21, False), (20, 40, UNKNOWN), (69, 71, UNKNOWN)],

@@ -8,7 +8,6 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
@@ -16,7 +15,7 @@ from harness import Spec, pipeline
 from harness.environments.dependencies import server_files
 from harness.environments.docker import clean, image
 from harness.environments.docker.addresses import AddressKeeper, count_free_below
-from harness.environments.docker.containers import addresses_of, networks_of, why_ephemeral
+from harness.environments.docker.containers import addresses_of, networks_of
 from harness.errors import DataAtRisk
 from harness.history.schema.deployment import DeploymentState, ProcessState
 from harness.results import Run
@@ -57,16 +56,15 @@ def run_around(action, ports: list[int], folder: Path, target: str = "redis", **
 
 @pytest.mark.real
 @pytest.mark.parametrize(
-    ("options", "risk"),
+    ("options", "survivors"),
     [
-        (("--save", "3600 1"), None),
-        (("--appendonly", "yes", "--rename-command", "CONFIG", ""), None),
-        ((), "n1: persistence is off"),
-        (("--save", "3600 1", "--rename-command", "BGSAVE", ""), "n1: saving failed"),
-        (("--save", "3600 1", "--rename-command", "CONFIG", ""), "n1: CONFIG GET does not show"),
+        (("--save", "3600 1"), 2),
+        (("--appendonly", "yes", "--rename-command", "CONFIG", ""), 2),
+        ((), 0),
+        (("--save", "3600 1", "--rename-command", "BGSAVE", ""), 0),
     ],
 )
-def test_existing_keys_survive_a_kill_or_need_consent(servers, tmp_path, options, risk) -> None:
+def test_a_kill_needs_consent_and_follows_a_save(servers, tmp_path, options, survivors) -> None:
     port = servers.ports.take()
     servers.start(port, *options)
     send_command(port, "MSET", "a", 1, b"\xff", 2)
@@ -76,14 +74,12 @@ def test_existing_keys_survive_a_kill_or_need_consent(servers, tmp_path, options
         servers.start(port, *options)
         servers.wait(lambda at: send_command(at, "MSET", "new", 1, "keys", 2), port, "loading")
 
-    if risk is not None:
-        with pytest.raises(DataAtRisk, match=risk):
-            run_around(restart, [port], tmp_path / "refused")
-    found = run_around(restart, [port], tmp_path, disposable=risk is not None)
-    if risk is None:
-        assert (found.after.keys, found.warnings) == (2, [])
-    else:
-        assert f"erase 2 existing keys ({risk}" in found.at_risk
+    with pytest.raises(DataAtRisk, match="own can stop a server"):
+        run_around(restart, [port], tmp_path / "refused")
+    found = run_around(restart, [port], tmp_path, disposable=True)
+    assert "erase 2 existing keys" in found.at_risk
+    assert found.after.keys == survivors
+    if not survivors:
         assert found.changes == ["the number of existing keys went from 2 to 0"]
         assert "2 → 0" in (tmp_path / "run" / "report.html").read_text()
 
@@ -150,15 +146,6 @@ def test_changes_name_the_old_and_the_new_value() -> None:
         "5 existing keys could not be counted again",
         "n1 has address b:1 (was a:1), role unknown (was primary), replica count 0 (was 2)",
     ]
-
-
-def test_the_innermost_mount_decides_whether_a_directory_survives() -> None:
-    mounts = [{"Destination": "/data/kept", "Type": "volume"}]
-    container = SimpleNamespace(attrs={"Mounts": mounts, "HostConfig": {"Tmpfs": {"/data": ""}}})
-    assert why_ephemeral(container, "/data/kept/a", replaced=True) is None
-    assert why_ephemeral(container, "/data/a", replaced=False) == "/data/a is on a tmpfs"
-    assert why_ephemeral(container, "/database", replaced=False) is None
-    assert why_ephemeral(container, "/database", replaced=True) == "/database is not on a volume"
 
 
 @pytest.mark.parametrize(

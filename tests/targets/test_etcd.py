@@ -271,3 +271,17 @@ def test_a_running_member_needs_consent_once_it_has_foreign_keys(tmp_path, monke
         put(b"order")
         with pytest.raises(DataAtRisk, match="1 existing key"):
             pipeline.execute(spec, Run(tmp_path / "refused"), phases=(start,))
+        spec = public.Spec(target="etcd", addresses=spec.addresses, nemesis="compact")
+        with pytest.raises(DataAtRisk, match="compact discards the earlier revisions"):
+            pipeline.execute(spec, Run(tmp_path / "compact"), phases=(start,))
+
+        async def defragment(run) -> None:
+            def read():
+                return admin.request(run.env, "n1", "kv/range", 5, key=b"order")
+
+            before = (await read())["kvs"]
+            assert "bytes_after" in (await run.target.defragment("n1")).measured
+            assert (await read())["kvs"] == before
+
+        spec = public.Spec(target="etcd", addresses=spec.addresses, nemesis="defragment")
+        pipeline.execute(spec, Run(tmp_path / "defragment"), phases=(start, defragment))

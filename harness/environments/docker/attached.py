@@ -26,7 +26,6 @@ from harness.environments.docker.containers import (
     networks_of,
     reject_auto_remove,
     service_of,
-    why_ephemeral,
 )
 from harness.environments.docker.context import engine_to_attach
 from harness.environments.docker.engine import (
@@ -139,9 +138,6 @@ class AttachedContainers(ContainerEnvironment):
 
     def known_as(self, process: str) -> Collection[str]:
         return names_of(self._containers[process])
-
-    def why_ephemeral(self, process: str, path: str | None, *, replaced: bool) -> str | None:
-        return why_ephemeral(self._containers[process], path, replaced=replaced) if path else None
 
     def _ip_addresses(self, node: str) -> tuple[str, ...]:
         """Return a container's IP addresses, first the one on the network that all nodes share."""

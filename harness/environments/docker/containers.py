@@ -5,7 +5,6 @@ from __future__ import annotations
 import itertools
 from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC, datetime
-from pathlib import PurePosixPath
 from typing import Any
 
 from harness.environments.docker.engine import has_local_gateway, remote_engine_error
@@ -126,13 +125,3 @@ def reject_auto_remove(container: Any) -> None:
             f"container {container.name} was started with --rm, so killing it would delete it and "
             "its data; start it without --rm"
         )
-
-
-def why_ephemeral(container: Any, path: str, *, replaced: bool) -> str | None:
-    """Return why a restart or a replacement of a container erases a directory, or None."""
-    types = {mount["Destination"]: mount["Type"] for mount in container.attrs["Mounts"]}
-    types |= dict.fromkeys(["/dev", *(container.attrs["HostConfig"].get("Tmpfs") or ())], "tmpfs")
-    mount = max(filter(PurePosixPath(path).is_relative_to, types), key=len, default=None)
-    if mount is None:  # a restart keeps the container's writable layer
-        return f"{path} is not on a volume" if replaced else None
-    return f"{path} is on a tmpfs" if types[mount] == "tmpfs" else None

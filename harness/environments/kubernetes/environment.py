@@ -190,10 +190,6 @@ class KubernetesEnvironment(RealTimeEnvironment):
             )
         return self._forbidden.get(action)
 
-    def why_ephemeral(self, process: str, path: str | None, *, replaced: bool) -> str | None:
-        slot, port = self._servers[process]
-        return slot.pod.why_ephemeral(port, path)
-
     # --- addresses
 
     def _listen_address(self, process: str, port: str) -> Address:

@@ -4,12 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import datetime
-from pathlib import PurePosixPath
 from typing import Any
 
 from msgspec import Struct, field
-
-_EPHEMERAL_VOLUMES = {"emptyDir", "ephemeral", "configMap", "secret", "projected", "downwardAPI"}
 
 
 class _Object(Struct, frozen=True, rename="camel"):
@@ -29,7 +26,6 @@ class Container(_Object, frozen=True):
     name: str
     image: str = ""
     ports: list[dict[str, Any]] = []
-    volume_mounts: list[dict[str, Any]] = []
 
     @property
     def tcp_ports(self) -> list[int]:
@@ -48,7 +44,6 @@ class ContainerStatus(_Object, frozen=True):
 class PodSpec(_Object, frozen=True):
     containers: list[Container]
     ephemeral_containers: list[Container] = []
-    volumes: list[dict[str, Any]] = []
     hostname: str = ""
     subdomain: str = ""
     host_network: bool = False
@@ -125,17 +120,6 @@ class Pod(_Object, frozen=True):
         """Return the container that declares a port, or else the first container."""
         containers = self.spec.containers
         return next((each for each in containers if port in each.tcp_ports), containers[0])
-
-    def why_ephemeral(self, port: int, path: str | None) -> str | None:
-        """Return why a server's directory vanishes with the pod. `path` is None if unknown."""
-        kinds = {v["name"]: "".join(v.keys() & _EPHEMERAL_VOLUMES) for v in self.spec.volumes}
-        mounts = {m["mountPath"]: kinds[m["name"]] for m in self.container_at(port).volume_mounts}
-        if path is None:
-            return "the pod has no persistent volume" if all(mounts.values()) else None
-        mount = max(filter(PurePosixPath(path).is_relative_to, mounts), key=len, default=None)
-        if mount is None:
-            return f"{path} is not on a volume"
-        return f"{path} is on a volume of the type {mounts[mount]}" if mounts[mount] else None
 
     def cluster_problem(self) -> str | None:
         """Return why the cluster cannot start the pod, which is not the database's fault."""

@@ -129,12 +129,10 @@ class Blocking(UsesCommands):
         super().__init__(options)
         self._features = Features()
 
+    def destroys_data(self) -> str | None:
+        return "sends FLUSHALL, SWAPDB and CLIENT PAUSE"
+
     def require_target(self, target: Database, /) -> None:
-        if not self.options.owned:
-            raise UsageError(
-                "--workload blocking sends FLUSHALL and CLIENT PAUSE, so it runs only on servers "
-                "that the harness starts; use --workload dialogues"
-            )
         if runs_models(target.env) or "log" in self.options.promises:
             raise UsageError(
                 "--workload blocking requires real Redis or Valkey; use --workload dialogues"
@@ -212,7 +210,7 @@ class Blocking(UsesCommands):
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         assert connection.lender is not None, "a client of the harness has opened it"
-        assert self.options.owned, "`require_target` refuses other servers"
+        assert self.options.owned, "`require_suitable_target` refuses other servers"
         result = None
         try:
             session = Session(connection.lender, self._prefix(op))

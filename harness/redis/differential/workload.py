@@ -17,7 +17,7 @@ from redis.exceptions import OutOfMemoryError
 
 from harness.checkers.verdict import Checker
 from harness.db import Database
-from harness.environments.protocol import CanStart, runs_models
+from harness.environments.protocol import runs_models
 from harness.errors import UsageError
 from harness.generators import Delay, Generator, On, Repeat
 from harness.history.event_types.differential import AVOID_OPTION, REPLIES, SWEEP_OPTION
@@ -84,13 +84,11 @@ class Differential(UsesCommands):
         "blocked clients": "CLIENT MULTI EXEC",
     }
 
+    def destroys_data(self) -> str | None:
+        return "sends FLUSHALL, CONFIG and DEBUG"
+
     def require_target(self, target: Database, /) -> None:
         options = target.options
-        if not isinstance(target.env, CanStart):
-            raise UsageError(
-                "--workload differential sends FLUSHALL, CONFIG and DEBUG, so it runs only on "
-                "servers that the harness starts; use --workload commands for running servers"
-            )
         if options.description is not None:
             raise UsageError(
                 "--workload differential does not support a table [database], because it relies on "

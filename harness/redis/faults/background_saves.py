@@ -84,6 +84,9 @@ class Rewrite(Definition):
     sentence = "{node} rewrote its append-only file"
     by_hand = "Send BGREWRITEAOF to the node."
 
+    def destroys_data(self, arguments: Arguments) -> str | None:
+        return "replaces the append-only file"
+
     @classmethod
     def commands_by_hand(cls, fault: FaultSpan) -> FaultCommands:
         """The deletion of the filler keys matters too, because it begins the new file."""
@@ -129,6 +132,9 @@ class Resync(Definition):
     measures = ("node", "full_syncs", *SAVE_MEASURES)
     effective_if = f"the save for a full synchronization was observed, and {LASTS_LONG_ENOUGH}"
     sentence = "the replicas of {node} were forced to resynchronize"
+
+    def destroys_data(self, arguments: Arguments) -> str | None:
+        return "makes replicas discard their data"
 
     async def inject(self, system: SystemWithCommands, arguments: Arguments) -> _SlowSave:
         node = victims.resolve(arguments["victim"], system)

@@ -99,6 +99,9 @@ class CommandFault(Definition):
     def __init__(self, actions: tuple[str, ...] = get_args(Action)) -> None:
         self._actions = actions
 
+    def destroys_data(self, arguments: Arguments) -> str | None:
+        return None
+
     def draw(self, chance: DrawContext, system: System[Any, Any]) -> Arguments:
         return {"action": chance.rng.choice(self._actions)}
 

@@ -68,6 +68,9 @@ class CutReplication(Definition):
     effective_if = "a connection was closed"
     sentence, detail = "the replication streams were cut", "after {after_bytes} bytes"
 
+    def destroys_data(self, arguments: Arguments) -> str | None:
+        return "can interrupt a replica that has discarded its data"
+
     async def inject(
         self, system: System[CanPartition, TakesCommands], arguments: Arguments
     ) -> Injection:

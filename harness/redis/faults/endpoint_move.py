@@ -76,6 +76,10 @@ class EndpointMove(Definition):
     measures = ("new", "stale_bytes")
     effective_if = "the endpoint moved to a new primary"
 
+    def destroys_data(self, arguments: Arguments) -> str | None:
+        """A failover still needs consent unless the replicas have the data."""
+        return None
+
     @classmethod
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
         if did["new"] is None:

@@ -6,11 +6,10 @@ import asyncio
 import contextlib
 import re
 from collections.abc import AsyncIterator, Callable, Sequence
-from typing import Final
+from typing import Any, Final
 
 import redis.exceptions as rx
 
-from harness.db import Persistence
 from harness.errors import EnvironmentFailed
 from harness.history.schema.deployment import ProcessState
 from harness.redis.client import ConnectFailed, RedisConnection, WrongReply, replies
@@ -23,8 +22,8 @@ QUERY_TIMEOUT_S, SCAN_TIMEOUT_S, SAVE_TIMEOUT_S = 3.0, 20.0, 120.0
 CATCH_UP_S: Final = 3.0  # how long a replica may need to receive the existing data
 POLL_S: Final = 0.05
 SAMPLE_COUNT: Final = 100  # a longer reply to SCAN could make a full server evict keys
+SCAN_COUNT: Final = 10_000  # for a search whose replies are empty
 MAX_TRACKED_KEYS: Final = 100_000  # beyond this, only the totals are compared
-AOF_PENDING: Final = ("aof_rewrite_in_progress", "aof_rewrite_scheduled", "aof_buffer_length")
 # The keys of a run that was killed, or that runs in parallel, contain the name of its folder.
 _KEY_OF_ANY_RUN: Final = re.compile(r"harness:\d{8}T\d{6}\.\d{6}Z:")
 
@@ -33,9 +32,9 @@ class ExistingData:
     """Inspects running servers. `connect` returns an unopened connection that bypasses faults."""
 
     def __init__(
-        self, connect: Callable[[str], RedisConnection], own_prefix: str = "harness:"
+        self, connect: Callable[[str], RedisConnection], own_prefixes: tuple[str, ...] = ()
     ) -> None:
-        self._own_prefix = own_prefix
+        self._own_prefixes = own_prefixes
         self._connect = connect
         self._first_keys: set[tuple[int, str]] | None = None
         self._first_primaries = 0
@@ -94,20 +93,23 @@ class ExistingData:
                 elif not await collect_existing_keys(connection, found):
                     return None
         return {
-            (db, key) for db in found for key in found[db] if not key.startswith(self._own_prefix)
+            (db, key) for db in found for key in found[db] if not key.startswith(self._own_prefixes)
         }
 
     async def count_foreign_keys(self, shards: Sequence[Sequence[str]]) -> int | None:
         """Count the keys on the fullest node of each shard. Return 0 if all nodes are known to hold
-        only the keys of runs, and None if no key was found but some node may hold data."""
-        counts = [await asyncio.gather(*map(self._foreign_keys, nodes)) for nodes in shards]
+        only the keys of runs, and None if no key was found but some node cannot be inspected.
+
+        Raises `EnvironmentFailed` if a node is too slow, or has data that it does not count.
+        """
+        counts = [[await self._foreign_keys(node) for node in nodes] for nodes in shards]
         total = sum(max(filter(None, shard), default=0) for shard in counts)
         return total or (None if any(None in shard for shard in counts) else 0)
 
     async def _foreign_keys(self, node: str) -> int | None:
-        with contextlib.suppress(EnvironmentFailed):
+        try:
             async with self._opened(node, QUERY_TIMEOUT_S) as connection:
-                keyspace, memory = await connection.calls(("INFO", "keyspace"), ("INFO", "memory"))
+                keyspace, memory = await _keyspace_and_memory(connection)
                 if not isinstance(keyspace, str) or "# keyspace" not in keyspace.lower():
                     # DBSIZE and SCAN cover only one of the logical databases.
                     return replies.integer("DBSIZE", await connection.call("DBSIZE")) or None
@@ -119,19 +121,40 @@ class ExistingData:
                     has_keys = await self._has_foreign_key(connection)
                 except rx.ResponseError:
                     has_keys = total > 0
-                if has_keys or number_in(parse_info_fields(memory), "number_of_libraries"):
-                    return total or None
-                return 0
-        return None
+        except EnvironmentFailed as e:
+            if isinstance(e.__cause__, TimeoutError | rx.TimeoutError):
+                raise
+            return None
+        if not (has_keys or number_in(parse_info_fields(memory), "number_of_libraries")):
+            return 0
+        if not total:
+            raise EnvironmentFailed(f"{node} has data that it does not count")
+        return total
 
     async def _has_foreign_key(self, connection: RedisConnection) -> bool:
         cursor = None
         while cursor != "0":
             reply = await connection.call("SCAN", cursor or "0", "COUNT", SAMPLE_COUNT)
             cursor, names = replies.array("SCAN", reply, length=2)
-            if not all(n.startswith(self._own_prefix) or _KEY_OF_ANY_RUN.search(n) for n in names):
+            others = (name for name in names if not name.startswith(self._own_prefixes))
+            if not all(map(_KEY_OF_ANY_RUN.search, others)):
                 return True
         return False
+
+    async def may_have_keys_with(self, prefix: str, nodes: Sequence[str]) -> bool:
+        """Return False only if no node has a key in database 0 that begins with `prefix`."""
+        with contextlib.suppress(EnvironmentFailed):
+            for node in nodes:
+                async with self._opened(node, SCAN_TIMEOUT_S) as connection:
+                    cursor = None
+                    while cursor != "0":
+                        options = "MATCH", f"{prefix}*", "COUNT", SCAN_COUNT
+                        reply = await connection.call("SCAN", cursor or "0", *options)
+                        cursor, names = replies.array("SCAN", reply, length=2)
+                        if names:
+                            return True
+            return False
+        return True
 
     async def why_unreplicated(self, shard: Shard) -> str | None:
         """Return why some node of a shard may lack data that the primary has now, or None."""
@@ -164,46 +187,24 @@ class ExistingData:
             return None
         return info.get("master_replid", ""), offset
 
-    async def persistence(self, node: str) -> Persistence:
-        """Return where a node saves its data, or why it does not."""
-        async with self._opened(node, QUERY_TIMEOUT_S) as connection:
-            return await _persistence(connection)
-
-    async def persist(self, node: str) -> Persistence:
-        """Write a node's data to the file that it loads at a restart."""
+    async def persist(self, node: str) -> None:
+        """Save a snapshot of a node that has persistence. Raises `EnvironmentFailed`."""
         async with self._opened(node, SAVE_TIMEOUT_S) as connection:
-            if (found := await _persistence(connection)).problem is not None:
-                return found
-            if await _has_aof(connection):
-                status = await _save_with_aof(connection)
-            else:
-                status = await _save_snapshot(connection)
-            failed = Persistence(problem="saving failed; see the server's log")
-            return failed if status == "err" else found
+            has_aof = (await _info(connection, "persistence")).get("aof_enabled") == "1"
+            # A snapshot that nothing updates would revive old data at every later restart.
+            is_persistent = has_aof or await setting(connection, "save")
+            if is_persistent and await _save_snapshot(connection) == "err":
+                raise EnvironmentFailed("BGSAVE failed; see the server's log")
 
 
-async def _has_aof(connection: RedisConnection) -> bool:
-    return (await _info(connection, "persistence")).get("aof_enabled") == "1"
-
-
-async def _persistence(connection: RedisConnection) -> Persistence:
-    # A snapshot that nothing updates would revive old data at every later restart.
-    if not await _has_aof(connection) and not (save_points := await setting(connection, "save")):
-        unknown = "CONFIG GET does not show whether snapshots are configured"
-        return Persistence(problem=unknown if save_points is None else "persistence is off")
-    return Persistence(directory=await setting(connection, "dir"))
-
-
-async def _save_with_aof(connection: RedisConnection) -> str | None:
-    """Wait until the append-only file is written, and return the status.
-
-    A server whose AOF was enabled with CONFIG SET restarts without it, and loads the snapshot. That
-    is ruled out only if the server has never rewritten the file.
-    """
-    info = await _await_zero(connection, *AOF_PENDING)
-    if info.get("aof_last_rewrite_time_sec") != "-1" and await _save_snapshot(connection) == "err":
-        return "err"
-    return info.get("aof_last_write_status")
+async def _keyspace_and_memory(connection: RedisConnection) -> tuple[Any, Any]:
+    """Return the replies to INFO for these sections, once the server has loaded its files."""
+    while True:
+        sections = ("persistence", "keyspace", "memory")
+        persistence, keyspace, memory = await connection.calls(*(("INFO", s) for s in sections))
+        if parse_info_fields(persistence).get("loading") != "1":
+            return keyspace, memory
+        await asyncio.sleep(POLL_S)
 
 
 async def _save_snapshot(connection: RedisConnection) -> str | None:

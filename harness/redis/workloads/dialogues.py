@@ -131,6 +131,9 @@ class Dialogues(UsesCommands):
         self._model, self._clock_offset_ms = server.model, server.ahead_ms
         self._generators = generators_by_group(server.model, server.commands)
 
+    def destroys_data(self) -> str | None:
+        return "sends FLUSHALL" if self.options.owned and self._is_fenced else None
+
     def other_commands(self) -> str:
         return expected_commands(self.options.target.answers_as)
 
@@ -150,9 +153,7 @@ class Dialogues(UsesCommands):
         features = ScenarioFeatures(
             strangers=self._is_fenced,
             replicas="replica-prefixes" in self.options.promises,
-            flushes=number % FEATURE_PERIOD in FLUSH_WINDOW
-            and self.options.owned
-            and self._is_fenced,
+            flushes=number % FEATURE_PERIOD in FLUSH_WINDOW and self.destroys_data() is not None,
             loops=number % FEATURE_PERIOD in LOOP_WINDOW,
             moving=self.options.moving,
         )

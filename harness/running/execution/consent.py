@@ -1,32 +1,35 @@
-"""Refuses a run that could destroy the data of running servers, unless the user consents.
+"""Refuses a run that could destroy data that its servers already hold, unless the user consents.
 
-`protect_existing_data` precedes every write and fault on servers that the harness did not start.
-Until it has decided, it only reads. Whatever it cannot find out counts as a risk.
+`protect_existing_data` precedes every write and fault on servers that the harness did not start,
+or started with the user's own command. Until it has decided, it only reads.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import sys
-from collections import defaultdict
-from collections.abc import Awaitable, Callable, Iterable, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 
-from harness.db import Persistence
+from harness.db import Database
 from harness.environments.protocol import CanPartition, CanStart
-from harness.environments.storage import HasEphemeralStorage
 from harness.errors import DataAtRisk, EnvironmentFailed
-from harness.nemesis.protocol import Arguments, Fault, MayDestroyData
+from harness.nemesis.protocol import Arguments, Fault
 from harness.printing import echo
 from harness.running.context import RunContext
+from harness.running.execution.earlier_files import find_earlier_file
 from harness.running.execution.memory_watch import MemoryWatch
+from harness.running.execution.risks import UNDECLARED, risk_of_fault, risk_of_workload
 from harness.running.resolution.resolving import known_faults
-from harness.spec import APPLICATION
+from harness.spec import APPLICATION, Spec
 from harness.wording.sentences import format_count
 
 OVERRIDE = "or pass --disposable if the data may be lost"
 QUESTION = "Answer yes only if the data of these servers may be lost. Continue? [y/N]"
+DECLARE = "let its method destroys_data return None if it is harmless"
+MAX_LISTED_RISKS = 4  # a hunt may choose dozens of faults
 _confirmed: set[str] = set()  # the deployments for which the user said yes, for a series of runs
 
 
@@ -38,24 +41,35 @@ class Risk:
     remedy: str
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class _ExistingData:
     """The data that servers held before the run.
 
     Attributes:
         label: Its name in messages, such as "5 existing keys".
-        unsaved: Why it may not survive a restart; "" if it does.
         unreplicated: Why it may not survive a failover; "" if it does.
     """
 
     label: str
-    unsaved: str
     unreplicated: str
 
 
+def starts_users_command(spec: Spec, target: type[Database]) -> bool:
+    """Return whether the user wrote the servers' command, which may name any directory."""
+    is_bundled = target.__module__.startswith("targets.")
+    return bool(spec.program or spec.database or not is_bundled)
+
+
+def may_hold_data(run: RunContext) -> bool:
+    """Return whether the servers may have data from before the run."""
+    if not isinstance(run.env, CanStart):
+        return True
+    return not run.env.simulated and starts_users_command(run.spec, type(run.target))
+
+
 def possible_faults(run: RunContext) -> list[Fault]:
-    """Return the faults that may be chosen later on existing servers, in a run without a plan."""
-    if isinstance(run.env, CanStart):
+    """Return the faults that may be chosen later on existing data, in a run without a plan."""
+    if not may_hold_data(run):
         return []
     faults = known_faults(run.spec)
     return [fault for fault in faults if fault.available(run.target, run.env) is None]
@@ -81,26 +95,43 @@ async def spare_full_servers(run: RunContext) -> None:
         run.accepted_risk = None  # so that the other risks are shown too
 
 
-def _memory_risks(memory: MemoryWatch, label: str) -> list[Risk]:
-    remedy = "raise maxmemory, or lower --concurrency, --rate, --keys or --value-size"
-    return [Risk(shortage, remedy)] if (shortage := memory.shortage_at_start(label)) else []
+async def spare_future_replicas(run: RunContext) -> None:
+    """Refuse a run before started servers that hold data become replicas. Raises `DataAtRisk`."""
+    if (label := await _find_data(run)) is not None:
+        what = f"replication may permanently erase {label} (a replica discards its own data)"
+        await _require_consent(run, [Risk(what, f"pass --nodes 1, {_safe_data(run)}")])
+        run.accepted_risk = None  # so that the other risks are shown too
 
 
-async def protect_existing_data(run: RunContext, faults: Sequence[Fault]) -> None:
+async def protect_existing_data(
+    run: RunContext, faults: Sequence[Fault], *, any_workload: bool = False
+) -> None:
     """Decide whether a workload and `faults` may begin, and then save the data and watch memory.
 
     Call this before the clients start: saving their writes would hide the data loss under test.
     Raises `DataAtRisk`.
+
+    Args:
+        any_workload: Whether a hunt will choose the workloads.
     """
-    if isinstance(run.env, CanStart):
+    if not may_hold_data(run):
         return
-    memory = MemoryWatch(run)
-    has_limit = run.spec.workload != APPLICATION and await memory.may_have_limit()
-    is_harmful = any(_harms(run, f, arguments) for f in faults for arguments in _planned(run, f))
+    is_started, memory = isinstance(run.env, CanStart), MemoryWatch(run)
+
+    async def may_fill_memory() -> bool:
+        return run.spec.workload != APPLICATION and await memory.may_have_limit()
+
+    has_limit = not is_started and await may_fill_memory()
+    is_harmful = is_started or risk_of_workload(run.workload) or any(_harms(run, f) for f in faults)
     if not (has_limit or is_harmful) or (data := await _inspect(run, faults)) is None:
         return
-    await _require_consent(run, [*_memory_risks(memory, data.label), *_risks(run, data, faults)])
-    await _save_or_refuse(run, data, faults, faults)
+    has_limit = has_limit or (is_started and await may_fill_memory())
+    risks = await _workload_risks(run, data.label, any_workload=any_workload and is_started)
+    if shortage := memory.shortage_at_start(data.label):
+        remedy = "raise maxmemory, or lower --concurrency, --rate, --keys or --value-size"
+        risks.append(Risk(shortage, remedy))
+    await _require_consent(run, [*risks, *_fault_risks(run, data, faults)])
+    await _save_as_precaution(run, faults)
     if has_limit and not has_consent(run):
         memory.start(data.label)
 
@@ -112,13 +143,14 @@ async def protect_from_requests(run: RunContext) -> None:
     one, through `RunContext.permit_fault`. Raises `DataAtRisk`.
     """
     faults = possible_faults(run)
-    if isinstance(run.env, CanStart) or (found := await _inspect(run, faults)) is None:
+    if not may_hold_data(run) or (data := await _inspect(run, faults)) is None:
         return
     commands = [fault for fault in faults if fault.name in run.spec.fault_commands]
-    data = await _save_or_refuse(run, found, commands, faults)
+    await _require_consent(run, _fault_risks(run, data, commands))
+    await _save_as_precaution(run, faults)
 
     def permit(fault: Fault, arguments: Arguments) -> None:
-        if (risk := _risk(run, data, fault, arguments)) is None:
+        if (risk := _fault_risk(run, data, fault, arguments)) is None:
             return
         if not has_consent(run):
             raise DataAtRisk(
@@ -130,60 +162,69 @@ async def protect_from_requests(run: RunContext) -> None:
     run.permit_fault = permit
 
 
-async def _save_or_refuse(
-    run: RunContext, data: _ExistingData, certain: Sequence[Fault], possible: Sequence[Fault]
-) -> _ExistingData:
-    """Require consent for the `certain` faults, and save the data if a `possible` one needs it."""
-    await _require_consent(run, _risks(run, data, certain))
-    if any(fault.traits.ends_processes for fault in possible):
-        run.begin("start", "saving the existing data")
-        failures = await _storage_problems(run, run.probes.persist)
-        data = replace(data, unsaved=data.unsaved or failures)
-        await _require_consent(run, _risks(run, data, certain))
-    return data
+async def _save_as_precaution(run: RunContext, faults: Sequence[Fault]) -> None:
+    """Save the data of running servers that the user has allowed `faults` to stop."""
+    may_stop = has_consent(run) and any(fault.traits.ends_processes for fault in faults)
+    if not may_stop or isinstance(run.env, CanStart):  # a started server has just loaded its files
+        return
+    run.begin("start", "saving the existing data")
+    for node in run.env.nodes:  # one at a time, because each snapshot needs memory on the host
+        try:
+            await run.probes.persist(node)
+        except EnvironmentFailed as e:
+            run.tell(f"warning: could not save the data of {node}: {e}")
 
 
 # --- what the servers hold
 
 
+async def _find_data(run: RunContext) -> str | None:
+    """Return a name for the data that the servers may hold, or None if they hold none."""
+    with contextlib.suppress(EnvironmentFailed):
+        if (keys := await run.probes.count_foreign_keys()) is not None:
+            return format_count(keys, "existing key") if keys else None
+        if isinstance(run.env, CanStart):
+            file = await find_earlier_file(run.env, run.folder.path)
+            return file and f"the existing data in {file}"
+    return "existing data"
+
+
 async def _inspect(run: RunContext, faults: Sequence[Fault]) -> _ExistingData | None:
-    """Find out what the data can survive, as far as `faults` need it. None if there is no data."""
-    try:
-        keys = await run.probes.count_foreign_keys()
-    except EnvironmentFailed:
-        keys = None
-    if keys == 0:
+    """Find the data, and whether it survives the failovers of `faults`. None if there is none."""
+    if (label := await _find_data(run)) is None:
         return None
-    unsaved, unreplicated = "the data was not saved", "the replicas were not inspected"
-    if any(fault.traits.ends_processes for fault in faults):
-        unsaved = await _storage_problems(run, run.probes.persistence)
     if run.parts.system.is_consensus_group:
-        unreplicated = ""
-    elif any(_may_promote(run, fault) for fault in faults):
-        shards = run.target.topology().shards
-        problems = await asyncio.gather(*map(run.probes.why_unreplicated, shards))
-        if any(fault.traits.requested for fault in faults):  # the provider may restart the primary
-            problems += [
-                f"{each.name} has no known replica" for each in shards if not each.replicas
-            ]
-        unreplicated = "; ".join(dict.fromkeys(filter(None, problems)))
-    label = format_count(keys, "existing key") if keys else "existing data"
-    return _ExistingData(label=label, unsaved=unsaved, unreplicated=unreplicated)
+        return _ExistingData(label, "")
+    if not any(_may_promote(run, fault) for fault in faults):
+        return _ExistingData(label, "the replicas were not inspected")
+    shards = run.target.topology().shards
+    problems = await asyncio.gather(*map(run.probes.why_unreplicated, shards))
+    return _ExistingData(label, "; ".join(dict.fromkeys(filter(None, problems))))
 
 
-async def _storage_problems(run: RunContext, probe: Callable[[str], Awaitable[Persistence]]) -> str:
-    """Call `probe` for each node. Return why some nodes would restart without their data, or ""."""
-    nodes_by_problem = defaultdict(list)
-    for node in run.env.nodes:  # one at a time, because each snapshot needs memory on the host
-        try:
-            directory, problem = await probe(node)
-        except EnvironmentFailed as e:
-            directory, problem = None, f"saving failed: {e}"
-        if problem is None and isinstance(run.env, HasEphemeralStorage):
-            problem = run.env.why_ephemeral(node, directory, replaced=bool(run.spec.fault_commands))
-        if problem is not None:
-            nodes_by_problem[problem].append(node)
-    return "; ".join(f"{', '.join(nodes)}: {why}" for why, nodes in nodes_by_problem.items())
+def _safe_data(run: RunContext) -> str:
+    """Return the remedy for any risk."""
+    if isinstance(run.env, CanStart):
+        return "let the servers keep their files in {dir}"
+    return "test a copy of the data"
+
+
+# --- what the workload does
+
+
+async def _workload_risks(run: RunContext, label: str, *, any_workload: bool) -> list[Risk]:
+    erase, safe = f"the workload may permanently erase {label}", _safe_data(run)
+    if any_workload:
+        return [Risk(f"{erase} (a hunt may choose one that sends FLUSHALL)", safe)]
+    if how := risk_of_workload(run.workload):
+        remedy = DECLARE if how == UNDECLARED else "choose another workload"
+        return [Risk(f"{erase} ({run.spec.workload} {how})", f"{remedy}, {safe}")]
+    # On servers that the harness starts, the prefix of the run's keys is not unique.
+    is_shared = isinstance(run.env, CanStart) and run.spec.workload != APPLICATION
+    if is_shared and await run.probes.may_have_keys_with(run.parts.prefix):
+        what = f"the workload may overwrite existing keys that begin with {run.parts.prefix!r}"
+        return [Risk(what, safe)]
+    return []
 
 
 # --- what the faults do
@@ -195,22 +236,10 @@ def _planned(run: RunContext, fault: Fault) -> list[Arguments]:
     return [run.spec.fault_parameters.get(fault.name, {}), *planned]
 
 
-def _harms(run: RunContext, fault: Fault, arguments: Arguments) -> bool:
+def _harms(run: RunContext, fault: Fault) -> bool:
     """Return whether a fault could destroy the data of some deployment of this kind."""
-    is_destructive = _destruction(fault, arguments) is not None
-    return is_destructive or fault.traits.ends_processes or _may_promote(run, fault)
-
-
-def _destruction(fault: Fault, arguments: Arguments) -> str | None:
-    """Return how a fault could destroy even data that is saved and replicated, or None."""
-    traits = fault.traits
-    if traits.destroys_files or (traits.ends_processes and "disks" in traits.known_to_disturb):
-        return "can damage the data files"
-    if "wall-clock" in traits.known_to_disturb:
-        return "can make keys expire early"
-    if traits.moves_slots:
-        return "moves keys between shards"
-    return fault.destroys_data(arguments) if isinstance(fault, MayDestroyData) else None
+    is_risky = any(risk_of_fault(fault, each, run.env) for each in _planned(run, fault))
+    return is_risky or _may_promote(run, fault)
 
 
 def _may_promote(run: RunContext, fault: Fault) -> bool:
@@ -224,24 +253,22 @@ def _may_promote(run: RunContext, fault: Fault) -> bool:
     return any(shard.replicas and run.target.failover_policy(shard) for shard in shards)
 
 
-def _risks(run: RunContext, data: _ExistingData, faults: Iterable[Fault]) -> list[Risk]:
-    found = (_risk(run, data, f, arguments) for f in faults for arguments in _planned(run, f))
+def _fault_risks(run: RunContext, data: _ExistingData, faults: Iterable[Fault]) -> list[Risk]:
+    found = (_fault_risk(run, data, f, each) for f in faults for each in _planned(run, f))
     return list(dict.fromkeys(filter(None, found)))
 
 
-def _risk(run: RunContext, data: _ExistingData, fault: Fault, arguments: Arguments) -> Risk | None:
+def _fault_risk(
+    run: RunContext, data: _ExistingData, fault: Fault, arguments: Arguments
+) -> Risk | None:
     erase = f"the faults may permanently erase {data.label}"
-    if how := _destruction(fault, arguments):
-        return Risk(f"{erase} ({fault.name} {how})", "choose other faults, test a copy of the data")
-    if data.unsaved and fault.traits.ends_processes:
-        return Risk(
-            f"{erase} ({data.unsaved})",
-            "choose faults that stop no server, test a copy of the data",
-        )
+    if how := risk_of_fault(fault, arguments, run.env):
+        remedy = DECLARE if how == UNDECLARED else "choose other faults"
+        return Risk(f"{erase} ({fault.name} {how})", f"{remedy}, {_safe_data(run)}")
     if data.unreplicated and _may_promote(run, fault):
         return Risk(
             f"{erase} in a failover ({data.unreplicated})",
-            "let every replica synchronize, test a copy of the data",
+            f"let every replica synchronize, {_safe_data(run)}",
         )
     return None
 
@@ -253,7 +280,7 @@ async def _require_consent(run: RunContext, risks: Sequence[Risk]) -> None:
     """Warn of the risks once, and ask at a terminal. Raises `DataAtRisk` without consent."""
     if not risks or run.accepted_risk is not None:
         return
-    what = "; ".join(risk.what for risk in risks)
+    what = "; ".join(risk.what for risk in risks[:MAX_LISTED_RISKS])
     if has_consent(run) or _is_interactive():
         run.begin("start")  # clears the progress line, which would overwrite the question
         run.tell(f"warning: {what}")
@@ -262,12 +289,13 @@ async def _require_consent(run: RunContext, risks: Sequence[Risk]) -> None:
                 _confirmed.add(_deployment(run))
             run.accepted_risk = what
             return
-    remedies = "; ".join(dict.fromkeys(risk.remedy for risk in risks))
+    remedies = "; ".join(dict.fromkeys(risk.remedy for risk in risks[:MAX_LISTED_RISKS]))
     raise DataAtRisk(f"refused to start, because {what}; {remedies}, {OVERRIDE}")
 
 
 def _deployment(run: RunContext) -> str:
-    return repr((run.spec.place, run.spec.addresses))
+    spec = run.spec
+    return repr((spec.place, spec.addresses, spec.target, spec.program, spec.database))
 
 
 async def _ask() -> bool:

@@ -8,9 +8,9 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from harness.environments.protocol import CanStart, peer_address
+from harness.environments.pods import ManagesPods
+from harness.environments.protocol import CanDisconnect, CanStart, peer_address
 from harness.environments.shielded import shielded
-from harness.environments.storage import HasEphemeralStorage
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.event_types.observations import UNREACHABLE_REPLICAS
 from harness.history.schema.deployment import DeploymentComparison, DeploymentState, ProcessState
@@ -32,10 +32,8 @@ async def restrict_advice(run: RunContext) -> None:
         return
     if run.follow_ups:
         unsuitable = await target.refused_faults()
-        # A restart reverts a node to its configured role, which leaves two primaries or none.
-        forgets_roles = not target.elects and any(f.traits.moves_primary for f in run.faults)
-        if forgets_roles or not await target.survives_restarts():
-            unsuitable |= {"kill"} - {fault.name for fault in run.faults}
+        # Nothing shows which data and which role a server would have after a restart.
+        unsuitable |= {"kill"} - {fault.name for fault in run.faults}
         unsuitable -= run.spec.fault_commands.keys()
         run.follow_ups = follow_ups(run.parts, run.folder.path, unsuitable)
 
@@ -45,7 +43,7 @@ async def _verify_members(run: RunContext, target: ProtectsDeployment) -> None:
     spots = await target.blind_spots()
     missing = "; ".join(dict.fromkeys(spot.what for spot in spots))
     # Listed addresses or hosts may be partial on purpose, and `harness up` may inject no fault.
-    is_containerized = isinstance(run.env, HasEphemeralStorage)
+    is_containerized = isinstance(run.env, CanDisconnect | ManagesPods)
     if missing and run.faults and is_containerized:
         raise UsageError(
             f"stopped before the first fault, because discovery missed a member: {missing}. If "

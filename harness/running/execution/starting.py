@@ -6,6 +6,7 @@ import contextlib
 import re
 import shutil
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
 
 from harness.db import ViolationAtStart
 from harness.environments.protocol import (
@@ -18,7 +19,14 @@ from harness.environments.protocol import (
     runs_models,
 )
 from harness.environments.shielded import shielded
-from harness.errors import ChoiceRefused, EnvironmentFailed, HistoryError, Unreachable, UsageError
+from harness.errors import (
+    ChoiceRefused,
+    DataAtRisk,
+    EnvironmentFailed,
+    HistoryError,
+    Unreachable,
+    UsageError,
+)
 from harness.history.events import encode_invocation as invocation_of
 from harness.history.operations import NEMESIS, Op
 from harness.inputs.known_secrets import redact_evidence
@@ -31,6 +39,7 @@ from harness.running.execution.consent import (
     protect_existing_data,
     protect_from_requests,
     spare_full_servers,
+    spare_future_replicas,
 )
 from harness.running.execution.failover_watch import FailoverWatch
 from harness.running.execution.preservation import preserve_deployment, restrict_advice
@@ -99,8 +108,11 @@ async def start_servers(
 
 async def _start_database(run: RunContext, warnings: Sequence[str]) -> None:
     """Start the database. If that fails, add the error from the log of the process concerned."""
+    run.target.before_replication = partial(spare_future_replicas, run)
     try:
         await run.target.start()
+    except DataAtRisk:
+        raise
     except (EnvironmentFailed, UsageError) as e:
         for warning in warnings:  # no verdict will show it, and it may explain the failure
             run.tell(warning)

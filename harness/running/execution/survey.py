@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import tempfile
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -20,11 +20,16 @@ from harness.running.building.assembly import RunParts, assemble
 from harness.running.context import RunContext
 from harness.running.events import print_messages
 from harness.running.execution.compatibility import compatibility_of, describe_need
-from harness.running.execution.consent import has_consent, protect_existing_data, spare_full_servers
+from harness.running.execution.consent import (
+    has_consent,
+    may_hold_data,
+    protect_existing_data,
+    spare_full_servers,
+)
 from harness.running.execution.starting import start_servers
 from harness.running.resolution.resolving import make_workload, registered_faults
 from harness.spec import APPLICATION, NONE, Spec
-from harness.workloads.base import PreparesOnServer, RestrictsTargets
+from harness.workloads.base import PreparesOnServer, require_suitable_target
 
 FAILING_DISKS = ("failing-sync", "full-disk", "unreadable-disk")
 
@@ -66,19 +71,25 @@ def find_unsupported(
     return found
 
 
-def confirm_risk_to_data(spec: Spec, password: str | None, faults: Sequence[Fault]) -> bool:
+def confirm_risk_to_data(
+    spec: Spec, password: str | None, faults: Callable[[], Sequence[Fault]], *, any_workload: bool
+) -> bool:
     """Print a hunt's destination, and decide whether its runs may inject `faults` there.
 
     The hunt's workers decide again for each run, but have no terminal at which to ask. Returns
     whether the user has declared the servers disposable. Raises `DataAtRisk`.
+
+    Args:
+        faults: Lists the faults. It is called only if the servers may hold data.
+        any_workload: Whether the hunt chooses the workloads.
     """
 
     async def confirm(run: RunContext) -> None:
         run.show_destination()
-        if not isinstance(run.env, CanStart):
+        if may_hold_data(run):
             async with run.undo:
                 await start_servers(run, spare_full_servers)
-                await protect_existing_data(run, faults)
+                await protect_existing_data(run, faults(), any_workload=any_workload)
 
     with tempfile.TemporaryDirectory(prefix="harness-") as temporary:
         folder = Path(temporary, Path(temporary).name)
@@ -126,8 +137,7 @@ async def _survey(
             )
     for name, workload in list(workloads.items()):
         try:  # a workload that refuses these servers must not probe them either
-            if isinstance(workload, RestrictsTargets):
-                workload.require_target(run.target)
+            require_suitable_target(workload, name, run.target)
         except UsageError as e:
             found.workloads[name] = str(e)
             del workloads[name]

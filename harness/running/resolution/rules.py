@@ -21,7 +21,7 @@ from harness.nemesis.protocol import Fault
 from harness.spec import FLAGS, Spec
 from harness.violations.checks import CHECKS
 from harness.wording.sentences import format_count
-from harness.workloads.base import RestrictsTargets, Workload
+from harness.workloads.base import Workload, require_suitable_target
 from harness.workloads.tunables import parse_tunables
 
 
@@ -121,8 +121,7 @@ def check_workload(spec: Spec, workload: Workload, target: Database) -> None:
             f"--workload {spec.workload} needs {needed}, which target {spec.target} does not "
             "support; choose another workload or target"
         )
-    if isinstance(workload, RestrictsTargets):
-        workload.require_target(target)
+    require_suitable_target(workload, spec.workload, target)
     if spec.client_processes is not None and not workload.independent_keys:
         raise UsageError(
             f"--client-processes cannot be used with workload {spec.workload}, whose clients "

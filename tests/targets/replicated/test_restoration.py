@@ -257,17 +257,13 @@ def test_a_forbidden_fault_is_not_suggested_for_longer(ports, tmp_path) -> None:
     assert "permit server-failover" in next_step(run.read_record(), results).text
 
 
-def test_kill_is_suggested_only_if_data_and_roles_survive(ports, tmp_path, monkeypatch) -> None:
+def test_kill_is_not_suggested_even_for_persistent_servers(ports, tmp_path, monkeypatch) -> None:
     monkeypatch.setattr("harness.running.building.follow_ups.validate_variant", lambda *_: None)
-
-    def suggests_kill(name: str, nemesis: str = "none") -> bool:
-        return "crash" in attach(ports, tmp_path / name, nemesis=nemesis).read_record().follow_ups
-
     for port in ports:
-        assert not suggests_kill(f"without-{port}")
         send_command(port, "CONFIG", "SET", "save", "3600 1")
-    assert suggests_kill("persistent")
-    assert not suggests_kill("roles", "server-failover")
+    suggested = attach(ports, tmp_path, nemesis="none").read_record().follow_ups
+    assert suggested
+    assert "crash" not in suggested
 
 
 def test_partial_nodes_cause_a_warning_before_the_first_fault(ports, tmp_path) -> None:
@@ -285,8 +281,13 @@ def test_only_a_live_missed_sentinel_stops_the_run(tmp_path, redis_server, monke
             for each in send_command(port, "SENTINEL", "SENTINELS", "own")
         )
 
-    # With this method, the environment counts as a selection of containers.
-    add_to_environments(monkeypatch, why_ephemeral=lambda *_, **__: None)
+    # With these methods, the environment counts as a selection of containers.
+    add_to_environments(
+        monkeypatch,
+        disconnect=lambda *_: None,
+        reconnect=lambda *_: None,
+        connected=lambda *_: None,
+    )
     with sentinels(tmp_path, redis_server) as (*selected, missed):
         for port in selected:
             send_command(port, "SENTINEL", "SET", "own", "down-after-milliseconds", 60_000)
