@@ -10,6 +10,7 @@ from harness.account.faults import Faults
 from harness.account.promotions import Promotions
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.inputs.known_secrets import conceal
 from harness.violations.wording import process_of
 
 MAX_FAULT_ROWS = 6  # in the table of one violation
@@ -90,7 +91,7 @@ class TableBuilder:
                 begin_s=each.began / 1e9,
                 end_s=None if each.ended is None else each.ended / 1e9,
                 who=each.fault,
-                what=str(each.sentence)[:MAX_FAULT_CHARS],
+                what=conceal(str(each.sentence))[:MAX_FAULT_CHARS],
                 fault=each.number,
             )
             for each in Faults.of(self._recorded).injected().possibly_active(begin, end)

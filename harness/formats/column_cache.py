@@ -24,6 +24,7 @@ from harness.errors import HistoryError
 from harness.formats.layout import Layout
 from harness.history.columns import DIFFERED, Columns, freeze
 from harness.history.values.strict_bool import with_strict_bools
+from harness.inputs.known_secrets import redactors
 from harness.native import _core
 
 VERSION = 4
@@ -141,7 +142,10 @@ def load(history: Path, how: list[Any]) -> tuple[Columns, Layout] | None:
 
 
 def save(history: Path, how: list[Any], columns: Columns, layout: Layout) -> None:
-    """Cache the parsed operations of a history file. Write errors are ignored."""
+    """Cache the parsed operations of a history file. Write errors are ignored.
+
+    A history with a secret is not cached, because a check needs its real contents.
+    """
     values: list[Any] = list(columns.values)
     if any("Decimal(" in repr(value) for value in values if type(value) not in (int, str)):
         return  # MessagePack would turn decimals into strings.
@@ -154,6 +158,9 @@ def save(history: Path, how: list[Any], columns: Columns, layout: Layout) -> Non
     with contextlib.suppress(OSError, RuntimeError, HistoryError):
         cache_folder().mkdir(mode=0o700, parents=True, exist_ok=True)
         if not _is_private_to_user(cache_folder()):
+            return
+        texts = list(columns.keys), columns.names, values, layout, how
+        if redactors().own.spans(msgspec.msgpack.encode(texts)):
             return
         checksum = _checksum(history)
         stored = _CacheEntry(

@@ -2,7 +2,7 @@
 
 Text is quoted in hundreds of places, down to plug-ins that know nothing of the run, and a run's
 results are printed after it has ended. The secrets are therefore a property of the process. They
-come from its environment variables, and from `learn`.
+come from its environment variables, and from `learn`. A secret in a known format needs no learning.
 
 There are two kinds of text:
 
@@ -20,7 +20,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Iterable
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -35,6 +35,7 @@ DIGEST: Final = r"\(redacted [0-9a-f]{10}\)"
 _ORDINARY_TEXT: Final = r"(?=.{0,15}$)(?:[A-Z]?[a-z_. -]+|sentinel\d+|[A-Z_]+|[^A-Za-z]+)"
 _NAME: Final = r"[A-Za-z_. -]+\d*"  # such as `shop2024`
 _MIN_DIFFERENT_CHARS: Final = 4  # a dummy such as `xxxxxxxx` also occurs as padding
+_CHUNK_BYTES: Final = 1 << 20
 _DIGEST_KEY: Final = os.urandom(16)
 
 _learned: set[str] = set()
@@ -97,13 +98,14 @@ def redactors() -> Redactors:
     secrets = frozenset([*_learned.copy(), *secrets_in_environment(os.environ)])
     in_evidence = {each for each in secrets if len(each) >= MIN_CHARS_IN_EVIDENCE}
     distinctive = set(filter(_is_distinctive, in_evidence))
+    with_formats = partial(Redactor, formats=True)
     return Redactors(
-        output=Redactor(*secrets),
-        evidence=Redactor(*in_evidence),
-        live_logs=Redactor(*distinctive),
-        own=Redactor(*distinctive, replacement=_digest),
+        output=with_formats(*secrets),
+        evidence=with_formats(*in_evidence),
+        live_logs=with_formats(*distinctive),
+        own=with_formats(*distinctive, replacement=_digest),
         words=Redactor(*in_evidence - distinctive, replacement=_digest),
-        masking=Redactor(*in_evidence, replacement=lambda found: b"*" * len(found)),
+        masking=with_formats(*in_evidence, replacement=lambda found: b"*" * len(found)),
     )
 
 
@@ -115,8 +117,16 @@ def _is_distinctive(secret: str) -> bool:
         # A variable such as SECRETS_HOME names the place of a secret.
         and not (os.path.isabs(secret) and os.path.exists(secret))
         and secret not in _current_folder()
+        and not (re.fullmatch(r"[a-z-]+", secret) and secret in _definitions())
         and not (re.fullmatch(_NAME, secret) and any(secret in each for each in _folders.copy()))
     )
+
+
+@cache
+def _definitions() -> str:
+    """Return the tables of checks and violations, by whose ids stored results are read."""
+    tables = Path(__file__).parents[1].glob("violations/*.toml")
+    return "".join(path.read_text(encoding="utf-8") for path in tables)
 
 
 def _current_folder() -> str:
@@ -129,9 +139,12 @@ def _current_folder() -> str:
 def _digest(found: bytes) -> bytes:
     import hashlib
 
-    digest = f"(redacted {hashlib.blake2b(found, key=_DIGEST_KEY, digest_size=5).hexdigest()})"
-    _text_by_digest[digest] = found.decode(errors="replace")
-    return digest.encode()
+    text, hashed = found.decode(errors="surrogateescape"), found
+    while True:  # among 100,000 session tokens, two may have the same hash
+        hashed = hashlib.blake2b(hashed, key=_DIGEST_KEY).digest()
+        digest = f"(redacted {hashed[:5].hex()})"
+        if _text_by_digest.setdefault(digest, text) == text:
+            return digest.encode()
 
 
 def redact(text: str) -> str:
@@ -161,21 +174,23 @@ def conceal_words(value: Any) -> Any:
 def conceal_json(lines: bytes) -> bytes:
     """Like `conceal`, for JSON Lines. Only strings change, so that each line stays valid."""
     own = redactors().own
-    if own(lines) == lines:
+    if not own.spans(lines):
         return lines
     return b"\n".join(
-        line if own(line) == line else _with_strings_changed(line, own.redact_text)
+        _with_strings_changed(line, own.redact_text) if own.spans(line) else line
         for line in lines.split(b"\n")
     )
 
 
 def can_reveal_in(path: Path) -> bool:
     """Return whether a file contains a digest that this process has made."""
-    if not _text_by_digest:
+    if not _text_by_digest or not path.exists():
         return False
-    digests = re.compile("|".join(map(re.escape, _text_by_digest.copy())).encode())
     with path.open("rb") as file:
-        return any(map(digests.search, file))
+        while chunk := file.read(_CHUNK_BYTES) + file.readline():
+            if any(each.decode() in _text_by_digest for each in re.findall(DIGEST.encode(), chunk)):
+                return True
+    return False
 
 
 def reveal(text: str) -> str:
@@ -189,7 +204,10 @@ def reveal_json(line: bytes) -> bytes:
 
 
 def _with_strings_changed(line: bytes, change: Callable[[str], str]) -> bytes:
-    return msgspec.json.encode(map_strings(msgspec.json.decode(line), change))
+    try:
+        return msgspec.json.encode(map_strings(msgspec.json.decode(line), change))
+    except msgspec.DecodeError:  # a torn line, NaN or a lone surrogate
+        return change(line.decode(errors="surrogateescape")).encode(errors="surrogateescape")
 
 
 def map_strings(value: Any, change: Callable[[str], str]) -> Any:

@@ -1,4 +1,4 @@
-"""Keeps known secrets out of log files, even while their programs are running."""
+"""Keeps secrets out of log files, even while their programs are running."""
 
 from __future__ import annotations
 
@@ -12,17 +12,18 @@ from typing import Final
 
 from harness.inputs.known_secrets import redactors
 from harness.inputs.redaction import Redactor
+from harness.inputs.secret_formats import unfinished_key
 
 CHUNK_BYTES: Final = 1 << 16
 MAX_CHUNKS_PER_DRAIN: Final = 64  # a program may write faster than its output is copied
+_CONTEXT_BYTES: Final = 512  # a URL's password is recognized by the text around it
 
 
 class RedactedLog:
     """Appends the output of a program to a file, and redacts it on the way.
 
     The `with` block yields the descriptor for the program, and should end once it has started. A
-    thread copies the output until the program and its descendants have exited. If no secret is
-    known, the program writes directly to the file. Raises OSError.
+    thread copies the output until the program and its descendants have exited. Raises OSError.
 
     Args:
         redactor: Returns the current redactor, because a run can learn further passwords.
@@ -35,13 +36,9 @@ class RedactedLog:
         self._held = b""
 
     def __enter__(self) -> int:
-        if self._redactor().longest:
-            self._source, self._sink = os.pipe()
-            os.set_blocking(self._source, False)
-            threading.Thread(target=self._copy, args=(self._source,), daemon=True).start()
-        else:
-            with self._file:
-                self._sink = os.dup(self._file.fileno())
+        self._source, self._sink = os.pipe()
+        os.set_blocking(self._source, False)
+        threading.Thread(target=self._copy, args=(self._source,), daemon=True).start()
         return self._sink
 
     def __exit__(self, *exception: object) -> None:
@@ -57,12 +54,11 @@ class RedactedLog:
 
     def _append(self, chunk: bytes) -> None:
         """Write a chunk, but hold back what may be the start of a secret. b"" ends the output."""
-        redactor = self._redactor()
-        text = redactor(self._held + chunk)
-        end = max(len(text) - redactor.longest, text.rfind(b"\n") + 1) if chunk else len(text)
+        redactor, text = self._redactor(), self._held + chunk
+        end = _complete_bytes(text, redactor) if chunk else len(text)
         self._held = text[end:]
         with contextlib.suppress(OSError):  # on a full disk, the program must not block
-            self._file.write(text[:end])
+            self._file.write(redactor(text[:end]))
         if not chunk:
             self._file.close()
 
@@ -75,10 +71,22 @@ class RedactedLog:
         os.close(source)
 
 
+def _complete_bytes(text: bytes, redactor: Redactor) -> int:
+    """Return the length of the start of a text in which further output can complete no secret."""
+    end = text.rfind(b"\n") + 1
+    if len(text) - end > 2 * redactor.longest:  # a long line is cut between its secrets
+        end = len(text) - redactor.longest
+        for start, stop in reversed(redactor.spans(text)):
+            if start - _CONTEXT_BYTES < end < stop + _CONTEXT_BYTES:
+                end = max(0, start - _CONTEXT_BYTES)
+    # The last line of a key may be complete before its line break has arrived.
+    return min(end, unfinished_key(text[:end]))
+
+
 def redact_logs(folder: Path) -> None:
     """Redact the files in a folder, which programs have written directly."""
     redactor = redactors().evidence
-    for path in folder.rglob("*") if redactor.longest else ():
+    for path in folder.rglob("*"):
         with contextlib.suppress(OSError):  # a folder, or a file that a server has removed
             text = path.read_bytes()
             if (redacted := redactor(text)) != text:

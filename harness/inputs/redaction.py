@@ -16,6 +16,8 @@ from collections.abc import Callable, Iterator
 from functools import lru_cache
 from typing import Final
 
+from harness.inputs.secret_formats import MAX_SECRET_BYTES, find_secrets
+
 MAX_CHAR_BYTES: Final = 16  # the longest encoding of one character
 # Checks read server logs and drivers' replies. A shorter secret, such as `error` or `1`, can occur
 # there by accident, and replacing it could change a verdict.
@@ -57,6 +59,7 @@ class Redactor:
 
     Args:
         replacement: Returns the text that replaces an occurrence of a secret.
+        formats: Whether to replace every secret in a known format too.
 
     Attributes:
         longest: The length of the longest encoding of any secret in bytes; 0 without secrets.
@@ -66,30 +69,42 @@ class Redactor:
         self,
         *secrets: str | None,
         replacement: Callable[[bytes], bytes] = lambda found: REDACTED.encode(),
+        formats: bool = False,
     ) -> None:
         self._forms = set[str]().union(*map(_forms_of, filter(None, secrets)))
-        self._replacement = replacement
+        self._replacement, self._formats = replacement, formats
         self.longest = MAX_CHAR_BYTES * max(map(len, self._forms), default=0)
+        if formats:
+            self.longest = max(self.longest, MAX_SECRET_BYTES)
 
     def __call__(self, text: bytes) -> bytes:
-        if not self._forms:
-            return text
-        # Compiling the pattern of a long token is slow, and most output contains no secret.
-        likely = _likely_secrets(text, self._forms)
-        short = frozenset(filter(_is_short, likely))
-        if likely - short:
-            text = self._replace(_pattern(likely - short), _MARK, text)
-        if short:
-            text = self._replace(_pattern(short), _ADDRESS + b"|" + _MARK, text)
-        return text
+        parts, position = [], 0
+        for start, end in self.spans(text):
+            parts += [text[position:start], self._replacement(text[start:end])]
+            position = end
+        return b"".join([*parts, text[position:]]) if parts else text
 
-    def _replace(self, secrets: bytes, exempt: bytes, text: bytes) -> bytes:
-        pattern = b"(%b)|%b" % (exempt, secrets)
-        return re.sub(pattern, lambda found: found[1] or self._replacement(found[0]), text)
+    def spans(self, text: bytes) -> list[tuple[int, int]]:
+        """Return the start and the end of each secret, in order. Overlapping secrets are merged."""
+        found = find_secrets(text) if self._formats else []
+        # Compiling the pattern of a long token is slow, and most output contains no secret.
+        if self._forms and (likely := _likely_secrets(text, self._forms)):
+            short = frozenset(filter(_is_short, likely))
+            for secrets, exempt in (likely - short, _MARK), (short, _ADDRESS + b"|" + _MARK):
+                if secrets:
+                    matches = re.finditer(b"(%b)|%b" % (exempt, _pattern(secrets)), text)
+                    found += (each.span() for each in matches if not each[1])
+        merged: list[tuple[int, int]] = []
+        for start, end in sorted(found):
+            if merged and start < merged[-1][1]:
+                merged[-1] = merged[-1][0], max(merged[-1][1], end)
+            else:
+                merged.append((start, end))
+        return merged
 
     def redact_text(self, text: str) -> str:
         """Redact a string."""
-        if not self._forms:
+        if not self.longest:
             return text
         encoded = text.encode(errors="surrogatepass")
         redacted = self(encoded)

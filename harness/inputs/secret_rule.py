@@ -20,6 +20,8 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from harness.inputs.secret_formats import TOKEN
+
 # An inherited variable with a shorter value is more likely a switch than a secret.
 MIN_INHERITED_CHARS: Final = 8
 VARIABLE_PREFIX: Final = "HARNESS_SECRET_"
@@ -41,20 +43,6 @@ _METHOD_NAME: Final = r"(?<!cli-)(?<![a-z])(auth|authorization)$"
 _METHOD: Final = (
     r"(?i)basic|bearer|digest|plain|token|password|anonymous|oauth2?|oidc|jwt|ldap|iam|m?tls|sasl"
     r"|kerberos|ntlm|trust|md5|scram-sha-\d+|required|optional|enabled|disabled"
-)
-_TOKEN_FORMATS: Final = (
-    r"[sr]k_(?:live|test)_\w{10,}|whsec_[\w+/=]{16,}",  # Stripe: sk_live_…
-    r"gh[pousr]_\w{20,}|github_pat_\w{20,}",  # GitHub: ghp_…
-    r"gl(?:pat|rt|dt)-[\w.-]{20,}",  # GitLab: glpat-…
-    r"(?:AKIA|ASIA)[A-Z0-9]{16}\b",  # AWS: AKIA…
-    r"AIza[\w-]{30,}",  # Google: AIza…
-    r"xox[abeprs]-[\w-]{10,}|(?<=hooks\.slack\.com/services/)[\w/]{20,}",  # Slack: xoxb-…
-    r"sk-[\w-]{20,}|hf_[A-Za-z0-9]{30,}",  # providers of language models: sk-…
-    r"npm_[A-Za-z0-9]{30,}|pypi-[\w-]{50,}",  # package registries: npm_…
-    r"SG\.[\w-]{16,}\.[\w-]{16,}",  # SendGrid: SG.….…
-    r"hv[sb]\.[\w-]{20,}",  # Vault: hvs.…
-    r"eyJ[\w-]{8,}\.[\w-]{4,}\.[\w-]+",  # a JSON Web Token: eyJ….….…
-    r"-----BEGIN [A-Z ]*PRIVATE KEY-----[^-]+-----END [A-Z ]*PRIVATE KEY-----",  # a PEM file
 )
 _MIN_TOKEN_CHARS: Final = 15
 # The name describes a secret instead of holding one, as in `password-file` or `TOKEN_TTL`.
@@ -269,8 +257,7 @@ def _command_spans(command: str, operators: str) -> Iterator[Span]:
         yield from _matched_words(_URL_LOGIN.format(r"""[^\s'";]"""), command)
         yield from _matched_words(_URL_TOKEN, command)
     if len(command) >= _MIN_TOKEN_CHARS:
-        tokens = "|".join(_TOKEN_FORMATS)
-        yield from _matched_words(rf"(?<![A-Za-z0-9])(?P<word>{tokens})", command)
+        yield from _matched_words(rf"(?<![A-Za-z0-9])(?P<word>{TOKEN})", command)
     if "'" in command or '"' in command:
         yield from _matched_words(_QUOTED_FLAG, command)
         yield from _json_spans(command)

@@ -26,7 +26,7 @@ from harness.formats.run_history import ScannedRows
 from harness.history.columns import OPEN
 from harness.history.operations import Op, Pair
 from harness.history.table import Aspect, OperationTable, aspect_of
-from harness.inputs.known_secrets import conceal_json
+from harness.inputs.known_secrets import conceal, conceal_json, map_strings
 from harness.native import _core
 from harness.report.drawings.bars import label
 
@@ -220,7 +220,9 @@ class _ValueColumn:
             text = self._encode(values)
         except UnicodeEncodeError:  # lone surrogates
             text = b"".join(_encode_lenient(value) + b"\n" for value in values)
-        text = conceal_json(text)  # compression would hide a secret from the page's writer
+        # Compression would hide a secret from the page's writer, and truncation would split it.
+        if (concealed := conceal_json(text)) != text:
+            text, values = concealed, map_strings(values, conceal)
         lines = text.split(b"\n")
         changed = False
         # Fast path: no NaN or infinity was encoded as null, and no value needs to be truncated.

@@ -148,11 +148,10 @@ def _append_lines(path: Path, lines: Iterable[str]) -> None:
 
 def _format_cell(text: str, sentences: int = 1) -> str:
     limit = sentences * MAX_CELL_CHARS
-    return escape_markdown(text if len(text) <= limit else f"{text[:limit]}…")
+    return escape_markdown(text if len(text := conceal(text)) <= limit else f"{text[:limit]}…")
 
 
 def escape_markdown(text: str) -> str:
     """Escape text for a Markdown table cell."""
-    return "".join(
-        f"\\{each}" if each in "\\`*_[]<>|&~$" else each for each in escape_unprintable(text)
-    )
+    text = escape_unprintable(conceal(text))  # an escaped token is not recognized later
+    return "".join(f"\\{each}" if each in "\\`*_[]<>|&~$" else each for each in text)

@@ -12,6 +12,7 @@ import msgspec
 
 from harness.history.fault_table import facts_of
 from harness.history.faults import DIED_AFTER_MS, HEALED_IMMEDIATELY, FaultFacts
+from harness.inputs.known_secrets import conceal
 from harness.registry import load_built_in
 from harness.wording.details import format_details
 
@@ -100,6 +101,8 @@ def format_value(value: Any, max_chars: int = MAX_VALUE_CHARS, depth: int = MAX_
 
 def shorten(text: str, max_chars: int) -> str:
     """Abbreviate a long text in the middle, because similar values often differ at their ends."""
+    if len(text) > max_chars:
+        text = conceal(text)  # the end of a secret is not recognized later
     half = max(1, (max_chars - 1) // 2)
     return text if len(text) <= max_chars else f"{text[:half]}…{text[-half:]}"
 

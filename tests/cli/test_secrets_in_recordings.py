@@ -10,6 +10,7 @@ import zlib
 
 import pytest
 
+from tests.support.exploration import soak
 from tests.support.secrets import CANARY, files_with_a_secret, harness
 
 pytestmark = [pytest.mark.real, pytest.mark.usefixtures("redis_server")]
@@ -57,6 +58,14 @@ for number in range(60):
         pass
     time.sleep(0.05)
 """
+OWN_TOKEN = f"token = 'ghp' + '_{CANARY[:3]}' + '{CANARY[3:]}' * 5"
+PRINTED = """
+print(token)
+try:
+    client.execute_command(token)
+except redis.RedisError:
+    pass
+"""
 
 
 def run(tmp_path, program, *options):
@@ -90,8 +99,10 @@ def test_commands_that_read_a_secrets_bytes_are_no_violation(tmp_path):
     assert "kept the stored results" in (tmp_path / "printed.txt").read_text()
 
 
-def test_lost_writes_of_a_secret_are_found(tmp_path):
-    assert run(tmp_path, LOST_WRITES, *KILLS, "--beyond-tolerance") == (1, 1)
+@pytest.mark.parametrize("source", [OWN_TOKEN, soak("")], ids=["format", "variable"])
+def test_lost_writes_of_a_secret_are_found(tmp_path, source):
+    assert run(tmp_path, source + LOST_WRITES + PRINTED, *KILLS, "--beyond-tolerance") == (1, 1)
+    assert CANARY.upper() not in (tmp_path / "printed.txt").read_text()
 
 
 def test_the_check_with_secrets_puts_no_ordinary_word_back(tmp_path):

@@ -3,11 +3,33 @@
 from __future__ import annotations
 
 import os
+import string
 import subprocess
 import sys
 from pathlib import Path
 
 CANARY = "Zq7Canary"  # the start of every secret, so that a shortened secret is found too
+
+
+def tokens(rng) -> list[str]:
+    """Return a new secret in each known format. Its secret parts begin and end with `Zq7`."""
+
+    def word(length, characters=string.ascii_letters + string.digits):
+        return f"Zq7{''.join(rng.choices(characters, k=length - 6))}Zq7"
+
+    prefixes = "sk_live_ rk_test_ whsec_ ghp_ github_pat_ glpat- AIza xoxb- sk- hf_ npm_ pypi- hvs."
+    key, lines = "RSA PRIVATE" + " KEY-----", "\n".join(word(64) for _ in range(3))
+    return [
+        *(prefix + word(rng.randint(50, 120)) for prefix in prefixes.split()),
+        "AKIA" + word(16, string.ascii_uppercase).upper(),
+        f"SG.{word(22)}.{word(43)}",
+        "eyJ" + f"hbGciOiJIUzI1NiJ9.{word(60)}.{word(43)}",
+        "https://hooks.slack" + f".com/services/T0/B0/{word(24)}",
+        f"-----BEGIN {key}\n{lines}\n-----END {key}",
+        f"postgres://app:{word(12)}@db:5432/shop",
+        f"redis://:{word(8)}/@{word(8)}@db",
+        f"https://{word(32)}@sentry.example/1",
+    ]
 
 
 def harness(folder, *args, **variables):

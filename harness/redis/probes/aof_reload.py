@@ -27,6 +27,7 @@ from harness.history.server_logs.crash_reports import (
     normalize_log_line,
 )
 from harness.history.server_logs.logged_errors import logged_errors
+from harness.inputs.known_secrets import conceal
 from harness.redis.client.support import NotSent
 from harness.redis.info import parse_info_fields
 from harness.redis.known_bugs import KnownBug
@@ -244,7 +245,7 @@ def _mismatch(difference: StateDifference, logged: str) -> Mismatch:
     return Mismatch(
         comparison="aof",
         db=difference.db,
-        key=difference.key[:MAX_TEXT_CHARS],
+        key=conceal(difference.key)[:MAX_TEXT_CHARS],
         type=difference.type,
         aspect=difference.aspect,
         expected=difference.expected,

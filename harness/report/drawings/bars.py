@@ -19,6 +19,7 @@ from harness.checkers.linearizability.operation_text import (
 )
 from harness.history.columns import OPEN, freeze
 from harness.history.operations import Pair
+from harness.inputs.known_secrets import conceal
 from harness.report.drawings.text_metrics import escape
 from harness.wording.names import client_name
 from harness.wording.sentences import format_count, format_value
@@ -169,7 +170,7 @@ def operation(
         lines=lines,
         at=at,
         ending=ending,
-        whole=f"{description}\nvalue {str(pair.value)[:MAX_VALUE_CHARS]}",
+        whole=f"{description}\nvalue {conceal(str(pair.value))[:MAX_VALUE_CHARS]}",
         values=tuple(sorted(set(_nested_scalars(evidence["value"])))),
     )
 

@@ -13,6 +13,7 @@ from typing import Final
 
 import markupsafe
 
+from harness.inputs.known_secrets import conceal
 from harness.printing import escape_unprintable
 
 FONT_SIZE_PX: Final = 12
@@ -57,6 +58,7 @@ def wrapped(text: str, max_px: float) -> list[tuple[str, int]]:
 
     Only a word that is wider than a line, or the middle of a very long text, is elided.
     """
+    text = conceal(text)  # before wrapping can split a secret
     if width(text) <= max_px:
         return [(text, 0)]
     lines: list[str] = []
@@ -76,6 +78,7 @@ def shortened(text: str, max_px: float) -> str:
     The ends of a label are the most informative: it starts with the action and ends with the last
     value. A number is shown whole or not at all, because its remains would be another number.
     """
+    text = conceal(text)  # the end of a secret is not recognized later
     if width(text) <= max_px:
         return text
     remaining_em = (max_px - width(" … ")) / FONT_SIZE_PX

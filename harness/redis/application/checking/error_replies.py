@@ -18,6 +18,7 @@ from harness.history.event_types.application import TrafficSeen
 from harness.history.event_types.client_activity import ClientActivity
 from harness.history.operations import Op, Pair, unclassified
 from harness.history.recorded import Recorded
+from harness.inputs.known_secrets import conceal
 from harness.redis.application.checking.formatting import is_error
 from harness.redis.application.checking.symptoms.base import activity_of
 from harness.redis.application.checking.symptoms.recovery import MIN_GRACE_NS, Recovery
@@ -207,11 +208,11 @@ def _errors_of(pair: Pair) -> Iterator[_Error]:
     if pair.done.error is not None:
         message = pair.done.error.removeprefix(unclassified("")).removeprefix(_ABORT_PREFIX)
         if code := _ERROR_CODE.match(message):
-            yield _Error(code[0], message[:MAX_MESSAGE_CHARS], _label(pair), pair)
+            yield _Error(code[0], conceal(message)[:MAX_MESSAGE_CHARS], _label(pair), pair)
     elif pair.type == "ok" and pair.invoke.f != "other":
         for args, reply in command_of(pair).results:
             if isinstance(reply, list | tuple) and is_error(reply):
-                text = str(reply[0][1])[:MAX_MESSAGE_CHARS]
+                text = conceal(str(reply[0][1]))[:MAX_MESSAGE_CHARS]
                 yield _Error(text, text, str(args[0]).upper(), pair, is_result=True)
 
 
@@ -226,8 +227,8 @@ def _label(pair: Pair) -> str:
     """Return the name of a command, or of a transaction with its first command."""
     command = command_of(pair)
     if command.name == "EXEC" and command.commands:
-        return f"MULTI with {str(command.commands[0][0]).upper()}"
-    return command.name.upper()
+        return f"MULTI with {conceal(str(command.commands[0][0])).upper()}"
+    return conceal(command.name).upper()
 
 
 def _target(pair: Pair) -> Hashable:

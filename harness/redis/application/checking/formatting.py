@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.inputs.known_secrets import conceal
 from harness.redis.command_table import DATABASE_WRITES, SCRIPTS
 from harness.redis.history.recorded_commands import Arguments, command_of
 from harness.redis.history.script_events import strip_call_numbers
@@ -37,7 +38,7 @@ def key_text(key: bytes) -> str:
 
 
 def command_name(pair: Pair) -> str:
-    return command_of(pair).name.upper()
+    return conceal(command_of(pair).name).upper()  # a token is not recognized in upper case
 
 
 def is_error(reply: Any) -> bool:
@@ -132,6 +133,8 @@ def _join_commands(commands: Sequence[str]) -> str:
 
 
 def _truncate(text: str, max_chars: int) -> str:
+    if len(text) > max_chars:
+        text = conceal(text)  # a part of a secret may not be recognized later
     return text if len(text) <= max_chars else f"{text[:max_chars]}…"
 
 

@@ -23,6 +23,7 @@ from harness.account.restarts import Restart
 from harness.checkers.durability.loss_groups import Effect, KeyGroup, Successor, Term
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.inputs.known_secrets import DIGEST, conceal
 from harness.redis.application.checking.formatting import describe_command, key_text
 from harness.redis.application.checking.loss_effects import LostWrite
 
@@ -42,6 +43,7 @@ def key_name_pattern(key: str) -> str:
 
     Random tokens, and parts that contain a digit, count as variable.
     """
+    key = re.sub(DIGEST, "*", conceal(key))  # the parts of a secret are not recognized later
     return _WILDCARD_RUN.sub("*", _PART_WITH_DIGIT.sub("*", _RANDOM_TOKEN.sub("*", key)))
 
 

@@ -10,6 +10,7 @@ truncated by a kill. JSON lines are a poor fit for long binary values.
 
 from __future__ import annotations
 
+import os
 import struct
 from collections.abc import Iterator
 from pathlib import Path
@@ -60,6 +61,7 @@ _HEADER_PREFIX_BYTES: Final = 13
 _HEADER_PREFIX_AND_SIZE: Final = struct.Struct(f"<{_HEADER_PREFIX_BYTES}sI")
 HEAD_BYTES: Final = _HEADER.size
 _READ_CHUNK_BYTES: Final = 1 << 16
+_SEARCH_CHUNK_BYTES: Final = 1 << 20
 
 
 class Frame(msgspec.Struct, frozen=True, gc=False):
@@ -111,12 +113,17 @@ def write_batch(file: IO[bytes], batch: Batch) -> None:
 
 
 def mask_secrets(path: Path) -> None:
-    """Overwrite the known secrets in a recording file with asterisks. Raises `HistoryError`."""
+    """Overwrite the secrets in a recording file with asterisks. Raises `HistoryError`."""
     mask = redactors().masking
-    if not mask.longest or not path.exists():
+    if not path.exists():
         return
     try:
         with path.open("r+b") as file:
+            # Searching each frame costs far more than searching overlapping chunks.
+            chunks = range(0, path.stat().st_size, _SEARCH_CHUNK_BYTES)
+            size = _SEARCH_CHUNK_BYTES + mask.longest
+            if not any(mask.spans(os.pread(file.fileno(), size, at)) for at in chunks):
+                return
             offset = 0
             for batch in read_batches(path):
                 for data in batch.data:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
+from harness.inputs.known_secrets import conceal
 from harness.redis.application.recording.values import to_history_arg
 
 MAX_GROUP_NAME_CHARS: Final = 80  # maximum characters of a key in the name of its group
@@ -88,4 +89,6 @@ class KeyRegistry:
 def display_key(key: bytes) -> str:
     """Return a key as text for display, truncated if it is long."""
     text = key.decode("utf-8", "backslashreplace")
+    if len(text) > MAX_GROUP_NAME_CHARS:
+        text = conceal(text)  # a part of a secret may not be recognized later
     return text if len(text) <= MAX_GROUP_NAME_CHARS else f"{text[:MAX_GROUP_NAME_CHARS]}…"

@@ -12,6 +12,7 @@ from sys import intern
 from typing import Any, Final
 
 from harness.history.operations import wrong_reply
+from harness.inputs.known_secrets import redactors
 from harness.redis.application.recording.server import Server
 from harness.redis.resp import decode
 
@@ -119,7 +120,8 @@ def reply_shape_error(name: bytes, reply: Any, data: bytes) -> str | None:
     """
     if _SHAPE_VALIDATORS[name](reply):
         return None
-    excerpt = " ".join(data[:MAX_QUOTED_REPLY_BYTES].decode("ascii", "backslashreplace").split())
+    start = redactors().own(data)[:MAX_QUOTED_REPLY_BYTES]
+    excerpt = " ".join(start.decode("ascii", "backslashreplace").split())
     return wrong_reply(f"{name.decode()} returned {excerpt}")
 
 

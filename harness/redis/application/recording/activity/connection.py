@@ -15,6 +15,7 @@ from harness.history.event_types.client_activity import (
     REFUSED,
     GapCause,
 )
+from harness.inputs.known_secrets import redactors
 from harness.redis.application.recording import frames
 from harness.redis.application.recording.activity.errors import (
     CLIENT_CODES,
@@ -44,6 +45,7 @@ SCRIPT_ID_CHARS: Final = 8
 _HOUSEKEEPING: Final = KEYLESS - PUBLISH_COMMANDS
 _NEVER_SKIPPED: Final = LEDGER_COMMANDS | PUBLISH_COMMANDS | SCRIPT_CALLS
 _NULLS: Final = (b"$-1\r\n", b"*-1\r\n", b"_\r\n")
+MAX_COMMAND_CHARS: Final = 16  # few commands have a longer name, and almost all tokens do
 
 
 def _label(exchange: Exchange) -> str:
@@ -52,6 +54,9 @@ def _label(exchange: Exchange) -> str:
         name = script_name(exchange.name, exchange.words[1])
         is_function = exchange.name.startswith(b"FCALL")
         return f"FCALL {name}" if is_function else f"EVALSHA {name[:SCRIPT_ID_CHARS]}"
+    # A token that was sent in place of a command would not be recognized in upper case.
+    if len(exchange.name) > MAX_COMMAND_CHARS and redactors().own.spans(exchange.words[0]):
+        return name_text(exchange.words[0])
     return name_text(exchange.name)
 
 

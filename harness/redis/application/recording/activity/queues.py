@@ -8,6 +8,7 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.history.event_types.client_activity import QueueActivity
+from harness.inputs.known_secrets import redactors
 from harness.redis.application.recording.activity.spans import Clock
 
 MAX_NAME_BYTES: Final = 200
@@ -18,6 +19,8 @@ FAILURE_STEP_NS: Final = 100_000_000  # of a rapid series of failures, one per s
 
 def name_text(name: bytes) -> str:
     """Return the name of a key or channel as printable text of bounded length."""
+    if len(name) > MAX_NAME_BYTES:
+        name = redactors().own(name)  # a part of a secret is not recognized later
     text = name[:MAX_NAME_BYTES].decode(errors="backslashreplace")
     return text if text.isprintable() else text.encode("unicode_escape").decode()
 
