@@ -10,13 +10,15 @@ import contextlib
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 
+from msgspec import structs, to_builtins
+
 from harness.checkers.guarantees import applicable_record
 from harness.environments.shielded import deferred_interrupts
 from harness.errors import HistoryError
 from harness.history import events
 from harness.history.files import encode
 from harness.history.recorded import Recorded
-from harness.inputs.known_secrets import can_reveal_in, conceal_json
+from harness.inputs.known_secrets import conceal_json, conceal_words
 from harness.judging.checked_run import CheckedRun
 from harness.judging.judge import judge as judge_recorded
 from harness.results import Run
@@ -46,20 +48,21 @@ def confirm_by_replay(
         recheck: Checks the stored run from the beginning.
         replays: The maximum number of further replays.
     """
-    workload, recorded, folder = checked.workload, checked.recorded, checked.run
+    exact = checked.revealed or checked
+    workload, recorded, folder = exact.workload, exact.recorded, exact.run
     # --gate can require a check whose failure leaves the verdict valid.
     has_failed = any(c.judged and c.valid is False for c in checked.results.gated_claims.values())
     if not replays or not has_failed or not isinstance(workload, RecordingWorkload):
         return checked
     notify("replaying the counterexamples on a fault-free server")
-    replayed = workload.confirm(checked.record, recorded)
+    replayed = workload.confirm(exact.record, recorded)
     if replayed is None:
         return checked
     refuted = workload.refuted(recorded)
     _append_event(folder, recorded, replayed)
     if workload.refuted(recorded) != refuted:
         return confirm_by_replay(recheck(), recheck, notify, replays - 1)
-    if can_reveal_in(folder.history):  # the verdict needs a check with the secrets, too
+    if checked.revealed:  # the verdict needs both checks, with and without the secrets
         return recheck()
     # The replay refuted no further counterexample, so the search result that the workload has
     # cached is still correct.
@@ -78,7 +81,9 @@ def _append_event(folder: Run, recorded: Recorded, event: events.RunEventPayload
     invoke, done = events.operations(event, None, last.index + 1, last.time)
     try:
         with folder.history.open("ab") as file:
-            file.write(conceal_json(encode(invoke) + b"\n" + encode(done) + b"\n"))
+            for op in invoke, done:
+                stored = structs.replace(op, value=conceal_words(to_builtins(op.value)))
+                file.write(conceal_json(encode(stored)) + b"\n")
     except OSError as e:
         raise HistoryError(f"cannot write {folder.history}: {e.strerror or e}") from e
     recorded.add_event(invoke, done)

@@ -22,7 +22,7 @@ from harness.topology import Shard
 # The format of a run's folder. Increment it when stored data changes its meaning, and add a step to
 # `harness.history.migrations.records`.
 FORMAT: Final = 2
-RELEASE: Final = "0.10.0.dev0"  # as in pyproject.toml; reading package metadata is slow
+RELEASE: Final = "0.11.0.dev0"  # as in pyproject.toml; reading package metadata is slow
 SET_BY_HARNESS: Final = "harness"
 SET_BY_OPTION: Final = "--option"
 
@@ -405,9 +405,9 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     applied: AppliedRule = AppliedRule()
     leading: LeadingViolation | None = None
 
-    def without_secrets(self) -> RunRecord:
+    def without_secrets(self, hider: SecretHider | None = None) -> RunRecord:
         """Return the record to store or show, in which placeholders replace the secrets."""
-        hider = SecretHider()
+        hider = hider or SecretHider()
         spec = self.spec.without_secrets(hider)
         record: RunRecord = _with_hidden_settings(self, hider)
         command = self.command if spec is self.spec else spec.command()

@@ -3,7 +3,7 @@
 `--option 'user=alice on >PASSWORD'` is stored and printed as
 `user=alice on >${HARNESS_SECRET_USER}`. The placeholder names the environment variable that
 supplies the secret again, so a stored command line, a hunt and a regression test all stay
-runnable. Checks and reports read the options with their placeholders.
+runnable. Reports show the options with their placeholders.
 
 Every text of a spec is searched, so a new option needs no code here. A secret that is found in one
 option, or in the environment, is replaced in all options.

@@ -17,6 +17,8 @@ class CheckedRun:
 
     Attributes:
         error: The first exception of a checker, which has made only its own check unknown.
+        revealed: The same run with the secrets that its files lack, if this process knows any.
+            It must never be stored or shown.
     """
 
     run: Run
@@ -25,3 +27,4 @@ class CheckedRun:
     results: Results
     workload: Workload
     error: Exception | None = None
+    revealed: CheckedRun | None = None

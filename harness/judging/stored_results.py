@@ -1,6 +1,6 @@
 """Relates a recheck to a run's stored results.
 
-Redaction removes long values and secrets from an application's history. A check that needed them
+Redaction removes long values and secrets from a run's files. A check that needed them
 keeps its stored result.
 """
 
@@ -30,30 +30,37 @@ WITHOUT_VALUES = (
     "because the history lacks the long values that show which lost writes were superseded; repeat "
     "the run with --keep-values to store them"
 )
-WITHOUT_SECRETS = (
-    "because the history has digests in place of secrets whose bytes the commands depended on"
-)
+WITHOUT_SECRETS = "because the checks depended on secrets, which the run's files do not contain"
 _NEEDS_SECRETS = "needs_secrets"  # in the evidence of a check
 
 
 def with_exact_verdicts(concealed: CheckedRun, revealed: CheckedRun) -> CheckedRun:
-    """Choose between the results for a history with digests, and for that with its secrets.
+    """Choose between the results for a run's files, and those for the run with its secrets.
 
-    Most commands only store, return or compare a value, so a digest serves as well. Others, such as
-    STRLEN or a script, may have to be checked with the secret. Such checks are marked, because a
-    later process no longer knows the secret.
+    Most commands only store, return or compare a value, so a digest serves as well, and the results
+    then quote no secret. STRLEN, a script or a pattern of --may-lose may need the secret itself.
+    Such checks are marked, because a later process no longer knows the secret.
     """
-    claims = revealed.results.claims
-    with_digests = {name: check.valid for name, check in concealed.results.claims.items()}
-    differing = {
+    if _outcome(concealed.results) == _outcome(revealed.results):
+        return replace(concealed, revealed=revealed)
+    claims = {
         name: structs.replace(check, evidence={**check.evidence, _NEEDS_SECRETS: True})
-        for name, check in claims.items()
-        if check.valid != with_digests.get(name)
+        for name, check in revealed.results.claims.items()
     }
-    if not differing and claims.keys() == with_digests.keys():
-        return concealed
-    exact = structs.replace(revealed.results, claims=claims | differing)
-    return replace(concealed, results=conceal_words(exact), error=revealed.error)
+    exact = conceal_words(structs.replace(revealed.results, claims=claims))
+    return replace(concealed, results=exact, error=revealed.error, revealed=revealed)
+
+
+def _outcome(results: Results) -> object:
+    """Return the parts of results that a pass rule or a baseline may read, without their texts."""
+    return (
+        results.valid,
+        results.exit_code,
+        results.application and results.application.valid,
+        len(results.warnings),
+        [each.id for each in results.violations],
+        {name: (c.valid, c.judged, c.reasons) for name, c in results.claims.items()},
+    )
 
 
 def changes_since_original(checked: CheckedRun) -> list[str]:
@@ -80,15 +87,17 @@ def with_stored_results(checked: CheckedRun) -> CheckedRun:
 def _with_stored_database_results(checked: CheckedRun) -> Results:
     """Return a recheck's results, with the stored results of the checks that it cannot decide."""
     results, recorded = checked.results, checked.recorded
-    if not _is_complete_recording(recorded):
-        return results
     try:
         stored = checked.run.read_results()
     except HarnessError:  # the run was never checked
         return results
     if any(_NEEDS_SECRETS in check.evidence for check in stored.claims.values()):
+        if stored.valid is True and not _is_complete(recorded):  # damaged since the run
+            return results
         warning = f"kept the stored results, {WITHOUT_SECRETS}"
         return structs.replace(stored, warnings=[*dict.fromkeys([*stored.warnings, warning])])
+    if not (recorded.events.of(TrafficSeen) and _is_complete(recorded)):
+        return results
     kept = _decided_with_long_values(stored, checked)
     claims = results.claims | kept
     # A violation that the target's guarantees allow counts only through this separate check.
@@ -116,13 +125,9 @@ def _with_stored_database_results(checked: CheckedRun) -> Results:
     return with_principal_results(results, checked.workload, checked.workload.claims(), recorded)
 
 
-def _is_complete_recording(recorded: Recorded) -> bool:
-    """Return whether a history is an application's recording, and lacks no line."""
-    return (
-        bool(recorded.events.of(TrafficSeen))
-        and bool(recorded.events.of(events.Ended))
-        and not any(missing_operations(recorded))
-    )
+def _is_complete(recorded: Recorded) -> bool:
+    """Return whether a history lacks no line."""
+    return bool(recorded.events.of(events.Ended)) and not any(missing_operations(recorded))
 
 
 def _decided_with_long_values(stored: Results, checked: CheckedRun) -> dict[str, Verdict]:

@@ -34,14 +34,16 @@ from harness.history.operations import History
 from harness.history.record import Hashes, RunRecord
 from harness.history.results import Results
 from harness.inputs.files import MAX_DATA_BYTES, read_bounded, to_utf8
-from harness.inputs.known_secrets import conceal, conceal_json
-from harness.inputs.stored_secrets import require_variables, with_secrets
+from harness.inputs.known_secrets import conceal, conceal_json, map_strings, reveal
+from harness.inputs.stored_secrets import SecretHider, require_variables, restore, with_secrets
 from harness.printing import display_path
 from harness.spec import Spec
 
 T = TypeVar("T")
 # The inputs that a minimized run has in its folder, by their fields of `Spec`.
 OWN_FILES = {"plan": "plan.json", "config": "redis.conf", "sentinel_config": "sentinel.conf"}
+# For each run that this process has recorded: the secrets of its placeholders, by variable.
+_secrets_by_run: dict[Path, dict[str, str]] = {}
 
 
 class Run:
@@ -87,18 +89,34 @@ class Run:
                 partial.replace(link)
 
     def write_record(self, record: RunRecord) -> None:
-        write_json(self.test, record.without_secrets())
+        """Write test.json, with placeholders in place of secrets."""
+        hider = SecretHider()
+        if not self.test.exists():
+            _secrets_by_run[self.path.resolve()] = {}
+        hider.secrets = _secrets_by_run.get(self.path.resolve(), {})
+        write_json(self.test, record.without_secrets(hider))
+
+    @property
+    def is_recorded_here(self) -> bool:
+        """Whether this process has recorded the run, and so knows the secrets that it lacks."""
+        return self.path.resolve() in _secrets_by_run
+
+    def revealed(self, record: RunRecord) -> RunRecord:
+        """Return the stored record with the secrets that this process has removed from it."""
+        secrets = _secrets_by_run.get(self.path.resolve(), {})
+        exact: RunRecord = map_strings(record, lambda text: restore(reveal(text), secrets))
+        return exact
 
     def read_record(self) -> RunRecord:
         """Read test.json, upgrading older formats. Raises `UsageError` on failure.
 
         The result omits any secrets that the file holds.
         """
-        return self._read_stored_record().without_secrets()
+        return self.read_stored_record().without_secrets()
 
     def read_record_to_repeat(self) -> RunRecord:
         """Like `read_record`, but with the spec's secrets. A missing secret is a `UsageError`."""
-        record = self._read_stored_record()
+        record = self.read_stored_record()
         if not record.environment.simulated:  # a simulation has its own password
             require_variables(record.password_variables)
         spec, plan = with_secrets((self._located(record), record.plan))
@@ -114,7 +132,8 @@ class Run:
         paths = {field: display_path(self.path / name) for field, name in names.items() if name}
         return msgspec.structs.replace(record.spec, **paths)
 
-    def _read_stored_record(self) -> RunRecord:
+    def read_stored_record(self) -> RunRecord:
+        """Like `read_record`, but the secrets that this process knows change nothing."""
         data = self._read_json(self.test, dict[str, Any], "does not describe a run")
         try:
             return msgspec.convert(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import os
+import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from sys import intern
@@ -16,6 +17,7 @@ from harness.errors import HistoryError
 from harness.history.event_types.application import TrafficSeen
 from harness.history.files import encode
 from harness.history.operations import NEMESIS, Op
+from harness.inputs.known_secrets import DIGEST
 from harness.redis.application.recording.replies import MAX_INTERNED_CHARS, intern_strings
 from harness.redis.application.recording.server import Server
 from harness.redis.application.recording.values import (
@@ -239,15 +241,22 @@ def _without_long_values(line: bytes, server: Server, scripts: Mapping[str, str]
 def _digest_long_args(command: Sequence[Any], server: Server) -> list[Any]:
     """Return a command with digests in place of its long values."""
     content = [_bytes_of(arg) for arg in command]
-    if max(map(len, content), default=0) <= MAX_INLINE_VALUE_BYTES:
+    if not any(map(_is_long, content)):
         return list(command)
     _, keys = server.key_access_of(content) or (True, ())
     return [
         arg
-        if len(arg_bytes) <= MAX_INLINE_VALUE_BYTES or arg_bytes in keys
+        if not _is_long(arg_bytes) or arg_bytes in keys
         else server.reply_to("read", ("GET", ""), arg_bytes)
         for arg, arg_bytes in zip(command, content, strict=True)
     ]
+
+
+def _is_long(value: bytes) -> bool:
+    """A digest may be longer than its secret, and must not cost a later check the operation."""
+    return len(value) > MAX_INLINE_VALUE_BYTES and (
+        len(re.sub(DIGEST.encode(), b"", value)) > MAX_INLINE_VALUE_BYTES
+    )
 
 
 def _digest_script_trace(text: str, server: Server) -> str:
