@@ -282,8 +282,8 @@ class Database:
         leaders_error: Why the latest call of `leaders` failed, as a message suffix, or "".
         removed_members: The nodes that the fault `membership` has removed, and that are not ready
             again yet (see `Reconfigurable`), and damaged nodes that stay down. The harness sets it.
-        before_replication: For `start` to await before it turns running nodes into replicas. It
-            raises `DataAtRisk` if they hold existing data. The harness sets it.
+        before_replication: For `start` to await if future replicas hold keys, with their number if
+            it is known. It may raise `DataAtRisk`. It is None if the servers start empty.
     """
 
     name: str = "database"
@@ -306,7 +306,7 @@ class Database:
     application_login: Credentials | None = None
     leaders_error: str = ""
     removed_members: frozenset[str] = frozenset()
-    before_replication: Callable[[], Awaitable[None]] | None = None
+    before_replication: Callable[[int | None], Awaitable[None]] | None = None
 
     _leaders: Sequence[str] = ()
     _polled_at: int | None = None  # None before the first poll and after `close`

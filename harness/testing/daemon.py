@@ -22,7 +22,6 @@ import sys
 import threading
 import traceback
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -322,7 +321,7 @@ async def _start_and_serve(
         await run.env.open()
         await watch_application(run.env, tester=os.getppid())
         await spare_full_servers(run)
-        run.target.before_replication = partial(spare_future_replicas, run)
+        spare_future_replicas(run)
         await run.target.start()
         run.show_destination()
         await protect_from_requests(run)

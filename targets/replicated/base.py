@@ -15,6 +15,7 @@ from msgspec import structs
 
 from harness.db import Disturbance, TargetOptions
 from harness.environments.protocol import (
+    CanPause,
     CanRevive,
     CanStart,
     Environment,
@@ -33,6 +34,7 @@ from harness.inputs.credentials import SENTINEL_LOGIN_ADVICE
 from harness.redis.client import RedisConnection
 from harness.redis.database import RedisDatabase
 from harness.redis.info import parse_info_fields
+from harness.redis.probes.existing_data import ExistingData
 from harness.redis.version import version_in_info
 from harness.topology import Shard, Topology
 from harness.wording.sentences import format_count
@@ -49,6 +51,7 @@ from targets.replicated.replication_state import (
 )
 from targets.replicated.reported_fields import ReportedFields, query_reported_fields
 
+INSPECTION_WAIT_S = 5.0  # how long the primary stays paused for a replica that does not reply
 START_TIMEOUT_S = 20.0
 FIRST_ACK_NS = 2 * 10**9  # Redis replicas acknowledge once a second
 
@@ -144,23 +147,52 @@ class ReplicatedDatabase(RedisDatabase):
         assert self.starter is not None
         for shard in self._known.current.shards:
             self._known.set_primary(shard, shard.nodes[0])
-        for node in self.env.nodes:
+        # A server that the user's command starts may load data, which it discards as a replica.
+        started = self.env.nodes if self.before_replication is None else self.env.nodes[:1]
+        for node in started:
             await self.starter.start(self.spec(node))
         try:
             if not runs_models(self.env):
                 listens = partial(self.control.replies_to_get, or_error=True)
                 await self.control.wait(self.env.nodes[0], listens, "is not ready", START_TIMEOUT_S)
             await self._detect_basic_commands(required="ROLE")
+            if replicas := self.env.nodes[len(started) :]:
+                started = self.env.nodes
+                await self._start_and_inspect(replicas)
             await self.joined(self.env.nodes)
             await self.settle(START_TIMEOUT_S + self._sync_delay_s)
             if "INFO" not in self.missing_commands:
                 info = await self.control.ask(self.env.nodes[0], "INFO", "server")
                 self._record_version(parse_info_fields(info))
         except EnvironmentFailed as e:
-            for node in self.env.nodes:
+            for node in started:
                 if await self.env.state(node) == "dead":
                     raise UsageError(f"{self.version} did not start: {e}") from e
             raise
+
+    async def _start_and_inspect(self, replicas: Sequence[str]) -> None:
+        """Start nodes, and report their keys before they can synchronize. Raises `DataAtRisk`."""
+        env, primary = self.env, self.env.nodes[0]
+        assert isinstance(env, CanPause)
+        assert self.starter is not None
+        assert self.before_replication is not None
+        await env.pause(primary)
+        responsive = []
+        for node in replicas:
+            await self.starter.start(self.spec(node))
+        deadline = env.now() + int(INSPECTION_WAIT_S * 1e9)
+        for node in replicas:
+            with contextlib.suppress(EnvironmentFailed):  # it may be waiting for its primary
+                await self.control.wait(node, self.control.is_responsive, "", 0, deadline)
+                responsive.append([node])
+        try:
+            keys = await ExistingData(self.control.connection_to).count_foreign_keys(responsive)
+        except EnvironmentFailed:
+            await self.before_replication(None)
+        else:
+            if keys:
+                await self.before_replication(keys)
+        await env.resume(primary)
 
     async def _detect_basic_commands(self, required: str) -> None:
         """Probe the commands that observe nodes. Several nodes need the command `required`."""

@@ -159,9 +159,6 @@ class CustomCommandTarget(ObservedDatabase):
             await self.control.wait(
                 node, self.control.is_responsive, "is not ready", START_TIMEOUT_S
             )
-        if not self._has_started and len(nodes) > 1 and self.before_replication is not None:
-            await self.before_replication()
-        for node in nodes:
             if not self._template.replicates:
                 await self.repoint([node])
             if node in self._rejections and not self._has_started:

@@ -66,6 +66,17 @@ def test_a_risk_needs_consent_only_if_the_command_loads_data(tmp_path, redis_ser
     assert snapshot.read_bytes() == saved
 
 
+def test_a_script_as_the_binary_may_load_data(tmp_path, redis_server) -> None:
+    snapshot, script = save_keys(tmp_path / "own", redis_server, "SET a 1"), tmp_path / "server"
+    script.write_text(
+        f'#!/bin/sh\n[ "$1" != --version ] || exec {redis_server} --version\n'
+        f'exec {redis_server} "$@" --dir {snapshot.parent}\n'
+    )
+    script.chmod(0o755)
+    with pytest.raises(DataAtRisk, match="differential sends FLUSHALL"):
+        begin(tmp_path, binary=str(script), workload="differential")
+
+
 def test_data_that_is_still_loading_counts(tmp_path, redis_server) -> None:
     snapshot = save_keys(tmp_path / "own", redis_server, "MSET a 1 b 2 c 3", "SWAPDB 0 1")
     slowly = "--key-load-delay 300000 --loading-process-events-interval-bytes 1024"
@@ -79,10 +90,12 @@ def test_a_workload_does_not_overwrite_keys_with_its_prefix(tmp_path, redis_serv
         begin(tmp_path, program=command(redis_server, snapshot.parent))
 
 
-def test_a_node_with_data_does_not_become_a_replica(tmp_path, redis_server) -> None:
+@pytest.mark.parametrize("follows", ["", "[--replicaof {primary_host} {primary_port}]"])
+def test_a_node_with_data_does_not_become_a_replica(tmp_path, redis_server, follows) -> None:
     (tmp_path / "n1").mkdir()
     snapshot = save_keys(tmp_path / "n2", redis_server, "SET a 1")
-    saved, program = snapshot.read_bytes(), command(redis_server, tmp_path / "{node}")
+    saved = snapshot.read_bytes()
+    program = command(redis_server, tmp_path / "{node}", f"--repl-diskless-sync-delay 0 {follows}")
     with pytest.raises(DataAtRisk, match="a replica discards its own data"):
         begin(tmp_path, program=program, nodes=2)
     refused = pytest.raises(UsageError, match="a replica discards its own data")
@@ -121,6 +134,6 @@ def test_earlier_files_are_the_data_of_a_database_that_counts_no_keys(
     Path("test.toml").write_text(f'driver = "true"\n[database]\nstart = {argv}\n{table}\n')
     fields = {"database": read_description("test.toml"), "driver": "true", "nemesis": "kill"}
     if is_refused:
-        with pytest.raises(DataAtRisk, match=r"existing data in \S*old/log"):
+        with pytest.raises(DataAtRisk, match=r"the data in \S*old/log"):
             begin(tmp_path, **fields)
     begin(tmp_path, disposable=is_refused, **fields)

@@ -9,9 +9,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import re
+import shutil
 import sys
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 
 from harness.db import Database
 from harness.environments.protocol import CanPartition, CanStart
@@ -29,16 +32,23 @@ from harness.wording.sentences import format_count
 OVERRIDE = "or pass --disposable if the data may be lost"
 QUESTION = "Answer yes only if the data of these servers may be lost. Continue? [y/N]"
 DECLARE = "let its method destroys_data return None if it is harmless"
-MAX_LISTED_RISKS = 4  # a hunt may choose dozens of faults
+MAX_LISTED_REASONS = 4  # a hunt may choose dozens of faults
+BUNDLED_TARGETS = Path(__file__).parents[3] / "targets"
 _confirmed: set[str] = set()  # the deployments for which the user said yes, for a series of runs
 
 
 @dataclass(frozen=True)
 class Risk:
-    """How a run could destroy existing data, and how the user can avoid that."""
+    """How a run could destroy existing data, and how the user can avoid that.
 
-    what: str
-    remedy: str
+    Attributes:
+        harm: What may happen, such as "the faults may permanently erase 5 existing keys".
+        reason: Why, such as "kill can stop a server"; "" if `harm` says so.
+    """
+
+    harm: str
+    reason: str
+    remedies: tuple[str, ...]
 
 
 @dataclass(frozen=True)
@@ -56,8 +66,15 @@ class _ExistingData:
 
 def starts_users_command(spec: Spec, target: type[Database]) -> bool:
     """Return whether the user wrote the servers' command, which may name any directory."""
-    is_bundled = target.__module__.startswith("targets.")
-    return bool(spec.program or spec.database or not is_bundled)
+    file = getattr(sys.modules.get(target.__module__), "__file__", None)
+    is_bundled = Path(file or "").is_relative_to(BUNDLED_TARGETS)
+    binaries = filter(None, map(shutil.which, re.split("[,=]", spec.binary or "")))
+    return bool(spec.program or spec.database or not is_bundled or any(map(_is_script, binaries)))
+
+
+def _is_script(path: str) -> bool:
+    with open(path, "rb") as file:
+        return file.read(2) == b"#!"
 
 
 def may_hold_data(run: RunContext) -> bool:
@@ -90,17 +107,22 @@ async def spare_full_servers(run: RunContext) -> None:
         return
     memory = MemoryWatch(run)
     if await memory.may_have_limit() and (keys := memory.keys_on_full_nodes()):
-        label = format_count(keys, "existing key")
-        await _require_consent(run, [Risk(memory.lack_of_room(label), "raise maxmemory")])
+        label = _label(keys)
+        await _require_consent(run, [Risk(memory.lack_of_room(label), "", ("raise maxmemory",))])
         run.accepted_risk = None  # so that the other risks are shown too
 
 
-async def spare_future_replicas(run: RunContext) -> None:
-    """Refuse a run before started servers that hold data become replicas. Raises `DataAtRisk`."""
-    if (label := await _find_data(run)) is not None:
-        what = f"replication may permanently erase {label} (a replica discards its own data)"
-        await _require_consent(run, [Risk(what, f"pass --nodes 1, {_safe_data(run)}")])
+def spare_future_replicas(run: RunContext) -> None:
+    """Make the target's start raise `DataAtRisk` before nodes with data become replicas."""
+
+    async def confirm(keys: int | None) -> None:
+        harm = f"replication may permanently erase {_label(keys)}"
+        remedies = "pass --nodes 1", _safe_data(run)
+        await _require_consent(run, [Risk(harm, "a replica discards its own data", remedies)])
         run.accepted_risk = None  # so that the other risks are shown too
+
+    if isinstance(run.env, CanStart) and may_hold_data(run):
+        run.target.before_replication = confirm
 
 
 async def protect_existing_data(
@@ -129,7 +151,7 @@ async def protect_existing_data(
     risks = await _workload_risks(run, data.label, any_workload=any_workload and is_started)
     if shortage := memory.shortage_at_start(data.label):
         remedy = "raise maxmemory, or lower --concurrency, --rate, --keys or --value-size"
-        risks.append(Risk(shortage, remedy))
+        risks.append(Risk(shortage, "", (remedy,)))
     await _require_consent(run, [*risks, *_fault_risks(run, data, faults)])
     await _save_as_precaution(run, faults)
     if has_limit and not has_consent(run):
@@ -154,10 +176,11 @@ async def protect_from_requests(run: RunContext) -> None:
             return
         if not has_consent(run):
             raise DataAtRisk(
-                f"refused the fault {fault.name}, because {risk.what}; {risk.remedy}, or start "
-                "again with --disposable if the data may be lost"
+                f"refused the fault {fault.name}, because {_describe([risk])}; "
+                f"{', '.join(risk.remedies)}, or start again with --disposable if the data may be "
+                "lost"
             )
-        run.accepted_risk = run.accepted_risk or risk.what
+        run.accepted_risk = run.accepted_risk or _describe([risk])
 
     run.permit_fault = permit
 
@@ -182,11 +205,15 @@ async def _find_data(run: RunContext) -> str | None:
     """Return a name for the data that the servers may hold, or None if they hold none."""
     with contextlib.suppress(EnvironmentFailed):
         if (keys := await run.probes.count_foreign_keys()) is not None:
-            return format_count(keys, "existing key") if keys else None
+            return _label(keys) if keys else None
         if isinstance(run.env, CanStart):
             file = await find_earlier_file(run.env, run.folder.path)
-            return file and f"the existing data in {file}"
-    return "existing data"
+            return file and f"the data in {file}, unless ignore-files lists that file"
+    return _label(None)
+
+
+def _label(keys: int | None) -> str:
+    return format_count(keys, "existing key") if keys else "existing data"
 
 
 async def _inspect(run: RunContext, faults: Sequence[Fault]) -> _ExistingData | None:
@@ -205,7 +232,7 @@ async def _inspect(run: RunContext, faults: Sequence[Fault]) -> _ExistingData | 
 def _safe_data(run: RunContext) -> str:
     """Return the remedy for any risk."""
     if isinstance(run.env, CanStart):
-        return "let the servers keep their files in {dir}"
+        return "start the servers without data"
     return "test a copy of the data"
 
 
@@ -213,17 +240,17 @@ def _safe_data(run: RunContext) -> str:
 
 
 async def _workload_risks(run: RunContext, label: str, *, any_workload: bool) -> list[Risk]:
-    erase, safe = f"the workload may permanently erase {label}", _safe_data(run)
+    harm, safe = f"the workload may permanently erase {label}", _safe_data(run)
     if any_workload:
-        return [Risk(f"{erase} (a hunt may choose one that sends FLUSHALL)", safe)]
+        return [Risk(harm, "a hunt may choose one that sends FLUSHALL", (safe,))]
     if how := risk_of_workload(run.workload):
         remedy = DECLARE if how == UNDECLARED else "choose another workload"
-        return [Risk(f"{erase} ({run.spec.workload} {how})", f"{remedy}, {safe}")]
+        return [Risk(harm, f"{run.spec.workload} {how}", (remedy, safe))]
     # On servers that the harness starts, the prefix of the run's keys is not unique.
     is_shared = isinstance(run.env, CanStart) and run.spec.workload != APPLICATION
     if is_shared and await run.probes.may_have_keys_with(run.parts.prefix):
-        what = f"the workload may overwrite existing keys that begin with {run.parts.prefix!r}"
-        return [Risk(what, safe)]
+        reason = f"it writes keys that begin with {run.parts.prefix!r}"
+        return [Risk(f"the workload may overwrite {label}", reason, (safe,))]
     return []
 
 
@@ -261,15 +288,13 @@ def _fault_risks(run: RunContext, data: _ExistingData, faults: Iterable[Fault]) 
 def _fault_risk(
     run: RunContext, data: _ExistingData, fault: Fault, arguments: Arguments
 ) -> Risk | None:
-    erase = f"the faults may permanently erase {data.label}"
+    harm = f"the faults may permanently erase {data.label}"
     if how := risk_of_fault(fault, arguments, run.env):
         remedy = DECLARE if how == UNDECLARED else "choose other faults"
-        return Risk(f"{erase} ({fault.name} {how})", f"{remedy}, {_safe_data(run)}")
+        return Risk(harm, f"{fault.name} {how}", (remedy, _safe_data(run)))
     if data.unreplicated and _may_promote(run, fault):
-        return Risk(
-            f"{erase} in a failover ({data.unreplicated})",
-            f"let every replica synchronize, {_safe_data(run)}",
-        )
+        remedies = "let every replica synchronize", _safe_data(run)
+        return Risk(f"{harm} in a failover", data.unreplicated, remedies)
     return None
 
 
@@ -280,7 +305,7 @@ async def _require_consent(run: RunContext, risks: Sequence[Risk]) -> None:
     """Warn of the risks once, and ask at a terminal. Raises `DataAtRisk` without consent."""
     if not risks or run.accepted_risk is not None:
         return
-    what = "; ".join(risk.what for risk in risks[:MAX_LISTED_RISKS])
+    what = _describe(risks)
     if has_consent(run) or _is_interactive():
         run.begin("start")  # clears the progress line, which would overwrite the question
         run.tell(f"warning: {what}")
@@ -289,8 +314,19 @@ async def _require_consent(run: RunContext, risks: Sequence[Risk]) -> None:
                 _confirmed.add(_deployment(run))
             run.accepted_risk = what
             return
-    remedies = "; ".join(dict.fromkeys(risk.remedy for risk in risks[:MAX_LISTED_RISKS]))
+    remedies = ", ".join(dict.fromkeys(each for risk in risks for each in risk.remedies))
     raise DataAtRisk(f"refused to start, because {what}; {remedies}, {OVERRIDE}")
+
+
+def _describe(risks: Sequence[Risk]) -> str:
+    """State each harm once, with its reasons in parentheses."""
+    clauses = []
+    for harm in dict.fromkeys(risk.harm for risk in risks):
+        reasons = [risk.reason for risk in risks if risk.harm == harm and risk.reason]
+        if (unlisted := len(reasons) - MAX_LISTED_REASONS) > 0:
+            reasons[MAX_LISTED_REASONS:] = [f"and {unlisted} more"]
+        clauses.append(f"{harm} ({'; '.join(reasons)})" if reasons else harm)
+    return "; ".join(clauses)
 
 
 def _deployment(run: RunContext) -> str:

@@ -6,7 +6,6 @@ import contextlib
 import re
 import shutil
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from functools import partial
 
 from harness.db import ViolationAtStart
 from harness.environments.protocol import (
@@ -108,7 +107,7 @@ async def start_servers(
 
 async def _start_database(run: RunContext, warnings: Sequence[str]) -> None:
     """Start the database. If that fails, add the error from the log of the process concerned."""
-    run.target.before_replication = partial(spare_future_replicas, run)
+    spare_future_replicas(run)
     try:
         await run.target.start()
     except DataAtRisk:
