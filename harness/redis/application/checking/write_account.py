@@ -151,16 +151,25 @@ class WriteAccount:
         their replies never reached the application. If they differ, the result is undetermined.
         A key that the streaming check verified has no writes here, and has lost nothing.
         """
+        writes = self.answered(key, since, since if until is None else until, database)
+        found = {self.survival_of(op) for op in writes if connection in (None, op.connection)}
+        return "undetermined" if len(found) > 1 else next(iter(found), "kept")
+
+    def survival_of(self, op: AppOperation) -> Survival:
+        return self._survival.get(op.call, "undetermined")
+
+    def answered(
+        self, key: bytes, since: int, until: int, database: int | None
+    ) -> list[AppOperation]:
+        """Return the writes to a key that the database answered in an inclusive interval."""
         writes = self._by_key.get(key, [])
         start = bisect_left(writes, since, key=_COMPLETION_TIME)
-        end = bisect_left(writes, (since if until is None else until) + 1, key=_COMPLETION_TIME)
-        found: set[Survival] = {
-            self._survival.get(op.call, "undetermined")
+        end = bisect_left(writes, until + 1, key=_COMPLETION_TIME)
+        return [
+            op
             for op in writes[start:end]
-            if connection in (None, op.connection)
-            and (database is None or database_of(op.pair) == str(database))
-        }
-        return "undetermined" if len(found) > 1 else next(iter(found), "kept")
+            if database is None or database_of(op.pair) == str(database)
+        ]
 
     @cached_property
     def _by_key(self) -> dict[bytes, list[AppOperation]]:
