@@ -213,7 +213,7 @@ class ProcessManager:
         if not running.killed and running.tree.members():
             await asyncio.sleep(LOG_FLUSH_S)
         await kill_and_wait(running.tree)
-        running.log.drain()
+        running.log.finish()
         running.gone = True
 
     async def _await_exit_recorded(self, process: str) -> None:
@@ -240,13 +240,12 @@ class ProcessManager:
         return {process: self.log(process) for process in self.names()}
 
     def log(self, process: str) -> str | None:
-        """Return the log of a process; None if the file was removed, replaced or truncated."""
+        """Return the real log of a process; None if its file was removed, replaced or truncated."""
         running = self._running[process]
-        running.log.drain()
         path = self._run_dir / "logs" / running.spec.node / f"{process}.log"
         try:
+            text = running.log.read()
             found = path.stat()
-            text = path.read_bytes().decode(errors="replace")
         except OSError:
             return None
         before = self._log_stats.get(process, (found.st_ino, 0))

@@ -26,7 +26,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from harness.inputs.redaction import MIN_CHARS_IN_EVIDENCE, Redactor
+from harness.inputs.redaction import MIN_CHARS_IN_EVIDENCE, REDACTED, Redactor
 from harness.inputs.secret_rule import secrets_in_environment
 
 DIGEST: Final = r"\(redacted [0-9a-f]{10}\)"
@@ -49,7 +49,7 @@ class Redactors(NamedTuple):
     Attributes:
         output: For the output of programs that is only shown.
         evidence: For the output of programs that a check reads; see `MIN_CHARS_IN_EVIDENCE`.
-        live_logs: For a server's log, in which checks still look for words such as `master`.
+        live_logs: For the log of a running server. Its digests let checks read the real text.
         own: For everything that the harness stores or prints.
         words: For the commands of an application, with the secrets that `own` leaves.
         masking: For binary files, in which a replacement must keep the length.
@@ -101,12 +101,17 @@ def redactors() -> Redactors:
     with_formats = partial(Redactor, formats=True)
     return Redactors(
         output=with_formats(*secrets),
-        evidence=with_formats(*in_evidence),
-        live_logs=with_formats(*distinctive),
+        evidence=with_formats(*in_evidence, replacement=_by_line(lambda _: REDACTED.encode())),
+        live_logs=with_formats(*distinctive, replacement=_by_line(_digest)),
         own=with_formats(*distinctive, replacement=_digest),
         words=Redactor(*in_evidence - distinctive, replacement=_digest),
         masking=with_formats(*in_evidence, replacement=lambda found: b"*" * len(found)),
     )
+
+
+def _by_line(replacement: Callable[[bytes], bytes]) -> Callable[[bytes], bytes]:
+    """Keep the line breaks of a secret, because a history refers to a log's lines by number."""
+    return lambda found: b"\n".join(map(replacement, found.split(b"\n")))
 
 
 def _is_distinctive(secret: str) -> bool:

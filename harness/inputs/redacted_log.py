@@ -10,7 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from harness.inputs.known_secrets import redactors
+from harness.inputs.known_secrets import redactors, reveal
 from harness.inputs.redaction import Redactor
 from harness.inputs.secret_formats import unfinished_key
 
@@ -31,7 +31,7 @@ class RedactedLog:
 
     def __init__(self, path: Path, redactor: Callable[[], Redactor]) -> None:
         self._redactor, self._lock = redactor, threading.Lock()
-        self._file = path.open("ab", buffering=0)
+        self._path, self._file = path, path.open("ab", buffering=0)
         self._source: int | None = None
         self._held = b""
 
@@ -52,15 +52,31 @@ class RedactedLog:
                     return
                 self._append(os.read(self._source, CHUNK_BYTES))
 
+    def finish(self) -> None:
+        """Copy an unfinished line too. After a program's exit, a descendant may hold the pipe."""
+        self.drain()
+        with self._lock:
+            self._write(len(self._held))
+
+    def read(self) -> str:
+        """Return all output so far, with the secrets behind its digests. Raises OSError."""
+        self.drain()
+        with self._lock:
+            text = (self._path.read_bytes() + self._held).decode(errors="replace")
+        return reveal(text).encode(errors="replace").decode() if "(redacted " in text else text
+
     def _append(self, chunk: bytes) -> None:
         """Write a chunk, but hold back what may be the start of a secret. b"" ends the output."""
-        redactor, text = self._redactor(), self._held + chunk
-        end = _complete_bytes(text, redactor) if chunk else len(text)
-        self._held = text[end:]
-        with contextlib.suppress(OSError):  # on a full disk, the program must not block
-            self._file.write(redactor(text[:end]))
+        self._held += chunk
+        self._write(_complete_bytes(self._held, self._redactor()) if chunk else len(self._held))
         if not chunk:
             self._file.close()
+
+    def _write(self, end: int) -> None:
+        text, self._held = self._held[:end], self._held[end:]
+        if text:
+            with contextlib.suppress(OSError):  # on a full disk, the program must not block
+                self._file.write(self._redactor()(text))
 
     def _copy(self, source: int) -> None:
         readable = select.poll()

@@ -51,6 +51,11 @@ _PARTIAL_FORMATS: Final = {
 }
 # These prefixes also occur within words and Base64, as in `task-V1StGXR8_Z5jdHi6B-myT`.
 _COMMON_PREFIXES: Final = (b"sk-", b"AIza")
+# These prefixes also begin names, as in `npm_install...` or `sk-learn-model-of-last-week`.
+_NAME_PREFIXES: Final = (b"sk-", b"hf_", b"npm_", b"pypi-", b"ASIA")
+_REST_OF_NAME: Final = (
+    rf"(?:[a-z]{{2,12}}(?:[-_.][a-z]{{1,12}})*|(?:[-_][A-Z]{{2,12}})+){_ELLIPSIS}?"
+)
 # What precedes a word: punctuation, an escape, or a control character and the length of a string
 # in a binary format such as pickle or MessagePack.
 _BEFORE_WORD: Final = (
@@ -157,6 +162,8 @@ def _tokens(text: bytes, anchor: int) -> Iterator[tuple[int, int]]:
 def _is_token(text: bytes, start: int, prefix: bytes, rest: bytes) -> bool:
     """Return whether a match is more than the end of a word, as in `disk_test_results_2`."""
     before = text[max(0, start - _CONTEXT_BYTES) : start]
+    if prefix in _NAME_PREFIXES and _compiled(_REST_OF_NAME).fullmatch(rest):
+        return False
     if prefix in _COMMON_PREFIXES:
         return bool(re.search(_BEFORE_WORD, before)) and not re.fullmatch(_WITHIN_BASE64, before)
     return rest != rest.lower() or re.search(_BEFORE_WORD, before) is not None

@@ -202,12 +202,12 @@ def is_replaceable(path: Path) -> bool:
     Devices and pipes may not be replaced, nor may the target of a link such as /dev/stdout, which
     other processes also write to.
     """
-    shared = path.is_symlink() and path.absolute().is_relative_to("/dev")
+    shared = path.is_symlink() and str(path.absolute().parent) in ("/dev", "/dev/fd")
     return not shared and (path.is_file() or not path.exists())
 
 
 def write_whole(path: Path, text: str | bytes) -> None:
-    """Replace a file atomically, or write directly to a special file such as /dev/null.
+    """Replace a file atomically, or append to a stream such as /dev/stdout.
 
     Known secrets are removed from a text. Pass bytes only for binary data.
 
@@ -221,9 +221,16 @@ def write_whole(path: Path, text: str | bytes) -> None:
             partial.write_bytes(data)
             partial.replace(destination)
         else:
-            path.write_bytes(data)
+            _append_to_stream(path, data)
     except OSError as e:
         raise HistoryError(f"cannot write {path}: {e.strerror}") from e
+
+
+def _append_to_stream(path: Path, data: bytes) -> None:
+    """Prefer the open descriptor: after `> log`, its later output would overwrite another's."""
+    own = {"/dev/stdout": 1, "/dev/fd/1": 1, "/dev/stderr": 2, "/dev/fd/2": 2}.get(str(path))
+    with open(own or path, "ab", closefd=own is None) as stream:
+        stream.write(data)
 
 
 def plan_run(root: Path, test: str) -> Run:

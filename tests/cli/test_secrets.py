@@ -173,7 +173,7 @@ def test_a_server_that_quotes_its_refused_setting(tmp_path):
     option = f"user=alice on >{CANARY}Rule no-such-rule"
     done = harness(tmp_path, "run", "--target", "redis", "--nodes", "1", "--option", option)
     assert done.returncode > 2
-    assert "(redacted)" in "".join(log.read_text() for log in tmp_path.rglob("n1.log"))
+    assert "(redacted " in "".join(log.read_text() for log in tmp_path.rglob("n1.log"))
     assert files_with_a_secret(tmp_path) == []
 
 

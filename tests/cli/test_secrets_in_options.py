@@ -158,6 +158,6 @@ setup = "echo --client-secret {CANARY}Step"
     options = ["--workload", "set", "--time-limit", "1", "--overtime", "30", "--junit", "junit.xml"]
     done = harness(outputs, "run", inputs / "test.toml", *options)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert (outputs / "results/latest/logs/n1/n1.log").read_text().count("(redacted)") == 3
+    assert (outputs / "results/latest/logs/n1/n1.log").read_text().count("(redacted") == 3
     assert harness(outputs, "check", "results/latest").returncode == 0
     assert files_with_a_secret(outputs) == []

@@ -320,15 +320,15 @@ class KubernetesEnvironment(RealTimeEnvironment):
         slot, port = self._servers[process]
         return self._pod_logs.runs_of(slot, slot.pod.container_at(port).name)
 
-    def _redacted(self, lines: Sequence[str]) -> str:
-        """Join log lines. Start-up scripts of charts often print passwords."""
+    def _joined(self, lines: Sequence[str]) -> str:
+        """Join log lines, and learn the passwords, which start-up scripts of charts often print."""
         login = self._credentials
         learn(each and each.strip() for each in (login.password, login.sentinel_password))
-        return redact_evidence("".join(f"{line}\n" for line in lines))
+        return "".join(f"{line}\n" for line in lines)
 
     def _log_of(self, process: str) -> str:
         runs = self._runs_of(process)
-        return self._redacted([line.partition(" ")[2] for run in runs for line in run.lines])
+        return self._joined([line.partition(" ")[2] for run in runs for line in run.lines])
 
     async def log_tail(self, process: str, lines: int = 2) -> str:
         return tail(self._log_of(process), lines)
@@ -354,7 +354,7 @@ class KubernetesEnvironment(RealTimeEnvironment):
         except ApiError as e:
             files["pod-events"] = [f"cannot list the events: {e}"]
         for name, lines in files.items():
-            (self._logs / f"{name}.log").write_text(self._redacted(lines))
+            (self._logs / f"{name}.log").write_text(redact_evidence(self._joined(lines)))
 
     def blind_spots(self) -> Iterator[BlindSpot]:
         deselected = self._tracker.deselected.values()

@@ -14,7 +14,7 @@ from itertools import takewhile
 from typing import Final, NamedTuple
 
 from harness.history.events import Crashed, CrashKind
-from harness.inputs.known_secrets import redact_evidence
+from harness.inputs.known_secrets import conceal, conceal_words, redact_evidence
 
 UNKNOWN_CAUSE: Final = "an unrecorded cause"
 MAX_QUOTE_CHARS: Final = 200
@@ -334,8 +334,8 @@ def without_timestamp(line: str) -> str:
 
 
 def quote_log_line(line: str) -> str:
-    """Return a log line as messages quote it: short, and without secrets."""
-    return " ".join(redact_evidence(line).split())[:MAX_QUOTE_CHARS]
+    """Return a log line as messages quote it: short, and with digests that a check can undo."""
+    return " ".join(conceal_words(conceal(line)).split())[:MAX_QUOTE_CHARS]
 
 
 def _explains_exit(report: _LoggedCrash, lines: Sequence[str], exit_signal: str | None) -> bool:

@@ -129,7 +129,7 @@ class UserProgram:
             yield process
         finally:
             await _terminate(process)
-            log.drain()
+            log.finish()
             await self._guard(process.pid, False)
 
     def log(self, line: bytes) -> None:
