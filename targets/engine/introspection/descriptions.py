@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from harness.redis.resp import NIL_ARRAY, Map, Members, Simple
+from harness.redis.resp import Map, Members, Simple
 from targets.engine.introspection.documentation import command_docs_entry, command_tips
 from targets.engine.introspection.permissions import categories_of
 from targets.engine.table import CommandSpec
@@ -46,7 +46,7 @@ def _docs_entry(table: Table, name: bytes) -> Map:
 def _info_entry(table: Table, name: bytes) -> Any:
     entry = table.get(name)
     if entry is None:
-        return NIL_ARRAY
+        return None
     flags = Members(Simple(flag.encode()) for flag in entry.flags)
     categories = Members(Simple(f"@{each}".encode()) for each in categories_of(entry))
     parts = [_info_entry(table, part) for part in _subcommands(table, name)]
@@ -56,7 +56,7 @@ def _info_entry(table: Table, name: bytes) -> Any:
         flags,
         *entry.keys,
         categories,
-        list(command_tips(entry.name)),
-        [],
-        parts,
+        Members(command_tips(entry.name)),
+        Members(),
+        parts or Members(),  # Redis sends an array of subcommands, but an empty set
     ]

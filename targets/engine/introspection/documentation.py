@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from functools import cache
 from typing import Any, Final
 
-from harness.redis.resp import Map, Simple
+from harness.redis.resp import Map, Members, Simple
 from targets.engine.introspection.syntax import GROUPS, RANDOM, UNORDERED
 
 Argument = dict[str, Any]
@@ -161,7 +161,7 @@ def _argument_reply(argument: Argument) -> Map:
     if "token" in argument:
         result.append((b"token", argument["token"].encode()))
     if "flags" in argument:
-        result.append((b"flags", [Simple(flag.encode()) for flag in argument["flags"]]))
+        result.append((b"flags", Members(Simple(flag.encode()) for flag in argument["flags"])))
     if "arguments" in argument:
         result.append((b"arguments", list(map(_argument_reply, argument["arguments"]))))
     return result

@@ -41,6 +41,9 @@ def to_lua(lua: Any, reply: Any, protocol: int) -> Any:
         return lua.table_from({b"err": str(reply).encode("utf-8", "surrogateescape")})
     if kind is Double or kind is Formatted:
         return lua.table_from({b"double": float(reply)})
+    if kind is Verbatim:
+        text = lua.table_from({b"format": reply[:3], b"string": reply[4:]})
+        return lua.table_from({b"verbatim_string": text})
     if kind is Map or kind is ByName:
         fields = {to_lua(lua, name, 3): to_lua(lua, value, 3) for name, value in reply}
         return lua.table_from({b"map": lua.table_from(fields)})

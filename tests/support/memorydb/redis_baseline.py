@@ -31,7 +31,8 @@ def port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
     bus.bind(("127.0.0.1", 0))
     bus_port = str(bus.getsockname()[1])
     bus.close()
-    with redis_server(folder, "--cluster-enabled", "yes", "--cluster-port", bus_port) as number:
+    cluster = "--cluster-enabled", "yes", "--cluster-port", bus_port
+    with redis_server(folder, *cluster, "--enable-debug-command", "local") as number:
         redis = Redis(number)
         redis.call("CLUSTER", "ADDSLOTSRANGE", "0", "16383")
         while b"cluster_state:ok" not in redis.call("CLUSTER", "INFO"):

@@ -38,11 +38,13 @@ class NodeConnection(asyncio.Protocol):
         self._parser = hiredis.Reader(replyError=hiredis.ReplyError)
         self._activity = asyncio.Event()
         self._closed = False
+        self.received = bytearray()  # the replies with their wire types, which the parser drops
 
     def connection_made(self, transport: Any) -> None:
         self._transport = transport
 
     def data_received(self, data: bytes) -> None:
+        self.received += data
         self._parser.feed(data)
         self._activity.set()
 

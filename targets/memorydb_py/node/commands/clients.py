@@ -13,6 +13,7 @@ from targets.memorydb_py.node.commands.table import (
     add_container,
     as_command_handler,
     disconnect,
+    text_reply,
 )
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
@@ -77,7 +78,7 @@ def _client_setinfo(node: Node, session: Connection, command: Command) -> None:
 @COMMANDS.command("CLIENT|INFO", 2, _FLAGS)
 def _client_info(node: Node, session: Connection, command: Command) -> None:
     """Return the state of this connection."""
-    session.reply(_client_list_line(node, session, command).encode())
+    session.reply(text_reply(_client_list_line(node, session, command)))
 
 
 @COMMANDS.command("CLIENT|LIST", -2, _ADMIN_FLAGS)
@@ -101,7 +102,7 @@ def _client_list(node: Node, session: Connection, command: Command) -> None:
         for client in node.sessions.values()
         if is_selected(client)
     ]
-    session.reply("".join(lines).encode())
+    session.reply(text_reply("".join(lines)))
 
 
 def _client_type_filter(argument: bytes) -> Filter:

@@ -12,7 +12,7 @@ from harness.redis.resp import OK, Command, Error, Map
 from harness.topology import SLOTS, slot_of
 from targets.engine.parsing import integer
 from targets.engine.protocol import SlotIndex
-from targets.memorydb_py.node.commands.table import Commands, add_container, may_be_slow
+from targets.memorydb_py.node.commands.table import Commands, add_container, may_be_slow, text_reply
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
 
@@ -129,7 +129,7 @@ def _cluster_slots(node: Node) -> Any:
             if not node.cluster.is_connected(name) and name != leader_of(node, shard):
                 continue
             host, port = node.cluster.addresses[name]
-            nodes.append([host.encode(), port, node_id(name), []])
+            nodes.append([host.encode(), port, node_id(name), Map()])
         if nodes:
             slot_ranges.append([first, last, *nodes])
     return slot_ranges
@@ -191,7 +191,7 @@ def _cluster_nodes(node: Node) -> Any:
             f"{node_id(name).decode()} {host}:{port}@{port} {flags} {primary} 0 0 "
             f"{_shard_epoch(node, shard)} {state}{slots}\n"
         )
-    return "".join(lines).encode()
+    return text_reply("".join(lines))
 
 
 def _shard_epoch(node: Node, shard: str) -> int:
@@ -217,7 +217,7 @@ def _cluster_info(node: Node) -> Any:
         "cluster_current_epoch": node.shard.progress.epoch,
         "cluster_my_epoch": node.shard.progress.epoch,
     }
-    return "".join(f"{key}:{value}\r\n" for key, value in fields.items()).encode()
+    return text_reply("".join(f"{key}:{value}\r\n" for key, value in fields.items()))
 
 
 @COMMANDS.command("CLUSTER|FORGET", 3, "admin no_async_loading stale")

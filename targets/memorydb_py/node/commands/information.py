@@ -9,7 +9,7 @@ from typing import Any
 from harness.redis.resp import Command
 from targets.engine.protocol import ScriptingEngine
 from targets.engine.version import reported_redis_version
-from targets.memorydb_py.node.commands.table import Commands
+from targets.memorydb_py.node.commands.table import Commands, text_reply
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
 
@@ -268,4 +268,4 @@ def _info_command(node: Node, session: Connection, command: Command) -> None:
     # The harness's first probe on a connection is a plain INFO.
     if not sections or "positions" in sections:
         session.positions = []
-    session.reply(text.encode())
+    session.reply(text_reply(text))

@@ -7,7 +7,12 @@ from typing import Any
 from harness.redis.resp import OK, Command, Error, Map
 from targets.engine.parsing import integer, quote_for_error
 from targets.engine.table import wrong_subcommand_args
-from targets.memorydb_py.node.commands.table import Commands, add_container, as_command_handler
+from targets.memorydb_py.node.commands.table import (
+    Commands,
+    add_container,
+    as_command_handler,
+    text_reply,
+)
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
 
@@ -98,7 +103,7 @@ def _latency_graph(node: Node, session: Connection, command: Command) -> bytes:
         f"{now_s - s:>6} s ago {'#' * (MAX_BAR_WIDTH * ms // high)} {ms}"
         for s, ms in spikes.samples
     ]
-    return "".join(f"{line}\n" for line in lines).encode()
+    return text_reply("".join(f"{line}\n" for line in lines))
 
 
 @COMMANDS.command("LATENCY|DOCTOR", 2, _ADMIN_FLAGS)
@@ -111,7 +116,7 @@ def _latency_doctor(node: Node, session: Connection, command: Command) -> None:
     ]
     off = not node.settings.latency_monitor_threshold
     none = "Latency is not monitored: set latency-monitor-threshold.\n" if off else "No spikes.\n"
-    session.reply(("".join(lines) or none).encode())
+    session.reply(text_reply("".join(lines) or none))
 
 
 @COMMANDS.command("LATENCY|HISTOGRAM", -2, _ADMIN_FLAGS)

@@ -8,7 +8,12 @@ from harness.redis.resp import OK, Command, Double, Error, Map, Simple
 from targets.engine.parsing import integer
 from targets.engine.table import ONE
 from targets.memorydb_py.node.commands.information import VERSION, emulated_redis_version
-from targets.memorydb_py.node.commands.table import Commands, add_container, as_command_handler
+from targets.memorydb_py.node.commands.table import (
+    Commands,
+    add_container,
+    as_command_handler,
+    text_reply,
+)
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
 
@@ -41,15 +46,14 @@ def _memory_stats(node: Node, session: Connection, command: Command) -> None:
 def _memory_doctor(node: Node, session: Connection, command: Command) -> None:
     """Return a human-readable summary of the process's memory usage."""
     usage = node.context.usage()
-    session.reply(
-        b"The node has %d MB, and had %d at most.\n" % (usage.memory >> 20, usage.memory_peak >> 20)
-    )
+    now, peak = usage.memory >> 20, usage.memory_peak >> 20
+    session.reply(text_reply(f"The node has {now} MB, and had {peak} at most.\n"))
 
 
 @COMMANDS.command("MEMORY|MALLOC-STATS", 2)
 def _memory_malloc_stats(node: Node, session: Connection, command: Command) -> None:
     """Return the message that Redis returns when it is built without jemalloc."""
-    session.reply(b"Stats not supported for the current allocator")
+    session.reply(text_reply("Stats not supported for the current allocator"))
 
 
 @COMMANDS.command("MEMORY|PURGE", 2)
@@ -83,7 +87,7 @@ def _module_list(node: Node, session: Connection, command: Command) -> None:
 def _lolwut_command(node: Node, session: Connection, command: Command) -> bytes:
     if len(command) > 2 and command[1].upper() == b"VERSION":
         integer(command[2])
-    return f"memorydb_py {VERSION}, Redis ver. {emulated_redis_version(node)}\n".encode()
+    return text_reply(f"memorydb_py {VERSION}, Redis ver. {emulated_redis_version(node)}\n")
 
 
 @COMMANDS.command("ASKING", 1, "fast")

@@ -7,12 +7,17 @@ from collections.abc import Callable, Iterable
 from functools import wraps
 from typing import Any
 
-from harness.redis.resp import Command, Error, Simple
+from harness.redis.resp import Command, Error, Simple, Verbatim
 from targets.engine.table import Table, find
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node, Run
 
 Commands = Table[Run]
+
+
+def text_reply(text: str) -> Verbatim:
+    """Return a report for a human reader, which is a verbatim string in RESP3."""
+    return Verbatim(b"txt:" + text.encode())
 
 
 def as_command_handler(reply_to: Callable[[Node, Connection, Command], Any]) -> Run:
