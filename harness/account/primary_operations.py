@@ -18,8 +18,8 @@ from harness.account.service import ServiceState
 from harness.account.shards import Shards
 from harness.account.write_outages import WriteOutages, program_finder
 from harness.history.columns import OPEN
-from harness.history.events import Settled
-from harness.history.operations import Op, Pair
+from harness.history.events import Doubt, Settled
+from harness.history.operations import CRASHED, Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.table import OperationTable, aspect_of
 from harness.history.values.routine_failures import (
@@ -35,7 +35,7 @@ PartsOf = Callable[[Pair], Sequence[Pair]]
 
 
 class PrimaryOperations:
-    """The operations meant for the primary, without routine failures.
+    """The operations meant for the primary, without routine failures and bugs of the client.
 
     Attributes:
         with_final: All such operations. The other tables exclude the final operations.
@@ -60,6 +60,8 @@ class PrimaryOperations:
         table = recorded.table.where(
             lambda p: p.invoke.node is None and not is_routine_failure(p.done or p.invoke)
         )
+        if any(each.what.what.startswith(CRASHED) for each in recorded.events.of(Doubt)):
+            table = table.where(lambda p: not (p.done and CRASHED in (p.done.error or "")))
         if parts_of is not None:
             table = OperationTable.of(
                 [part for p in table for part in (parts_of(p) if recorded.on_primary(p) else [p])]

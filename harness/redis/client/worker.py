@@ -32,6 +32,7 @@ from harness.redis.client.write_concern import (
     with_write_concern,
 )
 from harness.redis.info import unique_run_id
+from harness.running.execution.client_bugs import is_programming_error
 from harness.running.execution.worker import Worker, WorkerOptions, fail_unsent_operation
 from harness.workloads.base import Workload
 
@@ -198,11 +199,14 @@ class RedisWorker(Worker):
             )
         return done
 
+    def _is_bug(self, error: Exception) -> bool:
+        return is_programming_error(error, self._workload)
+
     async def _complete_after_error(
         self, op: Op, node: str, client: Client, error: Exception
     ) -> Op:
         if not isinstance(error, rx.RedisError | OSError | EOFError | WrongReply):
-            raise error  # a bug in the workload, which the interpreter records
+            raise error  # the interpreter records a crash of the client
         self._forget_route(op, node)
         # Some servers close the connection when they have no primary.
         if not isinstance(error, rx.ResponseError) or isinstance(error, rx.ClusterDownError):

@@ -38,6 +38,7 @@ from harness.inputs.refused_logins import Refusal
 from harness.random_streams import stream
 from harness.running.building.assembly import workload_for
 from harness.running.context import RunContext
+from harness.running.execution.client_bugs import ClientBug, ClientBugs
 from harness.running.execution.clients import WorkerFactory
 from harness.running.execution.compatibility import compatibility_of
 from harness.running.execution.interpreter import Interpreter
@@ -117,6 +118,7 @@ class _FinalReport(msgspec.Struct):
 
     other_keys: list[str] = []
     refused_logins: list[Refusal] = []
+    bugs: list[ClientBug] = []
     error: str = ""
 
 
@@ -187,6 +189,8 @@ async def _supervise(run: RunContext, child: _ClientProcess, healing: Concurrent
     if report.error:
         raise EnvironmentFailed(f"a client process failed: {report.error}")
     run.keys.update(dict.fromkeys(report.other_keys))
+    for bug in report.bugs:
+        run.client_bugs.add(bug)
     if run.credentials.refusals:
         run.credentials.refusals.intervals.extend(report.refused_logins)
 
@@ -307,7 +311,8 @@ async def _run_clients(
     workload = workload_for(run.parts, local_spec, run.folder.path)
     if (servers := compatibility_of(run)) is not None:
         servers.adapt(workload)
-    clients = WorkerFactory(replace(run.parts, workload=workload), workload.keys_of)
+    bugs = ClientBugs()
+    clients = WorkerFactory(replace(run.parts, workload=workload), workload.keys_of, bugs)
     writer = HistoryWriter(file)
 
     def record(op: Op) -> None:
@@ -351,6 +356,7 @@ async def _run_clients(
         channel_writer.close()
         writer.close()
     report.other_keys = list(workload.other_keys())
+    report.bugs = list(bugs.found.values())
     if run.credentials.refusals:
         report.refused_logins = run.credentials.refusals.intervals
 

@@ -15,6 +15,7 @@ from harness.environments.protocol import runs_models
 from harness.history.operations import Op
 from harness.random_streams import stream
 from harness.running.building.assembly import RunParts
+from harness.running.execution.client_bugs import ClientBugs
 from harness.running.execution.worker import (
     MAX_CONNECTING,
     ConnectLimit,
@@ -44,9 +45,13 @@ class WorkerFactory:
 
     Args:
         keys_of: Returns the keys that an operation uses.
+        bugs: Collects the programming errors in the workers' clients.
     """
 
-    def __init__(self, parts: RunParts, keys_of: Callable[[Op], Sequence[str]]) -> None:
+    def __init__(
+        self, parts: RunParts, keys_of: Callable[[Op], Sequence[str]], bugs: ClientBugs
+    ) -> None:
+        self._bugs = bugs
         self._parts = parts
         self._keys_of = keys_of
         self._routing = routing_of(parts.spec, parts.target)
@@ -89,6 +94,7 @@ class WorkerFactory:
             wait_of=wait_test(parts.workload) if awaits_results else None,
             keys_of=self._keys_of,
             prefix=parts.prefix,
+            bugs=self._bugs,
             leaderless=self._routing == "any",
             number=node_number(worker, concurrency, len(parts.env.nodes)),
             rotates=self._is_final,
@@ -107,6 +113,7 @@ class WorkerFactory:
             timeout_s=max(MIN_EXAMINATION_TIMEOUT_S, self._timeout_s(0)),
             keys_of=self._keys_of,
             prefix=parts.prefix,
+            bugs=self._bugs,
             leaderless=node is not None,
             number=0 if node is None else parts.env.nodes.index(node),
         )
@@ -122,6 +129,7 @@ class WorkerFactory:
             timeout_s=max(MIN_EXAMINATION_TIMEOUT_S, parts.spec.timeout_s or 0),
             keys_of=parts.workload.keys_of,
             prefix=parts.prefix,
+            bugs=self._bugs,
         )
         return parts.worker(parts.target, parts.workload, options)
 

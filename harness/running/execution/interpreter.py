@@ -15,8 +15,8 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 from harness.generators import Context, Generator, Later, Nothing
-from harness.history.operations import CRASHED, NEMESIS, Op, unclassified
-from harness.inputs import user_errors as users_code
+from harness.history.operations import NEMESIS, Op, unclassified
+from harness.running.execution.client_bugs import describe_crash
 
 # A generator may begin its next phase for the last worker that is asked, and then have operations
 # only for the others. Each phase can therefore need another pass over the workers. The limit stops
@@ -44,8 +44,7 @@ Stream = Callable[[str], random.Random]
 
 def crashed_completion(op: Op, error: Exception) -> Op:
     """Return the completion of an operation whose client raised an unexpected exception."""
-    cause = users_code.locate_user_error(error) or users_code.describe_exception(error)
-    return op.completed("info", error=unclassified(f"{CRASHED}: {cause}")[:200])
+    return op.completed("info", error=unclassified(describe_crash(error))[:200])
 
 
 class GeneratorStuck(Exception):

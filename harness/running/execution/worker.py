@@ -3,7 +3,7 @@
 Verdicts depend on the difference between `fail` (the operation had no effect) and `info` (it may
 have had one). Connecting and invoking are therefore separate steps: an error before the operation
 is sent is `fail`, and an error afterwards is `info`, unless the operation only reads or the error
-is definite. No operation is retried.
+is definite. A programming error in the client is never definite. No operation is retried.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ from harness.history.operations import Op, OpType, wrong_reply
 from harness.host import Address
 from harness.inputs import user_errors as users_code
 from harness.points import sometimes
+from harness.running.execution.client_bugs import ClientBugs, describe_crash, is_programming_error
 from harness.running.execution.deadline import Deadline
 from harness.spec import Spec
 from harness.topology import Shard, Topology, slot_of
@@ -109,6 +110,7 @@ class WorkerOptions:
         limit: Limits concurrent connection attempts. Shared by all workers of the run.
         framing: The random stream that varies how requests are sent. None disables the variation.
         wait_of: If set, an operation's timeout outlasts its deliberate wait by `WAIT_MARGIN_S`.
+        bugs: Collects the programming errors in clients. Shared by all workers of the run.
     """
 
     host: str
@@ -123,6 +125,7 @@ class WorkerOptions:
     limit: ConnectLimit = field(default_factory=ConnectLimit)
     framing: random.Random | None = None
     wait_of: WaitOf | None = None
+    bugs: ClientBugs = field(default_factory=ClientBugs)
 
 
 class Worker:
@@ -161,7 +164,7 @@ class Worker:
                 await self._get_open_client(node, readonly=False)
 
     async def invoke(self, op: Op, /) -> Op:
-        """Perform an operation and return its completion."""
+        """Perform an operation and return its completion. Raises a crashed client's exception."""
         node = None
         try:
             node = await self._route(op)
@@ -170,7 +173,12 @@ class Worker:
             self._forget_route(op, node)
             await asyncio.sleep(BACKOFF_S)
             return fail_unsent_operation(op, e)
-        return await self._send(op, node, client)
+        try:
+            return await self._send(op, node, client)
+        except Exception as e:
+            if self._is_bug(e):
+                self._options.bugs.report(e)
+            raise
 
     async def close(self) -> None:
         for node, _ in list(self._clients):
@@ -310,7 +318,8 @@ class Worker:
         database = self._database
         address = database.env.address(node, seen_from=self._options.host)
         options = self._client_options(node, readonly)
-        return _GuardedClient(database.clients[self._workload.name], address, options)
+        kind = database.clients[self._workload.name]
+        return _GuardedClient(kind, address, options, self._options.bugs)
 
     def _client_options(self, node: str, readonly: bool) -> ClientOptions:
         database = self._database
@@ -332,11 +341,18 @@ class Worker:
     def _is_open(self, client: Client) -> bool:
         return True  # a client is discarded after any error
 
+    def _is_bug(self, error: Exception) -> bool:
+        """Return whether an exception that escaped from an operation is a programming error."""
+        return True  # `_complete_after_error` has handled the errors of the database
+
     async def _complete_after_error(
         self, op: Op, node: str, client: Client, error: Exception
     ) -> Op:
         """Return the completion of an operation whose client raised an exception."""
         self._forget_route(op, node)
+        if isinstance(client, _GuardedClient) and client.is_bug(error):
+            await asyncio.sleep(BACKOFF_S)
+            raise error
         definite = op.f in self._workload.reads or client.is_definite(error)
         await self._disconnect(node)
         await asyncio.sleep(BACKOFF_S)
@@ -400,9 +416,12 @@ def _describe_error(error: Exception) -> str:
 class _GuardedClient(Client):
     """Wraps a user's client, so that none of its errors can end or stall the run."""
 
-    def __init__(self, kind: type[Client], address: Address, options: ClientOptions) -> None:
+    def __init__(
+        self, kind: type[Client], address: Address, options: ClientOptions, bugs: ClientBugs
+    ) -> None:
         super().__init__(address, options)
-        self._kind = kind
+        self._kind, self._bugs = kind, bugs
+        self._has_opened = False
         # A placeholder. `open` creates the user's client, so that errors of its constructor are
         # caught.
         self._inner = Client(address, options)
@@ -414,11 +433,14 @@ class _GuardedClient(Client):
                 async with asyncio.timeout(self.options.timeout_s):
                     await self._inner.open()
         except Exception as e:
+            if is_bug := self.is_bug(e):
+                self._bugs.report(e)
             await self.close()
-            raise ConnectFailed(_describe_error(e)) from e
+            raise ConnectFailed(describe_crash(e)[:160] if is_bug else _describe_error(e)) from e
         except asyncio.CancelledError:
             await self.close()
             raise
+        self._has_opened = True
 
     async def invoke(self, op: Op, /) -> Op:
         await asyncio.sleep(0)  # a client that never suspends would starve the nemesis
@@ -427,9 +449,29 @@ class _GuardedClient(Client):
             return await self._inner.invoke(copy.deepcopy(op))
 
     async def close(self) -> None:
-        with contextlib.suppress(Exception), _convert_exit_to_error():
-            async with asyncio.timeout(self.options.timeout_s):
-                await self._inner.close()
+        try:
+            with _convert_exit_to_error():
+                async with asyncio.timeout(self.options.timeout_s):
+                    await self._inner.close()
+        except Exception as e:
+            # After a failed `open`, the attributes that `close` uses may not exist.
+            if self._has_opened and self.is_bug(e):
+                self._bugs.report(e)
+
+    def is_bug(self, error: Exception) -> bool:
+        """Return whether an exception is a programming error that the client has not declared.
+
+        An `is_definite` that accepts any exception, as before a commit, declares none.
+        """
+        if not is_programming_error(error, self._inner):
+            return False
+        return not self._declares(error) or self._declares(Exception())
+
+    def _declares(self, error: Exception) -> bool:
+        try:
+            return self.is_definite(error)
+        except Exception:  # it may expect the attributes of a library's exceptions
+            return False
 
     def is_definite(self, error: Exception, /) -> bool:
         # An async method would return a coroutine, which is truthy, so every error would count as

@@ -19,6 +19,7 @@ from harness.nemesis.partition import PartitionClient
 from harness.nemesis.protocol import DrawContext
 from harness.running.building.assembly import RunParts, assemble
 from harness.running.building.plan import complete_plan, generate_plan
+from harness.running.execution.client_bugs import ClientBugs
 from harness.running.execution.clients import WorkerFactory
 from harness.spec import Spec
 from tests.support.exploration import seeds
@@ -92,7 +93,7 @@ def test_a_client_partition_blocks_a_client_whichever_node_is_primary(
     tmp_path: Path, clients: str, nodes: int, concurrency: int
 ) -> None:
     parts = job(tmp_path, "redis-model", clients=clients, nodes=nodes, concurrency=concurrency)
-    factory = WorkerFactory(parts, parts.workload.keys_of)
+    factory = WorkerFactory(parts, parts.workload.keys_of, ClientBugs())
     workers = [factory.of(number)._options for number in range(concurrency)]
     used = {
         (each.host, parts.env.nodes[each.number % nodes] if each.leaderless else "primary")

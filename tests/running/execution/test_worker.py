@@ -91,7 +91,7 @@ def client_class_returning(result: Callable[[Op], Any]) -> type[Client]:
 ACCEPTING_CLIENT = client_class_returning(lambda op: op.completed("ok"))
 ERRORS = [
     OSError("reset"),
-    KeyError("port"),
+    RuntimeError("no leader"),
     TimeoutError(),
     SystemExit(3),
     asyncio.CancelledError(),
