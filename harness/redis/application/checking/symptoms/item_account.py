@@ -39,6 +39,7 @@ class Entry(NamedTuple):
     item: ItemIncident
     outcome: Outcome
     is_tolerated: bool = False
+    queue: QueueBalance | None = None
 
     @property
     def may_be_lost_in_delivery(self) -> bool:
@@ -68,7 +69,7 @@ class ItemAccount:
                 undetermined=queue.omitted,
             )
             for item, outcome in self._outcomes(queue):
-                self.entries.append(Entry(item, outcome, self.may_lose(queue.raw_key)))
+                self.entries.append(Entry(item, outcome, self.may_lose(queue.raw_key), queue))
                 totals[outcome] += 1
             self._totals.append((queue, totals))
 
@@ -112,7 +113,7 @@ class ItemAccount:
                     "crc32": item.crc32,
                     "added_s": item.added / 1e9,
                 }
-                for item, outcome, _ in listed[:MAX_LISTED_ITEMS]
+                for item, outcome, *_ in listed[:MAX_LISTED_ITEMS]
             ],
         }
 

@@ -30,6 +30,7 @@ from harness.redis.application.checking.symptoms.base import (
     symptom,
     with_deadline,
 )
+from harness.redis.application.checking.symptoms.discarded_items import discarded_items
 from harness.redis.application.checking.symptoms.item_account import MAX_LISTED_QUEUES, ItemAccount
 from harness.redis.application.checking.symptoms.recovery import (
     Fault,
@@ -111,10 +112,24 @@ class _ItemCheck(AccountCheck):
 
 
 class LostItems(_ItemCheck):
-    """Checks that every item that was taken from a queue reached a client."""
+    """Checks that every item that was taken from a queue reached a client.
+
+    The items that the database lost are no fault of the application, so they count only in the
+    strict result.
+    """
 
     section = "lost-items"
     limited_by = "items"
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        verdict, activity = super().check(recorded), activity_of(recorded)
+        if verdict.valid is False or not (activity and activity.whole and activity.items):
+            return verdict
+        entries = self.account(activity, Recovery(recorded, activity)).entries
+        strict = discarded_items(activity.items, entries, self._analyzer.of(recorded))
+        if strict is not None and (verdict.valid is True or strict.valid is False):
+            verdict.strict = strict
+        return verdict
 
     def symptoms(self, activity: ClientActivity, recovery: Recovery) -> Iterator[Symptom]:
         groups = defaultdict(list)

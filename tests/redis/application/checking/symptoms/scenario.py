@@ -174,6 +174,9 @@ class Scenario:
     def survival(self, key, since, until, database):
         return self.discarded[1] if since < ns(self.discarded[0]) else "kept"
 
+    def answered(self, key, since, until, database):
+        return []
+
 
 def drop_reply(run, time, command, reply):
     """Send a command on a new connection, which breaks before the reply is delivered."""

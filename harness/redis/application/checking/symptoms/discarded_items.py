@@ -1,0 +1,122 @@
+"""The result of `lost-items` if the user names it: the database must not lose items either.
+
+Adding a job and completing it often write the same keys, so no key pattern separates them. The
+ledger does: only the write that added an unreceived item is compared with the loss policy.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from harness.checkers.verdict import UNKNOWN
+from harness.history.event_types.client_activity import ItemIncident, ItemSummary
+from harness.history.results import StrictResult
+from harness.history.schema.reasons import Reason
+from harness.redis.application.checking.analysis import Analysis
+from harness.redis.application.checking.loss_effects import LostWrite
+from harness.redis.application.checking.operations import AppOperation
+from harness.redis.application.checking.symptoms.base import secs
+from harness.redis.application.checking.symptoms.item_account import Entry
+from harness.redis.application.checking.tolerated_losses import classify_losses
+from harness.redis.application.checking.write_account import FATES, WriteAccount
+from harness.wording.sentences import format_count, join_with_and
+
+MAX_NAMED_QUEUES: Final = 3
+_ADDITIONS: Final = frozenset({"LINSERT", "LPUSH", "LPUSHX", "RPUSH", "RPUSHX", "XADD", "ZADD"})
+
+
+def discarded_items(
+    summary: ItemSummary, entries: Sequence[Entry], analysis: Analysis
+) -> StrictResult | None:
+    """Return the result if the database may have lost items without permission; otherwise None."""
+    if summary.balances is None:
+        return _without_balances(analysis) if summary.queues else None
+    additions = [
+        (entry, _doubtful_additions(entry, analysis.account))
+        for entry in entries
+        if entry.outcome in ("lost_by_database", "undetermined")
+    ]
+    forbidden, unmeasured = _untolerated((op for _, ops in additions for op in ops), analysis)
+    lost, doubtful = list[ItemIncident](), list[ItemIncident]()
+    for entry, writes in additions:
+        calls = {op.call for op in writes}
+        if entry.outcome == "lost_by_database" and calls & forbidden:
+            lost.append(entry.item)
+        elif calls & forbidden or calls & unmeasured:
+            doubtful.append(entry.item)
+    if lost:
+        why = (
+            f"the database lost {_describe(lost)}; no client received "
+            f"{'them' if lost[1:] else 'it'}, and no option tolerates the loss"
+        )
+        return StrictResult(valid=False, why=why, evidence={"lost_not_tolerated": len(lost)})
+    if doubtful:
+        why = (
+            f"no client received {_describe(doubtful)}, and the recording does not rule out a "
+            "loss by the database that no option tolerates"
+        )
+        return StrictResult(valid=UNKNOWN, why=why, reasons=(Reason.INSUFFICIENT_EVIDENCE,))
+    return None
+
+
+def _describe(items: Sequence[ItemIncident]) -> str:
+    keys = join_with_and(sorted({each.key for each in items}), MAX_NAMED_QUEUES)
+    first = secs(min(each.added for each in items))
+    return f"{format_count(len(items), 'item')} of {keys} (first added at {first})"
+
+
+def _doubtful_additions(entry: Entry, account: WriteAccount) -> list[AppOperation]:
+    """Return the writes that added an item's payload, unless the database retained them."""
+    item, queue = entry.item, entry.queue
+    if queue is None or item.answered is None:  # no producer received an acknowledgement
+        return []
+    answered = account.answered(queue.raw_key.encode("latin-1"), *item.answered, queue.database)
+    writes = list(filter(_may_add_items, answered))
+    # The interval spans all additions of the payload, and so may include those of other payloads.
+    own = [op for op in writes if _has_argument(op, item.crc32)]
+    if not own:  # the history does not show the payload as text
+        at_ends = {op.value.args for op in writes if op.completion_time in item.answered}
+        own = [op for op in writes if op.value.args in at_ends]
+    return [op for op in own if account.survival_of(op) != "kept"]
+
+
+def _may_add_items(op: AppOperation) -> bool:
+    names = (str(args[0]).upper() for args in op.value.commands)
+    return op.is_scripted or not _ADDITIONS.isdisjoint(names)
+
+
+def _has_argument(op: AppOperation, crc32: int | None) -> bool:
+    return any(
+        zlib.crc32(str(arg).encode()) == crc32 for args in op.value.commands for arg in args[2:]
+    )
+
+
+def _untolerated(writes: Iterable[AppOperation], analysis: Analysis) -> tuple[set[int], set[int]]:
+    """Return the calls whose loss is forbidden, and those whose loss window is unknown."""
+    lost = [LostWrite(op, op) for op in {op.call: op for op in writes}.values()]
+    if not lost:
+        return set(), set()
+    # A loss window spans all writes that a failover lost, not only the additions.
+    others = analysis.losses
+    lost += [*others.violations, *others.within_limit, *others.unmeasured]
+    losses, _ = classify_losses(analysis.policy, lost, {})
+    return {e.write.call for e in losses.violations}, {e.write.call for e in losses.unmeasured}
+
+
+def _without_balances(analysis: Analysis) -> StrictResult | None:
+    """Decide a run whose ledger does not identify the additions of unreceived items."""
+    account = analysis.account
+    writes = [
+        op
+        for op in account.writes(*FATES)
+        if _may_add_items(op) and account.survival_of(op) != "kept"
+    ]
+    if set.union(*_untolerated(writes, analysis)).isdisjoint(op.call for op in writes):
+        return None
+    why = (
+        "the database may have lost additions to a queue, and the run did not record which items "
+        "were received, so repeat it with this release"
+    )
+    return StrictResult(valid=UNKNOWN, why=why, reasons=(Reason.NOT_RECORDED,))
