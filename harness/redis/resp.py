@@ -359,6 +359,18 @@ def _decode_at(data: bytes, start: int) -> tuple[Any, int]:
     return None if kind in b"_" else head, after
 
 
+def split_array(data: bytes) -> list[bytes]:
+    """Return the encoded elements of a complete array reply; none for any other reply."""
+    if data[0] not in b"*":
+        return []
+    elements, start = [], data.index(b"\r\n") + 2
+    while start < len(data):
+        end = _decode_at(data, start)[1]
+        elements.append(data[start:end])
+        start = end
+    return elements
+
+
 def _error_code(text: bytes) -> dict[str, str]:
     code = _SCRIPT_ERROR_PREFIX.sub(b"", text).partition(b" ")[0]
     return {"error": code.decode("utf-8", "replace")}

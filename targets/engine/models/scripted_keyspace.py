@@ -166,8 +166,10 @@ class ScriptedKeyspace(Keyspace):
             return super().run(words, seen, known, times)
         command = command_bytes(words)
         declared = command_keys_or_none(find(self.programs.table, command), command)
+        if declared is None:
+            return True
         trace, program = self.programs.trace(words), self.programs.program(words)
-        if declared is None or self._was_refused(command, seen, trace, program):
+        if self._was_refused(command, seen, trace, program):
             return True
         self._operation_keys = declared if trace is None else trace.keys
         return self._run_script(RecordedCommand(words, seen, *times), known, program, trace)

@@ -248,7 +248,9 @@ def _may_write(op: AppOperation, model: ServerModel) -> bool:
         return False  # the transaction was aborted, or the command timed out
     if op.f not in ("exec", "script"):
         return op.f == "other" or not is_error(reply)
-    for args in op.value.commands:
+    for args, result in op.value.results or [(args, None) for args in op.value.commands]:
+        if is_error(result) and str(args[0]).upper() not in SCRIPTS:
+            continue  # only a script can write before it fails
         trace = model.trace_of(args)
         for command in map(model.encoded, [args] if trace is None else trace):
             use = model.key_access_of(command)

@@ -1,8 +1,8 @@
 """Collects the commands of all connections as operations.
 
-For each command, `key_usage` finds the keys, `arguments` converts the arguments, and `outcomes`
-classifies the reply. When all operations are known, `scope` completes their keys, and `ordering`
-groups the keys.
+For each command, `refusals` decides whether the server rejected it, `key_usage` finds the keys,
+`arguments` converts the arguments, and `outcomes` classifies the reply. When all operations are
+known, `scope` completes their keys, and `ordering` groups the keys.
 """
 
 from __future__ import annotations
@@ -26,7 +26,13 @@ from harness.redis.application.recording.outcomes import (
     classify_reply,
     may_have_happened,
 )
-from harness.redis.application.recording.records import ANY, DatabaseWideOp, RecordedOperation
+from harness.redis.application.recording.records import (
+    ANY,
+    NO_KEY,
+    DatabaseWideOp,
+    RecordedOperation,
+)
+from harness.redis.application.recording.refusals import refusal_of, results_if_any_failed
 from harness.redis.application.recording.replies import reply_shape_error, wrong_result_count
 from harness.redis.application.recording.reply_matching import Exchange
 from harness.redis.application.recording.scripts import ScriptRegistry
@@ -96,9 +102,11 @@ class OperationCollector:
     def command(self, session: Session, exchange: Exchange, /) -> None:
         """Record a command that was sent outside a transaction."""
         sent = SentCommand(session.database, exchange.words, exchange.at)
-        use = self._key_finder.usage(
-            exchange.name, sent, exchange.traces[0] if exchange.traces else None
-        )
+        trace = exchange.traces[0] if exchange.traces else None
+        refusal = refusal_of(sent.words, exchange.reply, trace, self.scripts)
+        if refusal is not None and self._record_refused(session, exchange, sent, refusal):
+            return
+        use = self._key_finder.usage(exchange.name, sent, trace)
         if use is None:
             is_recorded = self._record_listing(session, exchange, sent)
             if not is_recorded:
@@ -124,7 +132,7 @@ class OperationCollector:
             for key in use.keys if local_use.keys != use.keys else ():
                 if key not in local_use.keys:
                     self.operations.append(replace(operation, keys=(key,)))
-        if use.trace or exchange.name in (b"MOVE", b"COPY"):
+        if refusal is None and (use.trace or exchange.name in (b"MOVE", b"COPY")):
             self._record_cross_database_writes(use.trace or [sent.words], operation)
 
     def watch(self, session: Session, exchange: Exchange, /) -> Watch:
@@ -152,17 +160,22 @@ class OperationCollector:
         """
         parts: list[list[QueuedCommand]] = [[]]
         traces = iter(exchange.traces or ())
+        results = results_if_any_failed(exchange.reply, len(commands))
         for reply_index, sent in enumerate(commands):
             name = sent.words[0].upper()
-            use = self._key_finder.usage(
-                name, sent, next(traces, None) if name in SCRIPT_CALLS else None
-            )
+            trace = next(traces, None) if name in SCRIPT_CALLS else None
+            refusal = refusal_of(sent.words, results[reply_index], trace, self.scripts)
+            if refusal is not None and self._record_refused(session, exchange, sent, refusal):
+                continue
+            use = self._key_finder.usage(name, sent, trace)
             if use is None:
                 if self._record_keyless(session, exchange, sent, reply_index):
                     parts.append([])
                 continue
             if parts[-1] and parts[-1][-1].sent.database != sent.database:
                 parts.append([])
+            if refusal is not None:
+                use = use._replace(writes=False)
             parts[-1].append(QueuedCommand(reply_index, sent, use))
         first_op_index = len(self.operations)
         for number, part in enumerate(parts):
@@ -206,7 +219,27 @@ class OperationCollector:
             if operation.f == "other":
                 self._note_unknown_commands(operation, [each.sent for each in part])
         for each in part:
-            self._record_cross_database_writes(each.use.trace or [each.sent.words], operation)
+            if each.use.writes:
+                self._record_cross_database_writes(each.use.trace or [each.sent.words], operation)
+
+    def _record_refused(
+        self, session: Session, exchange: Exchange, sent: SentCommand, error: str
+    ) -> bool:
+        """Record a refused command as a failure without keys; return whether it was recorded.
+
+        A command that the model can parse is not recorded here, because the model checks whether
+        the data justifies an error such as WRONGTYPE. Nor is a command that never uses keys.
+        """
+        name = sent.words[0].upper()
+        if name not in SCRIPT_CALLS and not self._key_finder.is_unmodelled(name, sent.words):
+            return False
+        f = "script" if name in SCRIPT_CALLS else "other"
+        use = KeyUsage(f, (self.keys.number(sent.database, NO_KEY),), False)
+        args = self._arguments.stored_args(sent, use, session, exchange)
+        operation = _new_operation(use, args, session, exchange)
+        operation.at, operation.type, operation.error = sent.at, "fail", error[:100]
+        self.operations.append(operation)
+        return True
 
     # --- commands without keys, and writes to other databases
 

@@ -81,6 +81,14 @@ class KeyFinder:
         needs_primary = writes and name not in WRITES_ALLOWED_ON_REPLICAS
         return KeyUsage(f, self._keys.numbers(sent.database, key_names), writes, needs_primary)
 
+    def is_unmodelled(self, name: bytes, args: Command) -> bool:
+        """Return whether a command may use keys, but the model lacks it or cannot parse it."""
+        table = self._server.command_table
+        if is_keyless(name, args, table) or name in DATABASE_WIDE_COMMANDS:
+            return False
+        facts = table.find(args)
+        return bool(facts.may_write or facts.keys) and self._server.key_access_of(args) is None
+
     def _key_access_of(self, args: Command) -> tuple[bool, Sequence[bytes]] | None:
         """Query the model about a command, and note a read that the model lacks."""
         access = self._server.key_access_of(args)

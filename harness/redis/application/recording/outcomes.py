@@ -13,6 +13,7 @@ import redis.exceptions as rx
 
 from harness.history.operations import NO_REPLY, OpType
 from harness.redis.application.recording.records import RecordedOperation
+from harness.redis.application.recording.refusals import RESULT_ERROR_CODES
 from harness.redis.application.recording.replies import (
     ReplyConverter,
     reply_shape_error,
@@ -25,18 +26,11 @@ from harness.redis.client import DEFINITE_CODES, Form, outcome_of
 from harness.redis.history.script_events import AMBIGUOUS_ERROR, may_raise
 from harness.redis.resp import decode, error_text
 
-# Error codes that count as ordinary results: the server executed the command, and the model can
-# predict the error.
-_RESULT_ERROR_CODES: Final = frozenset(
-    {"ERR", "WRONGTYPE", "NOGROUP", "BUSYGROUP", "BUSYKEY", "INVALIDOBJ"}
-)
 # Error codes with which the server refuses to run a command. If a script returns any other code,
 # the script itself may have produced it.
 _REFUSAL_ERROR_CODES: Final = DEFINITE_CODES["command"] - {"WRONGTYPE"}
 # Texts of errors with which a server refuses to execute a command that the model may know.
 _NOT_EXECUTED_ERRORS: Final = ("ERR unknown command", "ERR Can't execute")
-# Errors with which a server rejects the arguments of a command before it changes anything.
-_BAD_ARGUMENT_ERRORS: Final = (b"-ERR wrong number of arguments", b"-ERR syntax error")
 
 
 class OutcomeClassifier:
@@ -69,8 +63,6 @@ class OutcomeClassifier:
         if form == "command" and exchange.reply is not None and exchange.reply[0] in b"-!":
             # A single command that returns an error has no effect, unless its outcome is unknown.
             operation.writes = operation.writes and operation.type == "info"
-            if operation.f == "other" and exchange.reply.startswith(_BAD_ARGUMENT_ERRORS):
-                operation.type, operation.error = "fail", error_text(exchange.reply)
         if not is_result or exchange.reply is None or operation.f == "other":
             return
         if form != "exec":
@@ -150,7 +142,7 @@ def classify_reply(
     if exchange.injected or error.startswith(_NOT_EXECUTED_ERRORS):
         return "fail", error[:100], False
     if (
-        code in _RESULT_ERROR_CODES
+        code in RESULT_ERROR_CODES
         if form == "command"
         else form == "script" and code not in _REFUSAL_ERROR_CODES
     ):

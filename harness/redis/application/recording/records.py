@@ -16,8 +16,8 @@ from harness.redis.history.script_events import LIBRARIES_DATABASE
 
 # A pseudo-key that stands for all keys of a database, as used by scripts that declare no keys.
 ANY: Final = b"(any key)"
-# A pseudo-key for scripts that used no key according to MONITOR. Operations are checked by key, so
-# each needs at least one.
+# A pseudo-key for refused commands, and for scripts that used no key according to MONITOR.
+# Operations are checked by key, so each needs at least one.
 NO_KEY: Final = b"(no key)"
 
 

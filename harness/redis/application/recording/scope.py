@@ -80,6 +80,8 @@ def _resolve_database_wide_ops(collected: OperationCollector) -> None:
     for sweep in sweeps:
         sweep.databases = databases if sweep.databases is None else sweep.databases
     for operation in collected.operations:
+        if operation.type == "fail" and not operation.writes:
+            continue
         cross_db_commands = (
             _cross_database_commands(operation, collected.scripts)
             if operation.f not in ("read", "write")

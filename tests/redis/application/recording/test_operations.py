@@ -276,7 +276,7 @@ def test_unknown_commands_change_the_keys_that_they_name(tape):
     tape.exchange("MIGRATE host 6379 b 0 1000")
     tape.exchange("JSON.SET b x", b"-ERR unknown command\r\n")
     others = [(type, reply) for type, f, _, _, reply in tape.pairs() if f == "other"]
-    assert others == [("ok", ("new", "a")), ("ok", ("b",)), ("fail", ("b",))]
+    assert others == [("ok", ("new", "a")), ("ok", ("b",)), ("fail", ("(no key)",))]
 
 
 def test_consecutive_flushes_appear_once_in_each_key_group(tape):
