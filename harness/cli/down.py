@@ -11,8 +11,10 @@ from harness.cli.gate_options import GATE_OPTION
 from harness.cli.output.results import Outputs, output_options
 from harness.cli.output.text import LiveLine
 from harness.cli.parameters import OUTPUT_GROUPS, Command
+from harness.errors import HarnessError
 from harness.inputs.unknown_names import UnknownName
 from harness.judging.principal import under_gate
+from harness.printing import echo
 from harness.results import find_run
 from harness.testing.launcher import stop_background_database
 from harness.testing.state_file import find_database
@@ -49,7 +51,21 @@ def command(name: str | None, gate: tuple[str, ...], outputs: Outputs) -> int:
             raise UnknownName("check", check, CHECKS)
     database = find_database(name)
     run_index = outputs.announce_runs(database.name)
-    with LiveLine(quiet=outputs.form != "text") as line:
-        line(f"stopping {database.name} and checking the recorded commands")
-        run = find_run(Path(stop_background_database(database).run))
-    return outputs.add(run_index, under_gate(run.read_results(), gate), run).code
+    try:
+        with LiveLine(quiet=outputs.form != "text") as line:
+            line(f"stopping {database.name} and checking the recorded commands")
+            state = stop_background_database(database)
+    except HarnessError as e:
+        _print_bug("".join(getattr(e, "__notes__", ())))
+        raise
+    run = find_run(Path(state.run))
+    code = outputs.add(run_index, under_gate(run.read_results(), gate), run).code
+    _print_bug(state.traceback)
+    return code
+
+
+def _print_bug(traceback: str) -> None:
+    if traceback:
+        for line in traceback.splitlines():
+            echo(line, err=True)
+        echo("this is a bug in the harness itself; please report it", err=True)

@@ -34,6 +34,7 @@ from harness.environments.application_faults import watch_application
 from harness.environments.protocol import ServesApplications
 from harness.errors import EnvironmentFailed, HarnessError, Unreachable, UsageError
 from harness.history.record import Plan
+from harness.inputs.known_secrets import conceal
 from harness.inputs.user_errors import describe_exception, locate_user_error
 from harness.registry import load
 from harness.results import Run, plan_run
@@ -165,11 +166,14 @@ class BackgroundDatabase:
         except Exception as e:
             if not self._state.url:
                 raise
+            is_bug = not isinstance(e, HarnessError) and locate_user_error(e) is None
+            trace = conceal("".join(traceback.format_exception(e))) if is_bug else ""
             # The results include a checker's exception, so `harness down` can show them all.
             if self._folder.report.exists() and self._folder.read_results().error_code:
-                self._update_state(ended=True)
+                print(trace, end="", file=sys.stderr, flush=True)  # to logs/harness.log
+                self._update_state(ended=True, traceback=trace)
             else:
-                self._update_state(ended=True, error=_serialize_error(e))
+                self._update_state(ended=True, traceback=trace, error=_serialize_error(e))
         else:
             self._update_state(ended=True)
         finally:

@@ -194,7 +194,8 @@ def _require_serving(file: StateFile) -> DatabaseState:
 def stop_background_database(file: StateFile) -> DatabaseState:
     """Stop a background database, wait for its daemon to exit, and return its final state.
 
-    Raises `HarnessError` if the database did not shut down cleanly.
+    Raises `HarnessError` if the database did not shut down cleanly. If the cause is a bug in the
+    harness, the error's note is the daemon's traceback.
     """
     state = file.stop_and_remove(stop=lambda: _request_stop(file))
     if state is None:
@@ -202,7 +203,10 @@ def stop_background_database(file: StateFile) -> DatabaseState:
     if not state.ended:
         raise Unreachable(clean_up_killed(file, state))
     if state.error is not None:
-        raise _deserialize_error(*state.error)
+        error = _deserialize_error(*state.error)
+        if state.traceback:
+            error.add_note(state.traceback)
+        raise error
     return state
 
 

@@ -42,6 +42,7 @@ class DatabaseState(msgspec.Struct, frozen=True, kw_only=True):
         ending: Whether the daemon has stopped accepting requests.
         ended: Whether the daemon has stopped all processes.
         error: The class name and message of the error that stopped the database, if any.
+        traceback: The traceback of a bug in the harness, if one occurred.
     """
 
     run: str
@@ -51,6 +52,7 @@ class DatabaseState(msgspec.Struct, frozen=True, kw_only=True):
     ending: bool = False
     ended: bool = False
     error: tuple[str, str] | None = None
+    traceback: str = ""
 
 
 def boot_id() -> str:
